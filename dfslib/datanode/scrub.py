@@ -30,7 +30,7 @@ from dfslib.runtime.clocks import Clock
 from dfslib.runtime.disk import Disk
 from dfslib.runtime.executor import Executor
 from dfslib.runtime.logs import event, traceback_of
-from dfslib.runtime.priority import give_way_at_disk
+from dfslib.runtime.priority import lower_io_priority
 from dfslib.transfer.block_file import BadBlock
 from dfslib.wire.undecodable import UNDECODABLE
 
@@ -117,7 +117,7 @@ class Scrubber:
 
     def run_forever(self) -> None:
         """Pass after pass, each begun a period after the one before, until stopped."""
-        give_way_at_disk()
+        lower_io_priority()
         try:
             while True:
                 if self._place.resting:

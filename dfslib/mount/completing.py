@@ -26,7 +26,7 @@ from dfslib.mount.untold_steps import UNTOLD_MAX, UntoldSteps
 from dfslib.runtime.clocks import Clock
 from dfslib.runtime.tasks import Tasks
 from dfslib.wire import session as wire
-from dfslib.wire.answers import told_in
+from dfslib.wire.answers import attrs_in
 from dfslib.wire.open_modes import OpenMode
 
 log = logging.getLogger("dfs.delegation")
@@ -125,7 +125,7 @@ class Completing:
                 answer = await ask(operation)
         if isinstance(operation, wire.Write | wire.Commit):
             self._steps.may_write = True  # there was room
-        for attr in told_in(answer):
+        for attr in attrs_in(answer):
             self._given.learn_version(attr)
         if isinstance(answer, wire.Attributes) and self._steps.have_touched(answer.attr.ino, mark):
             with self._loose.holding(operation.ino) if isinstance(operation, wire.Open) else nullcontext():

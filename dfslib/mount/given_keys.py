@@ -13,7 +13,7 @@ from dfslib.model import Attr, Entry, InodeId
 from dfslib.namenode.metadata.engine import Writes
 from dfslib.namenode.namespace import content, keys, records
 from dfslib.namenode.namespace.attrs import kill_privileges
-from dfslib.namenode.operations.requested import operation_of
+from dfslib.namenode.operations.mount_requests import operation_of
 from dfslib.namenode.store.write_buffer import WriteBuffer
 from dfslib.wire import session as wire
 

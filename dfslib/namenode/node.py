@@ -50,7 +50,7 @@ from dfslib.namenode.recovery.cluster import Cluster, State
 from dfslib.namenode.recovery.keeper import Keeper
 from dfslib.runtime.hangup import Rereads
 from dfslib.runtime.ports import Ports
-from dfslib.runtime.serving import StartAgain
+from dfslib.runtime.serving import RestartProcess
 from dfslib.runtime.stamps import Stamps
 from dfslib.runtime.system import SYSTEM
 from dfslib.runtime.tasks import Tasks, run_forever
@@ -209,7 +209,7 @@ class NameNode:
         self._trust.take_secret(self._credentials.read_secrets())
 
     async def run_while_serving(self) -> None:
-        """Raises StartAgain where the metadata turns out to be out of date, or damaged; InputOutput where its disk
+        """Raises RestartProcess where the metadata turns out to be out of date, or damaged; InputOutput where its disk
         fails."""
         self._listens.set()
         await self._keeper.ending.wait()
@@ -241,10 +241,10 @@ async def _open(
             await keeper.load()
         except DfsError as error:
             if store.guard.has_met_damage:  # the next start looks into that first
-                raise StartAgain(str(error)) from error
+                raise RestartProcess(str(error)) from error
             if context.may_answer():
                 raise
-            raise StartAgain(f"another namenode may lead the group: {error}") from error
+            raise RestartProcess(f"another namenode may lead the group: {error}") from error
         store.crashes.arm()
         shipper.begin()
         durability.backups.begin()

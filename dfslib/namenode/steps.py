@@ -15,7 +15,7 @@ from dfslib.errors import InvalidArgument
 from dfslib.model import Attr, Entry, Extent, FileType, InodeId
 from dfslib.namenode.metadata.engine import MetadataEngine, ReadTxn
 from dfslib.namenode.namespace import content, records
-from dfslib.namenode.namespace.sighting import Sighting
+from dfslib.namenode.namespace.resolved_file import ResolvedFile
 
 T = TypeVar("T")
 
@@ -66,7 +66,7 @@ class Steps:
         span: range,
         use: Callable[[ReadTxn, list[Extent]], T],
         limit: int,
-        seen: Sighting | None = None,
+        seen: ResolvedFile | None = None,
         wants_more: Callable[[T], bool] = lambda _: True,
     ) -> tuple[Attr, list[T]] | None:
         """Read the extents in `span`, `limit` per step, and return the attributes and each step's result of `use`.

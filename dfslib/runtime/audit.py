@@ -14,14 +14,14 @@ from dfslib.wire import routes
 
 audit: Final = logging.getLogger("dfs.audit")
 
-NOBODY_KNOWN: Final = "anybody"
+ANONYMOUS: Final = "anybody"
 _PATH_MAX: Final = 300
 _ID_MAX: Final = 64
 _PASS: Final = re.compile(rf"(?<=[?&]{routes.PASS}=)[^&]*")
 """Matches the access token in a URL. It is never logged, because it may grant other requests too."""
 
 
-def tell(what: str, request: web.Request, who: str = NOBODY_KNOWN, **more: object) -> None:
+def log_request(what: str, request: web.Request, who: str = ANONYMOUS, **more: object) -> None:
     """Log an audit event with the request's method, path, address and id. `who` is the authenticated client."""
     path = redacted(_PASS.sub("...", request.raw_path))  # before it is truncated
     line = event(

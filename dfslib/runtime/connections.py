@@ -39,7 +39,7 @@ def descriptors() -> int:
     return max(soft, wanted)
 
 
-def tell_seldom_of_failed_accepts(loop: asyncio.AbstractEventLoop) -> None:
+def throttle_accept_errors(loop: asyncio.AbstractEventLoop) -> None:
     """Log failed accepts at most once a minute. Out of descriptors, asyncio logs a traceback per backlog slot."""
     logged_s = -_LOG_EVERY_S
 

@@ -16,7 +16,7 @@ from typing import Any, Final
 
 NO_DESCRIPTORS: Final = frozenset({errno.EMFILE, errno.ENFILE})
 """Errors of open(2) that do not indicate a disk problem."""
-NO_ROOM: Final = (errno.ENOSPC, errno.EDQUOT)
+NO_SPACE: Final = (errno.ENOSPC, errno.EDQUOT)
 """The errors of a write to a full disk or beyond a quota."""
 
 

@@ -16,7 +16,7 @@ priority stays unchanged for the same reason: the thread may hold the GIL.
 """
 
 
-def give_way_at_disk() -> None:
+def lower_io_priority() -> None:
     """Give the calling thread the lowest best-effort I/O priority, if the system supports that."""
     if sys.platform == "linux" and _IOPRIO_SET is not None:
         ctypes.CDLL(None).syscall(_IOPRIO_SET, _WHO_THREAD, 0, _LOWEST_PRIORITY)

@@ -51,7 +51,7 @@ class Rate:
         self._known_max = max(_KNOWN_MIN, 2 * len(self._used_until_s))
 
 
-def payer_at(address: str) -> str:
+def rate_limit_key(address: str) -> str:
     """Return the rate limit key for an IP address. For IPv6 it is the /64 network, which one client usually owns."""
     if ":" not in address:
         return address

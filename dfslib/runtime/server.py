@@ -20,7 +20,7 @@ from dfslib.errors import DfsError
 from dfslib.runtime.checkout import import_also
 from dfslib.runtime.logs import configure_logging
 from dfslib.runtime.server_signals import ServerSignals
-from dfslib.runtime.serving import StartAgain, serve
+from dfslib.runtime.serving import RestartProcess, serve
 from dfslib.runtime.tls import ServerTls, TlsFiles
 
 _HANDSHAKE_COST: Final = 20
@@ -77,9 +77,9 @@ def _run(env: Mapping[str, str], name: str, on_serving: Callable[[], None], sign
         return 2
     try:
         serve(node, settings["DFS_HOST"], settings["DFS_PORT"], settings["DFS_STOP_TIMEOUT"], on_serving, tls, signals)
-    except StartAgain:
+    except RestartProcess:
         # exec keeps the pid for supervisors, and discards all outdated state in memory.
-        signals.begin_anew()
+        signals.restart()
     except (DfsError, OSError) as error:
         print(f"{name}: {error}", file=sys.stderr)  # noqa: T201
         return 1

@@ -12,7 +12,7 @@ from aiohttp import web
 from aiohttp.typedefs import Middleware
 
 from dfslib.errors import AccessDenied
-from dfslib.runtime.audit import tell
+from dfslib.runtime.audit import log_request
 from dfslib.runtime.server_name import SERVER_NAME, is_of_server
 from dfslib.wire import messages
 from dfslib.wire.api import is_for_servers
@@ -20,7 +20,7 @@ from dfslib.wire.error_headers import error_headers
 from dfslib.wire.versions import Role
 
 
-def servers_alone(role: Role) -> Middleware:
+def require_server_certificate(role: Role) -> Middleware:
     """Return middleware that enforces the check for this role. It must precede all that responds or relays."""
 
     @web.middleware
@@ -48,7 +48,7 @@ def _is_own(request: web.Request) -> bool:
 
 def _refusal(request: web.Request, error: AccessDenied) -> web.Response:
     """Log the refusal, and return a response that closes the connection without reading the rest of the request."""
-    tell("refused", request, reason=error)
+    log_request("refused", request, reason=error)
     response = web.Response(
         status=error.http_status,
         body=messages.encode_error(error),

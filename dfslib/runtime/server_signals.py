@@ -44,7 +44,7 @@ class ServerSignals:
         """Have the running loop call `action` on SIGINT and SIGTERM. Call this before the loop resolves any address."""
         loop = asyncio.get_running_loop()
         if not isinstance(loop, asyncio.BaseEventLoop):
-            # The first lookup starts uvloop's permanent threads, which inherit the signal mask: see `begin_anew`.
+            # The first lookup starts uvloop's permanent threads, which inherit the signal mask: see `restart`.
             hold()
             await loop.getaddrinfo("127.0.0.1", None, flags=socket.AI_NUMERICHOST)
             signal.pthread_sigmask(signal.SIG_UNBLOCK, SIGNALS)
@@ -57,7 +57,7 @@ class ServerSignals:
             self._forward(signal.SIGHUP, action)
         signal.pthread_sigmask(signal.SIG_UNBLOCK, [signal.SIGHUP])
 
-    def begin_anew(self) -> None:
+    def restart(self) -> None:
         """Restart by executing the same command, which inherits pending signals. Return if a stop was requested."""
         hold(signal.SIGHUP)
         for number in SIGNALS:

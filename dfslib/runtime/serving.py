@@ -17,11 +17,11 @@ from typing import Any, ClassVar, Final, Protocol
 from aiohttp import web
 
 from dfslib.errors import DfsError
-from dfslib.runtime.connections import CONNECTIONS, Connections, descriptors, tell_seldom_of_failed_accepts
+from dfslib.runtime.connections import CONNECTIONS, Connections, descriptors, throttle_accept_errors
 from dfslib.runtime.hangup import Rereads, read_again
 from dfslib.runtime.http_server import LAST_S, HttpServer
 from dfslib.runtime.logs import event
-from dfslib.runtime.server_certificates import servers_alone
+from dfslib.runtime.server_certificates import require_server_certificate
 from dfslib.runtime.server_signals import ServerSignals
 from dfslib.runtime.tls import ServerTls
 from dfslib.wire import routes
@@ -52,16 +52,16 @@ reads would get a connection reset instead of the response (RFC 9112, 9.6).
 """
 
 
-class StartAgain(Exception):
+class RestartProcess(Exception):
     """Raised by `run_while_serving` to restart the process.
 
-    By default, running requests are not awaited, because their responses would be outdated. With `is_in_order`, the
+    By default, running requests are not awaited, because their responses would be outdated. With `is_graceful`, the
     server stops gracefully as on SIGTERM.
     """
 
-    def __init__(self, reason: str, *, is_in_order: bool = False) -> None:
+    def __init__(self, reason: str, *, is_graceful: bool = False) -> None:
         super().__init__(reason)
-        self.is_in_order = is_in_order
+        self.is_graceful = is_graceful
 
 
 class Node(Protocol):
@@ -88,7 +88,7 @@ class Node(Protocol):
         """Run from when the socket accepts connections until cancelled at SIGTERM.
 
         An exception ends the process with status 1: DfsError and OSError with a one-line message, others with a
-        traceback. `StartAgain` restarts it with the same arguments and environment.
+        traceback. `RestartProcess` restarts it with the same arguments and environment.
         """
         ...
 
@@ -153,7 +153,7 @@ def serve(
     """Serve a node until SIGTERM or SIGINT, over plain HTTP if `tls` is None.
 
     `on_serving` is called once the socket accepts and the node is ready. Raises OSError if the address cannot be bound,
-    DfsError if the node cannot start, and `StartAgain` if the process must restart.
+    DfsError if the node cannot start, and `RestartProcess` if the process must restart.
     """
     tune_interpreter()
     factory = None
@@ -167,7 +167,7 @@ def serve(
         on_serving()
 
     with asyncio.Runner(loop_factory=factory) as runner:
-        tell_seldom_of_failed_accepts(runner.get_loop())
+        throttle_accept_errors(runner.get_loop())
         runner.run(serve_in_loop(node, host, port, stop_timeout_s, started, tls, stop=asyncio.Event(), signals=signals))
 
 
@@ -206,7 +206,7 @@ async def serve_in_loop(
     def runner_of(app: web.Application) -> HttpServer:
         app.on_response_prepare.append(add_server_header)
         if tls is not None and tls.files.mutual and hasattr(node, "role"):
-            app.middlewares.insert(0, servers_alone(node.role))
+            app.middlewares.insert(0, require_server_certificate(node.role))
         app.middlewares.insert(0, connections.middleware)
         app[CONNECTIONS] = connections
         return HttpServer(
@@ -257,8 +257,8 @@ async def serve_in_loop(
             end_s = asyncio.get_running_loop().time() + stop_timeout_s
             await node.before_stop()
             runner.hurry(max(end_s - asyncio.get_running_loop().time(), LAST_S))
-    except StartAgain as again:
-        if not again.is_in_order:
+    except RestartProcess as again:
+        if not again.is_graceful:
             runner.hurry(_RESTART_GRACE_S)
         try:
             await runner.cleanup()

@@ -31,7 +31,7 @@ class Stamps:
         self._samples: deque[tuple[float, int]] = deque([(monotonic_s(), self._last)])
         """Pairs of a monotonic time and the highest stamp issued by then."""
 
-    def go_on_from(self, stamp: int) -> None:
+    def advance_past(self, stamp: int) -> None:
         """Make all future stamps greater than `stamp`, the highest one in the store."""
         with self._lock:
             self._last = max(self._last, stamp)

@@ -15,7 +15,7 @@ from typing import Final
 
 from dfslib.runtime.listeners import open_listeners
 from dfslib.runtime.logs import event
-from dfslib.runtime.rates import Rate, payer_at
+from dfslib.runtime.rates import Rate, rate_limit_key
 from dfslib.wire.servers import NEEDS_TLS, SPEAKS_HTTPS
 
 log = logging.getLogger("dfs.server")
@@ -86,7 +86,7 @@ class TlsSite:
                     log.warning(event("cannot accept connections", reason=error.strerror))
                     await asyncio.sleep(_PAUSE_S)
                     continue
-                payer = payer_at(address[0])
+                payer = rate_limit_key(address[0])
                 wait_s = self._rate.take(payer, 1, self._max_wait_s)
                 if wait_s > self._max_wait_s:
                     connection.close()

@@ -9,7 +9,7 @@ from contextlib import asynccontextmanager
 import aiohttp
 
 from dfslib.errors import Unavailable
-from dfslib.runtime.patience import Patience
+from dfslib.runtime.reusable_timeout import ReusableTimeout
 from dfslib.transfer.peer_session import PeerSession, why_no_answer
 from dfslib.wire import routes
 from dfslib.wire.log import Batch, encode
@@ -18,7 +18,7 @@ from dfslib.wire.log import Batch, encode
 class LogConnection:
     def __init__(self, socket: aiohttp.ClientWebSocketResponse) -> None:
         self._socket = socket
-        self._patience = Patience()
+        self._patience = ReusableTimeout()
 
     async def send(self, batch: Batch, timeout_s: float) -> None:
         """Send a batch and wait until it is on the datanode's disk. Raises Unavailable on a refusal or timeout."""

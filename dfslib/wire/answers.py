@@ -189,7 +189,7 @@ Result = (
 )  # fmt: skip
 
 
-def told_in(result: Result) -> list[Attr]:
+def attrs_in(result: Result) -> list[Attr]:
     """Return the attributes of the files and directories that a result describes."""
     if isinstance(result, Entries):
         return [entry.attr for entry in result.entries]

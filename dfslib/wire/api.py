@@ -1,6 +1,6 @@
 """The table of HTTP endpoints of all servers, with the callers that each allows.
 
-Handlers take their valid parameters from it (`allowed`), servers their access rules (`asked_of_namenode`, `may`), and
+Handlers take their valid parameters from it (`allowed`), servers their access rules (`namenode_callers`, `may`), and
 openapi.py generates the document for `/docs` from the namenode's public endpoints.
 """
 
@@ -36,7 +36,7 @@ class Who(enum.Enum):
     OPEN = "anyone"
     CLIENT = "clients with access to all or part of the tree"
     WHOLE = "clients that may read the whole tree"
-    KEEPER = "administrators, or anyone on a loopback namenode that never had an admin token"
+    TOKEN_ADMIN = "administrators, or anyone on a loopback namenode that never had an admin token"
     ADMIN = "administrators"
     NODE = "datanodes, with a signed request"
     PASS = "callers with an access token from the namenode for this request"
@@ -326,9 +326,9 @@ ENDPOINTS: Final = (
     ),
     Endpoint(Who.ADMIN, "POST", routes.CLUSTER_EVICT, "End the session of a mount", MountsBody, ("mount",)),
     Endpoint(Who.WHOLE, "GET", routes.CLUSTER_UPGRADE, "List the version of each node and mount", messages.UpgradeBody),
-    Endpoint(Who.KEEPER, "GET", routes.TOKENS, "List the tokens", TokensBody),
+    Endpoint(Who.TOKEN_ADMIN, "GET", routes.TOKENS, "List the tokens", TokensBody),
     Endpoint(
-        Who.KEEPER,
+        Who.TOKEN_ADMIN,
         "POST",
         routes.TOKENS,
         "Create a token, and its directory if missing. The secret is returned only once",
@@ -337,7 +337,7 @@ ENDPOINTS: Final = (
         statuses=(201,),
     ),
     Endpoint(
-        Who.KEEPER,
+        Who.TOKEN_ADMIN,
         "DELETE",
         routes.TOKENS,
         "Revoke a token, or all tokens for a directory",
@@ -363,14 +363,14 @@ ENDPOINTS: Final = (
     Endpoint(Who.OPEN, "GET", "/", "Get the web page, or JSON about the server", messages.WelcomeBody),
 )
 
-PAGE_ALONE: Final = (
+PAGE_ENDPOINTS: Final = (
     Endpoint(Who.OPEN, "GET", f"{routes.PAGE}/{{name}}", "Get an asset of the web page"),
     Endpoint(Who.OPEN, "GET", f"{routes.DOCS}/", "Redirect to the API reference", statuses=(308,)),
     Endpoint(Who.CLIENT, "POST", routes.BROWSER_ALIASES[routes.BATCH], "`/batch` with a browser's cookie"),
     Endpoint(Who.WHOLE, "GET", routes.BROWSER_ALIASES[routes.METRICS], "`/metrics` with a browser's cookie"),
 )
 _EXPORT: Final = f"{routes.EXPORTS}/{{ino}}"
-PEERS_ALONE: Final = (
+INTERNAL_ENDPOINTS: Final = (
     Endpoint(Who.CLIENT, "GET", routes.SESSION, "Open a mount's session"),
     Endpoint(Who.WHOLE, "GET", f"{routes.CLUSTER_COPIES}/{{ino}}", "Locate every replica of a file's blocks"),
     Endpoint(Who.OPEN, "POST", routes.CLUSTER_ENROL, "Request a key for a datanode that has none"),
@@ -429,12 +429,12 @@ _AT_DATANODE: Final = {(one.method, one.path): one.who for one in (*DATANODE, *E
 
 
 _AT_NAMENODE: Final = {
-    **{(one.method, one.path.replace("/{path}", "{path}")): one.who for one in (*ENDPOINTS, *PAGE_ALONE)},
-    **{(one.method, one.path): one.who for one in PEERS_ALONE},
+    **{(one.method, one.path.replace("/{path}", "{path}")): one.who for one in (*ENDPOINTS, *PAGE_ENDPOINTS)},
+    **{(one.method, one.path): one.who for one in INTERNAL_ENDPOINTS},
 }
 
 
-def asked_of_namenode(method: str, path: str) -> Who:
+def namenode_callers(method: str, path: str) -> Who:
     """Return the callers allowed on a namenode route, given its path pattern. Unknown routes require an admin."""
     return _AT_NAMENODE.get(("GET" if method == "HEAD" else method, path), Who.ADMIN)
 
@@ -451,7 +451,7 @@ def is_for_servers(role: Role, method: str, path: str) -> bool:
 
 @cache
 def _for_servers(role: Role) -> re.Pattern[str]:
-    endpoints = (*DATANODE, *EXPORTER) if role is Role.DATANODE else (*PEERS_ALONE, *GROUP)
+    endpoints = (*DATANODE, *EXPORTER) if role is Role.DATANODE else (*INTERNAL_ENDPOINTS, *GROUP)
     whose = (Who.NAMENODE, Who.NODE, Who.MEMBER)
     theirs = [one for one in endpoints if one.who in whose or one.path == routes.CLUSTER_ENROL]
     return re.compile("|".join(_pattern(one) for one in theirs))

@@ -12,7 +12,7 @@ from collections.abc import Mapping
 from aiohttp import web
 
 from dfslib.runtime.hangup import Rereads
-from dfslib.runtime.serving import StartAgain
+from dfslib.runtime.serving import RestartProcess
 
 
 def _reach(moment: str) -> None:
@@ -44,7 +44,7 @@ class SignalledNode:
             return
         os.environ["AGAIN"] = "true"
         self._left_over = asyncio.create_task(_until_the_loop_ends())
-        raise StartAgain("for a test")
+        raise RestartProcess("for a test")
 
 
 async def _until_the_loop_ends() -> None:

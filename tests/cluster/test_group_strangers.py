@@ -21,7 +21,7 @@ from dfslib.namenode.log.raft.messages import AskVote
 from dfslib.namenode.log.raft.sealing import Hello, Purpose, Secret, decode_greeting, encode
 from dfslib.security.keys import root_of
 from dfslib.wire import routes
-from dfslib.wire.api import GROUP, PEERS_ALONE, Endpoint, Who
+from dfslib.wire.api import GROUP, INTERNAL_ENDPOINTS, Endpoint, Who
 from tests.cluster.group import Group
 from tests.cluster.plain_http import Answer, call
 from tests.cluster.real_cluster import Server, wait_until
@@ -172,7 +172,7 @@ def test_no_page_of_another_site_speaks_to_a_member(tmp_path: Path, headers: dic
 
 
 @pytest.mark.parametrize(
-    "endpoint", [one for one in PEERS_ALONE if one.who is Who.NODE], ids=lambda endpoint: endpoint.path
+    "endpoint", [one for one in INTERNAL_ENDPOINTS if one.who is Who.NODE], ids=lambda endpoint: endpoint.path
 )
 def test_a_namenode_that_follows_is_no_way_around_a_datanodes_key(group: Group, endpoint: Endpoint) -> None:
     follower = group.follower()
@@ -228,7 +228,7 @@ def test_with_certificates_a_namenode_that_follows_asks_for_one_too(
     group = Group(tmp_path, DFS_TLS_CERT=str(certificate), DFS_TLS_CA=str(authority.file), DFS_TLS_MUTUAL="1")
     try:
         group.start()
-        theirs = [one for one in (*GROUP, *PEERS_ALONE) if one.who in (Who.NODE, Who.MEMBER)]
+        theirs = [one for one in (*GROUP, *INTERNAL_ENDPOINTS) if one.who in (Who.NODE, Who.MEMBER)]
         for server in both(group):
             for method, path in {(one.method, one.path) for one in theirs} | {("POST", routes.CLUSTER_ENROL)}:
                 url = server.url + path.format(ino=1, block="0" * 16)

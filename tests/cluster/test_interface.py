@@ -13,7 +13,7 @@ from aiohttp import web
 
 from dfslib.namenode.node import NameNode
 from dfslib.wire import routes
-from dfslib.wire.api import ENDPOINTS, GROUP, PAGE_ALONE, PEERS_ALONE, Endpoint
+from dfslib.wire.api import ENDPOINTS, GROUP, INTERNAL_ENDPOINTS, PAGE_ENDPOINTS, Endpoint
 from dfslib.wire.messages import BatchBody
 from tests.cluster.plain_http import call
 from tests.cluster.real_cluster import Cluster
@@ -21,7 +21,7 @@ from tests.deadline import DEADLINE_S
 
 
 def test_every_address_is_declared(tmp_path: Path) -> None:
-    declared = [*ENDPOINTS, *PEERS_ALONE, *PAGE_ALONE]
+    declared = [*ENDPOINTS, *INTERNAL_ENDPOINTS, *PAGE_ENDPOINTS]
     assert asyncio.run(addresses_of(tmp_path)) == {(endpoint.method, endpoint.path) for endpoint in declared}
 
 

@@ -21,7 +21,7 @@ from dfslib.runtime.linux_calls import memfd_create
 from dfslib.security import access_tokens
 from dfslib.version import PROTOCOL_VERSION
 from dfslib.wire import local, routes
-from dfslib.wire.api import DATANODE, PEERS_ALONE, Endpoint, Who
+from dfslib.wire.api import DATANODE, INTERNAL_ENDPOINTS, Endpoint, Who
 from dfslib.wire.grants import encode_grant
 from dfslib.wire.messages import ClusterBody, decode
 from dfslib.wire.session import Grant, Target
@@ -229,7 +229,9 @@ JOIN: dict[str, Any] = {
     "protocol": PROTOCOL_VERSION, "port": 9, "url": "http://127.0.0.1:9/", "public_url": "", "capacity": 1 << 40,
     "used": 0, "free": 1 << 40, "blocks": 0,
 }  # fmt: skip
-FOR_NODES = [one for one in PEERS_ALONE if one.who is Who.NODE and not one.path.startswith(routes.CLUSTER_EXPORT)]
+FOR_NODES = [
+    one for one in INTERNAL_ENDPOINTS if one.who is Who.NODE and not one.path.startswith(routes.CLUSTER_EXPORT)
+]
 """Exporters have keys of their own: test_export_access.py."""
 
 

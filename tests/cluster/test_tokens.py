@@ -15,7 +15,7 @@ import pytest
 from dfslib.security.keys import ROOT_FILE, root_of
 from dfslib.security.tokens import operator_token
 from dfslib.wire import routes
-from dfslib.wire.api import ENDPOINTS, PEERS_ALONE, Endpoint, Who
+from dfslib.wire.api import ENDPOINTS, INTERNAL_ENDPOINTS, Endpoint, Who
 from tests.cluster.plain_http import Answer, call
 from tests.cluster.real_cluster import Cluster, MakeCluster, wait_until
 
@@ -116,7 +116,9 @@ def test_the_first_one_is_made_on_the_namenodes_host(make_cluster: MakeCluster) 
     assert len(listed) == 3
 
 
-@pytest.mark.parametrize("endpoint", [*ENDPOINTS, *PEERS_ALONE], ids=lambda one: f"{one.method} {one.path} {one.op}")
+@pytest.mark.parametrize(
+    "endpoint", [*ENDPOINTS, *INTERNAL_ENDPOINTS], ids=lambda one: f"{one.method} {one.path} {one.op}"
+)
 def test_without_a_token_nobody_does_anything(tenants: Tenants, endpoint: Endpoint) -> None:
     before = everything(tenants)
     path = endpoint.path.format(path="a/own", ino=2, block="0" * 16)

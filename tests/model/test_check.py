@@ -23,7 +23,7 @@ from dfslib.namenode.namespace.problem import Problem
 from dfslib.namenode.namespace.records import IndexRecord
 from dfslib.namenode.namespace.unlink import detach, reap, unlink
 from dfslib.namenode.namespace.xattr import set_xattr
-from dfslib.namenode.operations.asked import Identity
+from dfslib.namenode.operations.fingerprints import Identity
 from dfslib.namenode.operations.once import once
 from dfslib.namenode.operations.operation import Done
 from tests.interleaving import memory_engine

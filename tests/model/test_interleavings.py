@@ -19,10 +19,10 @@ from dfslib.namenode.metadata.engine import ReadTxn
 from dfslib.namenode.namespace import content, records
 from dfslib.namenode.namespace.check import check
 from dfslib.namenode.namespace.deferred import find_deferred, scan_deferred
-from dfslib.namenode.operations.asked import IdentifiedRequest
 from dfslib.namenode.operations.attributes import Touch
 from dfslib.namenode.operations.contents import Copy, Put, Write
 from dfslib.namenode.operations.context import Context
+from dfslib.namenode.operations.fingerprints import IdentifiedRequest
 from dfslib.namenode.operations.places import ByPath, file_or_new, followed
 from dfslib.namenode.operations.targets import parse_target
 from dfslib.namenode.sessions.session import Session

@@ -26,7 +26,7 @@ from dfslib.namenode.namespace.create import NewInode, make_root
 from dfslib.namenode.operations.attributes import SetAttributes, SetXattr, Touch
 from dfslib.namenode.operations.contents import Copy, Put
 from dfslib.namenode.operations.context import Context
-from dfslib.namenode.operations.names import Create, Remove, Rename, What
+from dfslib.namenode.operations.names import Create, RemovalKind, Remove, Rename
 from dfslib.namenode.operations.operation import Operation
 from dfslib.namenode.operations.places import ByPath, entry_itself, file_or_new, followed, name_itself
 from dfslib.namenode.operations.principal import THE_CLUSTER, Principal
@@ -180,7 +180,7 @@ def one_of_all(random: Random, path: str, to: str) -> tuple[str, Operation, list
     choices: list[tuple[str, Operation, list[object]]] = [
         ("put", Put(place, 0, [], []), [path]),
         ("mkdir", Create(ByPath(one, name_itself), directory), [path]),
-        ("remove", Remove(ByPath(one, entry_itself), What.EITHER), [path]),
+        ("remove", Remove(ByPath(one, entry_itself), RemovalKind.EITHER), [path]),
         ("rename", Rename(ByPath(one, entry_itself), ByPath(other, name_itself)), [path, to]),
         ("copy", Copy(existing, ByPath(other, file_or_new)), [path, to]),
         ("touch", Touch(place), [path]),

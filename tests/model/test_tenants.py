@@ -20,7 +20,7 @@ from dfslib.namenode.namespace.tokens import TokenRecord, put_token
 from dfslib.namenode.operations.attributes import RemoveXattr, SetAttributes, SetXattr, Touch
 from dfslib.namenode.operations.contents import Copy, Put, Write
 from dfslib.namenode.operations.context import Context
-from dfslib.namenode.operations.names import Create, Link, MakeDirectories, Remove, Rename, What
+from dfslib.namenode.operations.names import Create, Link, MakeDirectories, RemovalKind, Remove, Rename
 from dfslib.namenode.operations.operation import Operation, Query
 from dfslib.namenode.operations.places import (
     ByPath,
@@ -34,7 +34,7 @@ from dfslib.namenode.operations.places import (
 from dfslib.namenode.operations.principal import THE_CLUSTER, Principal
 from dfslib.namenode.operations.queries import FindWritable, GetAttr, ListXattrs, Writable
 from dfslib.namenode.operations.service import Service
-from dfslib.namenode.operations.targets import AskedPath, parse_target
+from dfslib.namenode.operations.targets import RequestPath, parse_target
 from dfslib.runtime.system import EXECUTOR
 from dfslib.security.keys import root_of
 from tests.fixtures.memory_engine import MemoryEngine
@@ -46,7 +46,7 @@ FILE, DIRECTORY = NewInode(type=FileType.FILE, mode=0o644), NewInode(type=FileTy
 YOURS = ("/yours/a/b", "/yours/a/c", "/yours/b")
 
 
-def somewhere(random: Random) -> AskedPath:
+def somewhere(random: Random) -> RequestPath:
     names = random.choices(NAMES, k=random.randint(0, 5))
     return parse_target("/" + "/".join([random.choice(["mine", "mine", "mine", "yours", ""]), *names]))
 
@@ -62,7 +62,7 @@ def any_operation(random: Random) -> Operation | Query[object]:
         Create(ByPath(one, new_link), link),
         Create(ByPath(one, new_link), link),
         MakeDirectories(one, 0o755),
-        Remove(ByPath(one, entry_itself), random.choice(list(What))),
+        Remove(ByPath(one, entry_itself), random.choice(list(RemovalKind))),
         Rename(ByPath(one, entry_itself), ByPath(other, name_itself)),
         Link(ByPath(one, unfollowed), ByPath(other, new_link)),
         Touch(ByPath(one, file_or_new)),

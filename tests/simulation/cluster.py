@@ -25,7 +25,7 @@ from dfslib.namenode.node import NameNode
 from dfslib.namenode.sessions.session import WAITED_S, Session
 from dfslib.namenode.sessions.table import Sessions
 from dfslib.runtime.ports import Ports
-from dfslib.runtime.serving import StartAgain, serve_in_loop
+from dfslib.runtime.serving import RestartProcess, serve_in_loop
 from dfslib.wire.session import Step
 from tests.simulation.disk import Disk
 from tests.simulation.kernel import Kernel
@@ -202,7 +202,7 @@ class Server:
             return  # it has to end: a second sync might succeed falsely
         if isinstance(error, NoSpace) and self.disk.is_full:
             return  # it was to clear its store for a restore, and tries again with its next start
-        if error is not None and not self.is_leaving and not isinstance(error, StartAgain | OSError | Fenced):
+        if error is not None and not self.is_leaving and not isinstance(error, RestartProcess | OSError | Fenced):
             raise error
 
     def _died(self) -> None:

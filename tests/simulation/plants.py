@@ -30,8 +30,8 @@ from dfslib.namenode.membership import joining
 from dfslib.namenode.membership.incarnations import Admitted, Decision, Verdict
 from dfslib.namenode.metadata.engine import Txn
 from dfslib.namenode.metadata.history import Kinship, Lineage
+from dfslib.namenode.operations.mount_requests import Follow
 from dfslib.namenode.operations.operation import Done
-from dfslib.namenode.operations.requested import Follow
 from dfslib.namenode.recovery import admission
 from dfslib.namenode.recovery.comparing import Comparing
 from dfslib.namenode.recovery.standby import SecondLog

@@ -6,7 +6,7 @@ import contextlib
 from collections.abc import Iterator
 
 from dfslib.errors import InputOutput, NoSpace
-from dfslib.runtime.disk import NO_ROOM
+from dfslib.runtime.disk import NO_SPACE
 
 
 @contextlib.contextmanager
@@ -15,6 +15,6 @@ def disk_errors() -> Iterator[None]:
     try:
         yield
     except OSError as error:
-        if error.errno in NO_ROOM:
+        if error.errno in NO_SPACE:
             raise NoSpace("the datanode's disk is full") from error
         raise InputOutput(f"the datanode's disk failed: {error}") from error

@@ -20,17 +20,17 @@ from dfslib.namenode.access.policy import Policy
 from dfslib.namenode.access.setup import SetupCode
 from dfslib.namenode.operations.principal import ANYBODY, THE_CLUSTER, Principal
 from dfslib.namenode.recovery.cluster import Cluster, State
-from dfslib.runtime.audit import NOBODY_KNOWN, tell
-from dfslib.runtime.rates import payer_at
+from dfslib.runtime.audit import ANONYMOUS, log_request
+from dfslib.runtime.rates import rate_limit_key
 from dfslib.security.setup_codes import read_setup_code
 from dfslib.security.tokens import is_token, read_token
 from dfslib.transfer.http_errors import Handler
 from dfslib.transfer.routing import declared_path
 from dfslib.wire import routes
-from dfslib.wire.api import Who, asked_of_namenode
+from dfslib.wire.api import Who, namenode_callers
 
 _WHO: Final = web.RequestKey("who", Principal)
-_ADMINISTRATIVE: Final = (Who.ADMIN, Who.KEEPER)
+_ADMINISTRATIVE: Final = (Who.ADMIN, Who.TOKEN_ADMIN)
 _READING: Final = frozenset({"GET", "HEAD"})
 
 
@@ -55,7 +55,7 @@ class Authenticator:
                 self.require_open(request)
             return
         request[_WHO] = who = self._identify(request)
-        if what is Who.KEEPER:
+        if what is Who.TOKEN_ADMIN:
             self._require_keeper(request, who)
             return
         may_lack_tokens = cluster.state is not State.OPEN and clients.are_closed
@@ -133,7 +133,7 @@ def admission(
     @web.middleware
     async def admitted(request: web.Request, handler: Handler) -> web.StreamResponse:
         path = declared_path(request)
-        who = Who.OPEN if path is None else asked_of_namenode(request.method, path)
+        who = Who.OPEN if path is None else namenode_callers(request.method, path)
         try:
             if path is not None and who not in (Who.OPEN, Who.NODE, Who.PASS):
                 try:
@@ -149,10 +149,10 @@ def admission(
             raise
         except BaseException as error:  # the command may have been partly carried out
             if who in _ADMINISTRATIVE:
-                tell("administration", request, name_of(request), failed=str(error) or "the client disconnected")
+                log_request("administration", request, name_of(request), failed=str(error) or "the client disconnected")
             raise
         if who in _ADMINISTRATIVE:
-            tell("administration", request, name_of(request), status=response.status)
+            log_request("administration", request, name_of(request), status=response.status)
         return response
 
     return admitted
@@ -173,7 +173,7 @@ def ask_again(clients: Clients, request: web.Request) -> Principal:
 def name_of(request: web.Request) -> str:
     """Return the sender's name for the audit log."""
     who, shown = who_asks(request), read_token(shown_token(request))
-    return "key" if who.is_trusted else shown.id if shown is not None else NOBODY_KNOWN
+    return "key" if who.is_trusted else shown.id if shown is not None else ANONYMOUS
 
 
 def who_asks(request: web.Request) -> Principal:
@@ -190,7 +190,7 @@ def client_of(request: web.Request) -> Principal | None:
 def payer_of(request: web.Request) -> str:
     """Return the key under which a request is rate-limited (limits.py). It is empty for admins, who have no limits."""
     who = who_asks(request)
-    return "" if _is_admin(who) else who.token or payer_at(request.remote or "")
+    return "" if _is_admin(who) else who.token or rate_limit_key(request.remote or "")
 
 
 def _is_admin(who: Principal) -> bool:

@@ -18,7 +18,7 @@ from dfslib.namenode.operations.names import Create, MakeDirectories
 from dfslib.namenode.operations.operation import Operation, Query
 from dfslib.namenode.operations.places import ByNumber, ByPath, Named, followed
 from dfslib.namenode.operations.queries import FindWritable, GetAttr
-from dfslib.namenode.operations.targets import AskedPath
+from dfslib.namenode.operations.targets import RequestPath
 
 _ALLOWED_ON_ANCESTORS: Final = (GetAttr, FindWritable)
 """These queries reveal only attributes, so they are allowed on the ancestors of the scope too."""
@@ -97,7 +97,7 @@ def require_within(txn: ReadTxn, what: Operation | Query[object], path: Sequence
     places = {
         field: value if isinstance(value, ByPath) else ByPath(value, followed)
         for field, value in fields.items()
-        if isinstance(value, ByPath | AskedPath)
+        if isinstance(value, ByPath | RequestPath)
     }
     if not places or any(isinstance(value, ByNumber | Named) for value in fields.values()):
         raise AccessDenied("a token that is limited to a directory must address files by path")

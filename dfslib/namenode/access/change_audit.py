@@ -16,12 +16,12 @@ from dfslib.namenode.metadata.engine import ReadTxn, Txn
 from dfslib.namenode.namespace.tokens import find_token
 from dfslib.namenode.operations import attributes, contents, names, uploads
 from dfslib.namenode.operations.context import Context
+from dfslib.namenode.operations.mount_requests import Follow
 from dfslib.namenode.operations.operation import Done, Operation, Query
 from dfslib.namenode.operations.places import ByNumber, ByPath, Inode, Named, Place
 from dfslib.namenode.operations.queries import GetAttr, Page, ReadDirectory
-from dfslib.namenode.operations.requested import Follow
 from dfslib.namenode.operations.trees import ApplyBatch
-from dfslib.runtime.audit import NOBODY_KNOWN, audit
+from dfslib.runtime.audit import ANONYMOUS, audit
 from dfslib.runtime.logs import Event, event
 from dfslib.wire.trees import Action, Change
 
@@ -110,7 +110,7 @@ class _Recorded(Operation, frozen=True):
             case names.MakeDirectories(target):
                 return {"action": "mkdir", "path": _text(target.raw)}
             case names.Remove(place, what):
-                return {"action": "delete-tree" if what is names.What.TREE else "delete", "path": path(place)}
+                return {"action": "delete-tree" if what is names.RemovalKind.TREE else "delete", "path": path(place)}
             case names.Rename(source, target, _, exchange):
                 return {"action": "exchange" if exchange else "rename", "path": path(source), "to": path(target)}
             case names.Link(inode, place):
@@ -175,7 +175,7 @@ def _actor(txn: ReadTxn, context: Context) -> _Fields:
         "mount": context.mount,
         "address": context.address,
     }
-    name = "key" if who.is_trusted else who.token or NOBODY_KNOWN
+    name = "key" if who.is_trusted else who.token or ANONYMOUS
     return {"who": name, **{key: value for key, value in optional.items() if value}}
 
 

@@ -16,7 +16,7 @@ from dfslib.namenode.access.views import ReadView, WriteView
 from dfslib.namenode.metadata.engine import MetadataReader, ReadTxn, Txn
 from dfslib.namenode.namespace import records
 from dfslib.namenode.namespace.immutable import clears_immutable
-from dfslib.namenode.namespace.tokens import TokenRecord, are_demanded, find_token, had_admin
+from dfslib.namenode.namespace.tokens import TokenRecord, are_required, find_token, had_admin
 from dfslib.namenode.operations.attributes import NoteAccess
 from dfslib.namenode.operations.contents import Copy, CopyRange
 from dfslib.namenode.operations.context import Context
@@ -68,7 +68,7 @@ class Clients:
             log.info(event("clients need no token", reason=reason))
 
     def _are_asked(self, txn: ReadTxn) -> bool:
-        return are_demanded(txn) if self._demanded is None else self._demanded
+        return are_required(txn) if self._demanded is None else self._demanded
 
     def who(self, shown: str) -> Principal:
         """Return the principal for the token `shown`, which may be empty. Raises NoToken.
@@ -89,7 +89,7 @@ class Clients:
 
     def had_token(self) -> bool:
         """Whether a token was ever created."""
-        return self._engine.read(are_demanded)
+        return self._engine.read(are_required)
 
     def had_admin(self) -> bool:
         """Whether an admin token was ever created."""

@@ -18,7 +18,7 @@ from dfslib.errors import LimitReached, NoToken
 from dfslib.namenode.access.clients import Clients
 from dfslib.namenode.recovery.cluster import Cluster, State
 from dfslib.runtime.logs import event
-from dfslib.runtime.rates import Rate, payer_at
+from dfslib.runtime.rates import Rate, rate_limit_key
 from dfslib.security.setup_codes import CODE_BYTES, new_setup_code, read_setup_code
 
 log = logging.getLogger("dfs.access")
@@ -54,7 +54,7 @@ class SetupCode:
 
     def require(self, shown: str, address: str) -> None:
         """Check a code. Raises NoToken, or LimitReached after too many wrong codes from this address."""
-        client = payer_at(address) or "unknown"
+        client = rate_limit_key(address) or "unknown"
         if (wait_s := self._wrong.take(client, 0, 0)) > 0:
             seconds = math.ceil(wait_s)
             raise LimitReached(f"too many wrong setup codes: try again in {seconds} s", retry_after_s=seconds)

@@ -28,7 +28,7 @@ from dfslib.namenode.operations.service import Service
 from dfslib.namenode.operations.targets import naming, parse_target
 from dfslib.namenode.recovery.cluster import Cluster
 from dfslib.namenode.sessions.delegations import Delegations
-from dfslib.runtime.audit import tell
+from dfslib.runtime.audit import log_request
 from dfslib.runtime.logs import event
 from dfslib.server_urls import server_url
 from dfslib.transfer.answers import answer_json
@@ -179,7 +179,7 @@ class ExporterRoutes:
             places = await self._service.transact(partial(_enter, admitted, standing, folders, now_ns))
         except Exported:
             raise Exists("one export cannot lie in another one: take another path") from None
-        tell("exported", request, by.node, paths=",".join(paths))
+        log_request("exported", request, by.node, paths=",".join(paths))
         await self._delegations.have_forgotten(places)  # mounts may know them as empty ones
         return places
 

@@ -31,11 +31,11 @@ from dfslib.namenode.files.uploads import Uploads
 from dfslib.namenode.membership.registry import Registry
 from dfslib.namenode.membership.trust import Trust
 from dfslib.namenode.metadata.engine import MetadataEngine
-from dfslib.namenode.namespace.sighting import Sighting
+from dfslib.namenode.namespace.resolved_file import ResolvedFile
 from dfslib.namenode.operations.places import ByPath, followed
 from dfslib.namenode.operations.queries import ListXattrs
 from dfslib.namenode.operations.service import Service
-from dfslib.namenode.operations.targets import AskedPath, naming
+from dfslib.namenode.operations.targets import RequestPath, naming
 from dfslib.namenode.page.listing import answer_listing, wants_html
 from dfslib.namenode.params import Params
 from dfslib.namenode.traffic import SENT_BYTES
@@ -147,7 +147,7 @@ class FileRoutes:
         return await self._redirect(request, target, attr, elsewhere, params)
 
     async def _browse_directory(
-        self, request: web.Request, target: AskedPath, attr: Attr, elsewhere: Elsewhere | None
+        self, request: web.Request, target: RequestPath, attr: Attr, elsewhere: Elsewhere | None
     ) -> web.StreamResponse:
         if not request.rel_url.raw_path.endswith("/"):  # the listing's links are relative
             return web.Response(status=308, headers={"Location": f"{request.rel_url.raw_path.rpartition('/')[2]}/"})
@@ -155,7 +155,7 @@ class FileRoutes:
             return await answer_listing(request, target.path.names, self._pages(request, attr, elsewhere))
 
     def _redirect_to_archive(
-        self, request: web.Request, target: AskedPath, elsewhere: Elsewhere | None, params: Params
+        self, request: web.Request, target: RequestPath, elsewhere: Elsewhere | None, params: Params
     ) -> web.Response:
         if params.raw("archive") != b"tar":
             raise InvalidArgument("the only supported archive format is archive=tar", target.text)
@@ -176,13 +176,13 @@ class FileRoutes:
         return answer_json(LocationBody(location), 307, {"Location": location})
 
     async def _redirect(
-        self, request: web.Request, target: AskedPath, attr: Attr, elsewhere: Elsewhere | None, params: Params
+        self, request: web.Request, target: RequestPath, attr: Attr, elsewhere: Elsewhere | None, params: Params
     ) -> web.Response:
         with naming(target.text):
             require(who_asks(request).user, attr, READ)
         await self._limits.send(payer_of(request), attr.size, request.headers.get("Range"))
         if elsewhere is None and params.flag("redirect", True):
-            seen, to_be_saved = Sighting(target.path, attr.version), params.flag("download")
+            seen, to_be_saved = ResolvedFile(target.path, attr.version), params.flag("download")
             with naming(target.text):
                 kept = await self._kept.answer(request, attr.ino, seen, _name(target), to_be_saved=to_be_saved)
             if kept is not None:
@@ -200,7 +200,7 @@ class FileRoutes:
         headers = {"Location": _relative(request, location), "ETag": format_etag(attr)}
         return answer_json(_located(request, location), 307, headers)
 
-    def _choose_location(self, request: web.Request, target: AskedPath, attr: Attr) -> str:
+    def _choose_location(self, request: web.Request, target: RequestPath, attr: Attr) -> str:
         now = self._monotonic()
         alive = self._registry.prompt(now)
         popular = self._popularity.ask(attr.ino, now)
@@ -211,7 +211,7 @@ class FileRoutes:
         return source.public_url.rstrip("/") + self._trust.file(attr, _name(target), target.raw) + _client(request)
 
     async def _get_xattrs(
-        self, request: web.Request, target: AskedPath, attr: Attr, elsewhere: Elsewhere | None, params: Params
+        self, request: web.Request, target: RequestPath, attr: Attr, elsewhere: Elsewhere | None, params: Params
     ) -> web.Response:
         if params.raw("op") != b"xattrs":
             raise InvalidArgument("GET supports only op=xattrs", target.text)
@@ -239,7 +239,7 @@ class FileRoutes:
         return self._exported.entries(elsewhere, who_asks(request), after, limit)
 
     async def _list(
-        self, request: web.Request, target: AskedPath, attr: Attr, elsewhere: Elsewhere | None, params: Params
+        self, request: web.Request, target: RequestPath, attr: Attr, elsewhere: Elsewhere | None, params: Params
     ) -> web.StreamResponse:
         after = params.entry_name("after")
         limit = params.number("limit", 1, _LIMIT_MAX)
@@ -255,12 +255,12 @@ def _client(request: web.Request) -> str:
     return f"&{routes.COUNTED_FOR}={label}" if label else ""
 
 
-def _name(target: AskedPath) -> bytes:
+def _name(target: RequestPath) -> bytes:
     """Return the file name for a download: the last name in the URL, even if that is a symbolic link."""
     return target.path.names[-1] if target.path.names else b"file"
 
 
-def _not_modified(request: web.Request, target: AskedPath, attr: Attr) -> web.Response | None:
+def _not_modified(request: web.Request, target: RequestPath, attr: Attr) -> web.Response | None:
     """Return a 304 response if the client has the current content, or else None. Raises ConditionFailed."""
     conditions = parse_conditions(request.headers)
     if conditions == NO_CONDITIONS:

@@ -26,9 +26,9 @@ from dfslib.namenode.namespace.attrs import AttrChange
 from dfslib.namenode.namespace.create import NewInode
 from dfslib.namenode.namespace.immutable import require_mutable
 from dfslib.namenode.operations import attributes, names
-from dfslib.namenode.operations.asked import IdentifiedRequest, digest_head
 from dfslib.namenode.operations.contents import Copy, Put, Write, not_a_file
 from dfslib.namenode.operations.context import Context
+from dfslib.namenode.operations.fingerprints import IdentifiedRequest, digest_head
 from dfslib.namenode.operations.once import Remembered, check_request_id
 from dfslib.namenode.operations.operation import Done, Operation
 from dfslib.namenode.operations.places import (
@@ -43,7 +43,7 @@ from dfslib.namenode.operations.places import (
 )
 from dfslib.namenode.operations.queries import FindWritable, Writable
 from dfslib.namenode.operations.service import Service
-from dfslib.namenode.operations.targets import AskedPath, naming
+from dfslib.namenode.operations.targets import RequestPath, naming
 from dfslib.namenode.operations.uploads import AbortUpload, BeginUpload, CommitUpload, FindUpload, WritePart
 from dfslib.namenode.params import Params
 from dfslib.transfer.answers import answer_json
@@ -56,7 +56,7 @@ from dfslib.wire.paths import parse_query
 
 _XATTR_BODY_MAX: Final = (64 << 10) + 1
 
-Post = Callable[[web.Request, AskedPath, Params], Awaitable[web.StreamResponse]]
+Post = Callable[[web.Request, RequestPath, Params], Awaitable[web.StreamResponse]]
 
 
 class Changing:
@@ -133,7 +133,7 @@ class Changing:
     async def delete(self, request: web.Request) -> web.StreamResponse:
         target, query = split_url(request)
         params = Params(query, allowed("DELETE", routes.FS))
-        what = names.What.TREE if params.flag("recursive") else names.What.EITHER
+        what = names.RemovalKind.TREE if params.flag("recursive") else names.RemovalKind.EITHER
         return answer_change(
             await self._run(request, target, params, names.Remove(ByPath(target, entry_itself), what)), b""
         )
@@ -158,20 +158,20 @@ class Changing:
                 require_mutable(attr)
             return found
 
-    def _stat_checked(self, request: web.Request, target: AskedPath) -> Attr:
+    def _stat_checked(self, request: web.Request, target: RequestPath) -> Attr:
         """Return the target's attributes after checking the preconditions. Raises NotFound, ConditionFailed."""
         attr = self._looking.stat(request, target)
         with naming(target.text):
             parse_conditions(request.headers).require(selected(attr))
         return attr
 
-    async def _run(self, request: web.Request, target: AskedPath, params: Params, operation: Operation) -> Done:
+    async def _run(self, request: web.Request, target: RequestPath, params: Params, operation: Operation) -> Done:
         context = _context(request, target, _identified(request, target, params))
         with naming(target.text):
             return (await self._service.run(operation, context)).done
 
     async def _answer_retry(
-        self, request: web.Request, target: AskedPath, identified: IdentifiedRequest | None, before: Remembered
+        self, request: web.Request, target: RequestPath, identified: IdentifiedRequest | None, before: Remembered
     ) -> web.Response:
         """Answer a retried request with its stored result. The body is read only to verify that it is the same.
 
@@ -181,15 +181,15 @@ class Changing:
         with suppress(NotFound, IsADirectory, NotADirectory, InvalidArgument):  # the target has changed since
             self._looking.look(request, FindWritable(ByPath(target, file_or_new)))  # the id may be another client's
         with naming(target.text):
-            identified.check_head(before.asked, request.content_length)
-            if before.asked is not None:
+            identified.check_head(before.fingerprint, request.content_length)
+            if before.fingerprint is not None:
                 async for _ in self._body(request, identified):
                     pass
-                identified.check(before.asked)
+                identified.check(before.fingerprint)
         await self._service.until_copied()
         return answer_change(before.done, target.raw)
 
-    async def _mkdir(self, request: web.Request, target: AskedPath, params: Params) -> web.StreamResponse:
+    async def _mkdir(self, request: web.Request, target: RequestPath, params: Params) -> web.StreamResponse:
         mode = params.mode("mode")
         mode = 0o755 if mode is None else mode
         operation: Operation = names.MakeDirectories(target, mode)
@@ -197,12 +197,12 @@ class Changing:
             operation = names.Create(ByPath(target, name_itself), NewInode(type=FileType.DIRECTORY, mode=mode))
         return answer_change(await self._run(request, target, params, operation), target.raw)
 
-    async def _rename(self, request: web.Request, target: AskedPath, params: Params) -> web.StreamResponse:
+    async def _rename(self, request: web.Request, target: RequestPath, params: Params) -> web.StreamResponse:
         to = to_of(params)
         operation = names.Rename(ByPath(target, entry_itself), ByPath(to, name_itself), params.flag("noreplace"))
         return answer_change(await self._run(request, target, params, operation), to.raw)
 
-    async def _copy(self, request: web.Request, target: AskedPath, params: Params) -> web.StreamResponse:
+    async def _copy(self, request: web.Request, target: RequestPath, params: Params) -> web.StreamResponse:
         to = to_of(params)
         parents = to.path.names[:-1] if params.flag("parents") else ()
         place = ByPath(to, file_or_new)
@@ -217,22 +217,22 @@ class Changing:
         done = await self._fetcher.copy(elsewhere, attr, place, parents, context, payer_of(request))
         return answer_change(done, to.raw)
 
-    async def _link(self, request: web.Request, target: AskedPath, params: Params) -> web.StreamResponse:
+    async def _link(self, request: web.Request, target: RequestPath, params: Params) -> web.StreamResponse:
         to = to_of(params)
         operation = names.Link(ByPath(target, unfollowed), ByPath(to, new_link))
         return answer_change(await self._run(request, target, params, operation), to.raw)
 
-    async def _symlink(self, request: web.Request, target: AskedPath, params: Params) -> web.StreamResponse:
+    async def _symlink(self, request: web.Request, target: RequestPath, params: Params) -> web.StreamResponse:
         new = NewInode(type=FileType.SYMLINK, mode=0o777, target=params.required("to"))
         operation = names.Create(ByPath(target, new_link), new)
         return answer_change(await self._run(request, target, params, operation), target.raw)
 
-    async def _truncate(self, request: web.Request, target: AskedPath, params: Params) -> web.StreamResponse:
+    async def _truncate(self, request: web.Request, target: RequestPath, params: Params) -> web.StreamResponse:
         size = _byte_count(params, "size", target)
         operation = attributes.SetAttributes(ByPath(target, followed), size=size)
         return answer_change(await self._run(request, target, params, operation), target.raw)
 
-    async def _append(self, request: web.Request, target: AskedPath, params: Params) -> web.StreamResponse:
+    async def _append(self, request: web.Request, target: RequestPath, params: Params) -> web.StreamResponse:
         identified = _identified(request, target, params)
         context = _context(request, target, identified)
 
@@ -257,7 +257,7 @@ class Changing:
             stored = await self._storing.store(body, request.content_length, origin, copies, context, write)
         return answer_change(stored.done, target.raw)
 
-    async def _setattr(self, request: web.Request, target: AskedPath, params: Params) -> web.StreamResponse:
+    async def _setattr(self, request: web.Request, target: RequestPath, params: Params) -> web.StreamResponse:
         change = change_of(params)
         if change == AttrChange():
             raise InvalidArgument("nothing to set: give mode, uid, gid, atime or mtime", target.text)
@@ -265,7 +265,7 @@ class Changing:
         operation = attributes.SetAttributes(ByPath(target, look), change)
         return answer_change(await self._run(request, target, params, operation), target.raw)
 
-    async def _setxattr(self, request: web.Request, target: AskedPath, params: Params) -> web.StreamResponse:
+    async def _setxattr(self, request: web.Request, target: RequestPath, params: Params) -> web.StreamResponse:
         identified = _identified(request, target, params)
         context = _context(request, target, identified)
         self._service.unless_done(context, lambda: self._stat_checked(request, target))
@@ -284,15 +284,15 @@ class Changing:
         with naming(target.text):
             return answer_change((await self._service.run(operation, context)).done, target.raw)
 
-    async def _removexattr(self, request: web.Request, target: AskedPath, params: Params) -> web.StreamResponse:
+    async def _removexattr(self, request: web.Request, target: RequestPath, params: Params) -> web.StreamResponse:
         operation = attributes.RemoveXattr(ByPath(target, followed), params.required("name"))
         return answer_change(await self._run(request, target, params, operation), target.raw)
 
-    async def _touch(self, request: web.Request, target: AskedPath, params: Params) -> web.StreamResponse:
+    async def _touch(self, request: web.Request, target: RequestPath, params: Params) -> web.StreamResponse:
         operation = attributes.Touch(ByPath(target, file_or_new))
         return answer_change(await self._run(request, target, params, operation), target.raw)
 
-    async def _begin_upload(self, request: web.Request, target: AskedPath, params: Params) -> web.StreamResponse:
+    async def _begin_upload(self, request: web.Request, target: RequestPath, params: Params) -> web.StreamResponse:
         place, parents = ByPath(target, file_or_new), params.flag("parents")
         if params.flag("append"):
             self._looking.stat(request, target)
@@ -307,7 +307,7 @@ class Changing:
         assert attr is not None
         return answer_json(UploadBody(format_id(attr.ino, secret), IDLE_S), 201)
 
-    async def _write_part(self, request: web.Request, target: AskedPath, params: Params) -> web.StreamResponse:
+    async def _write_part(self, request: web.Request, target: RequestPath, params: Params) -> web.StreamResponse:
         place, upload = ByPath(target, file_or_new), parse_id(params.required("upload"), target)
         offset, size = _byte_count(params, "offset", target), 0
 
@@ -327,7 +327,7 @@ class Changing:
                 )
         return answer_json(PartBody(size, stored.replicas or 0))
 
-    async def _commit_upload(self, request: web.Request, target: AskedPath, params: Params) -> web.StreamResponse:
+    async def _commit_upload(self, request: web.Request, target: RequestPath, params: Params) -> web.StreamResponse:
         operation = CommitUpload(
             ByPath(target, file_or_new),
             parse_id(params.required("upload"), target),
@@ -343,7 +343,7 @@ class Changing:
             raise InvalidArgument("append=true takes no holes, attributes or parents", target.text)
         return answer_change(await self._run(request, target, params, operation), target.raw)
 
-    async def _abort_upload(self, request: web.Request, target: AskedPath, params: Params) -> web.StreamResponse:
+    async def _abort_upload(self, request: web.Request, target: RequestPath, params: Params) -> web.StreamResponse:
         operation = AbortUpload(ByPath(target, file_or_new), parse_id(params.required("upload"), target))
         return answer_change(await self._run(request, target, params, operation), b"")
 
@@ -353,7 +353,7 @@ class Changing:
         return identified.passing(body) if identified else body
 
 
-def _byte_count(params: Params, name: str, target: AskedPath) -> int:
+def _byte_count(params: Params, name: str, target: RequestPath) -> int:
     """Return a required size or offset. Raises InvalidArgument."""
     count = params.number(name, 0, FILE_SIZE_MAX)
     if count is None:
@@ -361,7 +361,7 @@ def _byte_count(params: Params, name: str, target: AskedPath) -> int:
     return count
 
 
-def _identified(request: web.Request, target: AskedPath, params: Params) -> IdentifiedRequest | None:
+def _identified(request: web.Request, target: RequestPath, params: Params) -> IdentifiedRequest | None:
     """Return the request's id and digest, or None if it has no id. Raises InvalidArgument."""
     request_id = check_request_id(request.headers.get(routes.HEADER_REQUEST_ID))
     if request_id is None:
@@ -373,7 +373,7 @@ def _identified(request: web.Request, target: AskedPath, params: Params) -> Iden
     return IdentifiedRequest(request_id, digest_head(request.method, path, params.values, conditions))
 
 
-def _context(request: web.Request, target: AskedPath, identified: IdentifiedRequest | None) -> Context:
+def _context(request: web.Request, target: RequestPath, identified: IdentifiedRequest | None) -> Context:
     who, conditions = who_asks(request), parse_conditions(request.headers)
     address = request.remote or ""
     if conditions == NO_CONDITIONS:

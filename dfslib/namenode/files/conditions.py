@@ -12,7 +12,7 @@ from dfslib.namenode.access.views import ReadView
 from dfslib.namenode.metadata.engine import ReadTxn
 from dfslib.namenode.namespace.lookup import find
 from dfslib.namenode.operations.principal import Principal
-from dfslib.namenode.operations.targets import AskedPath
+from dfslib.namenode.operations.targets import RequestPath
 from dfslib.wire.conditions import Conditions, Selected
 
 
@@ -22,7 +22,7 @@ def selected(attr: Attr) -> Selected:
 
 
 def holding(
-    target: AskedPath, conditions: Conditions, who: Principal
+    target: RequestPath, conditions: Conditions, who: Principal
 ) -> Callable[[ReadTxn], AbstractContextManager[None]]:
     """Return the precondition check for `Context.holding`. It sees only what `who` may see.
 
@@ -40,7 +40,7 @@ def holding(
     return enter
 
 
-def _selected_at(txn: ReadTxn, target: AskedPath) -> Selected | None:
+def _selected_at(txn: ReadTxn, target: RequestPath) -> Selected | None:
     """Return the validators of the target, following symbolic links, or None if it does not exist."""
     try:
         return selected(find(txn, target.path))

@@ -15,14 +15,14 @@ from dfslib.namenode.access.admission import payer_of, who_asks
 from dfslib.namenode.exports.asking import Elsewhere, ExportedFiles
 from dfslib.namenode.files.conditions import selected
 from dfslib.namenode.files.parsing import answer_change, change_of, split_url, to_of
-from dfslib.namenode.operations.asked import digest_head
 from dfslib.namenode.operations.context import Context
+from dfslib.namenode.operations.fingerprints import digest_head
 from dfslib.namenode.operations.once import check_request_id
 from dfslib.namenode.operations.operation import Done
 from dfslib.namenode.operations.places import ByPath, name_itself
 from dfslib.namenode.operations.queries import GetAttr
 from dfslib.namenode.operations.service import Service
-from dfslib.namenode.operations.targets import AskedPath, naming
+from dfslib.namenode.operations.targets import RequestPath, naming
 from dfslib.namenode.params import Params
 from dfslib.transfer.body import whole_body
 from dfslib.transfer.http_errors import Handler
@@ -82,7 +82,7 @@ class ExportedChanges:
 
         return change
 
-    def _find(self, request: web.Request, target: AskedPath) -> Elsewhere | None:
+    def _find(self, request: web.Request, target: RequestPath) -> Elsewhere | None:
         """Return the location of a path in an export, or None if it is in the tree."""
         try:
             with suppress(NotFound):
@@ -92,7 +92,7 @@ class ExportedChanges:
             return self._exported.place(InodeId(found.export), names)
         return None
 
-    async def _change(self, request: web.Request, target: AskedPath, place: Elsewhere, query: str) -> web.Response:
+    async def _change(self, request: web.Request, target: RequestPath, place: Elsewhere, query: str) -> web.Response:
         name = request.query.get("op", "")
         if target.path.must_be_dir and name != "mkdir":
             await self._require_directory(request, place, follow=request.method != "DELETE" and name != "rename")

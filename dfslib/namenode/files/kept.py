@@ -20,7 +20,7 @@ from dfslib.namenode.files.conditions import selected
 from dfslib.namenode.metadata.engine import MetadataEngine, ReadTxn
 from dfslib.namenode.namespace import content
 from dfslib.namenode.namespace.deferred import find_deferred
-from dfslib.namenode.namespace.sighting import Sighting
+from dfslib.namenode.namespace.resolved_file import ResolvedFile
 from dfslib.transfer.content_answer import plan
 from dfslib.wire.content_types import sent_headers
 from dfslib.wire.ranges import ByteRange
@@ -39,7 +39,7 @@ class KeptFiles:
         self._new_boundary = new_boundary
 
     async def answer(
-        self, request: web.Request, ino: InodeId, seen: Sighting, name: bytes, *, to_be_saved: bool
+        self, request: web.Request, ino: InodeId, seen: ResolvedFile, name: bytes, *, to_be_saved: bool
     ) -> web.Response | None:
         """Answer a GET or HEAD, or return None if a datanode must serve the file. Raises ConditionFailed."""
         is_alone = self._deferral.is_alone
@@ -59,7 +59,7 @@ class KeptFiles:
         return web.Response(status=answer.status, headers=answer.headers, body=body)
 
 
-def _find(txn: ReadTxn, ino: InodeId, seen: Sighting, extents: range) -> tuple[Attr, bytes] | None:
+def _find(txn: ReadTxn, ino: InodeId, seen: ResolvedFile, extents: range) -> tuple[Attr, bytes] | None:
     """Return a small file's attributes and bytes, or None if any are on datanodes or its extent count is not in
     `extents`.
     """

@@ -16,7 +16,7 @@ from dfslib.namenode.operations.operation import Query
 from dfslib.namenode.operations.places import ByPath, followed, unfollowed
 from dfslib.namenode.operations.queries import FindUsable, GetAttr
 from dfslib.namenode.operations.service import Service
-from dfslib.namenode.operations.targets import AskedPath, naming
+from dfslib.namenode.operations.targets import RequestPath, naming
 
 T = TypeVar("T")
 
@@ -27,7 +27,7 @@ class Looking:
         self._exported = exported
 
     async def find(
-        self, request: web.Request, target: AskedPath, *, follow: bool = True
+        self, request: web.Request, target: RequestPath, *, follow: bool = True
     ) -> tuple[Attr, Elsewhere | None]:
         """Return the attributes of a path, and its location if it is in an export.
 
@@ -44,7 +44,7 @@ class Looking:
         place = self._exported.place(attr.ino) if attr.is_dir else None
         return attr, place if place is not None and self._may_list(request, target, attr) else None
 
-    def _may_list(self, request: web.Request, target: AskedPath, export: Attr) -> bool:
+    def _may_list(self, request: web.Request, target: RequestPath, export: Attr) -> bool:
         """Return whether the client may list an export's top directory.
 
         The exporter knows neither the tree's modes nor token scopes. A client that may not gets the tree's answer.
@@ -55,7 +55,7 @@ class Looking:
             return False
         return may(who_asks(request).user, export, LIST)
 
-    def stat(self, request: web.Request, target: AskedPath, *, follow: bool = True) -> Attr:
+    def stat(self, request: web.Request, target: RequestPath, *, follow: bool = True) -> Attr:
         with naming(target.text):
             return self.look(request, GetAttr(ByPath(target, followed if follow else unfollowed)))
 

@@ -8,14 +8,14 @@ from dfslib.errors import InvalidArgument
 from dfslib.model import ID_MAX
 from dfslib.namenode.namespace.attrs import AttrChange
 from dfslib.namenode.operations.operation import Done
-from dfslib.namenode.operations.targets import AskedPath, parse_target
+from dfslib.namenode.operations.targets import RequestPath, parse_target
 from dfslib.namenode.params import Params
 from dfslib.transfer.answers import answer_json
 from dfslib.wire.attributes import attr_body
 from dfslib.wire.paths import encode_path
 
 
-def split_url(request: web.Request) -> tuple[AskedPath, str]:
+def split_url(request: web.Request) -> tuple[RequestPath, str]:
     """Return the path below the route's prefix, such as `/fs`, and the raw query string."""
     raw, _, query = request.raw_path.partition("?")
     if not raw.startswith("/"):  # absolute form, which proxies may send (RFC 9112, 3.2.2)
@@ -23,7 +23,7 @@ def split_url(request: web.Request) -> tuple[AskedPath, str]:
     return parse_target(raw[1:].partition("/")[2]), query
 
 
-def to_of(params: Params, name: str = "to") -> AskedPath:
+def to_of(params: Params, name: str = "to") -> RequestPath:
     to = params.required(name)
     if not to.startswith(b"/"):
         raise InvalidArgument(f"parameter {name!r} must be an absolute path")

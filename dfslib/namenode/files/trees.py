@@ -19,8 +19,8 @@ from dfslib.namenode.access.permissions import READ, require
 from dfslib.namenode.blocks.write import BlockWriter
 from dfslib.namenode.files.pack import Packer
 from dfslib.namenode.files.parsing import split_url, to_of
-from dfslib.namenode.operations.asked import IdentifiedRequest, digest_head
 from dfslib.namenode.operations.context import Context
+from dfslib.namenode.operations.fingerprints import IdentifiedRequest, digest_head
 from dfslib.namenode.operations.once import check_request_id
 from dfslib.namenode.operations.places import ByPath, followed
 from dfslib.namenode.operations.service import Service

@@ -15,7 +15,7 @@ from dfslib.errors import InvalidArgument
 from dfslib.model import InodeId
 from dfslib.namenode.metadata.engine import MetadataEngine
 from dfslib.namenode.namespace.uploads import Upload, end_upload, scan_uploads
-from dfslib.namenode.operations.targets import AskedPath
+from dfslib.namenode.operations.targets import RequestPath
 from dfslib.runtime.logs import event
 
 log = logging.getLogger("dfs.uploads")
@@ -26,7 +26,7 @@ networks, and short enough that a killed client does not hold space for long."""
 _ID: Final = re.compile(rb"(\d{1,18})-([0-9a-f]{32})")
 
 
-def digest_of(secret: str, target: AskedPath) -> bytes:
+def digest_of(secret: str, target: RequestPath) -> bytes:
     """Return what is stored in place of an upload's secret. It binds the upload to its path."""
     return hashlib.sha256(secret.encode() + target.raw).digest()
 
@@ -35,7 +35,7 @@ def format_id(ino: InodeId, secret: str) -> str:
     return f"{ino}-{secret}"
 
 
-def parse_id(text: bytes, target: AskedPath) -> Upload:
+def parse_id(text: bytes, target: RequestPath) -> Upload:
     """Raises InvalidArgument."""
     found = _ID.fullmatch(text)
     if found is None:

@@ -27,8 +27,8 @@ from dfslib.namenode.metadata.engine import MetadataEngine, ReadTxn
 from dfslib.namenode.namespace import records
 from dfslib.namenode.namespace.content import read_some
 from dfslib.namenode.namespace.deferred import find_deferred
-from dfslib.namenode.namespace.lookup import Neighbours, TreePath
-from dfslib.namenode.namespace.sighting import Sighting
+from dfslib.namenode.namespace.lookup import CachingResolver, TreePath
+from dfslib.namenode.namespace.resolved_file import ResolvedFile
 from dfslib.namenode.operations.context import Context
 from dfslib.namenode.operations.places import ByPath, followed
 from dfslib.namenode.operations.principal import Principal, on_behalf
@@ -67,7 +67,7 @@ class _FoundPart(NamedTuple):
     """One file of a batch. `layout` is already encoded if it is short and fully on datanodes, and otherwise empty."""
 
     ino: InodeId
-    seen: Sighting
+    seen: ResolvedFile
     span: range
     layout: bytes
     is_long: bool
@@ -136,7 +136,7 @@ class WhereaboutsRoutes:
         params = Params(said.request.rel_url.raw_query_string, {"path", "version"})
         path, version = params.raw("path"), params.number("version", 0, _VERSION_MAX)
         names = [name for name in (path or b"").split(b"/") if name]  # in an archive it may be longer than PATH_MAX
-        seen = Sighting(TreePath(names), version) if names and version is not None else None
+        seen = ResolvedFile(TreePath(names), version) if names and version is not None else None
         return web.Response(body=await self._layout_of(_ino(said.request), seen), content_type="application/json")
 
     async def copies(self, request: web.Request) -> web.Response:
@@ -183,19 +183,19 @@ class WhereaboutsRoutes:
         """Look up the first of `parts`, and as many more as fit in one step."""
         found = []
         until_s = self._monotonic() + _STEP_S
-        neighbours = Neighbours(txn if who.user is None else ReadView(txn, who.user, by_number=False))
+        neighbours = CachingResolver(txn if who.user is None else ReadView(txn, who.user, by_number=False))
         for part in parts:
             found.append(_find_part(txn, neighbours, part, who))
             if self._monotonic() > until_s:
                 break
         return found
 
-    async def _layout_of(self, ino: InodeId, seen: Sighting | None, span: range = _ALL) -> bytes:
+    async def _layout_of(self, ino: InodeId, seen: ResolvedFile | None, span: range = _ALL) -> bytes:
         attr, parts = await self._read_stored(ino, seen, span, messages.encode_part)
         return messages.encode_layout(attr.ino, attr.version, attr.size, attr.mtime_ns, parts)
 
     async def _read_stored(
-        self, ino: InodeId, seen: Sighting | None, span: range, use: Callable[[list[Extent]], T]
+        self, ino: InodeId, seen: ResolvedFile | None, span: range, use: Callable[[list[Extent]], T]
     ) -> tuple[Attr, list[T]]:
         """Return a file's attributes and each step's result of `use`, after moving any deferred bytes to datanodes.
 
@@ -247,7 +247,7 @@ def _blocks_of(extents: list[Extent]) -> list[BlockId]:
     return list(dict.fromkeys(extent.block for extent in extents))
 
 
-def _find_part(txn: ReadTxn, neighbours: Neighbours, part: messages.BatchPart, who: Principal) -> _FoundPart:
+def _find_part(txn: ReadTxn, neighbours: CachingResolver, part: messages.BatchPart, who: Principal) -> _FoundPart:
     target = parse_target(part.path)
     with naming(target.text):
         if who.path:
@@ -263,7 +263,7 @@ def _find_part(txn: ReadTxn, neighbours: Neighbours, part: messages.BatchPart, w
     layout = b""
     if rest is None and _is_stored(txn, extents):
         layout = messages.encode_part(messages.LayoutBody(attr.ino, attr.version, attr.size, attr.mtime_ns, extents))
-    return _FoundPart(attr.ino, Sighting(target.path, attr.version), span, layout, rest is not None)
+    return _FoundPart(attr.ino, ResolvedFile(target.path, attr.version), span, layout, rest is not None)
 
 
 def _bound(params: Params) -> Principal:

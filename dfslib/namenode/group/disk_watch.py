@@ -21,7 +21,7 @@ from dfslib.namenode.log.port import Members, SharedLog
 from dfslib.namenode.store.failures import free_bytes
 from dfslib.runtime.logs import event
 from dfslib.runtime.ports import Ports
-from dfslib.runtime.serving import StartAgain
+from dfslib.runtime.serving import RestartProcess
 from dfslib.runtime.tasks import Tasks, run_forever
 from dfslib.runtime.tls import ClientTls
 from dfslib.wire import routes
@@ -69,7 +69,7 @@ class DiskWatch:
             self._handover.hurry(self)
 
     async def run(self, shared: SharedLog, members: Members) -> None:
-        """Return once this namenode has led, and has given way. Raises StartAgain then if its disk hangs: those who
+        """Return once this namenode has led, and has given way. Raises RestartProcess then if its disk hangs: those who
         wait for it are to ask the next one. Raises it, too, where this process stays without file descriptors."""
         tasks = Tasks()
         try:
@@ -83,7 +83,7 @@ class DiskWatch:
                 self._tell_commit()
                 await asyncio.sleep(_ASK_S if self._stays else _LOOK_S)
             if self._probe.hangs:
-                raise StartAgain("the namenode's disk hangs")
+                raise RestartProcess("the namenode's disk hangs")
         finally:
             self._is_over = True
             self._tell_commit()
@@ -96,7 +96,7 @@ class DiskWatch:
         log.error(event(reason, action="it starts again; raise `ulimit -n`"))
         async with self._handover.leaving():
             await shared.resign()
-        raise StartAgain(reason, is_in_order=not shared.may_answer)
+        raise RestartProcess(reason, is_graceful=not shared.may_answer)
 
     async def _look(self) -> None:
         self._probe.renew()

@@ -43,7 +43,7 @@ from dfslib.namenode.recovery.cluster import Cluster
 from dfslib.namenode.root_key import open_root
 from dfslib.runtime.hangup import Rereads
 from dfslib.runtime.ports import Ports
-from dfslib.runtime.serving import StartAgain
+from dfslib.runtime.serving import RestartProcess
 from dfslib.security.keys import Root
 from dfslib.security.tokens import is_of_operator
 from dfslib.transfer.answers import answer_json
@@ -202,12 +202,13 @@ class GroupMember:
             await self._relay.close()
 
     async def run_while_serving(self) -> None:
-        """Raises StartAgain where another namenode may lead in the place of this one, or has to give it the metadata
-        anew; InputOutput, OSError."""
+        """Raises RestartProcess where another namenode may lead in the place of this one, or has to give it the
+        metadata anew; InputOutput, OSError.
+        """
         try:
             await self._take_part()
-        except StartAgain as again:
-            if again.is_in_order:
+        except RestartProcess as again:
+            if again.is_graceful:
                 await asyncio.sleep(_LINGER_S)
             raise
 
@@ -227,8 +228,8 @@ class GroupMember:
                 for task in sorted(done, key=lambda task: task is not self._taking_part):
                     await task
         except (Deposed, DamagedMetadata) as error:  # what was damaged is set aside, and the others have it
-            is_in_order = isinstance(error, Deposed) and self._handover.is_leaving
-            raise StartAgain(str(error), is_in_order=is_in_order) from error
+            is_graceful = isinstance(error, Deposed) and self._handover.is_leaving
+            raise RestartProcess(str(error), is_graceful=is_graceful) from error
         finally:
             for task in beside:
                 task.cancel()
@@ -259,7 +260,7 @@ class GroupMember:
         try:
             await self._replica.require_fit_to_lead()
         except DamagedMetadata as error:
-            raise StartAgain(str(error)) from error
+            raise RestartProcess(str(error)) from error
         await asyncio.to_thread(self._replica.close)  # which waits for the disk, and the others for this one's beats
         self._leader = self._lead(Leadership(shared, self._group.members, self._disk_watch))
         app = self._leader.app()

@@ -31,10 +31,10 @@ from dfslib.namenode.store.marker import Marker, read_marker, write_marker
 from dfslib.namenode.store.quarantine import set_aside
 from dfslib.namenode.store.repeated_store import RepeatedStore
 from dfslib.namenode.store.store_check import Verdict, check_store
-from dfslib.runtime.disk import NO_ROOM, Disk
+from dfslib.runtime.disk import NO_SPACE, Disk
 from dfslib.runtime.executor import Executor
 from dfslib.runtime.logs import event
-from dfslib.runtime.serving import StartAgain
+from dfslib.runtime.serving import RestartProcess
 
 log = logging.getLogger("dfs.group")
 
@@ -60,7 +60,7 @@ class StoreReplica:
         self._store = RepeatedStore(folder, disk, executor, Syncs.FIXED if has_log else Syncs.ALL_BUT_LAST)
         self._checker = Checker(folder, self._store.forget_dead_readers)
         self._is_doubted = asyncio.Event()
-        self._ending: StartAgain | None = None
+        self._ending: RestartProcess | None = None
         self._installed = 0
         """Counts the stores that have taken the place of the one before."""
         self._damage = ""
@@ -92,7 +92,7 @@ class StoreReplica:
             write_marker(self._folder, marker, self._disk)
             crashes.file_away()
         except OSError as error:
-            if error.errno not in NO_ROOM:
+            if error.errno not in NO_SPACE:
                 raise
             log.warning(event("what is known of the metadata is not noted", reason=error, action="going on"))
 
@@ -194,7 +194,7 @@ class StoreReplica:
         except (InputOutput, OSError) as error:
             if self._store.is_open:
                 raise
-            self._ending = StartAgain(f"the metadata cannot be opened behind a snapshot: {error}")
+            self._ending = RestartProcess(f"the metadata cannot be opened behind a snapshot: {error}")
             raise self._ending from error
 
     async def _clear_incoming(self) -> None:

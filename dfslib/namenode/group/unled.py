@@ -22,12 +22,12 @@ from dfslib.namenode.log.port import Members
 from dfslib.namenode.metadata.lineage import lineage_of
 from dfslib.namenode.namespace import records
 from dfslib.namenode.params import Params
-from dfslib.runtime.audit import tell
+from dfslib.runtime.audit import log_request
 from dfslib.runtime.clocks import Clock, format_utc
 from dfslib.transfer.answers import answer_json
 from dfslib.version import VERSION
 from dfslib.wire import messages, routes
-from dfslib.wire.api import allowed, asked_of_namenode
+from dfslib.wire.api import allowed, namenode_callers
 from dfslib.wire.attributes import format_replication
 from dfslib.wire.group import GroupBody
 
@@ -73,7 +73,7 @@ class Unled:
 
     def admit(self, request: web.Request) -> None:
         """Check the sender's rights. Raises as `Authenticator.admit`."""
-        self._authenticator.admit(request, asked_of_namenode(request.method, request.path), request.path)
+        self._authenticator.admit(request, namenode_callers(request.method, request.path), request.path)
 
     async def answer(self, request: web.Request) -> web.Response:
         """Raises DfsError."""
@@ -84,7 +84,7 @@ class Unled:
             try:
                 await self._go_on_alone(request)
             except DfsError as error:  # also where it does
-                tell("administration", request, name_of(request), outcome=error)
+                log_request("administration", request, name_of(request), outcome=error)
                 raise
         cluster = self._store.read(records.get_cluster)
         cluster_id = "" if cluster is None else cluster.cluster_id

@@ -56,7 +56,7 @@ class Replica(Protocol):
     async def install(self, path: Path, number: int) -> None:
         """Take a snapshot of another member in place of the store, once it is found whole: the file becomes the store,
         and so is on the same disk, and gone afterwards. Ends the same wherever it is broken off. Raises InputOutput
-        where it is not whole, or lacks a commit that is here; OSError; StartAgain where no store is open then."""
+        where it is not whole, or lacks a commit that is here; OSError; RestartProcess where no store is open then."""
         ...
 
 

@@ -48,10 +48,10 @@ def find_part(txn: ReadTxn, block: BlockId, ino: InodeId, wanted: range) -> byte
     for start, length in sorted((one.block_offset, one.length) for one in extents if one.block == block):
         if start <= known_to:
             known_to = max(known_to, start + length)
-    return only(data, block, extents) if known_to >= wanted.stop else None
+    return mask_data(data, block, extents) if known_to >= wanted.stop else None
 
 
-def only(data: bytes, block: BlockId, extents: Iterable[Extent]) -> bytes:
+def mask_data(data: bytes, block: BlockId, extents: Iterable[Extent]) -> bytes:
     """Return the block's data with every byte zeroed that these extents do not cover."""
     seen = bytearray(len(data))
     for extent in extents:

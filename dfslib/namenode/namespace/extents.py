@@ -225,7 +225,7 @@ def _replace_extents(txn: Txn, change: ChunkChange, uses: dict[BlockId, _Use]) -
 def _account(txn: Txn, block: BlockId, record: BlockRecord, use: _Use) -> None:
     record = _add_live(txn, block, record, use.grown)
     if use.files_differ:  # the replica target may have changed
-        holders.look_at(txn, block, record)
+        holders.queue_for_repair(txn, block, record)
 
 
 def _add_live(txn: Txn, block: BlockId, record: BlockRecord, change: int) -> BlockRecord:

@@ -48,7 +48,7 @@ def delete_block(txn: Txn, block: BlockId, before: BlockRecord) -> None:
     _index(txn, block, before, None)
 
 
-def look_at(txn: Txn, block: BlockId, record: BlockRecord) -> None:
+def queue_for_repair(txn: Txn, block: BlockId, record: BlockRecord) -> None:
     """Queue a block for repair, which checks whether it has the replicas that its files require."""
     _drop(txn, keys.misplaced(block))
     _enqueue(txn, block, record)
@@ -59,7 +59,7 @@ def _enqueue(txn: Txn, block: BlockId, record: BlockRecord) -> None:
         txn.put(keys.unsettled(len(record.nodes), block), records.encode(txn.number))
 
 
-def find_mark(txn: ReadTxn, block: BlockId, record: BlockRecord) -> bytes | None:
+def find_queue_entry(txn: ReadTxn, block: BlockId, record: BlockRecord) -> bytes | None:
     """Return the value of a block's repair queue entry, or None if it is not queued.
 
     The value changes each time the block is queued. If both it and the record are unchanged in a later transaction,

@@ -98,7 +98,7 @@ def find(txn: ReadTxn, path: TreePath, *, follow: bool = True) -> Attr:
     return attr
 
 
-class Neighbours:
+class CachingResolver:
     """Resolves many paths in one transaction, caching the directory of the previous path."""
 
     def __init__(self, txn: ReadTxn) -> None:

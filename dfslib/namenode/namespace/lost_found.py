@@ -60,7 +60,7 @@ def adopt(txn: Txn, found: FoundBlock, now_ns: int) -> bool:
     return True
 
 
-def give_name(txn: Txn, ino: InodeId, now_ns: int) -> None:
+def link_lost_inode(txn: Txn, ino: InodeId, now_ns: int) -> None:
     """Link an inode as `/lost+found/inode-NUMBER`, to replace a directory entry that was overwritten."""
     lost_found, attr = _make_directory(txn, [LOST_FOUND], now_ns), records.get_attr(txn, ino)
     name = next(one for one in numbered(b"inode-%d" % ino) if records.get_dentry(txn, lost_found, one) is None)

@@ -38,7 +38,7 @@ _encode: Final = msgspec.msgpack.Encoder().encode
 _decode: Final = msgspec.msgpack.Decoder(TokenRecord).decode
 
 
-def are_demanded(txn: ReadTxn) -> bool:
+def are_required(txn: ReadTxn) -> bool:
     """Return whether clients need a token, which is so once any token has been created."""
     return txn.get(_REQUIRED) is not None
 

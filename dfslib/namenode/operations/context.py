@@ -9,7 +9,7 @@ import msgspec
 
 from dfslib.model import InodeId
 from dfslib.namenode.metadata.engine import ReadTxn
-from dfslib.namenode.operations.asked import Identity
+from dfslib.namenode.operations.fingerprints import Identity
 from dfslib.namenode.operations.learned import Learned
 from dfslib.namenode.operations.principal import ANYBODY, Principal
 

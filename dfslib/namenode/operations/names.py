@@ -14,7 +14,7 @@ from dfslib.namenode.namespace.rename import Name, exchange, rename
 from dfslib.namenode.namespace.unlink import detach, rmdir, unlink
 from dfslib.namenode.operations.operation import Done, Operation
 from dfslib.namenode.operations.places import Inode, Named, Place, followed, name_itself
-from dfslib.namenode.operations.targets import AskedPath
+from dfslib.namenode.operations.targets import RequestPath
 
 
 class Create(Operation, frozen=True):
@@ -36,7 +36,7 @@ class Create(Operation, frozen=True):
 class MakeDirectories(Operation, frozen=True):
     """Create a directory and its missing ancestors (mkdir -p). Raises Exists if the path is not a directory."""
 
-    target: AskedPath
+    target: RequestPath
     mode: int
 
     def run(self, txn: Txn, now_ns: int) -> Done:
@@ -51,7 +51,7 @@ class MakeDirectories(Operation, frozen=True):
         return Done(found)
 
 
-class What(enum.Enum):
+class RemovalKind(enum.Enum):
     """The kinds of entry that `Remove` may remove."""
 
     FILE = enum.auto()
@@ -65,16 +65,18 @@ class Remove(Operation, frozen=True):
     """Remove an entry. Raises NotFound, IsADirectory, NotADirectory, NotEmpty, InvalidArgument for the root."""
 
     place: Place
-    what: What
+    what: RemovalKind
 
     def run(self, txn: Txn, now_ns: int) -> Done:
-        if self.what is What.FILE and isinstance(self.place, Named):  # no path to resolve
+        if self.what is RemovalKind.FILE and isinstance(self.place, Named):  # no path to resolve
             unlink(txn, self.place.parent, self.place.name, now_ns)
             return Done(None)
         parent, name, attr = self.place.entry(txn)
-        if self.what is What.TREE:
+        if self.what is RemovalKind.TREE:
             detach(txn, parent, name, now_ns)
-        elif self.what is What.EMPTY_DIRECTORY or (self.what is What.EITHER and attr is not None and attr.is_dir):
+        elif self.what is RemovalKind.EMPTY_DIRECTORY or (
+            self.what is RemovalKind.EITHER and attr is not None and attr.is_dir
+        ):
             rmdir(txn, parent, name, now_ns)
         else:
             unlink(txn, parent, name, now_ns)

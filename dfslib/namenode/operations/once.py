@@ -16,7 +16,7 @@ from dfslib.errors import InvalidArgument
 from dfslib.model import Attr
 from dfslib.namenode.metadata.engine import ReadTxn, Txn, prefix_end
 from dfslib.namenode.namespace import keys, records
-from dfslib.namenode.operations.asked import Asked, Identity
+from dfslib.namenode.operations.fingerprints import Fingerprint, Identity
 from dfslib.namenode.operations.operation import Done
 
 _ID_MAX: Final = 64
@@ -25,11 +25,11 @@ KEEP_S: Final = 600.0
 
 
 class Remembered(NamedTuple):
-    """The stored result of a request. `asked` is None if the request had no fingerprint."""
+    """The stored result of a request. `fingerprint` is None if the request had none."""
 
     attr: Attr | None
     created: bool = False
-    asked: Asked | None = None
+    fingerprint: Fingerprint | None = None
 
     @property
     def done(self) -> Done:
@@ -70,11 +70,11 @@ def once(txn: Txn, identity: Identity | None, fn: Callable[[], Done], stamp: Cal
     if identity is None:
         return fn(), False
     if (before := find_remembered(txn, identity.id)) is not None:
-        identity.check(before.asked)
+        identity.check(before.fingerprint)
         return before.done, True
     earlier = _find_earlier(txn, identity)
     done = fn() if earlier is None else earlier
-    _remember(txn, identity.id, _encode(Remembered(*done, identity.asked)), stamp())
+    _remember(txn, identity.id, _encode(Remembered(*done, identity.fingerprint)), stamp())
     return done, earlier is not None
 
 

@@ -17,7 +17,7 @@ from dfslib.namenode.metadata.engine import ReadTxn
 from dfslib.namenode.namespace import records
 from dfslib.namenode.namespace.exports import require_entries
 from dfslib.namenode.namespace.lookup import Location, TreePath, resolve
-from dfslib.namenode.operations.targets import AskedPath, naming
+from dfslib.namenode.operations.targets import RequestPath, naming
 
 
 class Place(Protocol):
@@ -94,8 +94,8 @@ class Named(msgspec.Struct, frozen=True):
 class ByPath(msgspec.Struct, frozen=True):
     """A `Place` or `Inode` reference by path. `look` is one of this module's resolver functions, such as `followed`."""
 
-    target: AskedPath
-    look: Callable[[ReadTxn, AskedPath], Location]
+    target: RequestPath
+    look: Callable[[ReadTxn, RequestPath], Location]
 
     @property
     def must_be_dir(self) -> bool:
@@ -117,17 +117,17 @@ class ByPath(msgspec.Struct, frozen=True):
         return attr
 
 
-def followed(txn: ReadTxn, target: AskedPath) -> Location:
+def followed(txn: ReadTxn, target: RequestPath) -> Location:
     """Resolve a path, following all symbolic links including the last."""
     return resolve(txn, target.path)
 
 
-def unfollowed(txn: ReadTxn, target: AskedPath) -> Location:
+def unfollowed(txn: ReadTxn, target: RequestPath) -> Location:
     """Resolve a path without following a final symbolic link, unless the path ends in a slash."""
     return resolve(txn, target.path, follow=False)
 
 
-def entry_itself(txn: ReadTxn, target: AskedPath) -> Location:
+def entry_itself(txn: ReadTxn, target: RequestPath) -> Location:
     """Resolve an existing entry, never following a final symbolic link. A trailing slash requires a real directory."""
     location = name_itself(txn, target)
     if location.attr is None:
@@ -137,12 +137,12 @@ def entry_itself(txn: ReadTxn, target: AskedPath) -> Location:
     return location
 
 
-def name_itself(txn: ReadTxn, target: AskedPath) -> Location:
+def name_itself(txn: ReadTxn, target: RequestPath) -> Location:
     """Resolve the target of a mkdir or rename, ignoring a trailing slash and not following a final symbolic link."""
     return resolve(txn, TreePath(target.path.names), follow=False)
 
 
-def new_link(txn: ReadTxn, target: AskedPath) -> Location:
+def new_link(txn: ReadTxn, target: RequestPath) -> Location:
     """Resolve the path of a new link. Raises NotFound if it is missing and ends in a slash, as only directories may."""
     location = unfollowed(txn, target)
     if location.attr is None and target.path.must_be_dir:
@@ -150,7 +150,7 @@ def new_link(txn: ReadTxn, target: AskedPath) -> Location:
     return location
 
 
-def file_or_new(txn: ReadTxn, target: AskedPath) -> Location:
+def file_or_new(txn: ReadTxn, target: RequestPath) -> Location:
     """Resolve the path of a file to write. If it does not exist, the path must be valid for a new file."""
     location = followed(txn, target)
     if location.attr is None:
@@ -158,7 +158,7 @@ def file_or_new(txn: ReadTxn, target: AskedPath) -> Location:
     return location
 
 
-def check_new_file(target: AskedPath) -> None:
+def check_new_file(target: RequestPath) -> None:
     """Raise IsADirectory if the path is the root or ends in a slash or '..', so that no file can be created there."""
     if target.path.must_be_dir or not target.path.names or target.path.names[-1] == b"..":
         raise IsADirectory

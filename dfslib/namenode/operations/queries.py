@@ -66,7 +66,7 @@ class ReadDirectory(Query[Page], frozen=True):
         return Page(found[: self.limit], len(found) > self.limit)
 
 
-class Whereabouts(NamedTuple):
+class BlockLocations(NamedTuple):
     """The locations of blocks: the datanodes that hold each, or a deferred block's data (b"" if it did not fit)."""
 
     holders: dict[BlockId, list[NodeId]]
@@ -78,7 +78,7 @@ class FoundLayout(NamedTuple):
 
     attr: Attr
     extents: list[Extent] | None
-    where: Whereabouts
+    where: BlockLocations
 
 
 class ReadLayout(Query[FoundLayout], frozen=True):
@@ -119,45 +119,47 @@ class OpenFile(Query[FoundLayout], frozen=True):
             raise NotFound("the file was removed")
         require_whole(txn, attr)
         if attr.size > self.size_max:
-            return FoundLayout(attr, None, Whereabouts({}, {}))
+            return FoundLayout(attr, None, BlockLocations({}, {}))
         return _layout(txn, attr, 0, attr.size, self.limit)
 
 
-class ReadFiles(Query[dict[InodeId, tuple[list[Extent], Whereabouts]]], frozen=True):
+class ReadFiles(Query[dict[InodeId, tuple[list[Extent], BlockLocations]]], frozen=True):
     """Return the extents and block locations of several files, omitting files with more than `limit` extents."""
 
     files: Sequence[InodeId]
     limit: int
-    room: int = _DEFERRED_WITH_LAYOUT
+    deferred_bytes_max: int = _DEFERRED_WITH_LAYOUT
     """The most deferred data to include, in bytes."""
 
-    def read(self, txn: ReadTxn) -> dict[InodeId, tuple[list[Extent], Whereabouts]]:
+    def read(self, txn: ReadTxn) -> dict[InodeId, tuple[list[Extent], BlockLocations]]:
         found = {}
-        room = self.room
+        deferred_bytes_max = self.deferred_bytes_max
         for ino in self.files:
             if (extents := records.few_extents(txn, ino, self.limit)) is not None:
-                found[ino] = extents, whereabouts(txn, extents, room)
-                room -= sum(map(len, found[ino][1].deferred.values()))
+                found[ino] = extents, locate_blocks(txn, extents, deferred_bytes_max)
+                deferred_bytes_max -= sum(map(len, found[ino][1].deferred.values()))
         return found
 
 
 def _layout(txn: ReadTxn, attr: Attr, start: int, end: int, limit: int) -> FoundLayout:
     extents, rest = read_some(txn, attr.ino, start, end, limit) if end > start else ([], None)
     if rest is not None:
-        return FoundLayout(attr, None, Whereabouts({}, {}))
-    return FoundLayout(attr, extents, whereabouts(txn, extents))
+        return FoundLayout(attr, None, BlockLocations({}, {}))
+    return FoundLayout(attr, extents, locate_blocks(txn, extents))
 
 
-def whereabouts(txn: ReadTxn, extents: Sequence[Extent], room: int = _DEFERRED_WITH_LAYOUT) -> Whereabouts:
-    """Return the locations of the extents' blocks, including up to `room` bytes of deferred data."""
-    found = Whereabouts({}, {})
+def locate_blocks(
+    txn: ReadTxn, extents: Sequence[Extent], deferred_bytes_max: int = _DEFERRED_WITH_LAYOUT
+) -> BlockLocations:
+    """Return the locations of the extents' blocks, including up to `deferred_bytes_max` bytes of deferred data."""
+    found = BlockLocations({}, {})
     for block in dict.fromkeys(extent.block for extent in extents):
         record = records.used_block(txn, block)
         if not record.deferred:
             found.holders[block] = list(record.nodes)
-        elif record.size <= room:
+        elif record.size <= deferred_bytes_max:
             found.deferred[block] = find_deferred(txn, block) or b""
-            room -= record.size
+            deferred_bytes_max -= record.size
         else:
             found.deferred[block] = b""
     return found

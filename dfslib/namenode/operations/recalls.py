@@ -9,7 +9,7 @@ from dfslib.model import InodeId
 from dfslib.namenode.metadata.engine import Txn
 from dfslib.namenode.operations.learned import Name
 
-Told = InodeId | Name
+Leased = InodeId | Name
 """What a read lease covers: a file, or a directory entry."""
 
 
@@ -22,7 +22,7 @@ class Change:
 
     def __init__(self, by: object) -> None:
         self.by = by
-        self.noted: set[Told] = set()
+        self.noted: set[Leased] = set()
         self.was_held = False
 
 
@@ -32,7 +32,7 @@ class Held(Exception):
     `holders` maps session ids to their conflicting read leases. `directories` are delegated to other mounts.
     """
 
-    def __init__(self, holders: Mapping[str, Sequence[Told]], directories: Sequence[InodeId] = ()) -> None:
+    def __init__(self, holders: Mapping[str, Sequence[Leased]], directories: Sequence[InodeId] = ()) -> None:
         super().__init__("the change conflicts with leases of other mounts")
         self.holders = holders
         self.directories = directories

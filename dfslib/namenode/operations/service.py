@@ -196,7 +196,7 @@ class Service:
                 self._engine.read(authorise)
             if context.identity is None or (before := self.remembered(context)) is None:
                 raise
-            context.identity.check(before.asked)
+            context.identity.check(before.fingerprint)
             return Outcome(before.done, True, [])
 
     def transact(self, run: Callable[[Txn], T], by: object = None) -> Awaitable[T]:

@@ -9,7 +9,7 @@ from dfslib.namenode.namespace.lookup import TreePath
 from dfslib.wire.paths import display, split_path
 
 
-class AskedPath(NamedTuple):
+class RequestPath(NamedTuple):
     """A requested path, both parsed and as text for error messages."""
 
     path: TreePath
@@ -20,12 +20,12 @@ class AskedPath(NamedTuple):
         return b"/" + b"/".join(self.path.names)
 
 
-def parse_target(encoded: str) -> AskedPath:
+def parse_target(encoded: str) -> RequestPath:
     """Parse a percent-encoded path. Raises InvalidArgument, NameTooLong."""
     text = "/" + display(encoded).lstrip("/")
     with naming(text):
         names, must_be_dir = split_path(encoded)
-        return AskedPath(TreePath(names, must_be_dir), text)
+        return RequestPath(TreePath(names, must_be_dir), text)
 
 
 class naming:  # noqa: N801 - as contextlib.suppress

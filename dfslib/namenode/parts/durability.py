@@ -45,7 +45,7 @@ class Durability:
         self.feed.resume()
 
         def after_open() -> None:
-            context.stamps.go_on_from(engine.read(lambda txn: last_stamp(txn, clock.wall_ns())))
+            context.stamps.advance_past(engine.read(lambda txn: last_stamp(txn, clock.wall_ns())))
             record = engine.read(records.get_cluster)
             assert record is not None
             journal.keep(record.cluster_id, record.epoch, record.format, engine.history)

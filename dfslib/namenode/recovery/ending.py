@@ -12,7 +12,7 @@ from dfslib.namenode.recovery.cluster import Cluster, State
 from dfslib.namenode.recovery.gate import Gate
 from dfslib.namenode.recovery.restoring import mark
 from dfslib.runtime.logs import event
-from dfslib.runtime.serving import StartAgain
+from dfslib.runtime.serving import RestartProcess
 
 log = logging.getLogger("dfs.checkpoint")
 
@@ -56,11 +56,11 @@ class Ending:
             self._loop.call_soon_threadsafe(self._failed.set)
 
     async def wait(self) -> None:
-        """Return never; where this metadata must not be served any more, raise StartAgain, and what kept it from being
-        opened, where it was checked first. Raises InputOutput where nothing can be committed any more.
+        """Return never; where this metadata must not be served any more, raise RestartProcess, and what kept it from
+        being opened, where it was checked first. Raises InputOutput where nothing can be committed any more.
 
-        What the process has in memory is out of date as well. The store is set aside and filled anew at the start,
-        so that all that was acknowledged until the end is in the file.
+        What the process has in memory is out of date as well. The store is set aside and filled anew at the start, so
+        that all that was acknowledged until the end is in the file.
         """
         self._loop = asyncio.get_running_loop()
         if self._error is not None:
@@ -78,8 +78,8 @@ class Ending:
         if damaged.done():
             self._cluster.state = State.WAITING
             self._cluster.detail = f"the metadata is damaged, and is restored: {damaged.result()}"
-            raise StartAgain(self._cluster.detail)
+            raise RestartProcess(self._cluster.detail)
         detail = self._cluster.detail
         log.critical(event("metadata is out of date", reason=detail, action="the namenode starts again"))
         await mark(self._engine, self._cluster.id, set_aside=True)
-        raise StartAgain(detail)
+        raise RestartProcess(detail)

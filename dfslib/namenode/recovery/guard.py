@@ -32,7 +32,7 @@ from dfslib.namenode.store.local_log import LOG
 from dfslib.namenode.store.marker import NO_COMMIT, Marker, SetAside, read_marker, write_marker
 from dfslib.namenode.store.quarantine import PREFIX, set_aside
 from dfslib.namenode.store.store_check import Verdict, check_store
-from dfslib.runtime.disk import NO_ROOM
+from dfslib.runtime.disk import NO_SPACE
 from dfslib.runtime.logs import event
 from dfslib.runtime.ports import Ports
 
@@ -456,7 +456,7 @@ class Guard:
         try:
             write_marker(self._folder, marker, self._disk)
         except OSError as error:
-            if error.errno not in NO_ROOM or not self._marker.begun:
+            if error.errno not in NO_SPACE or not self._marker.begun:
                 raise
             if self._is_saved:
                 log.warning(event("what is known of the metadata is not noted", reason=error, action="going on"))

@@ -43,7 +43,7 @@ from dfslib.namenode.store.checkpoint_format import FileName, Header, name_of
 from dfslib.runtime.clocks import Clock, format_utc
 from dfslib.runtime.disk import Disk
 from dfslib.runtime.logs import event
-from dfslib.runtime.serving import StartAgain
+from dfslib.runtime.serving import RestartProcess
 from dfslib.transfer.peer_session import PeerSession
 from dfslib.version import FORMAT_VERSION
 
@@ -112,7 +112,7 @@ class Keeper:
 
     async def load(self) -> None:
         """Open the store, if it may be opened at once and has a cluster; empty it, if it is not whole. Raises
-        Unavailable for a store of a newer format, OSError where what is out of date cannot be set aside, StartAgain
+        Unavailable for a store of a newer format, OSError where what is out of date cannot be set aside, RestartProcess
         where other namenodes have to give what is missing here."""
         try:
             if await self._gate.admit():
@@ -125,7 +125,9 @@ class Keeper:
     async def _load(self) -> None:
         if self._gate.remnant is not None:
             if self._has_others:  # the others have all of it, and datanodes' copies are older
-                raise StartAgain(f"the metadata is to be taken from the other namenodes: {self._gate.remnant.reason}")
+                raise RestartProcess(
+                    f"the metadata is to be taken from the other namenodes: {self._gate.remnant.reason}"
+                )
             await mark(self._engine, self._gate.remnant.cluster_id)
         unwhole = self._engine.read(unfinished)
         if unwhole is not None:
@@ -281,7 +283,7 @@ class Keeper:
         try:
             self._gate.open()
             await self._load()
-        except (DfsError, OSError, StartAgain) as error:
+        except (DfsError, OSError, RestartProcess) as error:
             self.ending.cannot_open(error)
         return 0.0
 

@@ -17,7 +17,7 @@ from typing import Final
 from dfslib.model import InodeId
 from dfslib.namenode.metadata.engine import CHECKSUMS, DamagedMetadata, MetadataEngine, ReadTxn, Txn
 from dfslib.namenode.namespace.check import check, missing_names
-from dfslib.namenode.namespace.lost_found import give_name
+from dfslib.namenode.namespace.lost_found import link_lost_inode
 from dfslib.namenode.store.store_check import UNREADABLE_RECORD
 from dfslib.runtime.logs import event
 
@@ -66,7 +66,7 @@ def _nameless(txn: ReadTxn) -> list[InodeId]:
 def _give_names(inodes: list[InodeId], now_ns: int, txn: Txn) -> None:
     with _among_any_records():
         for ino in inodes:
-            give_name(txn, ino, now_ns)
+            link_lost_inode(txn, ino, now_ns)
 
 
 def _require_invariants(txn: ReadTxn) -> None:

@@ -22,7 +22,7 @@ from dfslib.namenode.recovery.log_queue import Gap, LogQueue, position_of
 from dfslib.namenode.recovery.recent import Followed, Recent, Written, commit_in, read_written
 from dfslib.runtime.executor import Executor
 from dfslib.runtime.logs import event
-from dfslib.runtime.patience import Patience
+from dfslib.runtime.reusable_timeout import ReusableTimeout
 from dfslib.runtime.tasks import for_each, staying_cancelled
 from dfslib.transfer.log_connection import LogConnection, open_log
 from dfslib.transfer.peer_session import PeerSession
@@ -85,7 +85,7 @@ class SecondLog:
         """The last commit that a datanode has, with all before it."""
         self._end_of_patience: asyncio.TimerHandle | None = None
         self._more = asyncio.Event()
-        self._idle = Patience()
+        self._idle = ReusableTimeout()
         self.node: NodeId | None = None
 
     @property

@@ -212,7 +212,7 @@ class Looking:
     def _read_blocks(self, blocks: Iterable[BlockId], present: Present, txn: ReadTxn) -> list[_Seen]:
         found = [(block, records.find_block(txn, block)) for block in blocks]
         return [
-            _Seen(record, holders.find_mark(txn, block, record), self._state(txn, block, record, present))
+            _Seen(record, holders.find_queue_entry(txn, block, record), self._state(txn, block, record, present))
             for block, record in found
             if record and record.wants_copies
         ]
@@ -270,7 +270,7 @@ class Looking:
             block = keys.last_number(key)
             record = records.find_block(txn, block)
             if record is not None and record.wants_copies:
-                mark = holders.find_mark(txn, block, record)
+                mark = holders.find_queue_entry(txn, block, record)
                 if one is self._urgent:
                     skipped = len(present.alive.intersection(record.nodes)) > 1
                 elif one is self._held and mark is not None:
@@ -339,7 +339,7 @@ def settle(findings: Sequence[Finding], alive: frozenset[NodeId], txn: Txn) -> l
     drops: list[Drop] = []
     for finding in findings:
         block, record = finding.block, finding.record
-        if records.find_block(txn, block) != record or holders.find_mark(txn, block, record) != finding.mark:
+        if records.find_block(txn, block) != record or holders.find_queue_entry(txn, block, record) != finding.mark:
             continue
         if finding.nodes != record.nodes:
             there = alive if finding.shown is None else alive & finding.shown

@@ -158,7 +158,7 @@ def _survey_block(txn: Txn, key: bytes, value: bytes, index: IndexRecord) -> Non
     if record.wants_copies:
         wanted = wanted_copies(txn, block, index.replication)
         if lacking(record.nodes, wanted, index.nodes) or is_crowded(record.nodes, wanted, index.domains):
-            holders.look_at(txn, block, record)
+            holders.queue_for_repair(txn, block, record)
 
 
 def _is_valid_index_key(txn: ReadTxn, key: bytes) -> bool:
@@ -167,7 +167,7 @@ def _is_valid_index_key(txn: ReadTxn, key: bytes) -> bool:
     if record is None:
         return False
     if key.startswith(keys.MISPLACED):
-        return record.wants_copies and holders.find_mark(txn, keys.last_number(key), record) is None
+        return record.wants_copies and holders.find_queue_entry(txn, keys.last_number(key), record) is None
     if key.startswith(keys.UNSETTLED):
         return record.wants_copies and key == keys.unsettled(len(record.nodes), keys.last_number(key))
     return keys.owner(key) in map(keys.node_number, record.nodes)
@@ -181,7 +181,7 @@ def _mark_recopied(txn: Txn) -> bool:
     ino, first = InodeId(found[0]), found[1]
     chunks = list(islice(records.scan_chunks(txn, ino, first), _RECOPIED_CHUNKS))
     for block in {extent.block for _, extents in chunks for extent in extents}:
-        holders.look_at(txn, block, records.used_block(txn, block))
+        holders.queue_for_repair(txn, block, records.used_block(txn, block))
     if len(chunks) == _RECOPIED_CHUNKS:
         records.put_state(txn, keys.recopied(ino), chunks[-1][0] + 1)
     else:

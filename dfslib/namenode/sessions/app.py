@@ -33,13 +33,13 @@ from dfslib.namenode.sessions.mounts import mounts_of
 from dfslib.namenode.sessions.requests import Requests
 from dfslib.namenode.sessions.session import LEAVE_S, Session
 from dfslib.namenode.sessions.table import Sessions, seen_by
-from dfslib.runtime.audit import NOBODY_KNOWN, audit
+from dfslib.runtime.audit import ANONYMOUS, audit
 from dfslib.runtime.clocks import Clock
 from dfslib.runtime.logs import event
 from dfslib.runtime.tasks import Tasks
 from dfslib.transfer.answers import answer_json
 from dfslib.wire import routes
-from dfslib.wire.answers import told_in
+from dfslib.wire.answers import attrs_in
 from dfslib.wire.api import allowed
 from dfslib.wire.session import (
     FRAME_MAX,
@@ -249,7 +249,7 @@ class SessionRoutes:
                 session.send(Failure(seq, error.code, error.message))
             return
         if result is not None:
-            directories = (attr.ino for attr in told_in(result) if attr.is_dir)
+            directories = (attr.ino for attr in attrs_in(result) if attr.is_dir)
             if others := self._sessions.delegations.held_by_others(session, directories):
                 self._put_off(session, request, others)
                 return
@@ -327,7 +327,7 @@ def _tell(session: Session, request: Request, error: DfsError) -> None:
         operation = request.operation
         told = event(
             "refused",
-            who=session.who.token or NOBODY_KNOWN,
+            who=session.who.token or ANONYMOUS,
             operation=type(operation).__name__,
             inode=getattr(operation, "parent", getattr(operation, "ino", "")),
             name=repr(getattr(operation, "name", b"")[:NAME_MAX])[2:-1],

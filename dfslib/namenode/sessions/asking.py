@@ -9,8 +9,8 @@ from typing import NamedTuple
 from dfslib.errors import BlockGone
 from dfslib.model import BlockId, InodeId
 from dfslib.namenode.metadata.engine import ReadTxn
-from dfslib.namenode.operations.asked import Identity
 from dfslib.namenode.operations.context import Context
+from dfslib.namenode.operations.fingerprints import Identity
 from dfslib.namenode.sessions.session import Session
 
 

@@ -16,7 +16,7 @@ from dfslib.namenode.blocks.deferral import Deferral
 from dfslib.namenode.metadata.engine import MetadataEngine, ReadTxn, Txn
 from dfslib.namenode.namespace import keys, records
 from dfslib.namenode.namespace.lookup import is_in_tree
-from dfslib.namenode.operations.requested import followed
+from dfslib.namenode.operations.mount_requests import followed
 from dfslib.namenode.operations.service import Service
 from dfslib.namenode.sessions.asking import Asking
 from dfslib.namenode.sessions.session import Session

@@ -19,7 +19,7 @@ from dfslib.model import InodeId
 from dfslib.namenode.metadata.engine import Txn
 from dfslib.namenode.namespace import keys
 from dfslib.namenode.operations.learned import Name
-from dfslib.namenode.operations.recalls import Change, Held, Told
+from dfslib.namenode.operations.recalls import Change, Held, Leased
 from dfslib.namenode.sessions.delegations import Delegations
 from dfslib.namenode.sessions.session import Session
 from dfslib.runtime.executor import Executor
@@ -46,9 +46,9 @@ class Leaves:
         self._monotonic = monotonic
         self._is_late = is_late
         self._lock = executor.lock()
-        self._changing: dict[Told, int] = {}
+        self._changing: dict[Leased, int] = {}
         """By how many requests."""
-        self._free: dict[Told, set[str]] = {}
+        self._free: dict[Leased, set[str]] = {}
         """By which sessions, of those, it was given back."""
 
     def require_free(self, txn: Txn, change: Change) -> None:
@@ -92,7 +92,7 @@ class Leaves:
                 for one in kept:
                     self._free.setdefault(one, set()).add(session_id)
 
-    async def _recall(self, session_id: str, kept: Iterable[Told]) -> None:
+    async def _recall(self, session_id: str, kept: Iterable[Leased]) -> None:
         if (session := self._sessions.get(session_id)) is None:
             return
         if not await session.give_back(*_sorted_out(kept), max(0.0, session.relies_until_s - self._monotonic())):
@@ -106,7 +106,7 @@ class Leaves:
         else:
             self._forget(change.noted)
 
-    def _forget(self, changed: Iterable[Told]) -> None:
+    def _forget(self, changed: Iterable[Leased]) -> None:
         with self._lock:
             for one in changed:
                 if self._changing[one] > 1:
@@ -139,7 +139,7 @@ class Leaves:
         """A session is going to be answered this, in the step in which it was looked up: of files, of a name, of names
         of a directory."""
         if session.may_rely and self._changing:
-            changing: list[Told] = [one for one in files if one in self._changing]
+            changing: list[Leased] = [one for one in files if one in self._changing]
             if name is not None and name in self._changing:
                 changing.append(name)
             if directory is not None:
@@ -149,7 +149,7 @@ class Leaves:
                 session.send(Recall(0, *_sorted_out(changing)))
 
 
-def _touched(txn: Txn) -> Iterator[tuple[Told, bool]]:
+def _touched(txn: Txn) -> Iterator[tuple[Leased, bool]]:
     """What a mount may rely on of that which the transaction has written; True with a name that was not there."""
     for key in txn.writes:
         kind = key[:1]
@@ -161,7 +161,7 @@ def _touched(txn: Txn) -> Iterator[tuple[Told, bool]]:
             yield (keys.parent_of(key), keys.name_of(key)), txn.before(key) is None
 
 
-def _sorted_out(told: Iterable[Told]) -> tuple[list[InodeId], list[Name]]:
+def _sorted_out(told: Iterable[Leased]) -> tuple[list[InodeId], list[Name]]:
     files: list[InodeId] = []
     names: list[Name] = []
     for one in told:

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from typing import Final, NamedTuple
 
 from dfslib.model import Attr, BlockId, Extent, NodeId
-from dfslib.namenode.operations.queries import Whereabouts
+from dfslib.namenode.operations.queries import BlockLocations
 from dfslib.wire import session as wire
 
 _EXTENT_BYTES_MIN: Final = 16
@@ -17,7 +17,7 @@ class LayoutStep(NamedTuple):
     """Extents in order. `passes`: one for each, or none. The bytes of deferred blocks are not told."""
 
     extents: list[Extent]
-    where: Whereabouts
+    where: BlockLocations
     passes: Sequence[str]
 
 

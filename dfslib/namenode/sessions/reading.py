@@ -16,7 +16,7 @@ from dfslib.namenode.access.permissions import SEARCH, WRITE, may, may_go_on_rea
 from dfslib.namenode.files.entries import Entries
 from dfslib.namenode.metadata.engine import ReadTxn
 from dfslib.namenode.namespace import records
-from dfslib.namenode.namespace.deferred import only
+from dfslib.namenode.namespace.deferred import mask_data
 from dfslib.namenode.operations.operation import Query
 from dfslib.namenode.operations.places import ByNumber, Named
 from dfslib.namenode.operations.principal import Principal
@@ -30,7 +30,7 @@ from dfslib.namenode.operations.queries import (
     ReadDirectory,
     ReadFiles,
     ReadLayout,
-    whereabouts,
+    locate_blocks,
 )
 from dfslib.namenode.operations.service import Service
 from dfslib.namenode.sessions.long_layouts import LayoutStep, LongLayout
@@ -175,7 +175,7 @@ class Reading:
             return deferred, []
         if not may_go_on_reading(session.who.user, attr):
             return dict.fromkeys(deferred, b""), [""] * len(extents)
-        seen = {block: data and only(data, block, extents) for block, data in deferred.items()}
+        seen = {block: data and mask_data(data, block, extents) for block, data in deferred.items()}
         return seen, [
             "" if one.block in deferred else self._part(one.block, one.block_offset, one.block_offset + one.length)
             for one in extents
@@ -189,7 +189,7 @@ class Reading:
         span = range(request.start, request.end)
 
         def told(txn: ReadTxn, some: list[Extent]) -> LayoutStep:
-            where = whereabouts(txn, some, room=0)
+            where = locate_blocks(txn, some, deferred_bytes_max=0)
             _, passes = self._narrowed(session, records.get_attr(txn, request.ino), some, where.deferred)
             return LayoutStep(some, where, passes)
 

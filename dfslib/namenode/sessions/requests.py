@@ -13,9 +13,9 @@ from dfslib.model import Attr, FileType, InodeId
 from dfslib.namenode.access.receipts import Receipts
 from dfslib.namenode.operations import attributes
 from dfslib.namenode.operations.contents import Punch
+from dfslib.namenode.operations.mount_requests import operation_of
 from dfslib.namenode.operations.operation import Operation
 from dfslib.namenode.operations.places import ByNumber, Named
-from dfslib.namenode.operations.requested import operation_of
 from dfslib.namenode.operations.service import Service
 from dfslib.namenode.sessions.asking import Asking, Fence
 from dfslib.namenode.sessions.delegated import Delegated

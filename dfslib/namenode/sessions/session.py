@@ -18,7 +18,7 @@ from dfslib.namenode.namespace import keys, records
 from dfslib.namenode.operations.context import Context
 from dfslib.namenode.operations.learned import Learned, Name
 from dfslib.namenode.operations.principal import ANYBODY, Principal
-from dfslib.namenode.operations.recalls import Told
+from dfslib.namenode.operations.recalls import Leased
 from dfslib.namenode.sessions.connection import Connection
 from dfslib.runtime.clock_offset import ClockOffset
 from dfslib.wire.session import Answer, Attributes, Failure, Invalidate, Nodes, Recall, Waiting, encode
@@ -247,7 +247,7 @@ class Session:
             if not recall.done():
                 recall.set_result(True)
 
-    def relies_on(self, told: Told, *, is_new: bool) -> bool:
+    def relies_on(self, told: Leased, *, is_new: bool) -> bool:
         """Whether it may, on what a file is, or where a name leads; `is_new`: or that it is not there."""
         if self._told_before:
             return True

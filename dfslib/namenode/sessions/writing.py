@@ -16,10 +16,10 @@ from dfslib.namenode.files.pack import Packer
 from dfslib.namenode.namespace.content import Range
 from dfslib.namenode.operations.contents import CopyRange, Deferred, NotDeferred
 from dfslib.namenode.operations.context import Context
+from dfslib.namenode.operations.mount_requests import placed, require_pieces, write_of
 from dfslib.namenode.operations.operation import Done
 from dfslib.namenode.operations.places import ByNumber
 from dfslib.namenode.operations.queries import FindUsable
-from dfslib.namenode.operations.requested import placed, require_pieces, write_of
 from dfslib.namenode.operations.service import Service
 from dfslib.namenode.sessions.asking import Asking, Fence
 from dfslib.namenode.sessions.session import Session

@@ -24,7 +24,7 @@ import lmdb
 from dfslib.errors import NoSpace
 from dfslib.namenode.store.lmdb_txn import LmdbTxn
 from dfslib.namenode.store.reader import Reader
-from dfslib.runtime.disk import NO_ROOM, Disk
+from dfslib.runtime.disk import NO_SPACE, Disk
 from dfslib.runtime.executor import Executor
 from dfslib.wire.frames import frame, read_frames
 
@@ -180,7 +180,7 @@ class _Fixing:
         self.wait()
         if self._error is not None:
             self.release()
-            if isinstance(self._error, OSError) and self._error.errno in NO_ROOM:
+            if isinstance(self._error, OSError) and self._error.errno in NO_SPACE:
                 raise NoSpace("the namenode's disk is full") from self._error
             raise self._error
 

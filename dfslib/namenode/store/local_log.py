@@ -28,7 +28,7 @@ from dfslib.namenode.metadata.engine import DamagedMetadata, ReadTxn, Writes
 from dfslib.namenode.metadata.history import Lineage
 from dfslib.namenode.metadata.lineage import LINEAGE, decode_lineage, lineage_of
 from dfslib.namenode.store.memtable import EMPTY, Memtable
-from dfslib.runtime.disk import NO_ROOM, Disk, write_at
+from dfslib.runtime.disk import NO_SPACE, Disk, write_at
 from dfslib.runtime.logs import event
 from dfslib.wire.frames import frame, read_frames
 
@@ -109,7 +109,7 @@ class LocalLog:
         try:
             self._disk.replace_file(self._path, head.ljust(_FILE_BYTES, b"\0"), private=True)
         except OSError as error:
-            if error.errno not in NO_ROOM:
+            if error.errno not in NO_SPACE:
                 raise
             self._is_refused = True
             return
@@ -176,7 +176,7 @@ def sync_log(folder: Path, disk: Disk) -> None:
         try:
             disk.replace_file(path, data, private=True)
         except OSError as error:
-            if error.errno not in NO_ROOM:
+            if error.errno not in NO_SPACE:
                 raise
             log.warning(event("going on without that write", reason=error))
     disk.sync_directory(folder)  # an earlier start may have ended while it replaced the file

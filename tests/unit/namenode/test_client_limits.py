@@ -13,7 +13,7 @@ from hypothesis import strategies as st
 from dfslib.errors import LimitReached
 from dfslib.namenode.access.limits import BYTES, REQUESTS, SESSIONS, Limits
 from dfslib.namenode.sessions.session import Session
-from dfslib.runtime.rates import Rate, payer_at
+from dfslib.runtime.rates import Rate, rate_limit_key
 from tests.deadline import DEADLINE_S
 
 
@@ -179,4 +179,4 @@ def test_the_log_has_a_line_a_minute_for_each(caplog: pytest.LogCaptureFixture) 
     ],
 )
 def test_a_network_of_ipv6_is_one_client(address: str, payer: str) -> None:
-    assert payer_at(address) == payer
+    assert rate_limit_key(address) == payer

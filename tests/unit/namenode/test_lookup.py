@@ -13,7 +13,7 @@ from dfslib.model import ROOT, SYMLINKS_MAX, Attr, FileType, InodeId
 from dfslib.namenode.metadata.engine import ReadTxn, Txn
 from dfslib.namenode.namespace.create import NewInode, create, make_directories, make_root
 from dfslib.namenode.namespace.link import link
-from dfslib.namenode.namespace.lookup import Neighbours, TreePath, find, nearest, resolve
+from dfslib.namenode.namespace.lookup import CachingResolver, TreePath, find, nearest, resolve
 from dfslib.namenode.namespace.unlink import detach, reap
 from dfslib.wire.paths import split_path
 from tests.fixtures.memory_engine import MemoryEngine
@@ -130,7 +130,7 @@ def test_neighbours_are_found_as_each_is_alone(engine: MemoryEngine) -> None:
     ends = ["", "..", "dir", "dir/", "file", "file/", "sub", "nothing", "to-file", "to-file/", "to-dir", "to-nothing"]
     paths = [folder + end for folder in ("", "dir/", "to-dir/", "dir/../", "dir/file/", "none/", "") for end in ends]
     alone = engine.read(lambda txn: [outcome(partial(find, txn), path) for path in paths])
-    together = engine.read(lambda txn: [*map(partial(outcome, Neighbours(txn).find), paths)])
+    together = engine.read(lambda txn: [*map(partial(outcome, CachingResolver(txn).find), paths)])
     assert together == alone
 
 

@@ -18,7 +18,7 @@ from dfslib.namenode.namespace.create import NewInode, create, make_root
 from dfslib.namenode.namespace.link import link
 from dfslib.namenode.namespace.lookup import TreePath
 from dfslib.namenode.namespace.rename import Name, exchange, rename
-from dfslib.namenode.namespace.sighting import Sighting
+from dfslib.namenode.namespace.resolved_file import ResolvedFile
 from dfslib.namenode.namespace.unlink import closed_orphans, detach, free_orphans, reap, unlink
 from dfslib.namenode.namespace.xattr import set_xattr
 from dfslib.namenode.operations.queries import OpenFile, ReadLayout
@@ -140,7 +140,7 @@ def test_a_large_file_is_freed_in_batches(apart_bytes: int) -> None:
 
 def test_nobody_reads_zeros_from_a_file_that_is_freed_in_part() -> None:
     tree = with_large_orphan(1)
-    seen = Sighting(TreePath([b"f"]), tree.engine.read(lambda txn: records.get_attr(txn, tree.ino)).version)
+    seen = ResolvedFile(TreePath([b"f"]), tree.engine.read(lambda txn: records.get_attr(txn, tree.ino)).version)
     other = tree.run(lambda txn: create(txn, ROOT, b"other", FILE, 1)).ino
     tree.free()
     for query in (OpenFile(tree.ino, kept=True, size_max=0, limit=1), ReadLayout(tree.ino, 0, 1, 1)):

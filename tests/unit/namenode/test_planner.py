@@ -136,7 +136,7 @@ def test_a_replica_stays_if_the_only_one_in_another_domain_is_not_verified() -> 
 
     def drops(txn, shown):
         holders.put_block(txn, 1, record)
-        mark = holders.find_mark(txn, 1, record)
+        mark = holders.find_queue_entry(txn, 1, record)
         finding = Finding(1, record, mark, 2, tuple("abc"), ("d",), False, frozenset(shown), there)
         return settle([finding], frozenset(there), txn)
 

@@ -28,7 +28,7 @@ class Clock:
 
     def stamps(self, at_least: int = 0) -> Stamps:
         stamps = Stamps(self.wall_ns, lambda: self.monotonic_s, AGE_S, EXECUTOR)
-        stamps.go_on_from(at_least)
+        stamps.advance_past(at_least)
         return stamps
 
 

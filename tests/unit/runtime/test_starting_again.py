@@ -9,7 +9,7 @@ import pytest
 from aiohttp import web
 
 from dfslib.errors import InputOutput
-from dfslib.runtime.serving import StartAgain, serve_in_loop
+from dfslib.runtime.serving import RestartProcess, serve_in_loop
 
 
 class _EndsBadly:
@@ -25,7 +25,7 @@ class _EndsBadly:
         raise self.error
 
     async def run_while_serving(self) -> None:
-        raise StartAgain("another one leads")
+        raise RestartProcess("another one leads")
 
 
 @pytest.mark.parametrize(
@@ -36,7 +36,7 @@ def test_what_fails_at_the_end_keeps_no_process_from_beginning_anew(
 ) -> None:
     node = _EndsBadly()
     node.error = error
-    with pytest.raises(StartAgain):
+    with pytest.raises(RestartProcess):
         asyncio.run(serve_in_loop(node, "127.0.0.1", 0, 1.0, stop=asyncio.Event()))  # type: ignore[arg-type]
     assert str(error) in caplog.text
     assert ("Traceback" in caplog.text) == has_traceback

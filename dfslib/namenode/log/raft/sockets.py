@@ -28,7 +28,7 @@ from dfslib.namenode.log.raft.sealing import (
     encode,
     recognised,
 )
-from dfslib.runtime.audit import tell
+from dfslib.runtime.audit import log_request
 from dfslib.transfer.peer_session import PeerSession, why_no_answer
 from dfslib.version import PROTOCOL_VERSION
 from dfslib.wire.undecodable import UNDECODABLE
@@ -102,7 +102,7 @@ async def accept(
         await raw.close()
         return raw, None
     except (Unproven, TimeoutError, TypeError, *UNDECODABLE, ConnectionError) as error:
-        tell("refused", request, reason=str(error) or type(error).__name__)
+        log_request("refused", request, reason=str(error) or type(error).__name__)
         await raw.close()
         return raw, None
     return raw, Sealed(raw, hello.peer, secret.seal("answers"), secret.seal("connects"))

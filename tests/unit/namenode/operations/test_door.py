@@ -18,16 +18,16 @@ from dfslib.namenode.namespace.content import Range
 from dfslib.namenode.namespace.create import NewInode, make_root
 from dfslib.namenode.namespace.uploads import Upload
 from dfslib.namenode.operations import places
-from dfslib.namenode.operations.asked import Identity
 from dfslib.namenode.operations.attributes import NoteAccess, RemoveXattr, SetAttributes, SetXattr, Touch
 from dfslib.namenode.operations.contents import Copy, CopyRange, Deferred, Punch, Put, Write
 from dfslib.namenode.operations.context import Context
-from dfslib.namenode.operations.names import Create, Link, MakeDirectories, Remove, Rename, What
+from dfslib.namenode.operations.fingerprints import Identity
+from dfslib.namenode.operations.mount_requests import Follow, followed
+from dfslib.namenode.operations.names import Create, Link, MakeDirectories, RemovalKind, Remove, Rename
 from dfslib.namenode.operations.operation import Done, Operation, Query
 from dfslib.namenode.operations.places import ByNumber, ByPath, Named, file_or_new
 from dfslib.namenode.operations.queries import GetAttr
 from dfslib.namenode.operations.recalls import Change, Held
-from dfslib.namenode.operations.requested import Follow, followed
 from dfslib.namenode.operations.service import Service
 from dfslib.namenode.operations.targets import parse_target
 from dfslib.namenode.operations.trees import ApplyBatch
@@ -54,7 +54,7 @@ PREPARED = [
 EXAMPLES: dict[type[Operation], Operation] = {
     Create: Create(Named(ROOT, b"new"), FILE),
     MakeDirectories: MakeDirectories(parse_target("/a/b"), 0o755),
-    Remove: Remove(Named(ROOT, b"one"), What.FILE),
+    Remove: Remove(Named(ROOT, b"one"), RemovalKind.FILE),
     Rename: Rename(Named(ROOT, b"one"), Named(ROOT, b"other")),
     Link: Link(ByNumber(ONE), Named(ROOT, b"link")),
     SetAttributes: SetAttributes(ByNumber(ONE), AttrChange(mode=0o600), size=3),

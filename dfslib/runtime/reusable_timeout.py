@@ -11,7 +11,7 @@ from types import TracebackType
 from typing import Any
 
 
-class Patience:
+class ReusableTimeout:
     """A timeout that is reused for one wait at a time. Create it in the event loop.
 
     `with timeout.of(seconds):` behaves like `async with asyncio.timeout(seconds):`.
@@ -28,7 +28,7 @@ class Patience:
         """The task's count of pending cancellations when the wait began."""
         self._has_expired = False
 
-    def of(self, seconds: float) -> Patience:
+    def of(self, seconds: float) -> ReusableTimeout:
         assert self._waiting is None, "one wait at a time"
         self._end_s = self._loop.time() + seconds
         return self

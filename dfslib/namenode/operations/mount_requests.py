@@ -16,7 +16,7 @@ from dfslib.namenode.namespace.create import NewInode
 from dfslib.namenode.namespace.lookup import is_in_tree
 from dfslib.namenode.operations.attributes import SetAttributes
 from dfslib.namenode.operations.contents import Deferred, Write
-from dfslib.namenode.operations.names import Create, Link, Remove, Rename, What
+from dfslib.namenode.operations.names import Create, Link, RemovalKind, Remove, Rename
 from dfslib.namenode.operations.operation import Done, Operation
 from dfslib.namenode.operations.places import ByNumber, Named
 from dfslib.wire import session as wire
@@ -209,11 +209,11 @@ def _link(request: wire.Link, _: InodeId) -> Operation:
 
 
 def _unlink(request: wire.Unlink, _: InodeId) -> Operation:
-    return Remove(Named(request.parent, request.name), What.FILE)
+    return Remove(Named(request.parent, request.name), RemovalKind.FILE)
 
 
 def _rmdir(request: wire.Rmdir, _: InodeId) -> Operation:
-    return Remove(Named(request.parent, request.name), What.EMPTY_DIRECTORY)
+    return Remove(Named(request.parent, request.name), RemovalKind.EMPTY_DIRECTORY)
 
 
 def _rename(request: wire.Rename, _: InodeId) -> Operation:

@@ -15,7 +15,7 @@ from dfslib.namenode.namespace.lookup import TreePath, find
 from dfslib.namenode.namespace.records import find_attr
 
 
-class Sighting(NamedTuple):
+class ResolvedFile(NamedTuple):
     path: TreePath
     version: int
 

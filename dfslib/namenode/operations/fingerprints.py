@@ -20,7 +20,7 @@ _DIGEST_BYTES: Final = 16
 """Enough to rule out accidental collisions. A client gains nothing from a collision between its own requests."""
 
 
-class Asked(NamedTuple):
+class Fingerprint(NamedTuple):
     """A request's fingerprint: a digest of its method, path, parameters and conditions, and its body's size and CRC."""
 
     head: bytes
@@ -47,11 +47,11 @@ class Identity:
         self.about = about
 
     @property
-    def asked(self) -> Asked | None:
+    def fingerprint(self) -> Fingerprint | None:
         """The request's fingerprint, or None if the sender never reuses an id."""
         return None
 
-    def check(self, before: Asked | None) -> None:
+    def check(self, before: Fingerprint | None) -> None:
         """Raise RequestIdReused if the stored fingerprint `before` belongs to a different request."""
 
 
@@ -64,8 +64,8 @@ class IdentifiedRequest(Identity):
         self._size = self._crc32c = 0
 
     @property
-    def asked(self) -> Asked:
-        return Asked(self._head, self._size, self._crc32c)
+    def fingerprint(self) -> Fingerprint:
+        return Fingerprint(self._head, self._size, self._crc32c)
 
     async def passing(self, body: AsyncIterator[bytes]) -> AsyncIterator[bytes]:
         """Yield the body while computing its size and checksum. Call this only once."""
@@ -74,14 +74,14 @@ class IdentifiedRequest(Identity):
             self._crc32c = crc32c(piece, self._crc32c)
             yield piece
 
-    def check_head(self, before: Asked | None, size: int | None) -> None:
+    def check_head(self, before: Fingerprint | None, size: int | None) -> None:
         """Raise RequestIdReused if the head or the announced `size` differs from `before`, without the body."""
         if before is not None and (before.head != self._head or size not in (None, before.size)):
             raise reused(self.id)
 
-    def check(self, before: Asked | None) -> None:
+    def check(self, before: Fingerprint | None) -> None:
         """Raise RequestIdReused if the fingerprint differs from `before`. The whole body must have been read."""
-        if before is not None and before != self.asked:
+        if before is not None and before != self.fingerprint:
             raise reused(self.id)
 
 
