@@ -24,7 +24,7 @@ from dfslib.namenode.membership.registry import Registry
 from dfslib.namenode.namespace.copies import wanted_copies
 from dfslib.namenode.repair.balancer import Balancer
 from dfslib.namenode.repair.levels import Levels
-from dfslib.namenode.repair.looking import Finding, settle
+from dfslib.namenode.repair.scanner import Finding, settle
 from dfslib.namenode.repair.selection import Selection
 from dfslib.namenode.repair.survey import Survey
 from dfslib.namenode.repair.throttle import Throttle

@@ -28,7 +28,7 @@ from dfslib.namenode.access.limits import Limits
 from dfslib.namenode.access.policy import Policy
 from dfslib.namenode.app import make_app
 from dfslib.namenode.credentials import Credentials
-from dfslib.namenode.files.held import free_for
+from dfslib.namenode.files.delegated import recall_for_request
 from dfslib.namenode.group.app import NamenodeRoutes
 from dfslib.namenode.group.arrivals import came_within_lease
 from dfslib.namenode.group.by_database import ByDatabase
@@ -152,7 +152,7 @@ class NameNode:
             files.sessions.load()  # before anybody changes what mounts of before may rely on still
 
         durability = Durability(context, store, peers, opened)
-        blocks = Blocks(context, store, peers, durability, clients.are_asked, self._namenodes.standing)
+        blocks = Blocks(context, store, peers, durability, clients.needs_token, self._namenodes.standing)
         files = Files(context, store, peers, durability, blocks, clients, limits)
         control = ControlPlane(context, store, peers, durability, blocks, files, clients, self._policy, self._namenodes)
         self._keeper, self._trust = durability.keeper, peers.trust
@@ -186,7 +186,7 @@ class NameNode:
                 durability.keeper.cluster,
                 limits,
                 durability.second_log.before_change,
-                partial(free_for, store.engine, files.sessions.delegations),
+                partial(recall_for_request, store.engine, files.sessions.delegations),
             ),
             audit_refusals(ports.clock.monotonic_s, name_of),
         )

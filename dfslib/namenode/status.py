@@ -50,20 +50,20 @@ class ClusterStatus:
         replication: int,
         repair: Repair,
         monotonic: Callable[[], float],
-        are_asked: Callable[[], bool],
+        needs_token: Callable[[], bool],
         exporters: Exporters,
         group: Callable[[], GroupBody],
         size_alone: Callable[[], int | None],
         *,
         relies_on_own_disk: bool,
     ) -> None:
-        """`required` maps a replication factor to the replicas that a write needs. `are_asked` returns whether clients
+        """`required` maps a replication factor to the replicas that a write needs. `needs_token` says whether clients
         need a token, and `group` the status of the namenodes. For `size_alone`, see Deferral; for `relies_on_own_disk`,
         see NodeContext.
         """
         self._relies_on_own_disk = relies_on_own_disk
         self._size_alone = size_alone
-        self._are_asked = are_asked
+        self._needs_token = needs_token
         self._exporters = exporters
         self._group = group
         self._engine = engine
@@ -111,7 +111,7 @@ class ClusterStatus:
             repair=RepairBody(*self._repair.progress),
             metadata=self.metadata(),
             nodes=nodes,
-            auth="" if not self._is_readable else "required" if self._are_asked() else "open",
+            auth="" if not self._is_readable else "required" if self._needs_token() else "open",
             exports=self._engine.read(self._exports) if self._is_readable else [],
             group=self._group(),
         )

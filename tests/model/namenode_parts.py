@@ -18,7 +18,7 @@ from dfslib.namenode.blocks import compaction as compaction_module
 from dfslib.namenode.blocks import tails
 from dfslib.namenode.blocks.compaction import Compaction
 from dfslib.namenode.blocks.deferral import Deferral
-from dfslib.namenode.blocks.discarding import Discarding
+from dfslib.namenode.blocks.discarding import BlockDiscarder
 from dfslib.namenode.blocks.garbage import GarbageCollector
 from dfslib.namenode.blocks.in_flight import InFlight
 from dfslib.namenode.blocks.moving import Mover
@@ -28,7 +28,7 @@ from dfslib.namenode.blocks.write import BlockWriter
 from dfslib.namenode.files.entries import Entries
 from dfslib.namenode.files.pack import Packer
 from dfslib.namenode.files.receive import Receiver
-from dfslib.namenode.files.storing import Storing
+from dfslib.namenode.files.storing import BodyStore
 from dfslib.namenode.membership.orders import Orders
 from dfslib.namenode.membership.registry import Registry
 from dfslib.namenode.namespace import records
@@ -82,7 +82,7 @@ class Parts:
         clocks = Clocks(self.now_ns, self.monotonic, Stamps(self.now_ns, self.monotonic, 600, EXECUTOR))
         new_id = map(BlockId, itertools.count(1)).__next__
         stand_in: Any = self
-        discarding = Discarding(self.engine, self.orders, self.in_flight)
+        discarding = BlockDiscarder(self.engine, self.orders, self.in_flight)
         self.writer = BlockWriter(
             stand_in, self.registry, self.in_flight, discarding, self.tasks, new_id, self.monotonic,
             replication=COPIES, min_replicas=2, stall_timeout_s=60,
@@ -93,7 +93,7 @@ class Parts:
         self.compaction = Compaction(stand_in, self.engine, self.writer, mover, self._urls)
         packer = Packer(self.writer, self.tasks)
         self.service = Service(self.engine, self.now_ns, clocks.stamps.now)
-        self.storing = Storing(
+        self.storing = BodyStore(
             self.service, self.writer, Receiver(self.writer, packer), self.deferral, lambda: self.random.random() < 0.7
         )
         stamp = clocks.stamps.now

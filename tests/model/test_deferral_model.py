@@ -237,7 +237,7 @@ def test_files_read_as_if_nothing_were_deferred(steps: list[Step]) -> None:
                     await tree.deferral.run_once()
                     tree.datanodes.meanwhile = []
                 case Settle(number):
-                    async with tree.deferral.none_of(tree.inodes[number]):
+                    async with tree.deferral.flushed(tree.inodes[number]):
                         assert not tree.deferred_blocks(tree.inodes[number])
                         assert tree.deferral.admit(tree.inodes[number], 1, 2) is None
                 case LoseDatanodes():
@@ -349,7 +349,7 @@ def test_bytes_that_datanodes_have_taken_count_once_against_their_room(when: str
             tree.datanodes.meanwhile = [rest]
             await tree.deferral.run_once()
         elif when == "before they are counted":
-            async with tree.deferral.none_of(tree.inodes[0]):
+            async with tree.deferral.flushed(tree.inodes[0]):
                 await tree.change(rest)
         else:
             await tree.deferral.run_once()
@@ -383,7 +383,7 @@ async def count_and_admit(seed: int) -> None:
     async def count() -> None:
         for _ in range(random.randrange(4)):
             await tree.deferral.run_once()
-            async with tree.deferral.none_of(tree.inodes[0]):
+            async with tree.deferral.flushed(tree.inodes[0]):
                 assert not tree.deferred_blocks(tree.inodes[0])
 
     async with asyncio.TaskGroup() as group:

@@ -16,7 +16,7 @@ from dfslib.namenode.membership.registry import NodeState
 from dfslib.namenode.metadata.engine import ReadTxn
 from dfslib.namenode.namespace import records
 from dfslib.namenode.namespace.copies import wanted_copies
-from dfslib.namenode.repair import looking
+from dfslib.namenode.repair import scanner
 from tests.interleaving import chance
 from tests.model.test_repair_model import NODES, Cluster
 
@@ -98,8 +98,8 @@ async def run(random: Random, replication: int, *, is_indexed: bool) -> int:
 
 @pytest.fixture(autouse=True)
 def one_block_a_step(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(looking, "_SCAN_S", 0)
-    monkeypatch.setattr(looking, "_STEP_BLOCKS", 1)
+    monkeypatch.setattr(scanner, "_SCAN_S", 0)
+    monkeypatch.setattr(scanner, "_STEP_BLOCKS", 1)
 
 
 @pytest.mark.slow

@@ -304,7 +304,7 @@ class Cluster:
         """By somebody who knows of datanodes only."""
         ino = self.parts.random.choice([self.log, *(file.ino for file in self.files)])
         try:
-            async with self.parts.deferral.none_of(ino):
+            async with self.parts.deferral.flushed(ino):
                 blocks = {extent.block for extent in self.parts.engine.read(lambda t: content.read_extents(t, ino))}
                 for block in blocks:
                     assert any(block in node.blocks for node in self.parts.nodes.values()), "not on any datanode"

@@ -24,9 +24,9 @@ from dfslib.namenode.namespace.check import check
 from dfslib.namenode.namespace.copies import wanted_copies
 from dfslib.namenode.namespace.create import NewInode, create, make_root
 from dfslib.namenode.namespace.xattr import set_xattr
-from dfslib.namenode.repair import looking
-from dfslib.namenode.repair.looking import settle
+from dfslib.namenode.repair import scanner
 from dfslib.namenode.repair.planner import Drop
+from dfslib.namenode.repair.scanner import settle
 from dfslib.namenode.repair.survey import Survey
 from dfslib.namenode.repair.worker import Repair
 from dfslib.runtime.system import EXECUTOR
@@ -184,7 +184,7 @@ class Cluster:
         self.now_s += 61
         for _ in range(200):
             await self.pass_on(1)
-            if not self.repair.is_at_work and not self.repair.progress.waiting:
+            if not self.repair.is_repairing and not self.repair.progress.waiting:
                 return
         raise AssertionError("repair does not come to its end")
 
@@ -223,8 +223,8 @@ def test_in_the_end_all_have_their_copies(replication: int, is_indexed: bool, mo
                 await cluster.settle()
                 cluster.require_repaired()
 
-    monkeypatch.setattr(looking, "WAITING_MAX", 3)
-    monkeypatch.setattr(looking, "_STEP_BLOCKS", 2)
+    monkeypatch.setattr(scanner, "WAITING_MAX", 3)
+    monkeypatch.setattr(scanner, "_STEP_BLOCKS", 2)
     random = chance()
     asyncio.run(run())
 
@@ -253,7 +253,7 @@ def test_in_the_end_replicas_are_spread_over_the_domains(monkeypatch: pytest.Mon
                     assert len(set(placed)) == min(len(placed), len(set(domains.values())))
                 assert not cluster.repair.progress.misplaced
 
-    monkeypatch.setattr(looking, "_STEP_BLOCKS", 2)
+    monkeypatch.setattr(scanner, "_STEP_BLOCKS", 2)
     random = chance()
     asyncio.run(run())
 
@@ -274,8 +274,8 @@ async def with_misplaced_blocks(count: int) -> Cluster:
 def test_misplaced_blocks_do_not_delay_the_search_for_missing_replicas(monkeypatch: pytest.MonkeyPatch) -> None:
     async def run() -> None:
         cluster = await with_misplaced_blocks(40)
-        monkeypatch.setattr(looking, "_SCAN_S", 0)
-        monkeypatch.setattr(looking, "_STEP_BLOCKS", 1)
+        monkeypatch.setattr(scanner, "_SCAN_S", 0)
+        monkeypatch.setattr(scanner, "_STEP_BLOCKS", 1)
         cluster.repair.changed()
         await cluster.pass_on(1)
         block = await cluster.write_to(NODES[:1])
@@ -283,7 +283,7 @@ def test_misplaced_blocks_do_not_delay_the_search_for_missing_replicas(monkeypat
         for _ in range(8):
             await cluster.pass_on(1)
         assert sum(block in disk for disk in cluster.disks.values()) == 2
-        assert not cluster.repair.is_at_work
+        assert not cluster.repair.is_repairing
 
     asyncio.run(run())
 
@@ -294,12 +294,12 @@ def test_a_rolling_update_does_not_wait_for_replicas_that_only_add_a_domain() ->
         cluster.full.clear()
         for _ in range(3):
             await cluster.tick(1)
-        assert (cluster.repair.progress.running, cluster.repair.is_at_work) == (5, False)
+        assert (cluster.repair.progress.running, cluster.repair.is_repairing) == (5, False)
         await cluster.write_to(NODES[:1])
         cluster.repair.changed()
         for _ in range(3):
             await cluster.tick(1)
-        assert (cluster.repair.progress.running, cluster.repair.is_at_work) == (6, True)
+        assert (cluster.repair.progress.running, cluster.repair.is_repairing) == (6, True)
 
     asyncio.run(run())
 
@@ -366,8 +366,8 @@ def test_a_drained_datanode_is_needed_whose_successor_goes_during_a_round(
             await cluster.pass_on(0.1)
         assert cluster.repair.held_back(drained) == 1
 
-    monkeypatch.setattr(looking, "_SCAN_S", 0)
-    monkeypatch.setattr(looking, "_STEP_BLOCKS", 1)
+    monkeypatch.setattr(scanner, "_SCAN_S", 0)
+    monkeypatch.setattr(scanner, "_STEP_BLOCKS", 1)
     asyncio.run(run())
 
 
@@ -420,8 +420,8 @@ def test_a_drained_datanode_is_needed_where_one_of_two_copies_comes_during_a_rou
         await look(cluster, 40)
         assert cluster.repair.held_back(drained) == 1
 
-    monkeypatch.setattr(looking, "_SCAN_S", 0)
-    monkeypatch.setattr(looking, "_STEP_BLOCKS", 1)
+    monkeypatch.setattr(scanner, "_SCAN_S", 0)
+    monkeypatch.setattr(scanner, "_STEP_BLOCKS", 1)
     asyncio.run(run())
 
 
@@ -439,7 +439,7 @@ def test_what_was_struck_before_a_transaction_failed_is_followed_up(monkeypatch:
         datanode = cluster.registry.joined(dead, "")
         datanode.unsure = False
         cluster.repair.changed()
-        with patch.object(looking, "settle", fail_second), pytest.raises(NoSpace):
+        with patch.object(scanner, "settle", fail_second), pytest.raises(NoSpace):
             await cluster.run_repair()
         assert datanode.unsure
 
@@ -448,7 +448,7 @@ def test_what_was_struck_before_a_transaction_failed_is_followed_up(monkeypatch:
             raise NoSpace
         return settle(*arguments)
 
-    calls, settle = itertools.count(), looking.settle
-    monkeypatch.setattr(looking, "_FINDINGS_MAX", 1)
-    monkeypatch.setattr(looking, "_STEP_BLOCKS", 1)
+    calls, settle = itertools.count(), scanner.settle
+    monkeypatch.setattr(scanner, "_FINDINGS_MAX", 1)
+    monkeypatch.setattr(scanner, "_STEP_BLOCKS", 1)
     asyncio.run(run())

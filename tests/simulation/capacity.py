@@ -14,8 +14,8 @@ from dfslib.namenode.membership.orders import Orders
 from dfslib.namenode.metadata.engine import Txn
 from dfslib.namenode.namespace import records
 from dfslib.namenode.repair import surplus
-from dfslib.namenode.repair.looking import Finding, settle
 from dfslib.namenode.repair.planner import Drop
+from dfslib.namenode.repair.scanner import Finding, settle
 from dfslib.wire.balance import BalanceBody
 from dfslib.wire.messages import CopyOrder, decode
 from tests.simulation.clients import Broken, HttpFiles, MountFiles, Unknown

@@ -13,7 +13,7 @@ from dfslib.mount.delivery import Delivery
 from dfslib.mount.grants import Grants
 from dfslib.namenode.operations.contents import Write
 from dfslib.namenode.operations.service import Service
-from dfslib.namenode.repair.looking import Looking
+from dfslib.namenode.repair.scanner import Scanner
 from dfslib.namenode.store.lmdb_engine import LmdbEngine
 from tests.simulation.clients import MountFiles
 from tests.simulation.cluster import Mount, Server
@@ -99,7 +99,7 @@ async def test_a_drain_does_not_wait_for_a_commit_that_was_refused(scene: Scene)
 async def test_a_datanode_is_not_safe_to_remove_while_its_drain_is_entered(scene: Scene) -> None:
     await scene.write("/file", _DATA)
     await sleep(10)
-    with held_up(Looking, "look"), held_up(LmdbEngine, "transact"):
+    with held_up(Scanner, "scan"), held_up(LmdbEngine, "transact"):
         await sleep(1)
         draining = create_task(drain(scene, next(filter(blocks, scene.datanodes))))
         await sleep(1)

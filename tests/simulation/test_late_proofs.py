@@ -9,7 +9,7 @@ from contextlib import asynccontextmanager
 from unittest.mock import patch
 
 from dfslib.model import NodeId
-from dfslib.namenode.repair.looking import Finding
+from dfslib.namenode.repair.scanner import Finding
 from dfslib.namenode.repair.surplus import Surplus
 from tests.simulation.scenario import scenario
 from tests.simulation.scene import Scene, blocks

@@ -19,7 +19,7 @@ from dfslib.datanode.registration import Registration
 from dfslib.model import ROOT
 from dfslib.mount.filesystem import LockOwner
 from dfslib.namenode.files import receive
-from dfslib.namenode.repair.looking import Looking
+from dfslib.namenode.repair.scanner import Scanner
 from dfslib.transfer.block_file import BadBlock
 from dfslib.transfer.open_block import OpenBlock
 from tests.simulation.cluster import Mount, Server
@@ -226,7 +226,7 @@ async def test_deferred_bytes_that_two_files_share_get_the_copies_of_each(scene:
 
 @scenario(3, DFS_REPLICATION="2", DFS_SUSPECT_AFTER="2", DFS_DEAD_AFTER="5")
 async def test_a_forgotten_datanode_that_joins_during_a_look_keeps_no_copy_that_nobody_knows_of(scene: Scene) -> None:
-    look, may_look = Looking.look, asyncio.Event()
+    look, may_look = Scanner.scan, asyncio.Event()
 
     async def look_late(*arguments: Any) -> None:
         await may_look.wait()
@@ -237,7 +237,7 @@ async def test_a_forgotten_datanode_that_joins_during_a_look_keeps_no_copy_that_
     scene.kill(away)
     await sleep(30)
     assert (await scene.call("POST", f"/cluster/forget?node=http://{away.process.ip}:8180")).status == 200
-    with patch.object(Looking, "look", look_late):
+    with patch.object(Scanner, "scan", look_late):
         await sleep(5)
         away.start()
         await sleep(30)

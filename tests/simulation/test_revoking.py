@@ -7,7 +7,7 @@ from collections.abc import Callable
 from typing import Any
 from unittest.mock import patch
 
-from dfslib.namenode.blocks.confirming import Confirming
+from dfslib.namenode.blocks.confirming import BlockConfirmer
 from dfslib.namenode.metadata.engine import ReadTxn
 from dfslib.namenode.store.lmdb_engine import LmdbEngine
 from dfslib.wire import routes
@@ -26,7 +26,7 @@ async def revoke(scene: Scene, datanode: Server) -> int:
 
 async def revoke_during_move(scene: Scene, move_s: float) -> list[int]:
     """Each datanode, once they have shown the block of a small file; the file gets that block so much later."""
-    proof, proofs = Confirming._proof, []
+    proof, proofs = BlockConfirmer._proof, []
 
     async def prove_and_wait(*asked: Any) -> str:
         proofs.append(found := await proof(*asked))
@@ -34,7 +34,7 @@ async def revoke_during_move(scene: Scene, move_s: float) -> list[int]:
         return found
 
     await sleep(3)  # until a datanode follows the log: then small files are deferred
-    with patch.object(Confirming, "_proof", prove_and_wait):
+    with patch.object(BlockConfirmer, "_proof", prove_and_wait):
         await scene.write("/file", b"content")
         while len(proofs) < len(scene.datanodes):  # noqa: ASYNC110 - the scenario has a deadline
             await sleep(0.01)

@@ -18,8 +18,8 @@ import pytest
 from dfslib.errors import Unavailable
 from dfslib.model import ROOT
 from dfslib.mount.vfs import VFS
-from dfslib.namenode.membership.hearing import Said
-from dfslib.namenode.membership.reporting import Reporting
+from dfslib.namenode.membership.reporting import ReportHandler
+from dfslib.namenode.membership.signed_requests import SignedRequest
 from dfslib.namenode.recovery import batches, fetching, journal, log_files, sender
 from dfslib.namenode.recovery import standby as second_log
 from dfslib.namenode.recovery.guard import Guard
@@ -413,9 +413,9 @@ async def test_the_fsync_of_a_directory_is_answered_no_sooner_than_who_has_made_
 
 
 async def make_right_after_a_restore(scene: Scene, *, datanodes_late_s: float) -> None:
-    report = Reporting.report
+    report = ReportHandler.report
 
-    async def report_late(reporting: Reporting, said: Said) -> object:
+    async def report_late(reporting: ReportHandler, said: SignedRequest) -> object:
         await sleep(datanodes_late_s)
         return await report(reporting, said)
 
@@ -423,7 +423,7 @@ async def make_right_after_a_restore(scene: Scene, *, datanodes_late_s: float) -
         return (await scene.status()).metadata.state == "open"
 
     await sleep(10)
-    with patch.object(Reporting, "report", report_late):
+    with patch.object(ReportHandler, "report", report_late):
         scene.restart_on()
         await sleep(1)
         await scene.until(is_open, "the metadata is restored", every_s=0.01)

@@ -44,14 +44,14 @@ class Authenticator:
         self._setup = setup
 
     def admit(self, request: web.Request, what: Who, path: str) -> None:
-        """Identify the sender for `who_asks`, and check that it may use the route.
+        """Identify the sender for `principal_of`, and check that it may use the route.
 
         Raises NoToken, AccessDenied, LimitReached, and Unavailable while tokens cannot be checked.
         """
         clients, cluster = self.clients, self._cluster
         if cluster.state is State.CHECKING:  # only status routes are served, and the tokens are unreadable
             request[_WHO] = THE_CLUSTER if clients.has_root(shown_token(request)) else ANYBODY
-            if (what in _ADMINISTRATIVE or self._policy.needs_token) and not who_asks(request).is_trusted:
+            if (what in _ADMINISTRATIVE or self._policy.needs_token) and not principal_of(request).is_trusted:
                 self.require_open(request)
             return
         request[_WHO] = who = self._identify(request)
@@ -124,7 +124,7 @@ def admission(
     before_change: Callable[[], Awaitable[None]],
     free: Callable[[web.Request], Awaitable[None]],
 ) -> Middleware:
-    """Return the middleware that authenticates, authorizes and rate-limits requests. `who_asks` gives the sender.
+    """Return the middleware that authenticates, authorizes and rate-limits requests. `principal_of` gives the sender.
 
     Changes and mount sessions first wait for `before_change`. Every client request then waits for `free`, which returns
     once mounts have flushed their changes to the paths that it uses.
@@ -163,7 +163,7 @@ def not_open(state: State) -> Unavailable:
     return Unavailable(f"the namenode is {state}: see its log, or run `dfs status` with a token or `--code CODE`")
 
 
-def ask_again(clients: Clients, request: web.Request) -> Principal:
+def reauthenticate(clients: Clients, request: web.Request) -> Principal:
     """Authenticate a long-running request again, since its token may have expired or been revoked. Raises NoToken."""
     who = clients.who(shown_token(request))
     clients.check(who)
@@ -172,11 +172,11 @@ def ask_again(clients: Clients, request: web.Request) -> Principal:
 
 def name_of(request: web.Request) -> str:
     """Return the sender's name for the audit log."""
-    who, shown = who_asks(request), read_token(shown_token(request))
+    who, shown = principal_of(request), read_token(shown_token(request))
     return "key" if who.is_trusted else shown.id if shown is not None else ANONYMOUS
 
 
-def who_asks(request: web.Request) -> Principal:
+def principal_of(request: web.Request) -> Principal:
     """Return the sender as identified by the `admission` middleware, or the anonymous principal."""
     who: Principal = request.get(_WHO, ANYBODY)
     return who
@@ -189,7 +189,7 @@ def client_of(request: web.Request) -> Principal | None:
 
 def payer_of(request: web.Request) -> str:
     """Return the key under which a request is rate-limited (limits.py). It is empty for admins, who have no limits."""
-    who = who_asks(request)
+    who = principal_of(request)
     return "" if _is_admin(who) else who.token or rate_limit_key(request.remote or "")
 
 

@@ -132,7 +132,7 @@ def _require_place(bounds: Bounds, what: Operation | Query[object], place: ByPat
         raise AccessDenied("this path is outside the token's directory")
 
 
-def leading_on(txn: ReadTxn, path: Sequence[bytes], directory: InodeId) -> list[Entry] | None:
+def ancestor_entries(txn: ReadTxn, path: Sequence[bytes], directory: InodeId) -> list[Entry] | None:
     """Return the entries that a token scoped to `path` may see in an ancestor of its scope, or None if `directory` is
     not an ancestor and needs no filter.
     """

@@ -10,7 +10,7 @@ from typing import Final, TypeVar
 from dfslib.errors import AccessDenied, NotFound, NoToken, NotPermitted
 from dfslib.model import Attr, Rights
 from dfslib.namenode.access.bounds import require_within
-from dfslib.namenode.access.inodes import may_hear_of, require_learned
+from dfslib.namenode.access.inodes import filter_visible, require_learned
 from dfslib.namenode.access.permissions import READ, require
 from dfslib.namenode.access.views import ReadView, WriteView
 from dfslib.namenode.metadata.engine import MetadataReader, ReadTxn, Txn
@@ -57,17 +57,17 @@ class Clients:
         self._wall_ns = wall_ns
         self._demanded = demanded
 
-    def are_asked(self) -> bool:
+    def needs_token(self) -> bool:
         """Whether a client needs a token."""
-        return self._engine.read(self._are_asked)
+        return self._engine.read(self._needs_token)
 
     def opened(self) -> None:
         """Log it if clients need no token. Called when the metadata is opened."""
-        if not self.are_asked():
+        if not self.needs_token():
             reason = "it listens on loopback and no token exists" if self._demanded is None else "DFS_AUTH=open"
             log.info(event("clients need no token", reason=reason))
 
-    def _are_asked(self, txn: ReadTxn) -> bool:
+    def _needs_token(self, txn: ReadTxn) -> bool:
         return are_required(txn) if self._demanded is None else self._demanded
 
     def who(self, shown: str) -> Principal:
@@ -99,19 +99,19 @@ class Clients:
         known = _record_of(txn, shown)
         if known is not None and not self._has_expired(known):
             return Principal(known.id, known.rights, known.path, known.user)
-        if shown and self._are_asked(txn):
+        if shown and self._needs_token(txn):
             raise NoToken(f"this token {'has expired' if known else 'is not known, or was revoked'}; {HOW}")
         return ANYBODY
 
     def _has_expired(self, token: TokenRecord) -> bool:
         return token.expires_s is not None and self._wall_ns() >= token.expires_s * 10**9
 
-    def require_good(self, txn: ReadTxn, who: Principal) -> None:
+    def require_valid(self, txn: ReadTxn, who: Principal) -> None:
         """Raise NoToken if `who` lacks a required token, or has one that is revoked or expired."""
         if who.is_trusted:
             return
         if not who.token:
-            if self._are_asked(txn):
+            if self._needs_token(txn):
                 raise NoToken(f"this cluster requires a token; {HOW}")
             return
         known = find_token(txn, who.token)
@@ -121,8 +121,8 @@ class Clients:
             raise NoToken(f"this token has expired; {HOW}")
 
     def check(self, who: Principal) -> None:
-        """Run `require_good` on the current metadata."""
-        self._engine.read(lambda txn: self.require_good(txn, who))
+        """Run `require_valid` on the current metadata."""
+        self._engine.read(lambda txn: self.require_valid(txn, who))
 
     def is_good(self, who: Principal) -> bool:
         """Return whether `who` passes `check`."""
@@ -132,14 +132,14 @@ class Clients:
             return False
         return True
 
-    def heard_by(self, who: Principal, names: Sequence[Name], asked: Container[Name]) -> Sequence[Name]:
+    def visible_names(self, who: Principal, names: Sequence[Name], asked: Container[Name]) -> Sequence[Name]:
         """Filter changed names down to those that `who` may be notified of. `asked` are the names it has looked up."""
-        return self._engine.read(lambda txn: may_hear_of(txn, who, names, asked)) if who.is_bound else names
+        return self._engine.read(lambda txn: filter_visible(txn, who, names, asked)) if who.is_bound else names
 
     def authorise(self, txn: ReadTxn, what: Operation | Query[object], context: Context) -> None:
         """Check that the client may run an operation or query. Raises NoToken, AccessDenied."""
         who = context.who
-        self.require_good(txn, who)
+        self.require_valid(txn, who)
         if not who.may_write and isinstance(what, Operation | FindWritable) and not isinstance(what, NoteAccess):
             raise AccessDenied(_READ_ONLY)
         if context.learned is not None and who.is_bound:

@@ -55,7 +55,7 @@ def require_learned(txn: ReadTxn, what: Operation | Query[object], who: Principa
         _require(txn, bounds, who.user, what, ino, learned)
 
 
-def may_hear_of(txn: ReadTxn, who: Principal, names: Sequence[Name], asked: Container[Name]) -> list[Name]:
+def filter_visible(txn: ReadTxn, who: Principal, names: Sequence[Name], asked: Container[Name]) -> list[Name]:
     """Filter changed names down to those that `who` may be notified of.
 
     In a directory that it may search but not list, these are only the names that it has looked up (`asked`).

@@ -7,10 +7,10 @@ from dfslib.namenode.metadata.engine import ReadTxn
 from dfslib.namenode.namespace import records
 from dfslib.security.modes import EXECUTE, LIST, READ, SEARCH, WRITE, may, require
 
-__all__ = ["LIST", "READ", "SEARCH", "WRITE", "can_search", "may", "may_go_on_reading", "reaches", "require"]
+__all__ = ["LIST", "READ", "SEARCH", "WRITE", "can_search", "may", "may_read_open_file", "reaches", "require"]
 
 
-def may_go_on_reading(user: User | None, attr: Attr) -> bool:
+def may_read_open_file(user: User | None, attr: Attr) -> bool:
     """Return whether a user may read a file that is addressed by inode number.
 
     As in NFS, the owner always may, having perhaps opened it before a chmod. So may a user with execute permission,

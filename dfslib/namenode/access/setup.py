@@ -45,7 +45,7 @@ class SetupCode:
         await listens.wait()
         while self._cluster.state is State.CHECKING:  # noqa: ASYNC110
             await asyncio.sleep(_POLL_S)
-        if self._clients.are_asked() and not self._clients.had_admin():
+        if self._clients.needs_token() and not self._clients.had_admin():
             self._code = new_setup_code(self._chance.randbytes(CODE_BYTES))
             steps = f"run `dfs login HOST` and enter the setup code {self._code}"
             if not self._cluster.id and self._cluster.state is not State.OPEN:  # a login needs datanodes first

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from dfslib.errors import AccessDenied, NotPermitted
 from dfslib.model import Attr, InodeId, User
-from dfslib.namenode.access.permissions import LIST, READ, SEARCH, WRITE, may, may_go_on_reading, require
+from dfslib.namenode.access.permissions import LIST, READ, SEARCH, WRITE, may, may_read_open_file, require
 from dfslib.namenode.metadata.engine import ReadTxn, Txn, Writes
 from dfslib.namenode.namespace import keys, records
 
@@ -69,7 +69,7 @@ class ReadView:
     def _require_content(self, ino: InodeId) -> None:
         """Require the right to read a file's extents. Writers need them too."""
         attr = records.get_attr(self._read, ino)
-        may_read = may_go_on_reading(self._user, attr) if self._by_number else may(self._user, attr, READ)
+        may_read = may_read_open_file(self._user, attr) if self._by_number else may(self._user, attr, READ)
         if not (may_read or self._may_write(attr)):
             raise AccessDenied
 

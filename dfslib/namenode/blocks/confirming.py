@@ -25,7 +25,7 @@ Ask = Callable[[str, bytes, Sequence[BlockRange]], Awaitable[list[str] | None]]
 """transfer.proofs.ask_for_proofs, bound to a session."""
 
 
-class Confirming:
+class BlockConfirmer:
     def __init__(
         self,
         ask: Ask,

@@ -168,7 +168,7 @@ class Deferral:
     def _take(self, ino: InodeId, path: bytes, is_alone: bool, attr: Attr) -> bool:
         """Implement `Admission.may_stay`, and remember the file's path.
 
-        `none_of` waits for writes admitted for its inode, but not for those whose path has resolved to that inode
+        `flushed` waits for writes admitted for its inode, but not for those whose path has resolved to that inode
         since. Such writes must not be deferred.
         """
         if (attr.ino != ino and attr.ino in self._refused) or (is_alone and attr.size > DEFERRED_MAX):
@@ -211,7 +211,7 @@ class Deferral:
         return self._bytes > 0
 
     @contextlib.asynccontextmanager
-    async def none_of(self, ino: InodeId) -> AsyncIterator[None]:
+    async def flushed(self, ino: InodeId) -> AsyncIterator[None]:
         """Move a file's deferred bytes to datanodes, for readers that can only use those.
 
         None of its bytes are deferred inside the context, up to the first await. Raises NotEnoughDatanodes or NoSpace

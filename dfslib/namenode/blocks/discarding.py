@@ -16,7 +16,7 @@ from dfslib.runtime.logs import event
 log = logging.getLogger("dfs.blocks")
 
 
-class Discarding:
+class BlockDiscarder:
     def __init__(self, engine: MetadataEngine, orders: Orders, in_flight: InFlight) -> None:
         self._engine = engine
         self._orders = orders

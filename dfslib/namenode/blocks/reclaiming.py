@@ -29,7 +29,7 @@ class Reclaimable(NamedTuple):
     archived: int = 0
 
 
-class Reclaiming:
+class ReclaimPolicy:
     def __init__(self, registry: Registry, archived: Callable[[], int | None], monotonic: Callable[[], float]) -> None:
         """`archived` returns the number of the last commit that is archived on a datanode."""
         self._registry = registry

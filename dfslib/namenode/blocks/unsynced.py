@@ -104,11 +104,11 @@ class Unsynced:
         in_flight: InFlight,
         monotonic: Callable[[], float],
         required: Callable[[], int],
-        make_up: Callable[[Mapping[BlockId, int], Collection[NodeId]], None],
+        copy_urgently: Callable[[Mapping[BlockId, int], Collection[NodeId]], None],
         lacks: Callable[[NodeId, BlockId], Awaitable[None]],
         away_timeout_s: float = _AWAY_TIMEOUT_S,
     ) -> None:
-        """`required` returns the replicas that a write needs at most. `make_up` is called with blocks and their
+        """`required` returns the replicas that a write needs at most. `copy_urgently` is called with blocks and their
         required replicas, and with the datanodes whose replicas do not count for now. `lacks` records that a datanode
         has no replica of a block. `away_timeout_s` is how long an fsync waits for absent datanodes.
         """
@@ -118,7 +118,7 @@ class Unsynced:
         self._in_flight = in_flight
         self._monotonic = monotonic
         self._required = required
-        self._make_up = make_up
+        self._copy_urgently = copy_urgently
         self._lacks = lacks
         self._away_timeout_s = away_timeout_s
         self._nodes: dict[NodeId, _SyncState] = {}
@@ -194,7 +194,7 @@ class Unsynced:
             if waited_s >= (_SYNC_MAX_S if runs else self._away_timeout_s):
                 raise self._reason(pending)
             if not runs or waited_s >= _COPY_AFTER_S:
-                self._make_up(short.blocks, pending)
+                self._copy_urgently(short.blocks, pending)
             if runs:
                 await asyncio.wait(runs, timeout=_POLL_S, return_when=asyncio.FIRST_COMPLETED)
             else:

@@ -9,10 +9,10 @@ from typing import Final
 
 from dfslib.errors import BlockGone, DfsError, InputOutput, NoSpace, NotEnoughDatanodes, Unavailable
 from dfslib.model import REPLICATION_DEFAULT, BlockId, BlockRef, NodeId, Origin
-from dfslib.namenode.blocks.discarding import Discarding
+from dfslib.namenode.blocks.discarding import BlockDiscarder
 from dfslib.namenode.blocks.in_flight import InFlight
 from dfslib.namenode.blocks.placement import Candidate, place
-from dfslib.namenode.blocks.takers import Takers
+from dfslib.namenode.blocks.writable import WritableNodes
 from dfslib.namenode.membership.registry import Datanode, NodeState, Registry
 from dfslib.runtime.tasks import Tasks
 from dfslib.runtime.tls import ClientTls
@@ -38,7 +38,7 @@ class BlockWriter:
         session: PeerSession,
         registry: Registry,
         in_flight: InFlight,
-        discarding: Discarding,
+        discarding: BlockDiscarder,
         tasks: Tasks,
         new_id: Callable[[], BlockId],
         monotonic: Callable[[], float],
@@ -64,7 +64,7 @@ class BlockWriter:
         self._replication = replication
         self._min_replicas = min_replicas
         self._stall_timeout_s = stall_timeout_s
-        self._writable = Takers(registry, monotonic, self.required)
+        self._writable = WritableNodes(registry, monotonic, self.required)
         self._sent_to: dict[BlockId, dict[NodeId, int]] = {}
         """For each block in flight, its datanodes and their `Datanode.joins` when the write began."""
         self._granted: set[BlockId] = set()
@@ -96,10 +96,10 @@ class BlockWriter:
         """Return how many replicas a block written now would get if no datanode fails. Raises NotEnoughDatanodes or
         NoSpace.
         """
-        found = len(self._writable.of_block(copies))
+        found = len(self._writable.for_block(copies))
         return min(found, copies) if copies > 0 else found
 
-    async def until_back(self, copies: int) -> None:
+    async def wait_for_datanodes(self, copies: int) -> None:
         """Just after a start or failover, wait briefly until enough datanodes for a write have rejoined."""
         for _ in range(_POLLS):
             now = self._monotonic()
@@ -134,7 +134,7 @@ class BlockWriter:
         Without `sync` it is only in the datanodes' memory, and the caller must arrange a sync (unsynced.py). Raises
         NotEnoughDatanodes or NoSpace; the block is then not held.
         """
-        block, targets = self._start(self._writable.of_block(copies), copies, writers)
+        block, targets = self._start(self._writable.for_block(copies), copies, writers)
         stored = False
         try:
 
@@ -159,7 +159,7 @@ class BlockWriter:
         `near` are the datanodes on the mount's host, and `full` those that it has found full. Raises NotEnoughDatanodes
         or NoSpace.
         """
-        block, targets = self._start(self._writable.of_block(copies, full), copies, 1, near)
+        block, targets = self._start(self._writable.for_block(copies, full), copies, 1, near)
         self._granted.add(block)
         return block, targets
 
@@ -187,7 +187,7 @@ class BlockWriter:
         `home` is the first holder of the file's first block, to which readers are redirected. If it gets this block
         too, it keeps it cached.
         """
-        block, targets = self._start(self._writable.of_stream(copies, size), copies, 1)
+        block, targets = self._start(self._writable.for_stream(copies, size), copies, 1)
         self._writable.stream_began(block, (target.node for target in targets), size)
         targets.sort(key=lambda target: target.node != home)
         delivery = Delivery(block, targets, origins, self._timeouts(copies), home=targets[0].node)
@@ -221,7 +221,7 @@ class BlockWriter:
     def release(self, block: BlockId, nodes: Sequence[NodeId], *, used: bool) -> None:
         """Release one writer's hold on a block. If no writer used the block, it is deleted from the datanodes."""
         unsure = self._in_flight.release(block, used=used)
-        self.doubt_successors([block])
+        self.recheck_holders([block])
         if not self._in_flight.is_held(block):
             self._granted.discard(block)
             self._writable.stream_ended(block)
@@ -236,7 +236,7 @@ class BlockWriter:
 
         Its block report will skip them, even a pack that some of its files have already committed.
         """
-        self.doubt_successors(
+        self.recheck_holders(
             block for block, sent_to in self._sent_to.items() if node in sent_to and block not in self._granted
         )
 
@@ -258,7 +258,7 @@ class BlockWriter:
         The block lacks replicas, and some of those datanodes may hold it anyway.
         """
         for node in nodes:
-            self._registry.gave_up(node)
+            self._registry.schedule_report(node)
         self.slowed(nodes)
         if nodes:
             self._on_short()
@@ -272,19 +272,19 @@ class BlockWriter:
             if block in self._sent_to:
                 self._sent_to[block][node] = _FAILED
 
-    def lost_track(self) -> None:
+    def schedule_all_reports(self) -> None:
         """Request a new block report from every datanode, after a block granted by an earlier namenode process was
         abandoned. Its datanodes are unknown, and it may have reached them after their first reports.
         """
         for node in self._registry.all():
-            self._registry.gave_up(node.id)
+            self._registry.schedule_report(node.id)
 
     def slowed(self, nodes: Collection[NodeId]) -> None:
         """Avoid datanodes that did not accept a mount's block in time."""
         for node in nodes:
             self._registry.slowed(node, self._monotonic())
 
-    def doubt_successors(self, blocks: Iterable[BlockId]) -> None:
+    def recheck_holders(self, blocks: Iterable[BlockId]) -> None:
         """Request a new block report from each datanode that restarted or failed while these blocks were in flight.
 
         A restarted process may lack what its predecessor acknowledged, which was perhaps only in memory or on another
@@ -294,7 +294,7 @@ class BlockWriter:
         for block in blocks:
             for node, joins in self._sent_to.get(block, {}).items():
                 if (datanode := self._registry.get(node)) is not None and datanode.joins != joins:
-                    self._registry.gave_up(node)
+                    self._registry.schedule_report(node)
                     self._on_doubt(node, block)
 
     async def _complete(
@@ -310,7 +310,7 @@ class BlockWriter:
         """
         tried = {target.node for target in targets}.difference(result.left_behind)
         while (missing := self.required(copies) - len(result.stored)) > 0:
-            if not (others := self._writable.besides(tried, missing)):
+            if not (others := self._writable.untried(tried, missing)):
                 break
             some = self._choose_targets(others, result.block, missing)
             tried.update(target.node for target in some)
@@ -364,7 +364,7 @@ class BlockWriter:
         for node, error in result.failures.items():
             if node not in result.slow:
                 self._note_failure(node, error)
-            self._registry.gave_up(node)
+            self._registry.schedule_report(node)
             self.lost_at(node, [result.block])
         for node in result.slow:
             self._registry.slowed(node, self._monotonic())
@@ -373,7 +373,7 @@ class BlockWriter:
             if any(isinstance(error, NoSpace) for error in result.failures.values()):
                 reason = f"only {len(result.stored)} datanodes had space, a write needs {required}"
                 is_one_late = not result.failures.keys().isdisjoint(result.slow)
-                raise self._writable.lack_of_room(reason, copies, is_one_late=is_one_late)
+                raise self._writable.space_error(reason, copies, is_one_late=is_one_late)
             raise NotEnoughDatanodes(f"{len(result.stored)} datanodes stored the block, a write needs {required}")
         if result.failures:
             self._on_short()

@@ -14,7 +14,7 @@ from aiohttp import web
 from msgspec.structs import replace
 
 from dfslib.errors import AccessDenied, InvalidArgument, NoToken, Unavailable
-from dfslib.namenode.access.admission import ask_again
+from dfslib.namenode.access.admission import reauthenticate
 from dfslib.namenode.access.clients import Clients
 from dfslib.namenode.events.feed import Feed
 from dfslib.namenode.events.kept import EventCursor
@@ -68,7 +68,7 @@ class EventRoutes:
 
         def bounds() -> bytes:
             """The directory to which who asks is bound. Raises NoToken, AccessDenied."""
-            who = ask_again(self._clients, request)
+            who = reauthenticate(self._clients, request)
             if who.user is not None:
                 raise AccessDenied("events tell of all files, whatever their modes: this takes a token without a user")
             within = who.within

@@ -15,8 +15,8 @@ from dfslib.model import InodeId
 from dfslib.namenode.exports.exporters import Exporter, Exporters
 from dfslib.namenode.exports.lines import Lines
 from dfslib.namenode.membership.acceptance import Acceptance
-from dfslib.namenode.membership.hearing import Said, hear
 from dfslib.namenode.membership.registry import Registry
+from dfslib.namenode.membership.signed_requests import SignedRequest, signed_handler
 from dfslib.namenode.membership.trust import Signed, Trust
 from dfslib.namenode.metadata.engine import MetadataEngine, Txn
 from dfslib.namenode.namespace import records
@@ -73,34 +73,34 @@ class ExporterRoutes:
         self._stopping = asyncio.Event()
 
     def routes(self) -> list[web.RouteDef]:
-        heard = hear(self._trust, self.offer, check_version=_check_version, exporters=True)
+        heard = signed_handler(self._trust, self.offer, check_version=_check_version, exporters=True)
         return [web.post(routes.CLUSTER_EXPORT, heard), web.get(routes.CLUSTER_EXPORT_LINE, self._lines.answer)]
 
     def stop_waiting(self) -> None:
         """The namenode is stopping: who waits is answered now."""
         self._stopping.set()
 
-    async def offer(self, said: Said) -> web.Response:
+    async def offer(self, signed: SignedRequest) -> web.Response:
         """Raises what keeps the exporter from the cluster, or a folder from its place."""
-        message = messages.decode(said.body, ExporterRequest)
-        said.require(message.node_id)
+        message = messages.decode(signed.body, ExporterRequest)
+        signed.require(message.node_id)
         self._require_cluster(message)
-        self._acceptance.require(said.by, said.request.remote or "")
-        url = (message.url or server_url(said.request.remote or "localhost", message.port)).rstrip("/")
-        node, exporter = said.by.node, await self._located(message, said.by, url)
+        self._acceptance.require(signed.by, signed.request.remote or "")
+        url = (message.url or server_url(signed.request.remote or "localhost", message.port)).rstrip("/")
+        node, exporter = signed.by.node, await self._located(message, signed.by, url)
         self._registry.require_free(exporter.url, node, exporter.heard_s)
         was_there = self._exporters.is_there(node, exporter.heard_s)
         self._exporters.heard(exporter)
-        self._trust.met(exporter.url, said.by)
+        self._trust.register_address(exporter.url, signed.by)
         if message.leaving:
             self._exporters.lost(exporter)
             log.info(event("exporter leaves", node=node, url=url))
         try:
-            inodes = [] if message.leaving else await self._place(said.request, said.by, message)
+            inodes = [] if message.leaving else await self._place(signed.request, signed.by, message)
             if was_there and not message.leaving:
                 await self._hold(exporter)
         except asyncio.CancelledError:
-            said.broke_off(partial(self._lost, exporter))
+            signed.disconnected(partial(self._lost, exporter))
             raise
         except BaseException:
             self._exporters.lost(exporter)
@@ -115,7 +115,7 @@ class ExporterRoutes:
             list(inodes),
             self._trust.now_s,
             self._trust.root.first.name,
-            self._trust.key_for(said.by),
+            self._trust.key_for(signed.by),
             exporter.relayed,
             self._lines.tickets(exporter.url),
         )
@@ -166,7 +166,7 @@ class ExporterRoutes:
         found = self._engine.read(lambda txn: [find_placed(txn, record) for record in wanted])
         known = self._registry.admitted(by.node, self._monotonic())
         if known is not None and None not in found:
-            await self._acceptance.showed(by)
+            await self._acceptance.note_key(by)
             return [ino for ino in found if ino is not None]
         # Nobody else is given a key for it from now on.
         admitted = records.AdmittedRecord(by.node, root=by.root, keyed_ns=self._now_ns())

@@ -12,21 +12,21 @@ from aiohttp import web
 
 from dfslib.errors import InvalidArgument, NotADirectory, NotEnoughDatanodes
 from dfslib.model import Attr, Entry, FileType, format_etag
-from dfslib.namenode.access.admission import payer_of, who_asks
+from dfslib.namenode.access.admission import payer_of, principal_of
 from dfslib.namenode.access.limits import Limits
 from dfslib.namenode.access.permissions import READ, require
 from dfslib.namenode.blocks.write import BlockWriter
 from dfslib.namenode.exports.asking import Elsewhere, ExportedFiles
-from dfslib.namenode.files.changing import Changing
+from dfslib.namenode.files.changes import ChangeRoutes
 from dfslib.namenode.files.conditions import selected
+from dfslib.namenode.files.deferred import DeferredFiles
 from dfslib.namenode.files.entries import Entries
 from dfslib.namenode.files.fetching import Fetcher
-from dfslib.namenode.files.kept import KeptFiles
 from dfslib.namenode.files.listing import answer_entries, answer_page
-from dfslib.namenode.files.looking import Looking
+from dfslib.namenode.files.lookup import PathLookup
 from dfslib.namenode.files.parsing import split_url
 from dfslib.namenode.files.redirect import Popularity, Readers, choose_source
-from dfslib.namenode.files.storing import Storing
+from dfslib.namenode.files.storing import BodyStore
 from dfslib.namenode.files.uploads import Uploads
 from dfslib.namenode.membership.registry import Registry
 from dfslib.namenode.membership.trust import Trust
@@ -59,8 +59,8 @@ class FileRoutes:
         self,
         engine: MetadataEngine,
         service: Service,
-        storing: Storing,
-        kept: KeptFiles,
+        storing: BodyStore,
+        deferred: DeferredFiles,
         writer: BlockWriter,
         registry: Registry,
         monotonic: Callable[[], float],
@@ -79,16 +79,16 @@ class FileRoutes:
         self._engine = engine
         self._entries = entries
         self._limits = limits
-        self._kept = kept
+        self._deferred = deferred
         self._registry = registry
         self._monotonic = monotonic
         self._chance = chance
         self._readers = readers
         self._trust = trust
         self._popularity = Popularity()
-        self._looking = Looking(service, exported)
-        self._changing = Changing(
-            service, self._looking, storing, writer, limits, body_timeout_s, exported, fetcher, now_ns, uploads
+        self._lookup = PathLookup(service, exported)
+        self._changes = ChangeRoutes(
+            service, self._lookup, storing, writer, limits, body_timeout_s, exported, fetcher, now_ns, uploads
         )
 
     def routes(self) -> list[web.RouteDef]:
@@ -96,7 +96,7 @@ class FileRoutes:
         return [
             web.head(path, self.head),
             web.get(path, self.get, allow_head=False),
-            *self._changing.routes(path),
+            *self._changes.routes(path),
             web.post(routes.BATCH, self.batch),
             web.get(routes.BROWSE + r"{path:(?:/[\s\S]*)?}", self.browse),
         ]
@@ -107,7 +107,7 @@ class FileRoutes:
         params = Params(query, allowed("GET", routes.FS)) if query else None
         if params and not _REPRESENTATION.isdisjoint(params.values):
             return await self.get(request)
-        attr, _ = await self._looking.find(request, target, follow=params.flag("follow", True) if params else True)
+        attr, _ = await self._lookup.find(request, target, follow=params.flag("follow", True) if params else True)
         if (known := _not_modified(request, target, attr)) is not None:
             return known
         kind = content_type(_name(target)) if attr.type is FileType.FILE else _JSON
@@ -116,7 +116,7 @@ class FileRoutes:
     async def get(self, request: web.Request) -> web.StreamResponse:
         target, query = split_url(request)
         params = Params(query, allowed("GET", routes.FS))
-        attr, elsewhere = await self._looking.find(request, target, follow=params.flag("follow", True))
+        attr, elsewhere = await self._lookup.find(request, target, follow=params.flag("follow", True))
         if params.raw("op") is not None:
             return await self._get_xattrs(request, target, attr, elsewhere, params)
         if (known := _not_modified(request, target, attr)) is not None:
@@ -137,7 +137,7 @@ class FileRoutes:
         """Handle `/browse/PATH`: list a directory as plain HTML for any client, and serve a file as `/fs/PATH` does."""
         target, query = split_url(request)
         params = Params(query, frozenset())
-        attr, elsewhere = await self._looking.find(request, target)
+        attr, elsewhere = await self._lookup.find(request, target)
         if attr.is_dir:
             return await self._browse_directory(request, target, attr, elsewhere)
         if (known := _not_modified(request, target, attr)) is not None:
@@ -160,13 +160,13 @@ class FileRoutes:
         if params.raw("archive") != b"tar":
             raise InvalidArgument("the only supported archive format is archive=tar", target.text)
         if elsewhere is not None:
-            location = self._exported.archive(elsewhere, who_asks(request))
+            location = self._exported.archive(elsewhere, principal_of(request))
             return answer_json(_located(request, location), 307, {"Location": _relative(request, location)})
-        return self._redirect_to_any(request, self._trust.tree(target.raw, who_asks(request).bounds))
+        return self._redirect_to_any(request, self._trust.tree(target.raw, principal_of(request).bounds))
 
     async def batch(self, request: web.Request) -> web.Response:
         """Redirect a request to read many files to a datanode."""
-        return self._redirect_to_any(request, self._trust.batch(who_asks(request).bounds))
+        return self._redirect_to_any(request, self._trust.batch(principal_of(request).bounds))
 
     def _redirect_to_any(self, request: web.Request, address: str) -> web.Response:
         alive = self._registry.prompt(self._monotonic())
@@ -179,20 +179,20 @@ class FileRoutes:
         self, request: web.Request, target: RequestPath, attr: Attr, elsewhere: Elsewhere | None, params: Params
     ) -> web.Response:
         with naming(target.text):
-            require(who_asks(request).user, attr, READ)
+            require(principal_of(request).user, attr, READ)
         await self._limits.send(payer_of(request), attr.size, request.headers.get("Range"))
         if elsewhere is None and params.flag("redirect", True):
             seen, to_be_saved = ResolvedFile(target.path, attr.version), params.flag("download")
             with naming(target.text):
-                kept = await self._kept.answer(request, attr.ino, seen, _name(target), to_be_saved=to_be_saved)
-            if kept is not None:
-                request[SENT_BYTES] = kept.content_length or 0
-                return kept
+                deferred = await self._deferred.answer(request, attr.ino, seen, _name(target), to_be_saved=to_be_saved)
+            if deferred is not None:
+                request[SENT_BYTES] = deferred.content_length or 0
+                return deferred
         with naming(target.text):
             if elsewhere is None:
                 location = self._choose_location(request, target, attr)
             else:
-                location = self._exported.location(elsewhere, who_asks(request))
+                location = self._exported.location(elsewhere, principal_of(request))
         if params.flag("download"):
             location += f"&{routes.DOWNLOAD}=true"
         if not params.flag("redirect", True):
@@ -219,9 +219,9 @@ class FileRoutes:
             parse_conditions(request.headers).require_unchanged(selected(attr))
         with naming(target.text):
             if elsewhere is None:
-                found = self._looking.look(request, ListXattrs(ByPath(target, followed)))
+                found = self._lookup.look(request, ListXattrs(ByPath(target, followed)))
             else:
-                found = await self._exported.xattrs(elsewhere, who_asks(request))
+                found = await self._exported.xattrs(elsewhere, principal_of(request))
         encoded = {quote(name, safe="."): base64.b64encode(value).decode() for name, value in found.items()}
         return answer_json(XattrsBody(encoded))
 
@@ -235,8 +235,8 @@ class FileRoutes:
     ) -> AsyncIterator[list[Entry]]:
         """Return pages of the directory entries that the client may see."""
         if elsewhere is None:
-            return self._entries.of(attr, who_asks(request), after, limit)
-        return self._exported.entries(elsewhere, who_asks(request), after, limit)
+            return self._entries.of(attr, principal_of(request), after, limit)
+        return self._exported.entries(elsewhere, principal_of(request), after, limit)
 
     async def _list(
         self, request: web.Request, target: RequestPath, attr: Attr, elsewhere: Elsewhere | None, params: Params
@@ -251,7 +251,7 @@ class FileRoutes:
 
 def _client(request: web.Request) -> str:
     """Return the parameter by which a datanode counts a download for this client."""
-    label = who_asks(request).label
+    label = principal_of(request).label
     return f"&{routes.COUNTED_FOR}={label}" if label else ""
 
 

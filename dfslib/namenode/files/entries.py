@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import AsyncIterator
 
 from dfslib.model import Attr, Entry, InodeId
-from dfslib.namenode.access.bounds import leading_on
+from dfslib.namenode.access.bounds import ancestor_entries
 from dfslib.namenode.access.permissions import LIST, require
 from dfslib.namenode.metadata.engine import MetadataEngine
 from dfslib.namenode.operations.principal import Principal
@@ -25,16 +25,16 @@ class Entries:
         The caller has checked that `who` may reach the directory. Raises AccessDenied if it may not list it.
         """
         require(who.user, directory, LIST)
-        found = self.leading_on(directory.ino, who)
+        found = self.ancestor_entries(directory.ino, who)
         if found is None:
             return self._steps.list_entries(directory.ino, after, limit)
         return _once([entry for entry in found if entry.name > after])
 
-    def leading_on(self, directory: InodeId, who: Principal) -> list[Entry] | None:
+    def ancestor_entries(self, directory: InodeId, who: Principal) -> list[Entry] | None:
         """Return the entries that a path-scoped token may see in an ancestor of its scope, or None if no filter
         applies.
         """
-        return self._engine.read(lambda txn: leading_on(txn, who.path, directory)) if who.path else None
+        return self._engine.read(lambda txn: ancestor_entries(txn, who.path, directory)) if who.path else None
 
 
 async def _once(page: list[Entry]) -> AsyncIterator[list[Entry]]:

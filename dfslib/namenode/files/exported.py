@@ -11,7 +11,7 @@ from crc32c import crc32c
 
 from dfslib.errors import Exists, Exported, InvalidArgument, IsADirectory, NotADirectory, NotFound, Unavailable
 from dfslib.model import FILE_SIZE_MAX, FileType, InodeId
-from dfslib.namenode.access.admission import payer_of, who_asks
+from dfslib.namenode.access.admission import payer_of, principal_of
 from dfslib.namenode.exports.asking import Elsewhere, ExportedFiles
 from dfslib.namenode.files.conditions import selected
 from dfslib.namenode.files.parsing import answer_change, change_of, split_url, to_of
@@ -62,7 +62,7 @@ class ExportedChanges:
             "touch": self._touch,
         }
 
-    def or_elsewhere(self, handler: Handler) -> Handler:
+    def forward_to_exports(self, handler: Handler) -> Handler:
         """Wrap a change handler so that the request is forwarded if its path turns out to be in an export."""
 
         async def change(request: web.Request) -> web.StreamResponse:
@@ -86,7 +86,7 @@ class ExportedChanges:
         """Return the location of a path in an export, or None if it is in the tree."""
         try:
             with suppress(NotFound):
-                self._service.look(GetAttr(ByPath(target, name_itself)), Context(who=who_asks(request)))
+                self._service.look(GetAttr(ByPath(target, name_itself)), Context(who=principal_of(request)))
         except Exported as found:
             names = [name for name in found.rest if name]
             return self._exported.place(InodeId(found.export), names)
@@ -117,7 +117,7 @@ class ExportedChanges:
     async def _require_directory(self, request: web.Request, place: Elsewhere, *, follow: bool = False) -> None:
         """Raise NotADirectory unless the path, which ends in a slash, is a directory or does not exist."""
         with suppress(NotFound):  # the exporter reports that, unless this is a retry of a completed request
-            if not (await self._exported.attr(place, who_asks(request), follow=follow)).is_dir:
+            if not (await self._exported.attr(place, principal_of(request), follow=follow)).is_dir:
                 raise NotADirectory
 
     async def _require_conditions(self, request: web.Request, place: Elsewhere) -> None:
@@ -126,7 +126,7 @@ class ExportedChanges:
         if conditions != NO_CONDITIONS:
             now = None
             with suppress(NotFound):
-                now = selected(await self._exported.attr(place, who_asks(request), follow=True))
+                now = selected(await self._exported.attr(place, principal_of(request), follow=True))
             conditions.require(now)
 
     async def _forward(
@@ -135,7 +135,7 @@ class ExportedChanges:
         name = _retry_key(request)
         if name and isinstance(asked, wire.SetXattr):  # the only one of these changes that has a body
             name += f" {crc32c(asked.value or b'')}"
-        return Done(await self._exported.change(place, asked, who_asks(request), name), created)
+        return Done(await self._exported.change(place, asked, principal_of(request), name), created)
 
     async def _put(self, request: web.Request, place: Elsewhere, params: Params, *, append: bool = False) -> Done:
         """Stream the request's body to the exporter."""
@@ -151,10 +151,10 @@ class ExportedChanges:
         if request.content_length is not None:
             headers["Content-Length"] = str(request.content_length)
         async with self._exported.turn(self._exported.way(place), payer_of(request)):
-            return await self._exported.put(place, who_asks(request), self._body(request), headers, "&".join(query))
+            return await self._exported.put(place, principal_of(request), self._body(request), headers, "&".join(query))
 
     async def _append(self, request: web.Request, place: Elsewhere, params: Params) -> Done:
-        await self._exported.attr(place, who_asks(request), follow=True)  # the file must exist
+        await self._exported.attr(place, principal_of(request), follow=True)  # the file must exist
         return await self._put(request, place, params, append=True)
 
     async def _mkdir(self, request: web.Request, place: Elsewhere, params: Params) -> Done:
@@ -166,7 +166,7 @@ class ExportedChanges:
         try:
             return await self._forward(request, place, asked, created=True)
         except Exists:
-            found = await self._exported.attr(place, who_asks(request), follow=True)
+            found = await self._exported.attr(place, principal_of(request), follow=True)
             if not found.is_dir:
                 raise
             return Done(found)
@@ -176,7 +176,7 @@ class ExportedChanges:
             above = place._replace(names=place.names[:depth])
             with suppress(Exists):
                 await self._exported.change(
-                    above, wire.Create(above.path, FileType.DIRECTORY, 0o755), who_asks(request), ""
+                    above, wire.Create(above.path, FileType.DIRECTORY, 0o755), principal_of(request), ""
                 )
 
     async def _other(self, request: web.Request, place: Elsewhere, params: Params) -> Elsewhere:
@@ -231,7 +231,7 @@ class ExportedChanges:
         return await self._forward(request, place, wire.SetXattr(place.path, params.required("name"), None))
 
     async def _touch(self, request: web.Request, place: Elsewhere, params: Params) -> Done:
-        who, now_ns = who_asks(request), self._now_ns()
+        who, now_ns = principal_of(request), self._now_ns()
         try:
             await self._exported.attr(place, who, follow=True)
         except NotFound:

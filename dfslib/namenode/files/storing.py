@@ -34,7 +34,7 @@ class Stored(NamedTuple):
     replicas: int | None
 
 
-class Storing:
+class BodyStore:
     def __init__(
         self,
         service: Service,
@@ -66,7 +66,7 @@ class Storing:
         `operation` builds that operation, and may be called twice. Raises the errors of Receiver.receive and
         Service.run.
         """
-        await self._writer.until_back(copies)
+        await self._writer.wait_for_datanodes(copies)
         if (size is None or size <= DEFERRED_MAX) and self._may_defer(copies):
             replicas = None if self._deferral.is_alone else self._writer.expected(copies)
             head = bytearray()
@@ -91,7 +91,7 @@ class Storing:
         operation: Callable[[ReceivedBody], Operation],
         home: NodeId | None = None,
     ) -> Stored:
-        """Like `store`, but never defer. The caller must have awaited `BlockWriter.until_back`."""
+        """Like `store`, but never defer. The caller must have awaited `BlockWriter.wait_for_datanodes`."""
         self._require_datanodes()
         async with self._receiver.receive(body, size, origin, copies, home) as content:
             outcome = await self._service.run(operation(content), context)
@@ -100,7 +100,7 @@ class Storing:
 
     async def check_space(self, copies: int, size: int) -> None:
         """Raise NotEnoughDatanodes or NoSpace if `size` bytes cannot be stored on datanodes now."""
-        await self._writer.until_back(copies)
+        await self._writer.wait_for_datanodes(copies)
         self._require_datanodes()
         self._writer.check_space(copies, size)
 
@@ -134,6 +134,6 @@ class Storing:
         if done.attr is not None and not self._is_log_enough():
             # The standby log's datanode went away meanwhile, and no other took over.
             with suppress(DfsError):  # it is then on one disk like all current commits, which `status` reports
-                async with self._deferral.none_of(done.attr.ino):
+                async with self._deferral.flushed(done.attr.ino):
                     pass
         return done

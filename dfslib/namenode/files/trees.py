@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from dfslib.errors import InvalidArgument, NotSupported
 from dfslib.model import FILE_SIZE_MAX, Attr, BlockRef, FileType, InodeId, Origin, User
-from dfslib.namenode.access.admission import payer_of, who_asks
+from dfslib.namenode.access.admission import payer_of, principal_of
 from dfslib.namenode.access.limits import Limits
 from dfslib.namenode.access.permissions import READ, require
 from dfslib.namenode.blocks.write import BlockWriter
@@ -58,7 +58,7 @@ class TreeRoutes:
         with naming(target.text):
             check_relative(path := params.raw("below") or b"")
             scan = ScanTree(ByPath(target, followed), path, params.entry_name("after"), params.flag("xattrs"))
-            found = self._service.look(scan, Context(who=who_asks(request)))
+            found = self._service.look(scan, Context(who=principal_of(request)))
         return web.Response(body=msgspec.msgpack.encode(found), content_type=trees.CONTENT_TYPE)
 
     async def ranges(self, request: web.Request) -> web.Response:
@@ -66,7 +66,7 @@ class TreeRoutes:
         start = Params(query, allowed("GET", routes.RANGES)).number("start", 0, FILE_SIZE_MAX) or 0
         with naming(target.text):
             find = FindData(ByPath(target, followed), start)
-            return answer_json(self._service.look(find, Context(who=who_asks(request))))
+            return answer_json(self._service.look(find, Context(who=principal_of(request))))
 
     async def apply(self, request: web.Request) -> web.Response:
         target, query = split_url(request)
@@ -76,7 +76,7 @@ class TreeRoutes:
         request_id = check_request_id(request.headers.get(routes.HEADER_REQUEST_ID))
         head = digest_head(f"POST {routes.TREE}", target.raw, params.values, ())
         identity = None if request_id is None else IdentifiedRequest(request_id, head)
-        context = Context(who=who_asks(request), identity=identity, address=request.remote or "")
+        context = Context(who=principal_of(request), identity=identity, address=request.remote or "")
 
         def require_readable(attr: Attr) -> None:
             require(context.who.user, attr, READ)
@@ -88,7 +88,7 @@ class TreeRoutes:
             async with AsyncExitStack() as held:
                 packs = []
                 for copies, bodies in self._contents(top, changes, context).items():
-                    await self._writer.until_back(copies)
+                    await self._writer.wait_for_datanodes(copies)
                     self._writer.check_space(copies, sum(len(data) for data, _ in bodies.values()))
                     packs.append(await held.enter_async_context(self._packer.holding(list(bodies.values()), copies)))
                     stored.update(zip(bodies, packs[-1].places, strict=True))

@@ -135,7 +135,7 @@ class Acceptance:
 
     def require(self, by: Signed, address: str) -> None:
         """Raise Unproven unless a joining server has a valid key and any approval that it needs."""
-        self._trust.require_worth(by)
+        self._trust.require_valid_key(by)
         if self._needs_approval(by):
             raise self._wait(by.node, address)
 
@@ -172,7 +172,7 @@ class Acceptance:
         self._standings.put(record)
         return record
 
-    async def showed(self, by: Signed) -> None:
+    async def note_key(self, by: Signed) -> None:
         """Record that a member now signs with a key from a different root key, so that no other server can get a key
         for its id.
         """
@@ -181,7 +181,7 @@ class Acceptance:
             record = replace(known.record, root=by.root, keyed_ns=self._now_ns())
             self._registry.remember(record)
             if known.url:
-                self._trust.met(known.url, by)  # it will soon stop accepting the old key
+                self._trust.register_address(known.url, by)  # it will soon stop accepting the old key
             await self._engine.transact(partial(_remember, record))
 
     async def approve(self, wanted: str) -> None:

@@ -12,14 +12,14 @@ from aiohttp import web
 
 from dfslib.errors import InvalidArgument, NotFound
 from dfslib.model import NodeId
-from dfslib.namenode.access.admission import Authenticator, who_asks
+from dfslib.namenode.access.admission import Authenticator, principal_of
 from dfslib.namenode.blocks.in_flight import InFlight
 from dfslib.namenode.membership.acceptance import LETTERS_MIN, Acceptance
-from dfslib.namenode.membership.hearing import MESSAGE_MAX, Said, hear
-from dfslib.namenode.membership.joining import Joining
+from dfslib.namenode.membership.joining import JoinHandler
 from dfslib.namenode.membership.orders import Orders
 from dfslib.namenode.membership.registry import NodeState, Registry
-from dfslib.namenode.membership.reporting import Reporting
+from dfslib.namenode.membership.reporting import ReportHandler
+from dfslib.namenode.membership.signed_requests import MESSAGE_MAX, SignedRequest, signed_handler
 from dfslib.namenode.membership.trust import Trust
 from dfslib.namenode.metadata.engine import MetadataEngine
 from dfslib.namenode.namespace import holders
@@ -66,7 +66,7 @@ class ClusterRoutes:
     ) -> None:
         """`on_joined` is called when a datanode joins or rejoins, which invalidates what was known about it. `on_drain`
         is called when a drain starts or is cancelled, before the response is sent. For `on_alive` and `on_lost`, see
-        `Reporting`; for `describe`, see `Monitor.cluster`.
+        `ReportHandler`; for `describe`, see `Monitor.cluster`.
         """
         self._on_drain = on_drain
         self._engine = engine
@@ -79,10 +79,10 @@ class ClusterRoutes:
         self._describe = describe
         self._repair = repair
         self._monotonic = monotonic
-        self._joining = Joining(
+        self._joining = JoinHandler(
             engine, trust, acceptance, keeper, registry, orders, repair, monotonic, now_ns, on_joined
         )
-        self._reporting = Reporting(
+        self._reporting = ReportHandler(
             engine, trust, acceptance, keeper, finder, registry, orders, in_flight, repair, survey, monotonic, now_ns,
             on_alive, on_lost, on_downloads,
         )  # fmt: skip
@@ -94,9 +94,12 @@ class ClusterRoutes:
             web.get(routes.CLUSTER_DF, self.df),
             web.get(routes.CLUSTER_FSCK, self.fsck),
             web.post(routes.CLUSTER_ENROL, self.enrol),
-            web.post(routes.CLUSTER_JOIN, hear(trust, _answering(joining.join), check_version=joining.check_version)),
-            web.post(routes.CLUSTER_REPORT, hear(trust, _answering(self._reporting.report))),
-            web.post(routes.CLUSTER_HEARTBEAT, hear(trust, _answering(self._reporting.heartbeat))),
+            web.post(
+                routes.CLUSTER_JOIN,
+                signed_handler(trust, _answering(joining.join), check_version=joining.check_version),
+            ),
+            web.post(routes.CLUSTER_REPORT, signed_handler(trust, _answering(self._reporting.report))),
+            web.post(routes.CLUSTER_HEARTBEAT, signed_handler(trust, _answering(self._reporting.heartbeat))),
             web.post(routes.CLUSTER_DRAIN, self.drain),
             web.post(routes.CLUSTER_FORGET, self.forget),
             web.get(routes.CLUSTER_NODES, self.nodes),
@@ -113,7 +116,7 @@ class ClusterRoutes:
         return answer_json(await self._joining.enrol(message, request.remote or "", vouches))
 
     async def cluster(self, request: web.Request) -> web.Response:
-        return answer_json(self._describe(who_asks(request).is_bound))
+        return answer_json(self._describe(principal_of(request).is_bound))
 
     async def df(self, _: web.Request) -> web.Response:
         return answer_json(self._status.df())
@@ -199,8 +202,10 @@ class ClusterRoutes:
         return found[0]
 
 
-def _answering(handler: Callable[[Said], Awaitable[msgspec.Struct]]) -> Callable[[Said], Awaitable[web.Response]]:
-    async def answer(said: Said) -> web.Response:
-        return answer_json(await handler(said))
+def _answering(
+    handler: Callable[[SignedRequest], Awaitable[msgspec.Struct]],
+) -> Callable[[SignedRequest], Awaitable[web.Response]]:
+    async def answer(signed: SignedRequest) -> web.Response:
+        return answer_json(await handler(signed))
 
     return answer

@@ -23,10 +23,10 @@ from dfslib.errors import (
 )
 from dfslib.model import NodeId
 from dfslib.namenode.membership.acceptance import Acceptance
-from dfslib.namenode.membership.hearing import Said
 from dfslib.namenode.membership.incarnations import Decision, Verdict, admit_new, decide
 from dfslib.namenode.membership.orders import Orders
 from dfslib.namenode.membership.registry import Registry
+from dfslib.namenode.membership.signed_requests import SignedRequest
 from dfslib.namenode.membership.trust import Signed, Trust
 from dfslib.namenode.metadata.engine import MetadataEngine, ReadTxn, Txn
 from dfslib.namenode.namespace import records
@@ -45,7 +45,7 @@ log = logging.getLogger("dfs.membership")
 _NODE_ID: Final = re.compile(r"[0-9a-f]{32}", re.ASCII)
 
 
-class Joining:
+class JoinHandler:
     def __init__(
         self,
         engine: MetadataEngine,
@@ -110,20 +110,20 @@ class Joining:
                 raise
             raise NotOpen(error.message) from error
 
-    async def join(self, said: Said) -> messages.JoinAnswer:
-        message, by = messages.decode(said.body, messages.JoinRequest), said.by
+    async def join(self, signed: SignedRequest) -> messages.JoinAnswer:
+        message, by = messages.decode(signed.body, messages.JoinRequest), signed.by
         _node_id(message.node_id)
-        said.require(message.node_id)
-        url = message.url or server_url(said.request.remote or "localhost", message.port).rstrip("/")
+        signed.require(message.node_id)
+        url = message.url or server_url(signed.request.remote or "localhost", message.port).rstrip("/")
         cluster = self._keeper.cluster
         self._registry.require_free(url, message.node_id, self._monotonic())
-        self._trust.met(url, by)  # its metadata archive may be fetched before it is admitted
+        self._trust.register_address(url, by)  # its metadata archive may be fetched before it is admitted
         if cluster.state is not State.OPEN:
             self._refuse_copies(message)
         await self._admit(Joiner(by.node, url, message.cluster_id, message.epoch, message.position), by)
         if message.cluster_id and message.cluster_id != cluster.id:
             raise ForeignVolume(f"the volume belongs to cluster {message.cluster_id}, this is cluster {cluster.id}")
-        self._acceptance.require(by, said.request.remote or "")  # no await may separate this check from registration
+        self._acceptance.require(by, signed.request.remote or "")  # no await may separate this check from registration
         self._refuse_outdated(message, by.signature.number)
         verdict, admitted, reason = self._decide(message, by.root)
         if verdict is Verdict.LATER:
@@ -132,7 +132,7 @@ class Joining:
             await self._engine.transact(lambda txn: records.put_admitted(txn, admitted))
             raise Fenced(reason)
         node = self._registry.join(message, url, self._monotonic(), self._now_ns())
-        node.said = by.signature.number
+        node.sequence = by.signature.number
         self._orders.forget(node.id)
         self._repair.joined(node.id)
         self._on_joined(node.id)
@@ -146,7 +146,7 @@ class Joining:
         node.answered_s = self._monotonic()
         readings = self._trust.readings_for(by)
         if not node.reported:  # otherwise it gets reads before this response arrives; its heartbeat confirms the keys
-            self._trust.readings.told(node.id, [key.name for key in readings])
+            self._trust.readings.record_known(node.id, [key.name for key in readings])
         return messages.JoinAnswer(cluster.id, node.url, cluster.epoch, self._trust.now_s, readings)
 
     def _refuse_outdated(self, message: messages.JoinRequest, number: int) -> None:

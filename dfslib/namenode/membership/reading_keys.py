@@ -59,7 +59,7 @@ class ReadingKeys:
         known = self._retired.get(key.name, key)
         self._retired[key.name] = key if key.until_s >= known.until_s else known
 
-    def told(self, node: NodeId, names: Collection[str]) -> None:
+    def record_known(self, node: NodeId, names: Collection[str]) -> None:
         """Record which keys a datanode has."""
         self._known[node] = frozenset(names)
 

@@ -65,7 +65,7 @@ class Datanode:
     sent_bytes: int = 0
     """Both byte counters restart with the datanode's process."""
     last_seen_ns: int = 0
-    heard_s: float = float("-inf")
+    last_contact_s: float = float("-inf")
     reported: bool = False
     """It has sent a complete block report since it joined. Until then it gets no new blocks."""
     present: bool = False
@@ -94,14 +94,14 @@ class Datanode:
     report_began_s: float = float("-inf")
     report_took_s: float = 0.0
     beat_s: float = float("-inf")
-    """When the last heartbeat arrived. `heard_s` also includes the time for which it was held."""
+    """When the last heartbeat arrived. `last_contact_s` also includes the time for which it was held."""
     version: str = ""
     refusal: str = ""
     refused_s: float = float("-inf")
     """Why and when it was last refused for its protocol version."""
     answered_s: float = float("-inf")
     """When it last got a response. Its next request reflects its state after that time."""
-    said: int = 0
+    sequence: int = 0
     """The sequence number in the signature of its last join, report or heartbeat. It sends these one at a time."""
     beat: int = 0
     """Counts joins and heartbeats, to distinguish a broken connection from a later one."""
@@ -167,7 +167,7 @@ class Datanode:
 
         Such a request was delayed until the datanode abandoned it, so the response, which carries keys, would be lost.
         """
-        if number < self.said:
+        if number < self.sequence:
             raise Unavailable(f"this request is outdated: datanode {self.id} has sent a newer one")
 
     def record(self) -> NodeRecord:
@@ -210,7 +210,7 @@ class Registry:
                 used=record.used,
                 blocks=record.blocks,
                 last_seen_ns=record.last_seen_ns,
-                heard_s=now_s,
+                last_contact_s=now_s,
                 lost=True,
                 drained=record.drained,
                 dead=record.dead,
@@ -220,7 +220,7 @@ class Registry:
     def may_come_back(self, now_s: float) -> bool:
         """Return whether this namenode has just started and still expects block reports from known datanodes."""
         return any(
-            not (node.reported or node.dead or node.drained) and now_s - node.heard_s < _COME_BACK_S
+            not (node.reported or node.dead or node.drained) and now_s - node.last_contact_s < _COME_BACK_S
             for node in self._nodes.values()
         )
 
@@ -241,7 +241,7 @@ class Registry:
             free=request.free,
             blocks=request.blocks,
             last_seen_ns=now_ns,
-            heard_s=now_s,
+            last_contact_s=now_s,
             present=True,
             drained=before.drained if before else False,
             version=request.version,
@@ -297,7 +297,7 @@ class Registry:
         if known is None or node is None:
             return known
         has_moved = known.record.incarnation in request.ancestors and request.url not in ("", node.url)
-        if has_moved and not node.present and now_s - node.heard_s < _COME_BACK_S:
+        if has_moved and not node.present and now_s - node.last_contact_s < _COME_BACK_S:
             return known._replace(presence=Presence.LATELY)  # this namenode has just started: the original may run
         if known.presence is not Presence.HERE:
             return known
@@ -317,7 +317,7 @@ class Registry:
         return [node for node in self._admitted if is_exporter(node)]
 
     def _presence(self, node: Datanode, now_s: float) -> Presence:
-        silent_s = now_s - node.heard_s
+        silent_s = now_s - node.last_contact_s
         if silent_s >= self.dead_after_s or (node.present and node.has_ended and silent_s >= GONE_S):
             return Presence.GONE
         if not node.present or node.has_ended or silent_s >= self._suspect_after_s:
@@ -343,7 +343,7 @@ class Registry:
             node.unsure_for_s += min(_BEAT_S, now_s - node.beat_s)
         node.beat_s = now_s
         node.clock.add(request.time_ms, now_ns, now_s)
-        node.last_seen_ns, node.heard_s = now_ns, now_s
+        node.last_seen_ns, node.last_contact_s = now_ns, now_s
         node.lost, node.assumed_domain = False, ""
         node.beat += 1
         return node
@@ -358,7 +358,7 @@ class Registry:
         node.lost = True
         return True
 
-    def gave_up(self, node_id: NodeId) -> None:
+    def schedule_report(self, node_id: NodeId) -> None:
         """Schedule a block report from a datanode that may hold blocks that the metadata does not list for it, as after
         an abandoned write.
         """
@@ -378,7 +378,7 @@ class Registry:
 
     def report(self, node: Datanode, now_s: float, *, first: bool, last: bool) -> None:
         """Record the arrival of one page of a block report."""
-        node.heard_s = now_s
+        node.last_contact_s = now_s
         if first:
             node.report_began_s = now_s
         if last:
@@ -424,8 +424,8 @@ class Registry:
         return is_news
 
     def state(self, node: Datanode, now_s: float) -> NodeState:
-        silent_s = now_s - node.heard_s
-        if now_s - max(node.heard_s, node.refused_s) >= self.dead_after_s:
+        silent_s = now_s - node.last_contact_s
+        if now_s - max(node.last_contact_s, node.refused_s) >= self.dead_after_s:
             return NodeState.DEAD
         if node.lost or silent_s >= self._suspect_after_s or not node.reported:
             return NodeState.SUSPECT
@@ -478,7 +478,7 @@ class Registry:
         client has no fallback.
         """
         alive = self.alive(now_s)
-        return [node for node in alive if now_s - node.heard_s < _PROMPT_S] or alive
+        return [node for node in alive if now_s - node.last_contact_s < _PROMPT_S] or alive
 
     def readable(self, now_s: float) -> list[Datanode]:
         """Return the datanodes that blocks can be fetched from: those alive, and those drained but still running."""

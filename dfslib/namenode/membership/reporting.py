@@ -13,10 +13,10 @@ from dfslib.model import NodeId
 from dfslib.namenode.blocks.in_flight import InFlight
 from dfslib.namenode.blocks.reconcile import Page, deletable, reconcile
 from dfslib.namenode.membership.acceptance import Acceptance
-from dfslib.namenode.membership.hearing import Said
 from dfslib.namenode.membership.orders import Orders
 from dfslib.namenode.membership.readiness import Other, is_ready
 from dfslib.namenode.membership.registry import Datanode, Registry
+from dfslib.namenode.membership.signed_requests import SignedRequest
 from dfslib.namenode.membership.trust import Trust
 from dfslib.namenode.metadata.engine import MetadataEngine
 from dfslib.namenode.recovery.finding import Finder
@@ -36,7 +36,7 @@ _HOLD_BUSY_S: Final = 0.1
 """The hold time while a datanode copies blocks. More copies are ordered only when it reports finished ones."""
 
 
-class Reporting:
+class ReportHandler:
     def __init__(
         self,
         engine: MetadataEngine,
@@ -75,9 +75,9 @@ class Reporting:
         self._began_s = monotonic()
         self._now_ns = now_ns
 
-    async def report(self, said: Said) -> messages.ReportAnswer:
-        message = messages.decode(said.body, messages.ReportRequest)
-        node = self._sender(said, message.node_id, message.incarnation)
+    async def report(self, signed: SignedRequest) -> messages.ReportAnswer:
+        message = messages.decode(signed.body, messages.ReportRequest)
+        node = self._sender(signed, message.node_id, message.incarnation)
         ids = message.blocks
         if any(a >= b for a, b in zip([message.after, *ids], ids, strict=False)) or not (ids or message.last):
             raise InvalidArgument(
@@ -100,14 +100,14 @@ class Reporting:
         node.answered_s = self._monotonic()
         return messages.ReportAnswer(unknown)
 
-    async def heartbeat(self, said: Said) -> messages.HeartbeatAnswer:
-        message = messages.decode(said.body, messages.HeartbeatRequest)
-        self._sender(said, message.node_id, message.incarnation)
+    async def heartbeat(self, signed: SignedRequest) -> messages.HeartbeatAnswer:
+        message = messages.decode(signed.body, messages.HeartbeatRequest)
+        self._sender(signed, message.node_id, message.incarnation)
         node = self._registry.heartbeat(message, self._monotonic(), self._now_ns())
         beat = node.beat  # saved now: another heartbeat may arrive while this one is held
         self._on_downloads(message.downloaded)
         self._record_keys(node, message.readings)
-        await self._acceptance.showed(said.by)
+        await self._acceptance.note_key(signed.by)
         if not self._keeper.agrees(message.position):
             self._registry.dismiss(node.id)
             raise UnknownNode(f"datanode {node.id} has received metadata from another namenode and must rejoin")
@@ -119,13 +119,13 @@ class Reporting:
                 log.info(event("datanode leaves", node=node.id, url=node.url))
                 return messages.HeartbeatAnswer([])
             hold_s = _HOLD_BUSY_S if self._repair.is_busy(node.id) else _HOLD_S
-            lacks_keys = self._trust.has_news_for(said.by, message.readings)
+            lacks_keys = self._trust.has_new_keys_for(signed.by, message.readings)
             orders = await self._orders.wait(node.id, 0.0 if lacks_keys else hold_s)
         except asyncio.CancelledError:
-            said.broke_off(partial(self._lost, node, beat))
+            signed.disconnected(partial(self._lost, node, beat))
             raise
         self._require_current(node)  # the orders may be meant for its successor
-        node.heard_s = max(node.heard_s, self._monotonic()) if node.beat == beat else node.heard_s
+        node.last_contact_s = max(node.last_contact_s, self._monotonic()) if node.beat == beat else node.last_contact_s
         report = self._registry.wants_report(node, self._monotonic())
         delete = self._engine.read(lambda txn: deletable(txn, node.id, orders.delete)) if orders.delete else []
         node.answered_s = self._monotonic()
@@ -135,21 +135,21 @@ class Reporting:
             report,
             self._is_ready(node),
             self._trust.now_s,
-            self._trust.readings_for(said.by, message.readings),
+            self._trust.readings_for(signed.by, message.readings),
             self._trust.root.first.name,
-            self._trust.key_for(said.by),
+            self._trust.key_for(signed.by),
         )
 
     def _lost(self, node: Datanode, beat: int) -> None:
         if self._registry.lost(node.id, beat):
             log.warning(event("datanode lost, its connection ended", node=node.id, url=node.url))
 
-    def _sender(self, said: Said, node_id: str, incarnation: str) -> Datanode:
+    def _sender(self, signed: SignedRequest, node_id: str, incarnation: str) -> Datanode:
         """Return the sending datanode, after checking the request's signer, incarnation and sequence number."""
-        said.require(node_id)
+        signed.require(node_id)
         node = self._registry.joined(node_id, incarnation)
-        node.require_latest(said.by.signature.number)
-        node.said = said.by.signature.number
+        node.require_latest(signed.by.signature.number)
+        node.sequence = signed.by.signature.number
         return node
 
     def _require_current(self, node: Datanode) -> None:
@@ -165,7 +165,7 @@ class Reporting:
     def _record_keys(self, node: Datanode, names: Sequence[str]) -> None:
         """Record which read keys a datanode has. Raises the errors of `_require_current`."""
         readings = self._trust.readings
-        readings.told(node.id, names)
+        readings.record_known(node.id, names)
         self._require_current(node)
         readings.settle(lambda: [other.id for other in self._registry.readable(self._monotonic())])
 
@@ -178,4 +178,4 @@ class Reporting:
             for other in self._registry.all()
             if other.id != node.id
         )
-        return is_ready(others, repairing=self._repair.is_at_work, up_s=now - self._began_s)
+        return is_ready(others, repairing=self._repair.is_repairing, up_s=now - self._began_s)

@@ -129,7 +129,7 @@ class Trust:
         salt = mark + self._chance.randbytes(8).hex()[len(mark) :]
         return salt, self.root.first.of_datanode(node, salt)
 
-    def hear(self, text: str, message: Message) -> Signed | None:
+    def verify(self, text: str, message: Message) -> Signed | None:
         """Verify the signature `text` of a request. Return None if it is invalid, replayed or for another process."""
         signature = parse_signature(text)
         if signature is None or signature.to != self._life:
@@ -141,7 +141,7 @@ class Trust:
                 return Signed(signature, key, root.name) if is_new else None
         return None
 
-    def require_worth(self, by: Signed) -> None:
+    def require_valid_key(self, by: Signed) -> None:
         """Raise Unproven if the signer's key has been revoked or replaced."""
         if not self._accepts(by.node, by.signature.salt):
             raise Unproven(f"the key of datanode {by.node} is no longer valid: it was revoked or replaced")
@@ -150,7 +150,7 @@ class Trust:
         """Return whether the signer was unknown and got its key from this process without approval."""
         return by.signature.salt.startswith(self._newcomer)
 
-    def met(self, url: str, by: Signed) -> None:
+    def register_address(self, url: str, by: Signed) -> None:
         """Record that the signer listens at `url`, so that requests to that address are signed with its key."""
         process = _Process(by.node, by.signature.salt, by.signature.by, by.key)
         at = self._exporters if is_exporter(by.node) else self._datanodes
@@ -178,7 +178,7 @@ class Trust:
             for key in keys
         ]
 
-    def has_news_for(self, by: Signed, known: Sequence[str]) -> bool:
+    def has_new_keys_for(self, by: Signed, known: Sequence[str]) -> bool:
         """Return whether there are new keys for the signer, in which case its heartbeat is answered at once."""
         return list(known) != [key.name for key in self.readings.all] or self.key_for(by) is not None
 

@@ -8,9 +8,9 @@ from typing import Final
 
 from dfslib.model import REPLICATION_ALL, BlockId, NodeId
 from dfslib.namenode.blocks.compaction import Compaction
-from dfslib.namenode.blocks.confirming import Confirming
+from dfslib.namenode.blocks.confirming import BlockConfirmer
 from dfslib.namenode.blocks.deferral import Deferral
-from dfslib.namenode.blocks.discarding import Discarding
+from dfslib.namenode.blocks.discarding import BlockDiscarder
 from dfslib.namenode.blocks.in_flight import InFlight
 from dfslib.namenode.blocks.moving import Mover
 from dfslib.namenode.blocks.unsynced import Unsynced
@@ -56,10 +56,10 @@ class Blocks:
         store: Store,
         peers: Peers,
         durability: Durability,
-        are_tokens_asked: Callable[[], bool],
+        needs_token: Callable[[], bool],
         group: Callable[[], GroupBody],
     ) -> None:
-        """`are_tokens_asked` and `group` are only used to report the cluster's status."""
+        """`needs_token` and `group` are only used to report the cluster's status."""
         engine, registry, session, trust = store.engine, peers.registry, peers.session, peers.trust
         keeper, chance, default = durability.keeper, context.ports.chance, context.replication
         wall_ns, monotonic_s = context.ports.clock
@@ -115,7 +115,7 @@ class Blocks:
             session,
             registry,
             self.in_flight,
-            Discarding(engine, self.orders, self.in_flight),
+            BlockDiscarder(engine, self.orders, self.in_flight),
             context.tasks,
             new_id,
             monotonic_s,
@@ -134,7 +134,7 @@ class Blocks:
             self.in_flight,
             monotonic_s,
             lambda: self.writer.required(REPLICATION_ALL),
-            self.repair.make_up,
+            self.repair.copy_urgently,
             lacks,
         )
         self.status: Final = ClusterStatus(
@@ -147,7 +147,7 @@ class Blocks:
             default,
             self.repair,
             monotonic_s,
-            are_tokens_asked,
+            needs_token,
             peers.exporters,
             group,
             lambda: self.deferral.size_alone,
@@ -156,9 +156,9 @@ class Blocks:
 
         def doubted(node: NodeId) -> None:
             registry.slowed(node, monotonic_s())
-            registry.gave_up(node)  # it may have stored the block anyway; its next block report will show
+            registry.schedule_report(node)  # it may have stored the block anyway; its next block report will show
 
-        confirming = Confirming(
+        confirming = BlockConfirmer(
             ask_for_proofs,
             lambda node: None if (datanode := registry.get(node)) is None else datanode.url,
             self.writer.required,

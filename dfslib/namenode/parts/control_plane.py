@@ -62,7 +62,7 @@ class ControlPlane:
             blocks.unsynced.joined(node)
             blocks.writer.joined(node)
             if context.shared is not None:  # blocks from the previous leader may arrive after its first report
-                registry.gave_up(node)
+                registry.schedule_report(node)
 
         finder = Finder(peers.session, engine, status.urls, wall_ns)
         acceptance = Acceptance(

@@ -9,20 +9,20 @@ from dfslib.namenode.access.clients import Clients
 from dfslib.namenode.access.limits import Limits
 from dfslib.namenode.access.receipts import Receipts
 from dfslib.namenode.blocks.garbage import GarbageCollector
-from dfslib.namenode.blocks.reclaiming import ARRIVAL_S, Reclaiming
+from dfslib.namenode.blocks.reclaiming import ARRIVAL_S, ReclaimPolicy
 from dfslib.namenode.exports.asking import ExportedFiles
 from dfslib.namenode.exports.relaying import RelayRoutes
 from dfslib.namenode.files.app import FileRoutes
+from dfslib.namenode.files.deferred import DeferredFiles
 from dfslib.namenode.files.entries import Entries
 from dfslib.namenode.files.fetching import Fetcher
-from dfslib.namenode.files.kept import KeptFiles
+from dfslib.namenode.files.locations import LocationRoutes
 from dfslib.namenode.files.pack import Packer
 from dfslib.namenode.files.receive import Receiver
 from dfslib.namenode.files.redirect import Readers
-from dfslib.namenode.files.storing import Storing
+from dfslib.namenode.files.storing import BodyStore
 from dfslib.namenode.files.trees import TreeRoutes
 from dfslib.namenode.files.uploads import Uploads
-from dfslib.namenode.files.whereabouts import WhereaboutsRoutes
 from dfslib.namenode.operations.service import Service
 from dfslib.namenode.parts.blocks import Blocks
 from dfslib.namenode.parts.context import NodeContext, PeriodicTask
@@ -72,12 +72,13 @@ class Files:
             context.ports.executor,
             trust.reading,
             clients.is_good,
-            clients.heard_by,
+            clients.visible_names,
             # deferred bytes are stored twice: in the metadata archive, then in blocks
             lambda: writer.room(2 * deferral.size_bytes),
         )
         self.traffic: Final = Traffic(engine, self.sessions, lambda: cluster.state is State.OPEN, monotonic_s)
-        delay_s, reclaiming = settings["DFS_GARBAGE_DELAY"], Reclaiming(registry, lambda: cluster.copied, monotonic_s)
+        delay_s = settings["DFS_GARBAGE_DELAY"]
+        reclaiming = ReclaimPolicy(registry, lambda: cluster.copied, monotonic_s)
         readers = Readers(
             self.sessions, lambda: min(delay_s, ARRIVAL_S) if reclaiming.is_urgent else delay_s, monotonic_s
         )
@@ -128,8 +129,8 @@ class Files:
         file_routes = FileRoutes(
             engine,
             service,
-            Storing(service, writer, receiver, deferral, is_log_enough),
-            KeptFiles(engine, deferral, lambda: chance.randbytes(16).hex()),
+            BodyStore(service, writer, receiver, deferral, is_log_enough),
+            DeferredFiles(engine, deferral, lambda: chance.randbytes(16).hex()),
             writer,
             registry,
             monotonic_s,
@@ -144,14 +145,14 @@ class Files:
             wall_ns,
             uploads,
         )
-        whereabouts = WhereaboutsRoutes(
+        locations = LocationRoutes(
             engine, service, trust, registry, status, deferral, entries, monotonic_s, self.sessions.delegations
         )
         self.routes: Final = [
             *file_routes.routes(),
             *TreeRoutes(service, writer, packer, limits, settings["DFS_BODY_TIMEOUT"]).routes(),
             *session_routes.routes(),
-            *whereabouts.routes(),
+            *locations.routes(),
             *self.traffic.routes(),
             *RelayRoutes(exported, trust).routes(),
         ]

@@ -67,7 +67,7 @@ class Round:
         self.found = Tally()
         self._began_s, self._spent_s = now_s, 0.0
 
-    def leave_out(self, prefixes: Iterable[bytes]) -> None:
+    def exclude(self, prefixes: Iterable[bytes]) -> None:
         """Remove key prefixes from the running round."""
         for prefix in prefixes:
             if prefix in self._prefixes:
@@ -86,7 +86,7 @@ class Round:
             self._after = b""
 
     @property
-    def is_through(self) -> bool:
+    def is_finished(self) -> bool:
         return not self._prefixes
 
     def spent(self, seconds: float) -> None:

@@ -22,7 +22,7 @@ from dfslib.namenode.membership.orders import Orders
 from dfslib.namenode.metadata.engine import MetadataEngine
 from dfslib.namenode.namespace import holders
 from dfslib.namenode.namespace.records import BlockRecord
-from dfslib.namenode.repair.looking import Finding, settle
+from dfslib.namenode.repair.scanner import Finding, settle
 from dfslib.runtime.logs import event
 from dfslib.security.proofs import NONCE_BYTES
 from dfslib.wire.proofs import RANGE_BYTES, RANGES_MAX

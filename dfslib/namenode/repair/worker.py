@@ -1,6 +1,6 @@
 """Carries out repair: orders datanodes to copy blocks, and records their results.
 
-Blocks are rescanned (looking.py) every minute and after each change, as when a datanode joins, leaves or reports
+Blocks are rescanned (scanner.py) every minute and after each change, as when a datanode joins, leaves or reports
 damage. The number of running copies is bounded, and those that time out are retried.
 """
 
@@ -18,9 +18,9 @@ from dfslib.namenode.membership.orders import Orders
 from dfslib.namenode.membership.registry import NodeState, Registry
 from dfslib.namenode.metadata.engine import MetadataEngine, ReadTxn, Txn
 from dfslib.namenode.namespace import holders, records
-from dfslib.namenode.repair.looking import Finding, Looking, Present
 from dfslib.namenode.repair.moves import Moves
 from dfslib.namenode.repair.planner import BlockState, Copy, Drop, Member, make_plan
+from dfslib.namenode.repair.scanner import ClusterView, Finding, Scanner
 from dfslib.runtime.logs import event
 from dfslib.wire.messages import CopyOrder
 
@@ -79,7 +79,7 @@ class Repair:
         self._registry = registry
         self._orders = orders
         self._monotonic = monotonic
-        self._looking = Looking(engine, wanted, monotonic, is_held, is_indexed, prove)
+        self._scanner = Scanner(engine, wanted, monotonic, is_held, is_indexed, prove)
         self._waiting: dict[NodeId, deque[Copy]] = {}
         self._running: dict[NodeId, dict[BlockId, _Running]] = {}
         self._to_replan: set[BlockId] = set()
@@ -94,22 +94,22 @@ class Repair:
 
     @property
     def progress(self) -> Progress:
-        tallies = self._looking.tallies
+        tallies = self._scanner.tallies
         short, lost = sum(tally.short for tally in tallies), sum(tally.lost for tally in tallies)
-        misplaced = self._looking.misplaced
+        misplaced = self._scanner.misplaced
         return Progress(short, lost, _count(self._waiting), _count(self._running), self._done, misplaced)
 
     @property
-    def is_at_work(self) -> bool:
+    def is_repairing(self) -> bool:
         """Whether missing replicas are being copied, or the last change has not been examined yet. Copies that only add
         a failure domain do not count: they can take days, and a rolling update need not wait for them."""
-        return self._looking.is_under_way or self._is_repairing
+        return self._scanner.is_under_way or self._is_repairing
 
     def held_back(self, node: NodeId) -> int | None:
         """Return how many of a datanode's blocks are in flight or lack replicas elsewhere, or None during a scan."""
-        if self._looking.is_under_way:
+        if self._scanner.is_under_way:
             return None
-        return self._sent_to(node) + sum(tally.held_back[node] for tally in self._looking.tallies)
+        return self._sent_to(node) + sum(tally.held_back[node] for tally in self._scanner.tallies)
 
     def is_busy(self, node: NodeId) -> bool:
         """Return whether a datanode has running copies whose results are awaited."""
@@ -117,7 +117,7 @@ class Repair:
 
     def changed(self) -> None:
         """Schedule a scan, after an event that may have left blocks under-replicated."""
-        self._looking.changed()
+        self._scanner.changed()
 
     def joined(self, node: NodeId) -> None:
         """Replan the copies of a datanode that has rejoined. It may have missed a response, so its orders are unknown.
@@ -128,7 +128,7 @@ class Repair:
 
     def members(self) -> Mapping[NodeId, Member]:
         """Return the datanodes that are not dead."""
-        return self._present(self._monotonic()).members
+        return self._view(self._monotonic()).members
 
     def domains(self) -> dict[NodeId, str]:
         """Return the failure domain of each datanode that is neither dead nor drained."""
@@ -138,9 +138,9 @@ class Repair:
 
     def drop_surplus(self, blocks: Iterable[BlockId]) -> None:
         """Have the surplus replicas of a few blocks verified and dropped now."""
-        self._looking.drop_surplus(blocks, self._present(self._monotonic()))
+        self._scanner.drop_surplus(blocks, self._view(self._monotonic()))
 
-    def make_up(self, blocks: Mapping[BlockId, int], without: Collection[NodeId]) -> None:
+    def copy_urgently(self, blocks: Mapping[BlockId, int], without: Collection[NodeId]) -> None:
         """Urgently copy each of `blocks` up to its given number of replicas, for an fsync that is waiting.
 
         Replicas on the datanodes in `without`, which are not syncing, do not count. Any surplus is dropped after they
@@ -155,7 +155,7 @@ class Repair:
                     ordered.add(block)
                 else:
                     avoided.add(node)
-        members = {node: member for node, member in self._present(now).members.items() if node not in avoided}
+        members = {node: member for node, member in self._view(now).members.items() if node not in avoided}
         found = self._engine.read(lambda txn: [(block, records.find_block(txn, block)) for block in blocks])
         states = [
             BlockState(block, record.size, record.nodes, blocks[block], record.crc32c)
@@ -189,22 +189,22 @@ class Repair:
             for block in [block for block, order in running.items() if now - order.since_s > _GIVE_UP_S]:
                 del running[block]
                 self._to_replan.add(block)
-        present = self._present(now)
+        view = self._view(now)
         if self._to_replan:
             again, self._to_replan = self._to_replan, set()
-            self._order(self._looking.plan(again, present))
+            self._order(self._scanner.plan(again, view))
         queued = {copy.block for waiting in self._waiting.values() for copy in waiting}
         queued.update(block for running in self._running.values() for block in running)
         if (self._has_ordered and not queued) or (self._is_repairing and self._only_spreads()):
             self._has_ordered, self._is_repairing = bool(queued), False
             self.changed()  # scan again for anything left
         try:
-            await self._looking.look(present, queued, self._order_and_dispatch, self._delete)
+            await self._scanner.scan(view, queued, self._order_and_dispatch, self._delete)
         finally:
             for node in self._registry.all():
                 # dead or unknown during the scan, which may have undone its block report
-                if node.id not in present.members:
-                    self._registry.gave_up(node.id)
+                if node.id not in view.members:
+                    self._registry.schedule_report(node.id)
         self._dispatch(self._monotonic())
 
     def _only_spreads(self) -> bool:
@@ -233,7 +233,7 @@ class Repair:
             self.changed()
         self._dispatch(self._monotonic())
 
-    def _present(self, now: float) -> Present:
+    def _view(self, now: float) -> ClusterView:
         readable = {node.id for node in self._registry.readable(now)}
         members = {}
         for node in self._registry.all():
@@ -250,7 +250,7 @@ class Repair:
                     filesystem=node.filesystem,
                 )
         known = frozenset(node.id for node in self._registry.all())
-        return Present(members, known, frozenset(node.id for node in self._registry.alive(now)), self.moves.sources)
+        return ClusterView(members, known, frozenset(node.id for node in self._registry.alive(now)), self.moves.sources)
 
     def _order(self, copies: Sequence[Copy], *, first: bool = False) -> None:
         """Queue copies for their target datanodes, at the front if `first` is set."""

@@ -22,7 +22,7 @@ from dfslib.errors import (
     Unavailable,
 )
 from dfslib.model import NAME_MAX, InodeId
-from dfslib.namenode.access.admission import payer_of, who_asks
+from dfslib.namenode.access.admission import payer_of, principal_of
 from dfslib.namenode.access.limits import Limits
 from dfslib.namenode.metadata.engine import Undecided
 from dfslib.namenode.params import Params
@@ -148,7 +148,7 @@ class SessionRoutes:
 
     async def _greet(self, socket: web.WebSocketResponse, connection: Connection, request: web.Request) -> Session:
         """Raises Stale, VersionMismatch, InvalidArgument, LimitReached, TimeoutError."""
-        who, payer = who_asks(request), payer_of(request)
+        who, payer = principal_of(request), payer_of(request)
         async with asyncio.timeout(_HELLO_S):
             message = await socket.receive()
         if message.type is not WSMsgType.BINARY:

@@ -12,7 +12,7 @@ from typing import Final, TypeVar
 
 from dfslib.errors import AccessDenied, InputOutput, NoAttribute, NotFound
 from dfslib.model import Attr, BlockId, Entry, Extent, FileType, InodeId
-from dfslib.namenode.access.permissions import SEARCH, WRITE, may, may_go_on_reading, require
+from dfslib.namenode.access.permissions import SEARCH, WRITE, may, may_read_open_file, require
 from dfslib.namenode.files.entries import Entries
 from dfslib.namenode.metadata.engine import ReadTxn
 from dfslib.namenode.namespace import records
@@ -92,7 +92,7 @@ class Reading:
         """As `require`; and AccessDenied where the session has not opened it, and its user may not."""
         if session.who.is_bound:
             user, attr = session.who.user, self._look(session, FindUsable(ByNumber(ino)))
-            if not (session.opens[ino] or may_go_on_reading(user, attr) or may(user, attr, WRITE)):
+            if not (session.opens[ino] or may_read_open_file(user, attr) or may(user, attr, WRITE)):
                 raise AccessDenied
 
     def may_open(self, session: Session, ino: InodeId) -> bool:
@@ -134,7 +134,7 @@ class Reading:
     def read_directory(self, session: Session, request: wire.ReadDirectory) -> wire.Entries:
         limit = max(1, min(request.limit, _ENTRIES_MAX))
         page = self._look(session, ReadDirectory(request.ino, request.after, limit))
-        if session.who.path and (leading := self._entries.leading_on(request.ino, session.who)) is not None:
+        if session.who.path and (leading := self._entries.ancestor_entries(request.ino, session.who)) is not None:
             page = Page([entry for entry in leading if entry.name > request.after], more=False)
         session.lists(request.ino)
         session.inodes.update(entry.attr.ino for entry in page.entries)
@@ -173,7 +173,7 @@ class Reading:
         others may lie in the same blocks. Who may only write it learns where its bytes are, and none of them."""
         if not session.who.is_bound:
             return deferred, []
-        if not may_go_on_reading(session.who.user, attr):
+        if not may_read_open_file(session.who.user, attr):
             return dict.fromkeys(deferred, b""), [""] * len(extents)
         seen = {block: data and mask_data(data, block, extents) for block, data in deferred.items()}
         return seen, [
@@ -218,7 +218,7 @@ class Reading:
 
     def read_deferred(self, session: Session, request: wire.ReadDeferred) -> wire.Value:
         part_of = request.ino if session.who.is_bound else None
-        if part_of is not None and not may_go_on_reading(
+        if part_of is not None and not may_read_open_file(
             session.who.user, self._look(session, FindUsable(ByNumber(part_of)))
         ):
             raise AccessDenied

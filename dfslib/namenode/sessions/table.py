@@ -221,7 +221,7 @@ class Sessions:
         for block in list(session.blocks):
             self.drop_block(session, block, used=False)
         if session.is_old:
-            self._writer.lost_track()
+            self._writer.schedule_all_reports()
         self.locks.drop_session(session.id)
         self._settle()
 
@@ -309,7 +309,7 @@ class Sessions:
         if (nodes := session.blocks.pop(block, None)) is not None:
             self._writer.release(block, nodes, used=used)
         elif session.is_old and not used:
-            self._writer.lost_track()
+            self._writer.schedule_all_reports()
 
     # ---------------------------------------------------------------------------------------------- coherence
 

@@ -135,7 +135,7 @@ class Writing:
 
     async def sync(self, request: wire.Sync) -> wire.Done:
         """Raises Unavailable where no datanode that has it can be asked, and what else keeps it from being on disk."""
-        self._writer.doubt_successors(self._unsynced.noted(request.ino))
+        self._writer.recheck_holders(self._unsynced.noted(request.ino))
         await self._unsynced.sync(request.ino)
         return wire.Done()
 

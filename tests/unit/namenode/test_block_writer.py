@@ -8,7 +8,7 @@ import pytest
 
 from dfslib.errors import Unavailable
 from dfslib.model import BlockId, NodeId
-from dfslib.namenode.blocks.discarding import Discarding
+from dfslib.namenode.blocks.discarding import BlockDiscarder
 from dfslib.namenode.blocks.in_flight import InFlight
 from dfslib.namenode.blocks.write import BlockWriter
 from dfslib.namenode.membership.orders import Orders
@@ -44,7 +44,7 @@ def registry() -> Registry:
 @pytest.fixture
 def writer(registry: Registry) -> BlockWriter:
     in_flight = InFlight(time.monotonic)
-    discarding = Discarding(MemoryEngine(EXECUTOR), Orders(), in_flight)
+    discarding = BlockDiscarder(MemoryEngine(EXECUTOR), Orders(), in_flight)
     return BlockWriter(
         NOBODY, registry, in_flight, discarding, Tasks(), iter(map(BlockId, range(1, 9))).__next__, lambda: 0.0,
         replication=-1, min_replicas=1, stall_timeout_s=1.0,

@@ -7,7 +7,7 @@ import time
 from random import Random
 
 from dfslib.model import BlockId, BlockRef, NodeId
-from dfslib.namenode.blocks.discarding import Discarding
+from dfslib.namenode.blocks.discarding import BlockDiscarder
 from dfslib.namenode.blocks.in_flight import InFlight
 from dfslib.namenode.blocks.reconcile import Page, reconcile
 from dfslib.namenode.membership.orders import Orders
@@ -43,7 +43,7 @@ def test_a_report_deletes_nothing_that_is_about_to_be_entered() -> None:
         entered.cancel()
         discarding = None
         if in_flight.release(BLOCK, used=False):
-            discarding = asyncio.create_task(Discarding(engine, orders, in_flight).discard([BLOCK], [NODE]))
+            discarding = asyncio.create_task(BlockDiscarder(engine, orders, in_flight).discard([BLOCK], [NODE]))
         deleted = await reported
         assert discarding is not None
         await discarding

@@ -58,7 +58,7 @@ class Process:
 
 
 class Namenode:
-    """The steps of `Joining.join` and `heartbeat` that decide."""
+    """The steps of `JoinHandler.join` and `heartbeat` that decide."""
 
     def __init__(self) -> None:
         self.now_s = 1000.0

@@ -11,8 +11,8 @@ from dfslib.model import REPLICATION_ALL, BlockId, NodeId
 from dfslib.namenode.namespace import holders
 from dfslib.namenode.namespace.records import BlockRecord
 from dfslib.namenode.repair.domains import group, only_shrinks
-from dfslib.namenode.repair.looking import Finding, settle
 from dfslib.namenode.repair.planner import BlockState, Member, make_plan
+from dfslib.namenode.repair.scanner import Finding, settle
 from dfslib.runtime.system import EXECUTOR
 from tests.fixtures.memory_engine import MemoryEngine
 

@@ -28,11 +28,11 @@ def test_a_new_one_is_used_once_all_that_are_read_from_know_it() -> None:
     keys = ReadingKeys(root, clock)
     old = keys.used
     for node in (A, B):
-        keys.told(node, names(keys))
+        keys.record_known(node, names(keys))
     root.keys = root_of(b"new", b"old").keys
     keys.settle(lambda: [A, B])
     assert (keys.used, len(names(keys))) == (old, 2)
-    keys.told(A, names(keys))
+    keys.record_known(A, names(keys))
     keys.settle(lambda: [A, B])
     assert keys.used == old
     keys.settle(lambda: [A])  # the other one is away
@@ -51,12 +51,12 @@ def test_a_revoked_datanode_s_is_accepted_for_as_long_as_passes_last_and_a_resta
     clock = Clock()
     root = root_of(b"root")
     keys = ReadingKeys(root, clock)
-    keys.told(A, names(keys))
+    keys.record_known(A, names(keys))
     old = keys.used
     generation = GenerationRecord(1, [int(clock.now_s * 1e9)])
     keys.opened(generation)
     assert keys.used == old, "nobody knows another one yet"
-    keys.told(A, names(keys))
+    keys.record_known(A, names(keys))
     keys.settle(lambda: [A])
     again = ReadingKeys(root, clock)
     again.opened(generation)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dfslib.namenode.blocks.reclaiming import Reclaiming
+from dfslib.namenode.blocks.reclaiming import ReclaimPolicy
 from dfslib.namenode.membership.registry import Registry
 from dfslib.namenode.namespace.records import NodeRecord
 from dfslib.wire.messages import HeartbeatRequest, JoinRequest
@@ -17,7 +17,7 @@ def test_a_new_leader_waits_for_datanodes_that_have_not_joined_it() -> None:
 
     registry = Registry(5, 60)
     registry.restore([NodeRecord(name, f"http://{name}", "", 1, 0, 0, 0) for name in "ab"], 0.0)
-    reclaiming = Reclaiming(registry, lambda: 1, lambda: 5.0)
+    reclaiming = ReclaimPolicy(registry, lambda: 1, lambda: 5.0)
     assert join_full("a", []).unused_by_s < 0
     found = join_full("b", [7])
     assert (found.is_urgent, found.needed, found.unused_by_s > 0) == (True, {7}, True)

@@ -63,7 +63,7 @@ def test_a_block_that_somebody_waits_for_goes_before_all_that_are_short() -> Non
         await repair.run_once()
         under_way = (await orders.wait(TARGET, 0.0)).copy
         assert BLOCKS[-1] not in [order.block for order in under_way]
-        repair.make_up({BLOCKS[-1]: 2}, [])
+        repair.copy_urgently({BLOCKS[-1]: 2}, [])
         await repair.outcome(TARGET, [under_way[0].block], [], [])
         assert [order.block for order in (await orders.wait(TARGET, 0.0)).copy] == [BLOCKS[-1]]
         engine.close()

@@ -17,6 +17,6 @@ DATANODE, EXPORTING = "a" * 32, EXPORTER.rjust(32, "b")
 def test_an_exporter_gains_nothing_by_the_address_that_it_names() -> None:
     trust = Trust(root_of(b"secret"), CLOCK, random.Random(1), has_secret=True)
     for node, url in ((DATANODE, "http://host:1"), (EXPORTING, "http://host:1/blocks")):
-        trust.met(url, Signed(Signature(node, "salt", "life", "ours", 1, ""), b"key", "root"))
+        trust.register_address(url, Signed(Signature(node, "salt", "life", "ours", 1, ""), b"key", "root"))
     assert DATANODE in trust.headers("POST", "host", 1, routes.SYNC, {})[routes.HEADER_SIGNATURE]
     assert list(trust.headers_for_exporter("GET", "host", 1, "/blocks/healthz", {})) == [routes.HEADER_SIGNATURE]

@@ -56,12 +56,12 @@ class Namenode:
 
     def __init__(self, session: PeerSession) -> None:
         self.datanodes: list[Datanode] = []
-        self.make_up: Callable[[Mapping[BlockId, int], Collection[NodeId]], None] = lambda blocks, without: None
+        self.copy_urgently: Callable[[Mapping[BlockId, int], Collection[NodeId]], None] = lambda blocks, without: None
         self.now_s = 0.0
         self.engine, self.registry, self.in_flight = MemoryEngine(EXECUTOR), Registry(5, 60), InFlight(time.monotonic)
         self.unsynced = Unsynced(
             session, self.engine, self.registry, self.in_flight, lambda: self.now_s, lambda: 2,
-            lambda blocks, without: self.make_up(blocks, without), lambda node, block: self.enter(block),
+            lambda blocks, without: self.copy_urgently(blocks, without), lambda node, block: self.enter(block),
             away_timeout_s=0,
         )  # fmt: skip
         self._numbers = itertools.count(1)
@@ -269,12 +269,12 @@ def test_a_datanode_that_hangs_is_waited_for_only_where_its_copy_is_needed_and_m
             block = await namenode.write(A, "n0", "n1")
             made_up: list[tuple[dict[BlockId, int], set[NodeId]]] = []
 
-            def make_up(blocks: Mapping[BlockId, int], without: Collection[NodeId]) -> None:
+            def copy_urgently(blocks: Mapping[BlockId, int], without: Collection[NodeId]) -> None:
                 made_up.append((dict(blocks), set(without)))
                 copying.append(asyncio.create_task(namenode.enter(block, "n0", "n1", "n3")))
 
             copying: list[asyncio.Task[None]] = []
-            namenode.make_up = make_up
+            namenode.copy_urgently = copy_urgently
             waiting = asyncio.create_task(unsynced.sync(A))
             await asyncio.sleep(0)
             namenode.now_s = 4.0

@@ -18,7 +18,7 @@ from dfslib.errors import LockLost, NoSpace, Stale, Unavailable, WouldBlock
 from dfslib.model import ROOT, BlockId, FileType, InodeId
 from dfslib.namenode.access.receipts import Receipts
 from dfslib.namenode.blocks.deferral import Deferral
-from dfslib.namenode.blocks.discarding import Discarding
+from dfslib.namenode.blocks.discarding import BlockDiscarder
 from dfslib.namenode.blocks.in_flight import InFlight
 from dfslib.namenode.blocks.write import BlockWriter
 from dfslib.namenode.files.entries import Entries
@@ -76,7 +76,7 @@ def table(engine: MemoryEngine, registry: Registry | None = None) -> Sessions:
     registry = Registry(1e9, 1e9) if registry is None else registry  # an empty one is false
     in_flight = InFlight(time.monotonic)
     clocks = Clocks(time.time_ns, time.monotonic, Stamps(time.time_ns, time.monotonic, 600, EXECUTOR))
-    discarding = Discarding(engine, Orders(), in_flight)
+    discarding = BlockDiscarder(engine, Orders(), in_flight)
     ids = itertools.count(1)
     writer = BlockWriter(
         NOBODY, registry, in_flight, discarding, Tasks(), lambda: BlockId(next(ids)), time.monotonic,

@@ -24,14 +24,14 @@ _RECONNECT_S: Final = 1.0
 """A node switches to the next namenode within a tenth of this time."""
 
 
-class Said(NamedTuple):
+class SignedRequest(NamedTuple):
     """A request from a datanode or exporter whose signature has been verified. `by` is the signer."""
 
     request: web.Request
     body: bytes
     by: Signed
 
-    def broke_off(self, lost: Callable[[], None]) -> None:
+    def disconnected(self, lost: Callable[[], None]) -> None:
         """Call `lost` because the request's connection has closed.
 
         If another namenode relayed the request, the relay may have died instead. The call is then delayed, to give the
@@ -48,9 +48,9 @@ class Said(NamedTuple):
             raise Unproven(f"datanode {self.by.node} cannot send requests on behalf of datanode {node}")
 
 
-def hear(
+def signed_handler(
     trust: Trust,
-    handler: Callable[[Said], Awaitable[web.Response]],
+    handler: Callable[[SignedRequest], Awaitable[web.Response]],
     *,
     check_version: Callable[[Introduction, Signed | None], None] | None = None,
     exporters: bool = False,
@@ -64,17 +64,17 @@ def hear(
     async def verified(request: web.Request) -> web.Response:
         body = b"" if request.method in _WITHOUT_BODY else await whole_body(request, MESSAGE_MAX)
         text = request.headers.get(routes.HEADER_SIGNATURE)
-        by = trust.hear(text, Message(request.method, request.raw_path, body)) if text is not None else None
+        by = trust.verify(text, Message(request.method, request.raw_path, body)) if text is not None else None
         if check_version is not None and (by is not None or text is None):
             check_version(decode(body, Introduction), by)
         if by is None:
             refusal = Unproven("this route requires a request signed by one of the cluster's datanodes or exporters")
             return error_response(refusal, {routes.HEADER_CHALLENGE: trust.challenge})
         try:
-            trust.require_worth(by)
+            trust.require_valid_key(by)
             if is_exporter(by.node) != exporters:
                 raise Unproven("a datanode's key cannot be used on an exporter's route, or the reverse")
-            response = await handler(Said(request, body, by))
+            response = await handler(SignedRequest(request, body, by))
         except Unproven as error:  # signed too: a datanode discards its key only on an authentic refusal
             response = error_response(error, {})
         assert isinstance(response.body, bytes)

@@ -31,7 +31,7 @@ _FOLLOWS_ONLY: Final = "dfs-client"
 """The User-Agent of old DFS clients, which mistake any response but a redirect for a directory."""
 
 
-class KeptFiles:
+class DeferredFiles:
     def __init__(self, engine: MetadataEngine, deferral: Deferral, new_boundary: Callable[[], str]) -> None:
         """`new_boundary` returns an unpredictable boundary for multipart range responses."""
         self._engine = engine

@@ -10,17 +10,17 @@ from aiohttp import web
 
 from dfslib.errors import Exported, InvalidArgument, IsADirectory, NotADirectory, NotFound
 from dfslib.model import FILE_SIZE_MAX, Attr, FileType, InodeId, Origin
-from dfslib.namenode.access.admission import payer_of, who_asks
+from dfslib.namenode.access.admission import payer_of, principal_of
 from dfslib.namenode.access.limits import Limits
 from dfslib.namenode.blocks.write import BlockWriter
 from dfslib.namenode.exports.asking import ExportedFiles
 from dfslib.namenode.files.conditions import holding, selected
 from dfslib.namenode.files.exported import BODY_TAKEN, ExportedChanges
 from dfslib.namenode.files.fetching import Fetcher
-from dfslib.namenode.files.looking import Looking
+from dfslib.namenode.files.lookup import PathLookup
 from dfslib.namenode.files.parsing import answer_change, change_of, split_url, to_of
 from dfslib.namenode.files.receive import ReceivedBody
-from dfslib.namenode.files.storing import Storing
+from dfslib.namenode.files.storing import BodyStore
 from dfslib.namenode.files.uploads import IDLE_S, Uploads, digest_of, format_id, parse_id
 from dfslib.namenode.namespace.attrs import AttrChange
 from dfslib.namenode.namespace.create import NewInode
@@ -59,12 +59,12 @@ _XATTR_BODY_MAX: Final = (64 << 10) + 1
 Post = Callable[[web.Request, RequestPath, Params], Awaitable[web.StreamResponse]]
 
 
-class Changing:
+class ChangeRoutes:
     def __init__(
         self,
         service: Service,
-        looking: Looking,
-        storing: Storing,
+        lookup: PathLookup,
+        storing: BodyStore,
         writer: BlockWriter,
         limits: Limits,
         body_timeout_s: float,
@@ -74,7 +74,7 @@ class Changing:
         uploads: Uploads,
     ) -> None:
         self._service = service
-        self._looking = looking
+        self._lookup = lookup
         self._storing = storing
         self._writer = writer
         self._limits = limits
@@ -101,11 +101,11 @@ class Changing:
         }
 
     def routes(self, path: str) -> list[web.RouteDef]:
-        changing = self._elsewhere.or_elsewhere
+        forwarding = self._elsewhere.forward_to_exports
         return [
-            web.put(path, changing(self.put)),
-            web.delete(path, changing(self.delete)),
-            web.post(path, changing(self.post)),
+            web.put(path, forwarding(self.put)),
+            web.delete(path, forwarding(self.delete)),
+            web.post(path, forwarding(self.post)),
         ]
 
     async def put(self, request: web.Request) -> web.StreamResponse:
@@ -150,7 +150,7 @@ class Changing:
     def _writable(self, request: web.Request, place: ByPath, parents: bool) -> Writable:
         """Look up the target of a PUT, and raise the errors that are certain before its body is received."""
         with place.naming():
-            found = self._looking.look(request, FindWritable(place, parents))
+            found = self._lookup.look(request, FindWritable(place, parents))
             if (attr := found.present) is None:
                 check_new_file(place.target)
             parse_conditions(request.headers).require(selected(attr) if attr else None)
@@ -160,7 +160,7 @@ class Changing:
 
     def _stat_checked(self, request: web.Request, target: RequestPath) -> Attr:
         """Return the target's attributes after checking the preconditions. Raises NotFound, ConditionFailed."""
-        attr = self._looking.stat(request, target)
+        attr = self._lookup.stat(request, target)
         with naming(target.text):
             parse_conditions(request.headers).require(selected(attr))
         return attr
@@ -179,7 +179,7 @@ class Changing:
         """
         assert identified is not None, "only requests with an id are remembered"
         with suppress(NotFound, IsADirectory, NotADirectory, InvalidArgument):  # the target has changed since
-            self._looking.look(request, FindWritable(ByPath(target, file_or_new)))  # the id may be another client's
+            self._lookup.look(request, FindWritable(ByPath(target, file_or_new)))  # the id may be another client's
         with naming(target.text):
             identified.check_head(before.fingerprint, request.content_length)
             if before.fingerprint is not None:
@@ -210,7 +210,7 @@ class Changing:
         try:
             return answer_change(await self._run(request, target, params, operation), to.raw)
         except Exported:
-            attr, elsewhere = await self._looking.find(request, target)
+            attr, elsewhere = await self._lookup.find(request, target)
             if elsewhere is None:  # the destination is in an export, not the source
                 raise
         context = _context(request, target, _identified(request, target, params))
@@ -295,7 +295,7 @@ class Changing:
     async def _begin_upload(self, request: web.Request, target: RequestPath, params: Params) -> web.StreamResponse:
         place, parents = ByPath(target, file_or_new), params.flag("parents")
         if params.flag("append"):
-            self._looking.stat(request, target)
+            self._lookup.stat(request, target)
         found = self._writable(request, place, parents)
         replication = params.replication("replication")
         secret = self._uploads.new_secret()
@@ -303,7 +303,7 @@ class Changing:
             copies = self._writer.copies(found.replication if replication is None else replication)
             await self._storing.check_space(copies, params.number("size", 0, FILE_SIZE_MAX) or 0)
             operation = BeginUpload(place, digest_of(secret, target), replication, parents)
-            attr = (await self._service.run(operation, Context(who=who_asks(request)))).done.attr
+            attr = (await self._service.run(operation, Context(who=principal_of(request)))).done.attr
         assert attr is not None
         return answer_json(UploadBody(format_id(attr.ino, secret), IDLE_S), 201)
 
@@ -317,11 +317,11 @@ class Changing:
             return WritePart(place, upload, offset, part.pieces, part.blocks)
 
         with naming(target.text):
-            found = self._looking.look(request, FindUpload(place, upload))
+            found = self._lookup.look(request, FindUpload(place, upload))
             copies = self._writer.copies(found.attr.replication)
-            origin, context = Origin(target.raw, InodeId(0), offset, 0), Context(who=who_asks(request))
+            origin, context = Origin(target.raw, InodeId(0), offset, 0), Context(who=principal_of(request))
             with self._uploads.using(upload.ino):
-                await self._writer.until_back(copies)
+                await self._writer.wait_for_datanodes(copies)
                 stored = await self._storing.store_on_datanodes(
                     self._body(request, None), request.content_length, origin, copies, context, write, found.home
                 )
@@ -374,7 +374,7 @@ def _identified(request: web.Request, target: RequestPath, params: Params) -> Id
 
 
 def _context(request: web.Request, target: RequestPath, identified: IdentifiedRequest | None) -> Context:
-    who, conditions = who_asks(request), parse_conditions(request.headers)
+    who, conditions = principal_of(request), parse_conditions(request.headers)
     address = request.remote or ""
     if conditions == NO_CONDITIONS:
         return Context(who=who, identity=identified, address=address)

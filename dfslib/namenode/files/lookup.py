@@ -8,7 +8,7 @@ from aiohttp import web
 
 from dfslib.errors import AccessDenied, Exported, NotFound
 from dfslib.model import Attr, InodeId
-from dfslib.namenode.access.admission import who_asks
+from dfslib.namenode.access.admission import principal_of
 from dfslib.namenode.access.permissions import LIST, may
 from dfslib.namenode.exports.asking import Elsewhere, ExportedFiles
 from dfslib.namenode.operations.context import Context
@@ -21,7 +21,7 @@ from dfslib.namenode.operations.targets import RequestPath, naming
 T = TypeVar("T")
 
 
-class Looking:
+class PathLookup:
     def __init__(self, service: Service, exported: ExportedFiles) -> None:
         self._service = service
         self._exported = exported
@@ -40,7 +40,7 @@ class Looking:
                 place = self._exported.place(InodeId(found.export), found.rest)
                 if place is None:  # the export was removed meanwhile
                     raise NotFound from None
-                return await self._exported.attr(place, who_asks(request), follow=follow), place
+                return await self._exported.attr(place, principal_of(request), follow=follow), place
         place = self._exported.place(attr.ino) if attr.is_dir else None
         return attr, place if place is not None and self._may_list(request, target, attr) else None
 
@@ -53,11 +53,11 @@ class Looking:
             self.look(request, FindUsable(ByPath(target, followed)))
         except AccessDenied:  # the export is an ancestor of the token's scope
             return False
-        return may(who_asks(request).user, export, LIST)
+        return may(principal_of(request).user, export, LIST)
 
     def stat(self, request: web.Request, target: RequestPath, *, follow: bool = True) -> Attr:
         with naming(target.text):
             return self.look(request, GetAttr(ByPath(target, followed if follow else unfollowed)))
 
     def look(self, request: web.Request, query: Query[T]) -> T:
-        return self._service.look(query, Context(who=who_asks(request)))
+        return self._service.look(query, Context(who=principal_of(request)))

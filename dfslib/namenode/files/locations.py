@@ -18,10 +18,10 @@ from dfslib.namenode.access.bounds import require_within
 from dfslib.namenode.access.permissions import READ, require
 from dfslib.namenode.access.views import ReadView
 from dfslib.namenode.blocks.deferral import Deferral
+from dfslib.namenode.files.delegated import recall_paths
 from dfslib.namenode.files.entries import Entries
-from dfslib.namenode.files.held import free_paths
-from dfslib.namenode.membership.hearing import Said, hear
 from dfslib.namenode.membership.registry import Registry
+from dfslib.namenode.membership.signed_requests import SignedRequest, signed_handler
 from dfslib.namenode.membership.trust import Trust
 from dfslib.namenode.metadata.engine import MetadataEngine, ReadTxn
 from dfslib.namenode.namespace import records
@@ -73,7 +73,7 @@ class _FoundPart(NamedTuple):
     is_long: bool
 
 
-class WhereaboutsRoutes:
+class LocationRoutes:
     def __init__(
         self,
         engine: MetadataEngine,
@@ -106,24 +106,24 @@ class WhereaboutsRoutes:
             web.get(routes.CLUSTER_LOCATE + "/{block}", self._for_datanodes(self.locate)),
         ]
 
-    def _for_datanodes(self, handler: Callable[[Said], Awaitable[web.Response]]) -> Handler:
+    def _for_datanodes(self, handler: Callable[[SignedRequest], Awaitable[web.Response]]) -> Handler:
         """Restrict a handler to datanodes that have joined. A server with only a key is not listed and cannot be
         revoked.
         """
 
-        async def checked(said: Said) -> web.Response:
-            if self._registry.get(said.by.node) is None:
-                raise Unavailable(f"datanode {said.by.node} has not joined")
-            return await handler(said)
+        async def checked(signed: SignedRequest) -> web.Response:
+            if self._registry.get(signed.by.node) is None:
+                raise Unavailable(f"datanode {signed.by.node} has not joined")
+            return await handler(signed)
 
-        return hear(self._trust, checked)
+        return signed_handler(self._trust, checked)
 
-    async def entries(self, said: Said) -> web.Response:
+    async def entries(self, signed: SignedRequest) -> web.Response:
         """List the entries of a directory that the datanode's client may see."""
-        params = Params(said.request.rel_url.raw_query_string, {"path", "after", "limit", "within"})
+        params = Params(signed.request.rel_url.raw_query_string, {"path", "after", "limit", "within"})
         who, target = _bound(params), parse_target(encode_path(params.required("path")))
         limit = params.number("limit", 1, _ENTRIES_MAX) or _ENTRIES_MAX
-        await free_paths(self._engine, self._delegations, [target.path])
+        await recall_paths(self._engine, self._delegations, [target.path])
         found: list[Entry] = []
         with naming(target.text):
             directory = self._service.look(GetAttr(ByPath(target, followed)), Context(who=who))
@@ -132,12 +132,12 @@ class WhereaboutsRoutes:
         listed = [attr_body(entry.attr, name=entry.name) for entry in found[:limit]]
         return answer_json(EntriesBody(listed, len(found) > limit, directory.ino))
 
-    async def layout(self, said: Said) -> web.Response:
-        params = Params(said.request.rel_url.raw_query_string, {"path", "version"})
+    async def layout(self, signed: SignedRequest) -> web.Response:
+        params = Params(signed.request.rel_url.raw_query_string, {"path", "version"})
         path, version = params.raw("path"), params.number("version", 0, _VERSION_MAX)
         names = [name for name in (path or b"").split(b"/") if name]  # in an archive it may be longer than PATH_MAX
         seen = ResolvedFile(TreePath(names), version) if names and version is not None else None
-        return web.Response(body=await self._layout_of(_ino(said.request), seen), content_type="application/json")
+        return web.Response(body=await self._layout_of(_ino(signed.request), seen), content_type="application/json")
 
     async def copies(self, request: web.Request) -> web.Response:
         """Return the locations of a file's blocks. Only for clients that may read every file."""
@@ -159,11 +159,11 @@ class WhereaboutsRoutes:
             for block, record in known
         ]
 
-    async def layouts(self, said: Said) -> web.Response:
+    async def layouts(self, signed: SignedRequest) -> web.Response:
         """Return the layouts of the files in a batch read."""
-        asked = messages.decode(said.body, LayoutsRequest)
-        who = _bound(Params(said.request.rel_url.raw_query_string, {"within"}))
-        await free_paths(self._engine, self._delegations, (parse_target(part.path).path for part in asked.files))
+        asked = messages.decode(signed.body, LayoutsRequest)
+        who = _bound(Params(signed.request.rel_url.raw_query_string, {"within"}))
+        await recall_paths(self._engine, self._delegations, (parse_target(part.path).path for part in asked.files))
         found: list[bytes] = []
         budget = _LONG_BYTES if asked.is_bounded else math.inf
         while some := asked.files[len(found) : len(found) + _BATCH_STEP]:
@@ -208,22 +208,22 @@ class WhereaboutsRoutes:
         for limit in LIMITS:
             found = await self._steps.read_layout(ino, span, use_if_stored, limit, seen)
             if found is not None and None in found[1]:
-                async with self._deferral.none_of(ino):  # the guarantee lasts for the current version of the file
+                async with self._deferral.flushed(ino):  # the guarantee lasts for the current version of the file
                     found = await self._steps.read_layout(ino, span, use_if_stored, limit, seen)
             if found is not None:
                 attr, parts = found
                 stored = [part for part in parts if part is not None]
                 if len(stored) == len(parts):
                     return attr, stored
-        raise AssertionError("the last attempt reads in one step, and nothing is deferred inside `none_of`")
+        raise AssertionError("the last attempt reads in one step, and nothing is deferred inside `flushed`")
 
-    async def locate(self, said: Said) -> web.Response:
+    async def locate(self, signed: SignedRequest) -> web.Response:
         """Return the URLs of a block's reachable holders.
 
         Raises NotEnoughDatanodes if the reader should wait for one, because it takes an empty list to mean a lost
         block.
         """
-        text = said.request.match_info["block"]
+        text = signed.request.match_info["block"]
         try:
             block = parse_block(text)
         except ValueError as error:

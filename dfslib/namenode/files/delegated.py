@@ -42,15 +42,15 @@ class _RecordingTxn:
         return self._txn.scan(start, end)
 
 
-async def free_for(engine: MetadataEngine, delegations: Delegations, request: web.Request) -> None:
-    """Call `free_paths` for the paths of a request to /fs, /browse, /tree or /ranges."""
+async def recall_for_request(engine: MetadataEngine, delegations: Delegations, request: web.Request) -> None:
+    """Call `recall_paths` for the paths of a request to /fs, /browse, /tree or /ranges."""
     if delegations and request.path.startswith((routes.FS, routes.BROWSE, routes.TREE, routes.RANGES)):
         is_deep = request.method not in ("GET", "HEAD") or "archive" in request.query
         is_deep = is_deep or request.path.startswith(routes.TREE)
-        await free_paths(engine, delegations, _paths(request), is_deep=is_deep)
+        await recall_paths(engine, delegations, _paths(request), is_deep=is_deep)
 
 
-async def free_paths(
+async def recall_paths(
     engine: MetadataEngine, delegations: Delegations, paths: Iterable[TreePath], *, is_deep: bool = False
 ) -> None:
     """Wait until mounts have flushed their changes along these paths, and with `is_deep` anywhere below them.

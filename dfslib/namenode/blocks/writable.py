@@ -24,7 +24,7 @@ def _size_max(size: int | None) -> int:
     return size or BLOCK_SIZE
 
 
-class Takers:
+class WritableNodes:
     """Selects the datanodes that can take a write. Sizes are in bytes.
 
     `required` maps a replication factor to the replicas that a write needs.
@@ -38,13 +38,13 @@ class Takers:
         self._streaming: Counter[NodeId] = Counter()
         """The bytes that running streams may still write to each datanode."""
 
-    def of_block(self, copies: int, full: Collection[NodeId] = ()) -> list[Datanode]:
+    def for_block(self, copies: int, full: Collection[NodeId] = ()) -> list[Datanode]:
         """Return the candidates for a block, without those that the writer found `full`. Raises NotEnoughDatanodes or
         NoSpace.
         """
         return self._without_slow(self._enough(copies, full=full), self._required(copies))
 
-    def of_stream(self, copies: int, size: int | None) -> list[Datanode]:
+    def for_stream(self, copies: int, size: int | None) -> list[Datanode]:
         """Return the candidates for a streamed block of `size` bytes (None if unknown).
 
         A stream cannot be resent, so datanodes that may run out of space are skipped, fullest first, unless that would
@@ -69,7 +69,7 @@ class Takers:
                 chosen[node.id] = node
         return list(chosen.values())
 
-    def besides(self, tried: Collection[NodeId], count: int) -> list[Datanode]:
+    def untried(self, tried: Collection[NodeId], count: int) -> list[Datanode]:
         """Return the untried candidates for a block that needs `count` more replicas, or none if there are too few."""
         others = self._writable(tried)
         return self._without_slow(others, count) if len(others) >= count else []
@@ -89,9 +89,9 @@ class Takers:
         free = [node.free for node in self._enough(copies, size=size or _ANY_SIZE)]
         if not self._fits(free, copies, size):
             reason = f"{size} bytes do not fit: {len(free)} datanodes have {sum(free)} bytes left for all replicas"
-            raise self.lack_of_room(reason, copies, size=size)
+            raise self.space_error(reason, copies, size=size)
 
-    def lack_of_room(
+    def space_error(
         self,
         reason: str,
         copies: int,
@@ -144,7 +144,7 @@ class Takers:
         alive = len(self._registry.alive(self._monotonic()))
         if alive < required:
             raise NotEnoughDatanodes(f"{alive} datanodes are alive, a write needs {required}")
-        raise self.lack_of_room(f"{alive - len(writable)} of {alive} datanodes are full", copies, size=size, full=full)
+        raise self.space_error(f"{alive - len(writable)} of {alive} datanodes are full", copies, size=size, full=full)
 
     def _without_slow(self, nodes: list[Datanode], needed: int) -> list[Datanode]:
         """Return `nodes` without the slow ones, unless fewer than `needed` would remain."""

@@ -61,7 +61,7 @@ _FINDINGS_MAX: Final = 500
 """Findings per transaction: a few milliseconds of the writer's time."""
 
 
-class Present(NamedTuple):
+class ClusterView(NamedTuple):
     """A snapshot of the datanodes: those that are not dead (`members`), all `known` ones, and those `alive`."""
 
     members: Mapping[NodeId, Member]
@@ -99,7 +99,7 @@ class _Seen(NamedTuple):
     state: BlockState
 
 
-class Looking:
+class Scanner:
     def __init__(
         self,
         engine: MetadataEngine,
@@ -157,9 +157,9 @@ class Looking:
         one = self._misplaced if self._is_indexed() else self._all
         return max(one.tally.misplaced, one.found.misplaced)
 
-    async def look(
+    async def scan(
         self,
-        present: Present,
+        view: ClusterView,
         queued: set[BlockId],
         order: Callable[[list[Copy], bool], None],
         delete: Callable[[Drop], None],
@@ -169,13 +169,13 @@ class Looking:
         `queued` are the blocks with copies queued or running. `order` is called with new copies and whether they are
         urgent. `delete` is called for each surplus replica that was removed from the metadata.
         """
-        self._begin(present.members, len(queued))
+        self._begin(view.members, len(queued))
         until_s = self._monotonic() + _SCAN_S
         while rounds := self._active_rounds(len(queued)):
             for one in rounds:
                 began_s = self._monotonic()
-                seen = self._engine.read(partial(self._read, one, present))
-                plan = make_plan([each.state for each in seen], present.members)
+                seen = self._engine.read(partial(self._read, one, view))
+                plan = make_plan([each.state for each in seen], view.members)
                 one.found.add(plan)
                 own = (
                     copy for copy in plan.copies if one is self._all or copy.only_spreads == (one is self._misplaced)
@@ -184,35 +184,35 @@ class Looking:
                     queued.update(copy.block for copy in new)
                     order(new, one is self._urgent)
                 if one is not self._urgent:
-                    self._findings += self._found(seen, plan, present, were_misplaced=one is self._misplaced)
+                    self._findings += self._find_updates(seen, plan, view, were_misplaced=one is self._misplaced)
                 took_s = self._monotonic() - began_s
                 one.spent(took_s)
-                if one.is_through:
+                if one.is_finished:
                     self._end(one)
                 if len(self._findings) >= _FINDINGS_MAX:
-                    await self._settle(present, delete)
+                    await self._settle(view, delete)
                 await asyncio.sleep(_REST * took_s)
             if self._monotonic() >= until_s:
                 break
-        await self._settle(present, delete)
+        await self._settle(view, delete)
 
-    def plan(self, blocks: Iterable[BlockId], present: Present) -> list[Copy]:
+    def plan(self, blocks: Iterable[BlockId], view: ClusterView) -> list[Copy]:
         """Return the copies needed to repair `blocks`."""
 
-        seen = self._engine.read(partial(self._read_blocks, blocks, present))
-        return make_plan([each.state for each in seen], present.members).copies
+        seen = self._engine.read(partial(self._read_blocks, blocks, view))
+        return make_plan([each.state for each in seen], view.members).copies
 
-    def drop_surplus(self, blocks: Iterable[BlockId], present: Present) -> None:
+    def drop_surplus(self, blocks: Iterable[BlockId], view: ClusterView) -> None:
         """Have the surplus replicas of a few blocks dropped without waiting for a round to reach them."""
-        seen = self._engine.read(partial(self._read_blocks, blocks, present))
-        for finding in self._found(seen, make_plan([each.state for each in seen], present.members), present):
+        seen = self._engine.read(partial(self._read_blocks, blocks, view))
+        for finding in self._find_updates(seen, make_plan([each.state for each in seen], view.members), view):
             if finding.dropped:
                 self._prove(finding)
 
-    def _read_blocks(self, blocks: Iterable[BlockId], present: Present, txn: ReadTxn) -> list[_Seen]:
+    def _read_blocks(self, blocks: Iterable[BlockId], view: ClusterView, txn: ReadTxn) -> list[_Seen]:
         found = [(block, records.find_block(txn, block)) for block in blocks]
         return [
-            _Seen(record, holders.find_queue_entry(txn, block, record), self._state(txn, block, record, present))
+            _Seen(record, holders.find_queue_entry(txn, block, record), self._state(txn, block, record, view))
             for block, record in found
             if record and record.wants_copies
         ]
@@ -235,7 +235,7 @@ class Looking:
         for numbers in (self._away, self._whole, self._may_be_whole):
             numbers.difference_update(counting)
         for one in (self._held, self._urgent):
-            one.leave_out(map(keys.holdings, counting))
+            one.exclude(map(keys.holdings, counting))
         if self._held.is_due(now):
             self._away = self._engine.read(lambda txn: set(holders.scan_numbers(txn))) - counting - self._whole
             self._may_be_whole = set(self._away)
@@ -262,7 +262,7 @@ class Looking:
         if one.tally.copies:
             log.info(event("repair planned", short=one.tally.short, copies=one.tally.copies))
 
-    def _read(self, one: Round, present: Present, txn: ReadTxn) -> list[_Seen]:
+    def _read(self, one: Round, view: ClusterView, txn: ReadTxn) -> list[_Seen]:
         """Read a round's next few blocks, skipping those that no file uses."""
         until_s = self._monotonic() + _STEP_S
         seen: list[_Seen] = []
@@ -272,14 +272,14 @@ class Looking:
             if record is not None and record.wants_copies:
                 mark = holders.find_queue_entry(txn, block, record)
                 if one is self._urgent:
-                    skipped = len(present.alive.intersection(record.nodes)) > 1
+                    skipped = len(view.alive.intersection(record.nodes)) > 1
                 elif one is self._held and mark is not None:
                     # The round over marked blocks counts it, but its last run may predate the mark.
                     skipped = self._marked.is_stale = True
                 else:
                     skipped = one is self._held and self._was_visited(record, keys.owner(key))
                 if not skipped:
-                    seen.append(_Seen(record, mark, self._state(txn, block, record, present)))
+                    seen.append(_Seen(record, mark, self._state(txn, block, record, view)))
             if len(seen) >= _STEP_BLOCKS or self._monotonic() >= until_s:
                 break
         return seen
@@ -288,12 +288,12 @@ class Looking:
         """Return whether this round has already counted the block under another datanode."""
         return any(other < number and other in self._away for other in map(keys.node_number, record.nodes))
 
-    def _state(self, txn: ReadTxn, block: BlockId, record: BlockRecord, present: Present) -> BlockState:
+    def _state(self, txn: ReadTxn, block: BlockId, record: BlockRecord, view: ClusterView) -> BlockState:
         wanted = self._wanted(txn, block)
-        return BlockState(block, record.size, record.nodes, wanted, record.crc32c, present.moving.get(block))
+        return BlockState(block, record.size, record.nodes, wanted, record.crc32c, view.moving.get(block))
 
-    def _found(
-        self, seen: Sequence[_Seen], plan: Plan, present: Present, *, were_misplaced: bool = False
+    def _find_updates(
+        self, seen: Sequence[_Seen], plan: Plan, view: ClusterView, *, were_misplaced: bool = False
     ) -> list[Finding]:
         index = self._engine.read(records.get_index) if self._is_indexed() else None
         surplus: dict[BlockId, set[NodeId]] = {}
@@ -301,13 +301,13 @@ class Looking:
             surplus.setdefault(drop.block, set()).add(drop.node)
         found = []
         for record, mark, state in seen:
-            if is_short(state, present.members):
+            if is_short(state, view.members):
                 continue
             dropped = surplus.get(state.block, set())
-            removed = dropped.union(gone(state, present.members, present.known))
+            removed = dropped.union(gone(state, view.members, view.known))
             nodes = tuple(node for node in record.nodes if node not in removed)
             # A block that blocks a drain keeps its mark, because the round over that datanode's blocks skipped it.
-            is_safe = has_safe_copy(state, present.members)
+            is_safe = has_safe_copy(state, view.members)
             is_settled = is_misplaced = False
             if is_safe and index is not None and (missing := lacking(nodes, state.wanted, index.nodes)) <= 0:
                 # The survey examines it again only when the domains differ from the index's, so both views count.
@@ -315,17 +315,17 @@ class Looking:
                 is_settled, is_misplaced = not lacks_domain and not missing, lacks_domain and not dropped
             if removed or (is_settled and were_misplaced) or ((is_settled or is_misplaced) and mark is not None):
                 finding = Finding(state.block, record, mark, state.wanted, nodes, tuple(dropped), is_settled)
-                found.append(finding._replace(members=present.members, is_misplaced=is_misplaced))
+                found.append(finding._replace(members=view.members, is_misplaced=is_misplaced))
         return found
 
-    async def _settle(self, present: Present, delete: Callable[[Drop], None]) -> None:
+    async def _settle(self, view: ClusterView, delete: Callable[[Drop], None]) -> None:
         findings = [one for one in self._findings if not one.dropped]
         for one in self._findings:
             if one.dropped:
                 self._prove(one)
         self._findings.clear()
         if findings:
-            for drop in await self._engine.transact(partial(settle, findings, present.alive)):
+            for drop in await self._engine.transact(partial(settle, findings, view.alive)):
                 delete(drop)
             self._misplaced.is_stale |= any(one.is_misplaced for one in findings)
 

@@ -8,18 +8,18 @@ import pytest
 
 from dfslib.errors import DfsError, NoSpace, NotEnoughDatanodes
 from dfslib.model import BLOCK_SIZE, REPLICATION_ALL, BlockId, NodeId
-from dfslib.namenode.blocks.takers import Takers
+from dfslib.namenode.blocks.writable import WritableNodes
 from dfslib.namenode.membership.registry import Datanode, Registry
 from dfslib.wire.messages import JoinRequest
 
 
-def cluster(**free: int) -> tuple[Registry, Takers]:
+def cluster(**free: int) -> tuple[Registry, WritableNodes]:
     """Bytes by datanodes; the first letter of each is its host."""
     registry = Registry(5.0, 60.0)
     for port, (name, size) in enumerate(free.items(), 1):
         request = JoinRequest(NodeId(name), "", 1, port, "", "", BLOCK_SIZE, BLOCK_SIZE - size, size, 1)
         registry.report(registry.join(request, f"http://{name[0]}:{port}", 0.0, 0), 0.0, first=True, last=True)
-    return registry, Takers(registry, lambda: 0.0, lambda copies: 1 if copies == 1 else 2)
+    return registry, WritableNodes(registry, lambda: 0.0, lambda copies: 1 if copies == 1 else 2)
 
 
 def names(nodes: Iterable[Datanode]) -> str:
@@ -27,7 +27,7 @@ def names(nodes: Iterable[Datanode]) -> str:
 
 
 @pytest.mark.parametrize(
-    ("free", "copies", "takers"),
+    ("free", "copies", "writable"),
     [
         ({"a": 100, "b": 99, "c": 500}, 1, "a c"),
         ({"a": 20, "b": 30, "c": 10}, 1, "b"),
@@ -37,43 +37,43 @@ def names(nodes: Iterable[Datanode]) -> str:
     ],
 )
 def test_a_stream_passes_over_the_fullest_where_that_costs_no_copy_and_no_host(
-    free: dict[str, int], copies: int, takers: str
+    free: dict[str, int], copies: int, writable: str
 ) -> None:
-    assert names(cluster(**free)[1].of_stream(copies, 100)) == takers
+    assert names(cluster(**free)[1].for_stream(copies, 100)) == writable
 
 
 def test_a_stream_of_unknown_size_keeps_a_host_that_may_have_enough_room() -> None:
-    _, takers = cluster(a1=BLOCK_SIZE, a2=BLOCK_SIZE, b=30, c=20)
-    assert names(takers.of_stream(2, None)) == "a1 a2 b"
+    _, writable = cluster(a1=BLOCK_SIZE, a2=BLOCK_SIZE, b=30, c=20)
+    assert names(writable.for_stream(2, None)) == "a1 a2 b"
 
 
 @pytest.mark.parametrize("size", [100, None])
 def test_room_that_is_only_reserved_is_better_than_none(size: int | None) -> None:
-    _, takers = cluster(a=150, b=99)
-    takers.stream_began(BlockId(1), [NodeId("a")], None)
-    assert names(takers.of_stream(1, size)) == "a"
+    _, writable = cluster(a=150, b=99)
+    writable.stream_began(BlockId(1), [NodeId("a")], None)
+    assert names(writable.for_stream(1, size)) == "a"
 
 
 def test_room_that_is_only_reserved_is_better_than_that_of_a_slow_datanode() -> None:
-    registry, takers = cluster(a=150, b=500)
-    takers.stream_began(BlockId(1), [NodeId("a")], None)
+    registry, writable = cluster(a=150, b=500)
+    writable.stream_began(BlockId(1), [NodeId("a")], None)
     registry.slowed(NodeId("b"), 0.0)
-    assert names(takers.of_stream(1, 100)) == "a"
+    assert names(writable.for_stream(1, 100)) == "a"
 
 
 def test_a_stream_takes_a_slow_datanode_where_no_other_has_room() -> None:
-    registry, takers = cluster(a=50, b=500)
+    registry, writable = cluster(a=50, b=500)
     registry.slowed(NodeId("b"), 0.0)
-    assert [names(takers.of_stream(1, size)) for size in (50, 51, 501)] == ["a", "b", "a"]
+    assert [names(writable.for_stream(1, size)) for size in (50, 51, 501)] == ["a", "b", "a"]
 
 
 def test_a_stream_counts_against_the_room_of_its_datanodes_until_it_ends() -> None:
-    _, takers = cluster(a=150, b=150)
-    takers.stream_began(BlockId(1), [NodeId("a")], 100)
-    assert names(takers.of_stream(1, 100)) == "b"
+    _, writable = cluster(a=150, b=150)
+    writable.stream_began(BlockId(1), [NodeId("a")], 100)
+    assert names(writable.for_stream(1, 100)) == "b"
     for _ in range(2):
-        takers.stream_ended(BlockId(1))
-        assert names(takers.of_stream(1, 100)) == "a b"
+        writable.stream_ended(BlockId(1))
+        assert names(writable.for_stream(1, 100)) == "a b"
 
 
 @pytest.mark.parametrize(
@@ -81,21 +81,21 @@ def test_a_stream_counts_against_the_room_of_its_datanodes_until_it_ends() -> No
     [(0, 100, NotEnoughDatanodes), (20, 100, NotEnoughDatanodes), (0, 0, NoSpace), (0, 20, NoSpace), (20, 20, NoSpace)],
 )
 def test_a_write_waits_only_for_a_datanode_with_which_it_would_fit(full: int, away: int, error: type[DfsError]) -> None:
-    registry, takers = cluster(a=500, b=full, c=away)
+    registry, writable = cluster(a=500, b=full, c=away)
     assert registry.lost(NodeId("c"), 1)
     with pytest.raises(error):
-        takers.check_space(2, 100)
+        writable.check_space(2, 100)
 
 
 def test_it_waits_for_one_whose_room_an_earlier_namenode_was_told() -> None:
-    registry, takers = cluster(a=500, b=0, c=0)
+    registry, writable = cluster(a=500, b=0, c=0)
     registry.restore([registry.all()[-1].record()], 0.0)
     with pytest.raises(NotEnoughDatanodes):
-        takers.check_space(2, 100)
+        writable.check_space(2, 100)
 
 
 def test_it_waits_for_one_that_has_not_answered_in_time() -> None:
-    registry, takers = cluster(a=500, b=500, c=500)
+    registry, writable = cluster(a=500, b=500, c=500)
     registry.refused_for_space(NodeId("b"))
-    assert type(takers.lack_of_room("", 2, is_one_late=True)) is NotEnoughDatanodes
-    assert type(takers.lack_of_room("", 2)) is NoSpace
+    assert type(writable.space_error("", 2, is_one_late=True)) is NotEnoughDatanodes
+    assert type(writable.space_error("", 2)) is NoSpace
