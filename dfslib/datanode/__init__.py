@@ -1,1 +1,1 @@
-"""The datanode: keeps immutable blocks on a volume, and serves them and the files made of them over HTTP."""
+"""The datanode: stores immutable blocks on a volume, and serves blocks and whole files over HTTP."""

@@ -1,7 +1,7 @@
-"""Small blocks that arrive at the same time become durable together (group commit).
+"""Group commit for small blocks.
 
-One thread takes whatever waits and stores it as one batch; while it waits for the disk, the next batch
-gathers. A lone block is not delayed. How a batch is stored is `store.block_writer`'s.
+One thread stores everything queued as one batch (store/block_writer.py), while the next batch accumulates. A lone block
+is not delayed.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from dfslib.runtime.logs import event, traceback_of
 log = logging.getLogger("dfs.store")
 
 SMALL_BYTES: Final = 256 << 10
-"""Largest block taken: 64 of them are 16 MiB, which any disk takes in well under a second."""
+"""Largest block for the queue. A full batch is then 16 MiB, which any disk writes in well under a second."""
 _BATCH_BLOCKS: Final = 64
 
 
@@ -33,7 +33,7 @@ class _Waiting:
 
 
 class CommitQueue:
-    """Owned by the event loop that makes it; `close` waits for what was accepted."""
+    """Batches writes of small blocks. Use it from the event loop that created it; `close` drains the queue."""
 
     def __init__(self, store: BlockStore, executor: Executor) -> None:
         self._store = store
@@ -44,8 +44,10 @@ class CommitQueue:
         self._thread.start()
 
     async def store(self, new: NewBlock, data: bytes) -> Stored:
-        """Store a small block durably. Raises as `IncomingBlock` does. A caller that is cancelled has its
-        intent cancelled: then the block does not appear."""
+        """Store a small block. Raises the errors of `IncomingBlock`.
+
+        If the caller is cancelled, so is its write intent, and the block is not published.
+        """
         if self._closed:
             raise Unavailable("the datanode is stopping")
         done: asyncio.Future[Stored] = self._loop.create_future()
@@ -66,7 +68,7 @@ class CommitQueue:
             results: list[Stored | DfsError]
             try:
                 results = list(write_batch(self._store, [(one.new, one.data) for one in batch]))
-            except Exception as error:  # nobody may wait for ever on a thread that died
+            except Exception as error:  # if this thread died, its callers would wait forever
                 log.exception(event("storing blocks failed", reason=repr(error)), exc_info=traceback_of(error))
                 results = [InputOutput(f"the block could not be stored: {error!r}") for _ in batch]
             # One wake-up of the event loop for the whole batch.
@@ -90,7 +92,7 @@ class CommitQueue:
 def _resolve(batch: list[_Waiting], results: list[Stored | DfsError]) -> None:
     for waiting, result in zip(batch, results, strict=True):
         if waiting.done.done():
-            continue  # cancelled: the client has gone
+            continue  # cancelled: the client disconnected
         if isinstance(result, Stored):
             waiting.done.set_result(result)
         else:

@@ -1,4 +1,4 @@
-"""What clients download here, for the heartbeat: which blocks they still need, and how many bytes each has received."""
+"""Tracks downloads for the heartbeat: the blocks that they still need, and the bytes sent to each client."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ _CLIENT: Final = re.compile(rf"(?:^|&){routes.COUNTED_FOR}=([0-9A-Za-z]{{1,32}})
 
 
 class Downloads:
-    """Used on the event loop only. A layout of None stands for an archive, whose blocks are not known in advance."""
+    """The downloads in progress. Event loop only. A layout of None is an archive, whose blocks are not yet known."""
 
     def __init__(self, monotonic: Callable[[], float]) -> None:
         self._monotonic = monotonic
@@ -29,7 +29,7 @@ class Downloads:
 
     @contextmanager
     def running(self, layout: VersionLayout | None) -> Iterator[None]:
-        """List the blocks of `layout` as needed inside the block, and for a moment after it."""
+        """Mark the blocks of `layout` as needed during the body and for _LINGER_S afterwards."""
         self._running[layout] += 1
         try:
             yield

@@ -1,7 +1,7 @@
-"""Where a file's bytes lie, as the namenode tells it, remembered for as long as it cannot change.
+"""File layouts, which map byte ranges to blocks, and a cache of those fetched from the namenode.
 
-A version of a file never changes its content, but the namenode may move its bytes to other blocks; then the
-old ones disappear, and whoever misses one asks anew with `refetch`.
+The content of a file version is immutable, but the namenode may move it to other blocks and delete the old ones. A
+reader that misses a block gets the new layout with `refetch`.
 """
 
 from __future__ import annotations
@@ -21,17 +21,17 @@ from dfslib.model import BLOCK_SIZE, SHORT_EXTENT_BYTES, TAIL_BYTES, BlockId, In
 from dfslib.wire.messages import LayoutBody
 
 _EXTENTS_MAX: Final = 500_000
-"""Extents remembered, about 100 MB: a hundred thousand small files, or 30 TiB in whole blocks."""
+"""Cache size in extents, about 100 MB: 100,000 small files, or 30 TiB in full blocks."""
 
 _SHORT_MAX: Final = 1000
-"""Pieces that are read before the first byte is sent: each may take a request."""
+"""Maximum number of short trailing pieces read before the first byte is sent. Each may cost a request."""
 
-_LISTED: Final = 1024
-"""Pieces that are made in a turn of the event loop, which others wait for: below 1 ms."""
+_PIECES_PER_ITERATION: Final = 1024
+"""Pieces generated per event loop iteration, which keeps an iteration below 1 ms."""
 
 
 class BodyPiece(msgspec.Struct, frozen=True, gc=False):
-    """The bytes [start, end) of a block. Where there is no block: `text`, or without it `end - start` zeros."""
+    """The range [start, end) of a block. If `block` is None, it stands for `text`, or else `end - start` zeros."""
 
     block: BlockId | None
     start: int
@@ -43,40 +43,42 @@ class BodyPiece(msgspec.Struct, frozen=True, gc=False):
 
 
 async def listed(pieces: Iterator[BodyPiece]) -> list[BodyPiece]:
-    """All of them, with turns of the event loop where they are many."""
+    """Collect the pieces into a list, yielding to the event loop periodically."""
     found: list[BodyPiece] = []
     while True:
-        some = list(islice(pieces, _LISTED))
+        some = list(islice(pieces, _PIECES_PER_ITERATION))
         found += some
-        if len(some) < _LISTED:
+        if len(some) < _PIECES_PER_ITERATION:
             return found
         await asyncio.sleep(0)
 
 
 def short_at_end(pieces: Sequence[BodyPiece]) -> int:
-    """How many of the last ones are to be read first by who takes long: the namenode merges them as their file grows,
-    and where they lie then is told of the next version only."""
+    """Return how many short trailing pieces a slow download should read in advance.
+
+    The namenode merges these extents as the file grows, and only the next version's layout has their new location.
+    """
     lengths = takewhile(lambda length: length < SHORT_EXTENT_BYTES, map(len, reversed(pieces[-_SHORT_MAX:])))
     return sum(1 for _ in takewhile(lambda total: total <= TAIL_BYTES, accumulate(lengths)))
 
 
 class VersionLayout:
-    """One version of one file."""
+    """The layout of one version of a file."""
 
     def __init__(self, body: LayoutBody) -> None:
-        """Raises InputOutput where the extents cannot be right; serving them could serve wrong bytes."""
+        """Raises InputOutput if the extents are invalid, since using them could serve wrong data."""
         self.body: Final = body
         self._ends: Final = [extent.end for extent in body.extents]
         end = 0
         for extent in body.extents:
             if extent.offset < end or extent.length <= 0 or not 0 <= extent.block_offset <= BLOCK_SIZE - extent.length:
-                raise InputOutput(f"the namenode's layout of inode {body.ino} makes no sense at {extent}")
+                raise InputOutput(f"the namenode's layout of inode {body.ino} has an invalid extent: {extent}")
             end = extent.end
 
     def pieces(self, start: int, end: int) -> Iterator[BodyPiece]:
-        """What makes up the bytes [start, end), in order; gaps and all past the last extent are zeros.
+        """Yield the pieces of the byte range [start, end) in order. Holes and bytes past the last extent are zeros.
 
-        They may be millions: who takes them all lets the event loop turn meanwhile.
+        There may be millions, so a caller that consumes all of them must yield to the event loop.
         """
         position = start
         for index in range(bisect.bisect_right(self._ends, start), len(self._ends)):
@@ -95,69 +97,69 @@ class VersionLayout:
 
 
 class Layouts:
-    """A bounded cache, least recently used out first. Used from the event loop alone."""
+    """A bounded LRU cache of layouts. Event loop only."""
 
     def __init__(self, namenode: NamenodeClient, extents_max: int = _EXTENTS_MAX) -> None:
         self._namenode = namenode
-        self._kept: OrderedDict[tuple[int, int], VersionLayout] = OrderedDict()
+        self._cache: OrderedDict[tuple[int, int], VersionLayout] = OrderedDict()
         self._extents_max = extents_max
         self._extents = 0
         self._fetching: dict[tuple[int, int], asyncio.Future[bool]] = {}
-        """Layouts that are on their way: whether who asked has stayed until the answer or the error."""
+        """Fetches in progress. Each future is True if the fetch returned or failed, and False if it was cancelled."""
 
     async def get(self, ino: InodeId, version: int, path: bytes = b"", mtime_ns: int | None = None) -> VersionLayout:
-        """The layout of this version, or of the current one where the file has been replaced since. One that is
-        remembered with another time than `mtime_ns` is asked for anew.
+        """Return the layout of this version, or of the current version if the file has changed since.
 
-        Raises Unavailable where the namenode does not answer. With the `path` by which the file was found: Stale where
-        it is gone, or its current version is not what that has. Without: NotFound where it is gone.
+        A cached layout whose mtime differs from `mtime_ns` is fetched again. Raises Unavailable if the namenode does
+        not respond. With the `path` that led to the file, raises Stale if the file is gone, or has changed and is no
+        longer at that path. Without a path, raises NotFound if it is gone.
         """
         key = (ino, version)
-        # A long one that many fetch at once comes in time for none of them.
-        while key not in self._kept and key in self._fetching:
+        # Share one fetch: concurrent fetches of a large layout would all time out.
+        while key not in self._cache and key in self._fetching:
             if await asyncio.shield(self._fetching[key]):
                 break
-        layout = self._kept.get(key)
+        layout = self._cache.get(key)
         if layout is not None and mtime_ns in (None, layout.body.mtime_ns):
-            self._kept.move_to_end(key)
+            self._cache.move_to_end(key)
             return layout
         return await self._fetch(ino, version, path)
 
     async def refetch(self, ino: InodeId, version: int, path: bytes = b"") -> VersionLayout:
-        """As `get`, without believing what is remembered."""
+        """Like `get`, but discard the cached layout first."""
         self._drop((ino, version))
         return await self._fetch(ino, version, path)
 
     async def _fetch(self, ino: InodeId, version: int, path: bytes) -> VersionLayout:
         key = (ino, version)
         ended = self._fetching[key] = asyncio.get_running_loop().create_future()
-        has_stayed = True
+        completed = True
         try:
             layout = VersionLayout(await self._namenode.layout(ino, version, path))
             if layout.body.version == version:
                 self._keep(key, layout)
             return layout
         except asyncio.CancelledError:
-            has_stayed = False
+            completed = False
             raise
         finally:
-            ended.set_result(has_stayed)
+            ended.set_result(completed)
             if self._fetching.get(key) is ended:
                 del self._fetching[key]
 
     def _keep(self, key: tuple[int, int], layout: VersionLayout) -> None:
         self._drop(key)
-        self._kept[key] = layout
+        self._cache[key] = layout
         self._extents += _weight(layout)
-        while self._extents > self._extents_max and len(self._kept) > 1:
-            self._drop(next(iter(self._kept)))
+        while self._extents > self._extents_max and len(self._cache) > 1:
+            self._drop(next(iter(self._cache)))
 
     def _drop(self, key: tuple[int, int]) -> None:
-        layout = self._kept.pop(key, None)
+        layout = self._cache.pop(key, None)
         if layout is not None:
             self._extents -= _weight(layout)
 
 
 def _weight(layout: VersionLayout) -> int:
-    """In extents; an entry without any costs memory too."""
+    """Return a layout's cache cost in extents, including the overhead of the entry."""
     return len(layout.body.extents) + 4

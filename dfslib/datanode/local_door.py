@@ -1,8 +1,8 @@
-"""The datanode's unix socket: mounts of its host are given the files of blocks, and read them themselves.
+"""The datanode's Unix socket, which passes block file descriptors to mounts on the same host and accepts writes.
 
-What is said is in wire/local.py. A descriptor cannot be taken back, and shows all of a block: it is for who shows the
-pass for reading blocks, which a mount that is bound to a directory has not. What is deleted or in quarantine is not
-given any more, and mounts are told of the quarantine.
+The protocol is in wire/local.py. A descriptor exposes a whole block and cannot be revoked, so it requires the access
+token for reading blocks, which path-scoped mounts do not have. Deleted and quarantined blocks are no longer handed out,
+and mounts are notified of quarantined ones.
 """
 
 from __future__ import annotations
@@ -39,29 +39,29 @@ from dfslib.wire.undecodable import UNDECODABLE
 
 log = logging.getLogger("dfs.datanode")
 
-_GUESTS_MAX: Final = 256
-"""Each has a descriptor of this process."""
-_OF_ONE_USER: Final = _GUESTS_MAX // 2
-"""Nobody keeps all others out."""
+_CONNECTIONS_MAX: Final = 256
+"""Each connection uses a file descriptor."""
+_CONNECTIONS_PER_USER: Final = _CONNECTIONS_MAX // 2
+"""Keeps one user from taking all connections."""
 _PIECE_BYTES: Final = 1 << 20
 
 
 class LocalDoor:
-    """For the event loop of the datanode."""
+    """Serves the local socket. Use it from the datanode's event loop."""
 
     def __init__(self, services: Services, executor: Executor) -> None:
         self.services = services
         self._store = services.store
         self._loop = asyncio.get_running_loop()
         self.tasks = Tasks()
-        self._guests: dict[Guest, int] = {}
-        """With the user of each."""
+        self._connections: dict[MountConnection, int] = {}
+        """The open connections, each with its peer's user ID."""
         self._copies = executor.pool(1, "copies")
-        """One at a time: a large one takes as long as the disk does."""
+        """Makes passthrough copies one at a time, since a large one saturates the disk."""
 
     @contextlib.asynccontextmanager
     async def open_in(self, folder: Path | None) -> AsyncIterator[None]:
-        """Serve there. Without it mounts read over HTTP: where there can be no socket, that is told, and no error."""
+        """Listen on a socket in `folder` during the body. If that fails, log it; mounts then read over HTTP."""
         async with contextlib.AsyncExitStack() as stack:
             stack.enter_context(self._copies)
             if folder is not None:
@@ -77,82 +77,87 @@ class LocalDoor:
             yield
 
     def _close(self) -> None:
-        for guest in list(self._guests):
-            guest.close()
+        for peer in list(self._connections):
+            peer.close()
 
     def _accept(self, listener: socket.socket) -> None:
         try:
             connection, _ = listener.accept()
-        except OSError:  # who wanted to come has gone, or there are too many open files
+        except OSError:  # the peer disconnected, or there are too many open files
             return
         user = peer_user(connection)
-        if len(self._guests) >= _GUESTS_MAX or Counter(self._guests.values())[user] >= _OF_ONE_USER:
+        if (
+            len(self._connections) >= _CONNECTIONS_MAX
+            or Counter(self._connections.values())[user] >= _CONNECTIONS_PER_USER
+        ):
             log.debug(event("too many mounts at the local socket", user=user, reads="over HTTP"))
             connection.close()
             return
-        guest = Guest(self, connection, user)
-        self._guests[guest] = user
-        guest.begin()
+        peer = MountConnection(self, connection, user)
+        self._connections[peer] = user
+        peer.begin()
 
-    def left(self, guest: Guest) -> None:
-        self._guests.pop(guest, None)
+    def left(self, peer: MountConnection) -> None:
+        self._connections.pop(peer, None)
 
     def withdraw(self, block: BlockId) -> None:
-        """Tell the mounts that this block's file is not to be read any more. For any thread."""
-        if self._guests:
+        """Notify the mounts to stop reading this block's file. Thread-safe."""
+        if self._connections:
             self._loop.call_soon_threadsafe(self._withdraw, block)
 
     def _withdraw(self, block: BlockId) -> None:
-        for guest in list(self._guests):
-            guest.withdraw(block)
+        for peer in list(self._connections):
+            peer.withdraw(block)
 
     def require_access_token(self, shown: str) -> None:
         if not self.services.trust.may_read(shown):
-            raise AccessDenied("this takes a pass for reading blocks")
+            raise AccessDenied("reading blocks requires a valid access token from the namenode")
 
-    async def store(self, question: local.Put, descriptor: int) -> GrantedBody:
-        """Raises as relaying.relay_block, and InvalidArgument."""
-        require_targets(question.grant)
-        if not _is_memory(descriptor):
-            raise InvalidArgument("a block's bytes come in a memfd")
-        sync = question.sync or self._store.unsynced.is_failing
-        new = NewBlock(question.grant.block, sync=sync)
-        return await relay_block(self.services, new, question.grant, _pieces(descriptor, question.size), question.size)
+    async def store(self, request: local.Put, descriptor: int) -> GrantedBody:
+        """Store and relay a block whose data is in a memfd. Raises InvalidArgument and the errors of `relay_block`."""
+        require_targets(request.grant)
+        if not _is_memfd(descriptor):
+            raise InvalidArgument("block data must be passed in a memfd")
+        sync = request.sync or self._store.unsynced.is_failing
+        new = NewBlock(request.grant.block, sync=sync)
+        return await relay_block(self.services, new, request.grant, _pieces(descriptor, request.size), request.size)
 
-    def begin(self, question: local.Get | local.Suspect, is_wanted: Callable[[], bool]) -> asyncio.Future[int | None]:
-        """As `_do`, in a thread."""
-        is_long = isinstance(question, local.Get) and question.plain
+    def begin(self, request: local.Get | local.Suspect, is_wanted: Callable[[], bool]) -> asyncio.Future[int | None]:
+        """Run `_do` in a worker thread."""
+        is_long = isinstance(request, local.Get) and request.plain
         pool = self._copies if is_long else self.services.pool
-        return self._loop.run_in_executor(pool, self._do, question, is_wanted)
+        return self._loop.run_in_executor(pool, self._do, request, is_wanted)
 
-    def _do(self, question: local.Get | local.Suspect, is_wanted: Callable[[], bool]) -> int | None:
-        """The descriptor that was asked for. Waits for the disk. Raises NotFound, InputOutput, NoSpace,
-        InvalidArgument, and Unavailable where it is not wanted any more."""
-        if isinstance(question, local.Get):
-            return self._descriptor(question, is_wanted)
-        self._look(question)
+    def _do(self, request: local.Get | local.Suspect, is_wanted: Callable[[], bool]) -> int | None:
+        """Return the descriptor for a Get, or verify the block of a Suspect and return None. Blocks on disk I/O.
+
+        Raises NotFound, InputOutput, NoSpace, InvalidArgument, or Unavailable if the mount has disconnected.
+        """
+        if isinstance(request, local.Get):
+            return self._descriptor(request, is_wanted)
+        self._verify(request)
         return None
 
-    def _descriptor(self, question: local.Get, is_wanted: Callable[[], bool]) -> int:
+    def _descriptor(self, request: local.Get, is_wanted: Callable[[], bool]) -> int:
         try:
-            if question.plain:
-                first = local.WholeBlock(question.block, question.plain)
-                return plain_copy([first, *question.behind], self._store, is_wanted)
-            with self._store.opened(question.block) as opened:
+            if request.plain:
+                first = local.WholeBlock(request.block, request.plain)
+                return plain_copy([first, *request.behind], self._store, is_wanted)
+            with self._store.opened(request.block) as opened:
                 return opened.descriptor()
         except BadBlock as error:
             raise InputOutput(str(error)) from error
         except OSError as error:
-            raise InputOutput(f"no descriptor: {error}") from error
+            raise InputOutput(f"cannot open the block for a local read: {error}") from error
 
-    def _look(self, suspect: local.Suspect) -> None:
-        """A block that is bad is put into quarantine, and repaired."""
+    def _verify(self, suspect: local.Suspect) -> None:
+        """Verify a range that a mount suspects. A corrupt block is quarantined, which triggers its repair."""
         with contextlib.suppress(DfsError, BadBlock), self._store.opened(suspect.block) as opened:
             opened.check(suspect.start, min(suspect.end, opened.size))
 
 
-def _is_memory(descriptor: int) -> bool:
-    """Reading anything else may take for ever. Only what can be sealed is a memfd (fcntl(2))."""
+def _is_memfd(descriptor: int) -> bool:
+    """Return whether the descriptor is a memfd, by its support for seals. Reading anything else could hang."""
     try:
         return fcntl.fcntl(descriptor, F_GET_SEALS) >= 0
     except OSError:
@@ -160,7 +165,7 @@ def _is_memory(descriptor: int) -> bool:
 
 
 async def _pieces(descriptor: int, size: int) -> AsyncIterator[bytes]:
-    """Each byte is read once: what is stored has the checksums that are noted, whoever writes there meanwhile."""
+    """Yield the memfd's content, reading each byte once, so that data and checksums agree even if it is modified."""
     for position in range(0, size, _PIECE_BYTES):
         wanted = min(_PIECE_BYTES, size - position)
         piece = os.pread(descriptor, wanted, position)
@@ -169,17 +174,17 @@ async def _pieces(descriptor: int, size: int) -> AsyncIterator[bytes]:
         yield piece
 
 
-class Guest:
-    """One connection. Is heard no further while as many of its questions are under way as it may have."""
+class MountConnection:
+    """One mount's connection. Reading pauses while it has UNDER_WAY_MAX requests in progress."""
 
     def __init__(self, door: LocalDoor, connection: socket.socket, user: int) -> None:
         self._door = door
         self._user = user
         self._connection = connection
         self._loop = asyncio.get_running_loop()
-        self._under_way = 0
+        self._in_progress = 0
         self._has_asked = False
-        """It has asked for a block with a valid pass, so it is notified of withdrawn ones."""
+        """Whether it has requested a block with a valid token, and so is notified of withdrawn blocks."""
 
     def begin(self) -> None:
         self._connection.setblocking(False)
@@ -187,7 +192,7 @@ class Guest:
         self._listen()
 
     def close(self) -> None:
-        if self._is_here():
+        if self._is_open():
             self._loop.remove_reader(self._connection)
             self._connection.close()
             self._door.left(self)
@@ -196,14 +201,14 @@ class Guest:
         if self._has_asked:
             self._send(local.encode(local.Withdrawn(block)))
 
-    def _is_here(self) -> bool:
+    def _is_open(self) -> bool:
         return self._connection.fileno() >= 0
 
     def _listen(self) -> None:
-        if self._is_here():
-            self._loop.add_reader(self._connection, self._hear)
+        if self._is_open():
+            self._loop.add_reader(self._connection, self._receive)
 
-    def _hear(self) -> None:
+    def _receive(self) -> None:
         descriptors: list[int] = []
         try:
             packet, descriptors, flags, _ = socket.recv_fds(
@@ -211,12 +216,12 @@ class Guest:
             )
             if not packet or flags & socket.MSG_TRUNC:
                 raise ConnectionError
-            question = local.decode_from_mount(packet)
-            if isinstance(question, local.Put):
+            request = local.decode_from_mount(packet)
+            if isinstance(request, local.Put):
                 self._begin()
-                self._door.tasks.spawn(self._store(question, descriptors.pop()), "local write")
+                self._door.tasks.spawn(self._store(request, descriptors.pop()), "local write")
             else:
-                self._look_up(question)
+                self._look_up(request)
         except BlockingIOError:
             return
         except (OSError, ValueError, IndexError, *UNDECODABLE):
@@ -226,65 +231,65 @@ class Guest:
                 os.close(descriptor)
 
     def _begin(self) -> None:
-        self._under_way += 1
-        if self._under_way == local.UNDER_WAY_MAX:
+        self._in_progress += 1
+        if self._in_progress == local.UNDER_WAY_MAX:
             self._loop.remove_reader(self._connection)
 
     def _end(self) -> None:
-        if self._under_way == local.UNDER_WAY_MAX:
+        if self._in_progress == local.UNDER_WAY_MAX:
             self._listen()
-        self._under_way -= 1
+        self._in_progress -= 1
 
-    async def _store(self, question: local.Put, descriptor: int) -> None:
+    async def _store(self, request: local.Put, descriptor: int) -> None:
         try:
-            granted = await self._door.store(question, descriptor)
-            self._send(local.encode(local.Stored(question.number, granted)))
+            granted = await self._door.store(request, descriptor)
+            self._send(local.encode(local.Stored(request.number, granted)))
         except DfsError as error:
-            self._tell(error)
-            self._send(local.refusal(question.number, error))
-        except Exception as error:  # who waits is told by the end of the connection
+            self._audit_refusal(error)
+            self._send(local.refusal(request.number, error))
+        except Exception as error:  # closing the connection fails the mount's pending requests
             log.exception(event("local socket failed", reason=repr(error)))
             self.close()
         finally:
             os.close(descriptor)
             self._end()
 
-    def _look_up(self, question: local.Get | local.Suspect) -> None:
+    def _look_up(self, request: local.Get | local.Suspect) -> None:
         try:
-            self._door.require_access_token(question.reading)
+            self._door.require_access_token(request.reading)
         except AccessDenied as error:
-            self._refuse(question, error)
+            self._refuse(request, error)
             return
-        self._has_asked |= isinstance(question, local.Get)
+        self._has_asked |= isinstance(request, local.Get)
         self._begin()
-        self._door.begin(question, self._is_here).add_done_callback(partial(self._answer, question))
+        self._door.begin(request, self._is_open).add_done_callback(partial(self._answer, request))
 
-    def _answer(self, question: local.Get | local.Suspect, done: asyncio.Future[int | None]) -> None:
+    def _answer(self, request: local.Get | local.Suspect, done: asyncio.Future[int | None]) -> None:
         self._end()
         error = done.exception()
         if isinstance(error, DfsError):
-            self._refuse(question, error)
+            self._refuse(request, error)
         elif error is not None:
             log.error(event("local socket failed", reason=repr(error)), exc_info=traceback_of(error))
             self.close()
-        elif isinstance(question, local.Get) and (descriptor := done.result()) is not None:
+        elif isinstance(request, local.Get) and (descriptor := done.result()) is not None:
             try:
-                self._send(local.encode(local.Given(question.number)), descriptor)
+                self._send(local.encode(local.Given(request.number)), descriptor)
             finally:
                 os.close(descriptor)
 
-    def _tell(self, error: DfsError) -> None:
+    def _audit_refusal(self, error: DfsError) -> None:
         if isinstance(error, AccessDenied):
             audit.info(event("refused", who=f"uid:{self._user}", address="local socket", reason=error))
 
-    def _refuse(self, question: local.Get | local.Suspect, error: DfsError) -> None:
-        self._tell(error)
-        if isinstance(question, local.Get):
-            self._send(local.refusal(question.number, error))
+    def _refuse(self, request: local.Get | local.Suspect, error: DfsError) -> None:
+        self._audit_refusal(error)
+        if isinstance(request, local.Get):
+            self._send(local.refusal(request.number, error))
 
     def _send(self, packet: bytes, *descriptors: int) -> None:
-        """Who does not take his answers is sent no more."""
-        if not self._is_here():
+        """Send a packet, or close the connection if the mount has stopped reading."""
+        if not self._is_open():
             return
         try:
             socket.send_fds(self._connection, [packet], descriptors)

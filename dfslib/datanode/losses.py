@@ -1,4 +1,4 @@
-"""Blocks that this datanode had and has no more, until the namenode knows."""
+"""Blocks that this datanode has lost and not yet reported to the namenode."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from dfslib.runtime.executor import Executor
 
 
 class Losses:
-    """For any thread. A block may be lost, come back and be lost again while the namenode is being told."""
+    """Unreported losses. Thread-safe. Each is numbered, as a block may be restored and lost again during a report."""
 
     def __init__(self, executor: Executor) -> None:
         self._lock = executor.lock()
@@ -22,17 +22,17 @@ class Losses:
             self._lost[block] = self._count
 
     def untold(self) -> dict[BlockId, int]:
-        """What the namenode has not been told, each with the number of its loss."""
+        """Return the unreported blocks, each with the number of its latest loss."""
         with self._lock:
             return dict(self._lost)
 
     def is_told(self, block: BlockId) -> bool:
-        """Whether the namenode knows, as far as there is something to know."""
+        """Return False if the block has an unreported loss."""
         with self._lock:
             return block not in self._lost
 
     def told(self, losses: Mapping[BlockId, int]) -> None:
-        """The namenode has answered: it knows of these, but not of what was lost once more since."""
+        """Drop the losses that the namenode has acknowledged, keeping blocks that were lost again since."""
         with self._lock:
             for block, number in losses.items():
                 if self._lost.get(block) == number:

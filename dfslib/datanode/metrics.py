@@ -1,4 +1,4 @@
-"""What a datanode counts, for `/metrics`. A registry per node: several may run in one process (tests)."""
+"""The datanode's Prometheus metrics. Each node has its own registry, since tests run several in one process."""
 
 from __future__ import annotations
 
@@ -21,29 +21,29 @@ class Metrics:
             Finding.BAD: self._counter("bad_blocks", "Blocks moved to the quarantine"),
             Finding.MISSING: self._counter("missing_blocks", "Blocks whose files have vanished"),
             Finding.UNEXPECTED: self._counter(
-                "unexpected_blocks", "Blocks that were put here by hand, or came too late"
+                "unexpected_blocks", "Blocks added by hand, or received after their deletion"
             ),
             Finding.UNSYNCED: self._counter("unsynced_blocks", "Blocks lost because the disk failed to sync"),
         }
-        self.bad_metadata = self._counter("bad_metadata_files", "Copies of metadata moved to the quarantine")
+        self.bad_metadata = self._counter("bad_metadata_files", "Metadata archive files quarantined")
         self.scrubbed_blocks = self._counter("scrubbed_blocks", "Blocks checked by the scrubber")
         self.scrubbed_bytes = self._counter("scrubbed_bytes", "Bytes checked by the scrubber")
-        self.scrub_bad = self._counter("scrub_bad", "Blocks and copies of metadata that the scrubber found bad")
+        self.scrub_bad = self._counter("scrub_bad", "Corrupt blocks and archive files found by the scrubber")
         self.scrub_finished = Gauge(
             "dfs_datanode_scrub_finished_timestamp_seconds",
             "When the scrubber last finished a whole pass; 0 before the first",
             registry=self.registry,
         )
-        self.aborted_answers = self._counter("aborted_answers", "Answers cut off because no good copy was left")
+        self.aborted_answers = self._counter("aborted_answers", "Responses aborted because no valid replica was left")
         self.registered = Gauge(
             "dfs_datanode_registered", "1 while the namenode knows this datanode", registry=self.registry
         )
 
     def watch(self, store: BlockStore) -> None:
-        """Show the store's usage, asked for at each scrape."""
+        """Register gauges that read the store's usage at each scrape."""
         for name, meaning in (
-            ("capacity", "Bytes of the volume"),
-            ("used", "Bytes in files of blocks"),
+            ("capacity", "Size of the volume"),
+            ("used", "Bytes in block files"),
             ("free", "Bytes left for blocks"),
             ("blocks", "Blocks stored"),
         ):
@@ -52,7 +52,7 @@ class Metrics:
             gauge.set_function(partial(_field, store, name))
 
     def traffic(self) -> tuple[int, int]:
-        """Bytes stored and sent since the start."""
+        """Return the bytes stored and sent since startup."""
         stored, sent = (next(iter(counter.collect())).samples[0].value for counter in self._traffic)
         return int(stored), int(sent)
 

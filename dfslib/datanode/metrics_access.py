@@ -1,7 +1,7 @@
-"""Access to the metrics of a datanode that listens beyond loopback. It takes the same token as the namenode's.
+"""Access control for the metrics of a datanode that listens beyond loopback, using the namenode's tokens.
 
-A datanode knows no tokens, so it asks the namenode. While the namenode is away, the credentials that it last accepted
-stay valid: monitoring matters most then.
+The datanode has the namenode check each token. While the namenode is unavailable, the last accepted credentials stay
+valid, since monitoring matters most then.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
-"""The datanode's calls to its namenode, or to one of a group.
+"""The datanode's client for its namenode or namenode group.
 
-Raises the error the namenode answered with, or Unavailable where it did not answer as a namenode does.
+Methods raise the error that the namenode returned, or Unavailable if there was no valid response.
 """
 
 from __future__ import annotations
@@ -55,21 +55,23 @@ _WITHOUT_VERSION_CHECK: Final = "namenode/0.2.0"
 """This release does not answer VersionMismatch: it refuses a newer peer with other errors, or lets it join."""
 
 _TIMEOUT: Final = aiohttp.ClientTimeout(total=10, sock_connect=5)
-"""A heartbeat is held for about a second; ten times that is silence."""
+"""The namenode holds a heartbeat for about a second, so ten seconds means that it is unresponsive."""
 _IN_GROUP_TIMEOUT: Final = aiohttp.ClientTimeout(total=3)
-"""Of a heartbeat, and of a first attempt to join, where there are other namenodes to ask. A host that loses its power
-ends no connection, and writes wait until this datanode is heard again."""
-_LISTED: Final = 1000
+"""Timeout for heartbeats and first join attempts when there are other namenodes to try. A host that loses power closes
+no connections, and writes stall until this datanode reaches the new leader.
+"""
+_ENTRIES_PER_PAGE: Final = 1000
 _REPORT_TIMEOUT: Final = aiohttp.ClientTimeout(total=60, sock_connect=5)
-"""A page of a report is a transaction over thousands of keys."""
+"""A page of a block report is a transaction over thousands of keys."""
 _WITH_ORDERS: Final = frozenset({routes.CLUSTER_REPORT, routes.CLUSTER_HEARTBEAT})
-"""Their answers have blocks deleted, and only a join compares epochs: a namenode that was replaced while it was cut off
-still knows this datanode, and none of its new blocks."""
+"""Requests whose responses order deletions. They go only to the namenode process that was joined, because only a join
+compares epochs: a namenode replaced during a partition still knows this datanode, but none of its new blocks.
+"""
 
 
 class _Reply(NamedTuple):
     url: str
-    """Whose it is."""
+    """The namenode that responded."""
     status: int
     headers: Mapping[str, str]
     body: bytes
@@ -84,20 +86,23 @@ class NamenodeClient:
         token: str | Path | None = None,
         wall_ns: Callable[[], int] = lambda: 0,
     ) -> None:
-        """`urls` as DFS_NAMENODE_URL; the session stays the caller's. `token`, or the file that holds it, is sent only
-        with a request for a key, where an admin token counts as an approval. `wall_ns`: reported in heartbeats."""
+        """`urls` is in the format of DFS_NAMENODE_URL. The caller owns `session`.
+
+        `token`, or the file that holds it, is sent only with a request for a key, where an admin token counts as
+        approval. The time from `wall_ns` is reported in heartbeats.
+        """
         self._wall_ns = wall_ns
         self._token = token
         self._session = session
         self._trust = trust
         self._urls = deque(url.rstrip("/") for url in urls.split(","))
-        """That of the namenode that is asked first: the others come once it does not answer."""
+        """The first is the current namenode. The list rotates when it does not respond."""
         self._unanswered = 0
-        """Requests in a row."""
+        """Number of consecutive requests without a response."""
         self._refusal = ""
-        """Why it was given no key; told once."""
+        """The last reason for being refused a key, so that it is logged only once."""
         self._joined = ""
-        """The life of the namenode that was joined last, if that was signed for."""
+        """The process ID (`life`) of the namenode last joined, or "" if that join was unsigned."""
 
     @property
     def url(self) -> str:
@@ -111,7 +116,7 @@ class NamenodeClient:
         return answer
 
     async def offer(self, request: ExporterRequest) -> ExporterAnswer:
-        """An exporter says that it is there. Answered after about a second."""
+        """Send an exporter's heartbeat. The namenode responds after about a second."""
         answer, signed = await self._ask_with_key(routes.CLUSTER_EXPORT, ExporterAnswer, request)
         self._trust.is_time(answer.time_s)
         self._trust.is_root(answer.root)
@@ -124,13 +129,14 @@ class NamenodeClient:
             try:
                 await asyncio.to_thread(self._trust.note_secret)
             except OSError as error:
-                log.warning(event("that the namenode has the secret cannot be noted", reason=error))
+                log.warning(event("cannot record that the namenode has the cluster secret", reason=error))
 
     async def _ask_with_key(
         self, path: str, kind: type[T], request: JoinRequest | ExporterRequest
     ) -> tuple[T, Signed | None]:
-        """As `_ask`; who has no key yet gets one first."""
-        is_another_left = len(self._urls) > 1 and self._unanswered < len(self._urls)  # else all may be slow
+        """POST like `_ask`, first enrolling for a key if this node has none."""
+        # after a full round, all may just be slow
+        is_another_left = len(self._urls) > 1 and self._unanswered < len(self._urls)
         try:
             return await self._ask("POST", path, kind, request, _IN_GROUP_TIMEOUT if is_another_left else _TIMEOUT)
         except Unproven:
@@ -146,20 +152,24 @@ class NamenodeClient:
         token = await asyncio.to_thread(token_of_file, self._token) if isinstance(self._token, Path) else self._token
         try:
             answer, _ = await self._ask(
-                "POST", routes.CLUSTER_ENROL, EnrolAnswer, EnrolRequest(node_id), shown=authorization(token or "")
+                "POST",
+                routes.CLUSTER_ENROL,
+                EnrolAnswer,
+                EnrolRequest(node_id),
+                auth_headers=authorization(token or ""),
             )
         except Unproven as error:
             if str(error) != self._refusal:
                 self._refusal = str(error)
-                log.warning(event("the namenode gives this datanode no key", namenode=self.url, reason=error))
+                log.warning(event("the namenode refused to issue a key", namenode=self.url, reason=error))
             raise
         self._refusal = ""
         await asyncio.to_thread(self._trust.enrolled, answer)
 
     async def check_monitor(self, header: str) -> None:
         """Check that this Authorization header may read the metrics. Raises NoToken, AccessDenied, Unavailable."""
-        shown = {"Authorization": header} if header else {}
-        _, reply = await self._send("GET", routes.CLUSTER_UPGRADE, b"", _TIMEOUT, shown)  # needs the same rights
+        auth_headers = {"Authorization": header} if header else {}
+        _, reply = await self._send("GET", routes.CLUSTER_UPGRADE, b"", _TIMEOUT, auth_headers)  # needs the same rights
         if reply.status != 200:
             error = messages.decode_error(reply.body, reply.status)
             raise error if reply.status in (401, 403) else Unavailable(f"cannot check the token: {error}")
@@ -179,37 +189,47 @@ class NamenodeClient:
         if key is not None and signed is not None:
             try:
                 await asyncio.to_thread(self._trust.take_key, key, signed)
-            except OSError as error:  # it comes again with the next answer
-                log.warning(event("another key cannot be kept", reason=error))
+            except OSError as error:  # the next response repeats the key
+                log.warning(event("cannot store the new key", reason=error))
 
     async def layout(self, ino: InodeId, version: int, path: bytes) -> LayoutBody:
-        """Where the file's bytes lie now. Raises NotFound where there is no such file; with a `path` Stale instead,
-        and where it has another version and is no longer there."""
+        """Fetch a file's current layout.
+
+        Raises NotFound if the file is gone. With a `path`, raises Stale instead, and also if the file has changed and
+        is no longer at that path.
+        """
         return await self._read("GET", routes.layout(ino, version, path), LayoutBody)
 
     async def locate(self, block: BlockId) -> list[str]:
-        """URLs of the datanodes that hold a block; none where it is lost. Raises NotFound where it is not known, and
-        NotEnoughDatanodes while all that hold it are away."""
+        """Return the URLs of the datanodes that hold a block; the list is empty if the block is lost.
+
+        Raises NotFound for an unknown block, and NotEnoughDatanodes while all its holders are unreachable.
+        """
         return (await self._read("GET", routes.locate(block), LocateBody)).urls
 
     async def list_directory(self, path: bytes, after: bytes, within: bytes) -> EntriesBody:
-        """Some entries behind the name `after`, for who is bound to the directory `within`, if that is given. Raises
-        NotFound, NotADirectory, AccessDenied."""
-        query = f"limit={_LISTED}" + (f"&after={encode_name(after)}" if after else "")
+        """Return a page of directory entries following the name `after`.
+
+        `within` is the directory that the client is confined to, if any. Raises NotFound, NotADirectory or
+        AccessDenied.
+        """
+        query = f"limit={_ENTRIES_PER_PAGE}" + (f"&after={encode_name(after)}" if after else "")
         return await self._read("GET", f"{routes.entries(path, within)}&{query}", EntriesBody)
 
     async def layouts(self, parts: list[BatchPart], within: bytes) -> list[LayoutBody | None]:
-        """Of files, by their paths, as in LayoutsBody; `within` as above. Raises what keeps one of them from being
-        read, with its path."""
+        """Fetch the layouts of several files by path; see LayoutsBody for the result.
+
+        `within` is as in `list_directory`. If a file cannot be read, its error is raised with its path.
+        """
         asked = LayoutsRequest(parts, is_bounded=len(parts) > 1)
         return (await self._read("POST", routes.layouts(within), LayoutsBody, asked, _REPORT_TIMEOUT)).layouts
 
     async def layout_of(self, part: BatchPart, within: bytes) -> LayoutBody:
-        """As `layouts`, of one file."""
+        """Fetch the layout of one file by path, like `layouts`."""
         match await self.layouts([part], within):
             case [LayoutBody() as body]:
                 return body
-        raise Unavailable(f"{self.url} does not answer as a namenode: it tells no layout of {part.path}")
+        raise Unavailable(f"{self.url} sent an invalid response: no layout for {part.path}")
 
     async def _read(
         self,
@@ -219,7 +239,7 @@ class NamenodeClient:
         body: msgspec.Struct | None = None,
         timeout: aiohttp.ClientTimeout = _TIMEOUT,
     ) -> T:
-        """As `_call`, of the first namenode that answers: a reader waits, who may not ask twice."""
+        """Like `_call`, but try each namenode in turn, because the waiting client may not retry."""
         for _ in range(len(self._urls) - 1):
             with suppress(Unavailable):
                 return await self._call(method, path, kind, body, timeout)
@@ -235,8 +255,8 @@ class NamenodeClient:
     ) -> T:
         try:
             return (await self._ask(method, path, kind, body, timeout))[0]
-        except Unproven as error:  # nothing that a client could mend, who asked this datanode
-            raise Unavailable(f"this datanode is none of the cluster now: {error}") from error
+        except Unproven as error:  # not an authentication failure of the client that this datanode serves
+            raise Unavailable(f"this datanode is not currently a member of the cluster: {error}") from error
 
     async def _ask(
         self,
@@ -245,20 +265,20 @@ class NamenodeClient:
         kind: type[T],
         body: msgspec.Struct | None = None,
         timeout: aiohttp.ClientTimeout = _TIMEOUT,
-        shown: Mapping[str, str] | None = None,
+        auth_headers: Mapping[str, str] | None = None,
     ) -> tuple[T, Signed | None]:
-        """The answer, and what was signed. Asked once more where the namenode has told for whom to sign."""
+        """Send a request; return the decoded response and the request's signature. Retry once after a new challenge."""
         data = messages.encode(body) if body is not None else b""
-        signed, reply = await self._send(method, path, data, timeout, shown)
+        signed, reply = await self._send(method, path, data, timeout, auth_headers)
         challenge = reply.headers.get(routes.HEADER_CHALLENGE)
         if challenge is not None and self._trust.challenged(challenge) and not self._trust.lacks_key:
-            signed, reply = await self._send(method, path, data, timeout, shown)
+            signed, reply = await self._send(method, path, data, timeout, auth_headers)
         if reply.status != 200:
             error = messages.decode_error(reply.body, reply.status)
-            # One whose leader has ended under this request is well, and the next on the list may be that leader.
+            # A follower whose leader died during this request is healthy, and the next URL may be that dead leader.
             has_lost_leader = reply.status == 502 and routes.HEADER_SERVER in reply.headers
             if isinstance(error, Unavailable) and not has_lost_leader:
-                self._leave(reply.url)  # it may wait to be taken into the group that the others are
+                self._fail_over(reply.url)  # it may still be waiting to join the group
             if signed is not None and isinstance(error, Unproven):
                 self._trust.refused(signed, reply.body, reply.headers.get(routes.HEADER_SIGNATURE))
             raise error
@@ -270,30 +290,35 @@ class NamenodeClient:
             raise Unavailable(f"{self.url} does not answer as a namenode: {error}") from error
 
     async def _send(
-        self, method: str, path: str, data: bytes, timeout: aiohttp.ClientTimeout, shown: Mapping[str, str] | None
+        self,
+        method: str,
+        path: str,
+        data: bytes,
+        timeout: aiohttp.ClientTimeout,
+        auth_headers: Mapping[str, str] | None,
     ) -> tuple[Signed | None, _Reply]:
-        headers = {"Accept-Encoding": "identity", **(shown or {})}
+        headers = {"Accept-Encoding": "identity", **(auth_headers or {})}
         if data:
             headers["Content-Type"] = "application/json"
         signed = self._trust.sign(Message(method, path, data)) if _is_signed(path) else None
         if signed is not None and path in _WITH_ORDERS and signed.signature.to != self._joined:
-            raise UnknownNode("another namenode answers than the one that was joined")
+            raise UnknownNode("the namenode has changed since this datanode joined, so it must join again")
         if signed is not None:
             headers[routes.HEADER_SIGNATURE] = str(signed.signature)
         elif _is_signed(path) and not self._trust.lacks_key:
             headers[routes.HEADER_SIGNATURE] = "?"
         url = self.url
-        address = URL(url + path, encoded=True)  # as it was signed: aiohttp would decode some characters of a query
+        address = URL(url + path, encoded=True)  # exactly as signed: aiohttp would decode parts of the query
         try:
             async with self._session.request(
                 method, address, data=data or None, headers=headers, timeout=timeout
             ) as response:
                 self._unanswered = 0
                 if wrong := wrong_server(response.status, response.headers, Role.NAMENODE):
-                    self._leave(url)
+                    self._fail_over(url)
                     raise Unavailable(f"{url}/ {wrong}")
                 if response.headers.get(routes.HEADER_SERVER) == _WITHOUT_VERSION_CHECK:
-                    self._leave(url)
+                    self._fail_over(url)
                     raise VersionMismatch(
                         f"the namenode speaks protocol 6 (DFS 0.2.0) and this server speaks protocol "
                         f"{PROTOCOL_VERSION} (DFS {VERSION}): update the namenode"
@@ -301,15 +326,15 @@ class NamenodeClient:
                 return signed, _Reply(url, response.status, response.headers, await response.read())
         except (aiohttp.ClientError, TimeoutError, OSError) as error:
             self._unanswered += 1
-            self._leave(url)
+            self._fail_over(url)
             raise Unavailable(f"the namenode {url} does not answer: {why_no_answer(error)}") from error
 
-    def _leave(self, url: str) -> None:
-        """Ask the next one first, unless a request beside this one has found that out."""
+    def _fail_over(self, url: str) -> None:
+        """Switch from `url` to the next namenode, unless a concurrent request already has."""
         if url == self.url:
             self._urls.rotate(-1)
 
 
 def _is_signed(path: str) -> bool:
-    """Whether it is for datanodes alone; the others are for everybody who uses the files."""
+    """Return whether requests to `path` must be signed, which applies to the routes reserved for datanodes."""
     return path.startswith(f"{routes.CLUSTER}/") and path not in (routes.CLUSTER_ENROL, routes.CLUSTER_UPGRADE)

@@ -1,7 +1,7 @@
-"""The keys of passes for reading that a datanode accepts, as its namenode has told it. In memory alone: so no disk that
-is stolen has one.
+"""The keys with which a datanode verifies access tokens for reading, as received from the namenode.
 
-There are several while one takes the place of another (namenode/membership/reading_keys.py).
+They are kept only in memory, so a stolen disk reveals none. Several are valid during a key rotation
+(namenode/membership/reading_keys.py).
 """
 
 from __future__ import annotations
@@ -14,15 +14,15 @@ from dfslib.security.access_tokens import ReadingKey
 
 
 class ReadingKeys:
-    """For any thread, once one has told it."""
+    """The accepted reading keys. One thread updates them; any thread may read them."""
 
     def __init__(self) -> None:
         self.names: list[str] = []
-        """Of those that the namenode has told of last, in its order."""
+        """The names of the keys last received, in the namenode's order."""
         self._keys: Sequence[ReadingKey] = ()
 
     def told(self, keys: Sequence[ReadingKey], now_s: float) -> None:
-        """Those that it does not tell of any more are accepted for as long as their passes last."""
+        """Install the namenode's current keys. Dropped keys stay valid until their tokens have expired."""
         names = [key.name for key in keys]
         end_s = now_s + access_tokens.LONGEST_S
         others = [key._replace(until_s=key.until_s or end_s) for key in self._keys if key.name not in names]
@@ -31,11 +31,11 @@ class ReadingKeys:
 
     @property
     def used(self) -> bytes | None:
-        """Passes are made with this one; None before it is told any."""
+        """The key for signing new tokens, or None before any was received."""
         return self._keys[0].key if self._keys else None
 
     def require_access_token(self, what: access_tokens.Scope, text: str, now_s: float) -> float:
-        """Until when the pass is good. Raises AccessDenied; Unavailable where that cannot be known yet."""
+        """Verify an access token and return its expiry time. Raises AccessDenied, or Unavailable without any keys."""
         keys = [key for key in self._keys if not key.until_s or now_s < key.until_s]
         if not keys:
             raise Unavailable("this datanode has not joined the cluster since it started")

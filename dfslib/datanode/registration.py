@@ -1,12 +1,12 @@
-"""A datanode's life with its namenode: join, report what is stored, then heartbeat until told to stop.
+"""A datanode's membership: join the namenode, report the stored blocks, then send heartbeats until cancelled.
 
-    away --join--> joined --report--> registered --heartbeat, heartbeat, ...
-      ^                                   | UnknownNode: join again at once
-      +------- no answer: wait longer each time, and join again
-      any --Fenced: another process is this datanode--> the process ends
-      any --the folder was emptied or unmounted--> the process ends
+    disconnected --join--> joined --report--> registered --heartbeat, heartbeat, ...
+        ^                                         | UnknownNode: join again
+        +-------- no response: back off and join again
+    any --Fenced: another process has this node ID--> the process exits
+    any --the volume was emptied or unmounted--> the process exits
 
-Blocks are served all the while. The orders that come in answers (delete these) are carried out here.
+Blocks are served in every state. This module also carries out the deletion orders in the namenode's responses.
 """
 
 from __future__ import annotations
@@ -40,26 +40,27 @@ log = logging.getLogger("dfs.registration")
 T = TypeVar("T")
 
 REPORT_PAGE: Final = 5000
-"""Blocks in a page: 50 KB to send, and a transaction of milliseconds for the namenode."""
+"""Blocks per report page: 50 KB to send, and a transaction of milliseconds for the namenode."""
 _BACKOFF_FIRST_S: Final = 0.1
 _BACKOFF_MAX_S: Final = 0.5
-"""Short: two small requests a second harm no namenode, and one that was restarted serves nothing before it has heard
-half of its datanodes."""
+"""Kept short: a restarted namenode serves nothing until half of its datanodes have joined, and two small requests per
+second do no harm.
+"""
 _LATE_S: Final = 30.0
-"""Datanodes may start before the namenode, and it may be restarted: by then it is back, or somebody has to look."""
+"""After waiting this long for the namenode, log a warning. Shorter waits are normal at startup and restarts."""
 _STALLED_S: Final = 5.0
 """Longer than a restarted namenode waits when all its datanodes are running."""
 _DELETE_S: Final = 1.0
 _LOSSES_MAX: Final = 1000
-"""More blocks lost at once than this are not told one by one, but by reporting those that are left."""
-_ON_THE_WAY_S: Final = 1.0
-"""A client that was redirected here before the namenode knew has connected by then. Nobody tells when it has."""
+"""Above this many losses, a full block report replaces listing them in a heartbeat."""
+_REDIRECT_GRACE_S: Final = 1.0
+"""Grace period for clients that were redirected here just before the namenode learned of the stop."""
 _BEAT_MIN_S: Final = 0.1
-"""The namenode holds a heartbeat for about a second. One that does not must not be flooded."""
+"""Minimum heartbeat interval, in case the namenode does not hold heartbeats for the usual second."""
 
 
 class Registration:
-    """`run` is the whole life; `leave` says good-bye once `run` has been cancelled."""
+    """Keeps the datanode registered while `run` runs. After cancelling `run`, call `leave` to deregister."""
 
     def __init__(
         self,
@@ -79,8 +80,9 @@ class Registration:
         traffic: Callable[[], tuple[int, int]] = lambda: (0, 0),
         on_registered: Callable[[], None] = lambda: None,
     ) -> None:
-        """`position` tells the newest one of the metadata that the volume was brought. `monotonic`: seconds.
-        `traffic`: bytes stored and sent since the start."""
+        """`position` returns the newest metadata position stored on the volume, `monotonic` the time in seconds, and
+        `traffic` the bytes stored and sent since startup.
+        """
         self._monotonic = monotonic
         self._chance = chance
         self._namenode = namenode
@@ -97,26 +99,29 @@ class Registration:
         self._on_registered = on_registered
         self._incarnation = incarnation.NONE
         self._backoff_s = 0.0
-        self._was_heard = False
+        self._heartbeat_succeeded = False
         """A heartbeat was answered since the last failure."""
-        self._told_of: dict[str, tuple[str, bool]] = {}
-        """Why the namenode is waited for, by its URL: as the log has it, and whether it takes long."""
+        self._logged_waits: dict[str, tuple[str, bool]] = {}
+        """The last logged wait for each namenode URL: its reason, and whether it had exceeded _LATE_S."""
         self._waits_since_s: float | None = None
         self._stalled_since_s: float | None = None
         self._held = HeldRequest()
         self._report_wanted = False
         self._to_delete: list[int] = []
-        """Ordered, and not done yet: only as long as the namenode has not been told that they are here after all."""
+        """Pending deletion orders. A block report discards them, because it declares these blocks present."""
         self.registered = False
-        """True from the first complete report on; blocks are served also while the namenode is away."""
+        """True from the first complete block report on, even while the namenode is unreachable."""
         self.ready = False
-        """Whether a rolling update may go on to the next datanode: the cluster is whole with this one, or cannot
-        become whole without the update. It stays true: what another datanode lacks later is no reason to end this
-        one."""
+        """Whether a rolling update may proceed to the next datanode: the cluster is fully replicated with this one, or
+        cannot be without the update. It stays true, so that another datanode's problem does not get this one killed.
+        """
 
     async def run(self) -> None:
-        """Never returns. Raises ForeignVolume if the volume is gone or is another cluster's, and Fenced if another
-        process is this datanode."""
+        """Stay registered until cancelled.
+
+        Raises ForeignVolume if the volume is gone or belongs to another cluster, and Fenced if another process has
+        taken over this node ID.
+        """
         self._incarnation = await self._in_thread(self._volume.incarnation, self._location.filesystem)
         while True:
             try:
@@ -125,7 +130,7 @@ class Registration:
                 self._connected()
                 while True:
                     await self._beat()
-                    self._was_heard = True
+                    self._heartbeat_succeeded = True
             except ForeignVolume:
                 await self._announce_leaving()  # else its replicas would count until DFS_SUSPECT_AFTER
                 self.registered = False
@@ -143,7 +148,7 @@ class Registration:
     async def leave(self) -> None:
         """Notify the namenode that this datanode stops, and wait for the clients that it has already sent here."""
         if await self._announce_leaving():
-            await asyncio.sleep(_ON_THE_WAY_S)
+            await asyncio.sleep(_REDIRECT_GRACE_S)
 
     async def _announce_leaving(self) -> bool:
         """Return whether the namenode has been notified."""
@@ -152,14 +157,14 @@ class Registration:
         try:
             await self._namenode.heartbeat(self._heartbeat(leaving=True))
         except DfsError as error:
-            log.info(event("left without the namenode's knowledge", reason=error))
+            log.info(event("cannot notify the namenode of this stop", reason=error))
             return False
         finally:
             await self._held.close()
         return True
 
     def report_soon(self) -> None:
-        """Report all blocks again before long: there are some that the namenode does not know of. From any thread."""
+        """Schedule a full block report, because the namenode may not know some blocks. Thread-safe."""
         self._report_wanted = True
 
     async def _join(self) -> None:
@@ -195,16 +200,15 @@ class Registration:
 
     async def _report(self) -> None:
         self._report_wanted = False
-        self._to_delete.clear()  # they are told as here, and are ordered again if that is still wanted
-        # Of what was lost before the listing is made, none is in it, unless it has been made good. What is lost later
-        # may be in it, and is still to be told.
+        self._to_delete.clear()  # the report lists them, so the namenode repeats the orders that still apply
+        # The listing reflects earlier losses. It may include blocks that are lost later, so those stay unreported.
         losses = self._losses.untold()
         listing = await self._in_thread(self._store.start_listing)
         try:
             await self._report_pages(listing)
         finally:
             self._store.end_listing(listing)
-        if len(losses) > _LOSSES_MAX:  # else a heartbeat names them: a report says nothing of blocks in flight
+        if len(losses) > _LOSSES_MAX:  # otherwise a heartbeat lists them, as a report does not cover in-flight blocks
             self._losses.told(losses)
 
     async def _report_pages(self, listing: Listing) -> None:
@@ -237,7 +241,7 @@ class Registration:
             await asyncio.sleep(max(0.0, _BEAT_MIN_S - (loop.time() - began)))
 
     def _order_copies(self, orders: Sequence[CopyOrder]) -> None:
-        """What is to be here is not deleted for an older order, which may wait for its turn."""
+        """Queue replication orders, and cancel older pending deletions of the same blocks."""
         wanted = {order.block for order in orders}
         self._to_delete = [block for block in self._to_delete if block not in wanted]
         self._replication.order(orders)
@@ -254,8 +258,8 @@ class Registration:
             free=usage.free,
             blocks=usage.blocks,
             leaving=leaving,
-            # What is here or not is asked now: a copy may have been lost again since, which is no copy, and a loss may
-            # have been made good. The namenode waits for one word or the other on each of its orders.
+            # Check presence now: a new replica may have been lost again, and a lost one repaired. The namenode expects
+            # each of its orders in either `copied` or `failed`.
             copied=sorted(block for block in outcomes.copied if block in self._store),
             failed=sorted(outcomes.failed.keys() | {block for block in outcomes.copied if block not in self._store}),
             bad=sorted(block for block in losses if block not in self._store),
@@ -275,7 +279,7 @@ class Registration:
             log.info(event("blocks deleted", count=count, left=len(self._to_delete)))
 
     def _delete_some(self) -> int:
-        """As many as fit between two heartbeats: a thousand large files can take an old disk seconds."""
+        """Delete pending blocks for up to _DELETE_S and return the count, so that a slow disk delays no heartbeat."""
         count = 0
         deadline = self._monotonic() + _DELETE_S
         while self._to_delete and self._monotonic() < deadline:
@@ -296,7 +300,7 @@ class Registration:
     def _connected(self) -> None:
         self._stalled_since_s = None
         self._backoff_s = 0.0
-        self._told_of.clear()
+        self._logged_waits.clear()
         self._waits_since_s = None
         if not self.registered:
             self.registered = True
@@ -306,16 +310,16 @@ class Registration:
         now = self._monotonic()
         self._waits_since_s = self._waits_since_s or now
         late = now - self._waits_since_s >= _LATE_S
-        url = self._namenode.url  # there may be several, which are tried in turns
-        if self._told_of.get(url) != (reason, late):
-            self._told_of[url] = (reason, late)
+        url = self._namenode.url  # several namenodes are tried in turn
+        if self._logged_waits.get(url) != (reason, late):
+            self._logged_waits[url] = (reason, late)
             told = event("waiting for the namenode", namenode=url, reason=reason)
             log.log(logging.WARNING if late else logging.INFO, told)
-        if self._was_heard:  # another namenode may lead by now, whose writers wait for this datanode
-            self._was_heard = False
+        if self._heartbeat_succeeded:  # retry at once: a new leader's writes may be waiting for this datanode
+            self._heartbeat_succeeded = False
             return
         self._backoff_s = min(_BACKOFF_MAX_S, self._backoff_s * 2 or _BACKOFF_FIRST_S)
-        # Spread out, so that a hundred datanodes do not all come back in the same instant.
+        # Jitter keeps the datanodes from all reconnecting at once.
         await asyncio.sleep(self._backoff_s * self._chance.uniform(0.5, 1))
 
     async def _in_thread(self, function: Callable[..., T], *arguments: object) -> T:

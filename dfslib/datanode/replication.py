@@ -1,6 +1,6 @@
-"""Copies of blocks that the namenode orders: fetched from peers, checked, kept; few at a time.
+"""Carry out the namenode's replication orders: fetch blocks from peers, verify and store them, a few at a time.
 
-An order may come twice, and for a block that is here already: then the block is checked, and fetched if it is wrong.
+Orders may be repeated. If the block is already stored, it is verified and fetched only if it is wrong.
 """
 
 from __future__ import annotations
@@ -28,13 +28,13 @@ from dfslib.wire.messages import CopyOrder
 log = logging.getLogger("dfs.replication")
 T = TypeVar("T")
 
-_AT_ONCE: Final = 4
-"""Copies under way: some wait for their fsyncs while others receive."""
+_WORKERS: Final = 4
+"""Concurrent copies, so that some receive data while others wait for fsync."""
 _GATHER_BYTES: Final = 1 << 20
 
 
 class Outcomes(NamedTuple):
-    """What became of orders since the namenode was last told; each block with the number of its outcome."""
+    """The unreported results of replication orders. Each block maps to the sequence number of its result."""
 
     copied: Mapping[BlockId, int]
     failed: Mapping[BlockId, int]
@@ -44,12 +44,12 @@ NO_OUTCOMES: Final = Outcomes({}, {})
 
 
 class Replication:
-    """Owned by the event loop. Orders come in with `order`; `running` has them carried out meanwhile."""
+    """Executes the orders queued by `order` while `running` is entered. Event loop only."""
 
     def __init__(
         self, store: BlockStore, sync: VolumeSync, pool: ThreadPoolExecutor, peers: PeerSession, pace: Pace
     ) -> None:
-        """`pace`: what it reads from others keeps to."""
+        """`pace` limits the rate of reads from peers."""
         self._store = store
         self._sync = sync
         self._pace = pace
@@ -71,15 +71,15 @@ class Replication:
         return Outcomes(dict(self._copied), dict(self._failed))
 
     def told(self, outcomes: Outcomes) -> None:
-        """The namenode has answered: it knows of these, but not of what became of another order meanwhile."""
-        for untold, known in ((self._copied, outcomes.copied), (self._failed, outcomes.failed)):
+        """Drop the results that the namenode has acknowledged, keeping newer results for the same blocks."""
+        for unreported, known in ((self._copied, outcomes.copied), (self._failed, outcomes.failed)):
             for block, number in known.items():
-                if untold.get(block) == number:
-                    del untold[block]
+                if unreported.get(block) == number:
+                    del unreported[block]
 
     @asynccontextmanager
     async def running(self) -> AsyncIterator[None]:
-        workers = [asyncio.create_task(self._work(), name=f"replication-{n}") for n in range(_AT_ONCE)]
+        workers = [asyncio.create_task(self._work(), name=f"replication-{n}") for n in range(_WORKERS)]
         try:
             yield
         finally:
@@ -92,7 +92,7 @@ class Replication:
             order = await self._orders.get()
             block = BlockId(order.block)
             try:
-                if not await self._in_thread(self._is_here, order):
+                if not await self._in_thread(self._has_valid_replica, order):
                     with staying_cancelled():
                         await self._copy(order)
             except DfsError as error:
@@ -107,14 +107,14 @@ class Replication:
             finally:
                 self._known.discard(order.block)
 
-    def _note(self, untold: dict[BlockId, int], block: BlockId) -> None:
+    def _note(self, unreported: dict[BlockId, int], block: BlockId) -> None:
         self._count += 1
-        untold[block] = self._count
+        unreported[block] = self._count
 
-    def _is_here(self, order: CopyOrder) -> bool:
-        """Whether the block is here, durably, and good in every byte; a bad one is put into quarantine on the way."""
+    def _has_valid_replica(self, order: CopyOrder) -> bool:
+        """Return whether the block is already stored, durable and valid. A corrupt replica is quarantined."""
         block = BlockId(order.block)
-        self._store.keep(block)  # a deletion that waits for readers is older than this order
+        self._store.keep(block)  # this order supersedes a deferred deletion
         try:
             with self._store.opened(block) as opened:
                 if order.crc32c not in (None, opened.footer.crc32c):
@@ -127,25 +127,32 @@ class Replication:
         return True
 
     async def _copy(self, order: CopyOrder) -> None:
-        """Other bytes under the block's name go only once a peer has given all of the right ones."""
+        """Fetch a block. A local replica with other content is deleted only after a peer has sent the correct data."""
         try:
             await self._fetch(order)
         except Exists as error:
             if order.crc32c is None:
                 raise
-            log.warning(event("wrong copy is replaced", block=format_block(BlockId(order.block)), reason=error))
+            log.warning(
+                event("replacing a replica with wrong content", block=format_block(BlockId(order.block)), reason=error)
+            )
             await self._in_thread(self._store.delete, BlockId(order.block))
             await self._fetch(order)
 
     async def _fetch(self, order: CopyOrder) -> None:
-        """From whichever peer has the bytes that were written: one may have others, and say that it has not."""
+        """Try each peer in turn until the data has the expected checksum. A peer may misreport its own checksum."""
         for turn in range(1, len(order.urls)):
             try:
                 return await self._fetch_from([*order.urls[turn - 1 :], *order.urls[: turn - 1]], order)
             except ChecksumMismatch as error:
                 url = order.urls[turn - 1]
                 log.warning(
-                    event("a peer has other bytes", block=format_block(BlockId(order.block)), peer=url, reason=error)
+                    event(
+                        "peer replica has wrong content",
+                        block=format_block(BlockId(order.block)),
+                        peer=url,
+                        reason=error,
+                    )
                 )
         return await self._fetch_from([*order.urls[-1:], *order.urls[:-1]], order)
 
@@ -172,7 +179,7 @@ class Replication:
             await asyncio.sleep(self._pace.delay_s(size))
             await self._in_thread(writer.finish)
         finally:
-            # Does nothing after success. In the pool, because it waits for a write that is under way.
+            # Does nothing after success. Runs in the pool because it waits for a write in progress.
             self._pool.submit(writer.abort)
 
     async def _in_thread(self, function: Callable[..., T], *arguments: object) -> T:

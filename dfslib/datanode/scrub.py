@@ -1,8 +1,8 @@
-"""The scrubber: reads every block and every copy of metadata once in a while, and finds what has gone bad unread.
+"""The scrubber: periodically reads every block and metadata archive file to detect silent corruption.
 
-A pass goes through the directories of blocks in turn, compares each with the index, checks its files, and then
-checks the copies of the metadata. It spreads its reading over the period, in a thread that comes last at the
-disk, and remembers durably how far it came. What becomes of what it finds is the store's and its listener's.
+A pass compares each block directory with the index, verifies its files with O_DIRECT, and then verifies the metadata
+archive. Reads are spread over the period and run at the lowest I/O priority, and progress is saved on the volume. The
+store quarantines and reports what the scrubber finds.
 """
 
 from __future__ import annotations
@@ -37,22 +37,23 @@ from dfslib.wire.undecodable import UNDECODABLE
 log = logging.getLogger("dfs.scrub")
 
 CURSOR_FILE: Final = "scrub.json"
-"""In a volume's root: its `ScrubCursor`."""
+"""The file in the volume's root that holds the `ScrubCursor`."""
 _RATE_MIN: Final = 1 << 20
-"""Bytes a second: a small volume is checked soon, which disturbs nobody."""
+"""Bytes per second. A small volume is finished early, at a rate that disturbs nothing."""
 _RATE_MAX: Final = 64 << 20
-"""Half of what an old disk reads: a pass that cannot keep its period at that takes longer."""
+"""Half the throughput of an old disk. A pass that would need more overruns its period."""
 _FILE_COST: Final = 64 << 10
-"""Bytes that a disk could read in the time it takes to open a file and find its beginning."""
+"""The cost of opening a file and seeking to it, in bytes that could be read in that time."""
 _SAVE_EVERY_S: Final = 60.0
-"""So much work is repeated after a crash, at most."""
+"""The most work that is repeated after a crash."""
 _RETRY_S: Final = 60.0
 
 
 class ScrubCursor(msgspec.Struct, frozen=True):
-    """How far the present pass has come: all of the directories before `directory`, and the blocks up to `after`
-    in that one. Times in seconds since the epoch; `finished_s` is the last whole pass's end, or 0. `resting`: the
-    pass that was begun has ended."""
+    """The progress of the current pass: directories before `directory` are done, as are its blocks up to `after`.
+
+    Times are Unix seconds. `finished_s` is the end of the last complete pass, or 0. `resting` is set between passes.
+    """
 
     started_s: float
     finished_s: float = 0.0
@@ -63,7 +64,7 @@ class ScrubCursor(msgspec.Struct, frozen=True):
 
 @dataclass(frozen=True)
 class Scrubbed:
-    """What is scrubbed, and where the place is kept."""
+    """The stores to scrub, and the path of the cursor file."""
 
     store: BlockStore
     metadata: MetadataFiles
@@ -71,11 +72,11 @@ class Scrubbed:
 
 
 class _Stopped(Exception):
-    """The datanode stops."""
+    """The datanode is stopping."""
 
 
 class Scrubber:
-    """`running` has it work in a thread of its own; tests call `run_once`."""
+    """Scrubs a volume in its own thread while `running` is entered. Tests call `run_once`."""
 
     def __init__(
         self,
@@ -88,7 +89,7 @@ class Scrubber:
         *,
         on_finished: Callable[[], None] = lambda: None,
     ) -> None:
-        """`on_finished` is called after each whole pass, from the thread."""
+        """`on_finished` is called in the scrubber's thread after each complete pass."""
         self._disk = disk
         self._executor = executor
         self._store: Final = volume.store
@@ -101,9 +102,9 @@ class Scrubber:
         self._stop = executor.event()
         self._pace = Pace(_RATE_MIN, clock.monotonic_s)
         self._buffer: Final = new_buffer()
-        self._place = self._load()
+        self._cursor = self._load()
         self._saved_s = self._clock.monotonic_s()
-        metrics.scrub_finished.set(self._place.finished_s)
+        metrics.scrub_finished.set(self._cursor.finished_s)
 
     @asynccontextmanager
     async def running(self) -> AsyncIterator[None]:
@@ -116,14 +117,14 @@ class Scrubber:
             await asyncio.to_thread(thread.join)
 
     def run_forever(self) -> None:
-        """Pass after pass, each begun a period after the one before, until stopped."""
+        """Start one pass per period until stopped."""
         lower_io_priority()
         try:
             while True:
-                if self._place.resting:
-                    # The clock may have been set back since: then the wait is a period, and no longer.
-                    self._pause(min(self._every_s, self._place.started_s + self._every_s - self._now()))
-                    self._place = ScrubCursor(self._now(), self._place.finished_s)
+                if self._cursor.resting:
+                    # Wait at most one period, in case the clock was set back.
+                    self._pause(min(self._every_s, self._cursor.started_s + self._every_s - self._now()))
+                    self._cursor = ScrubCursor(self._now(), self._cursor.finished_s)
                 try:
                     self.run_once()
                 except _Stopped:
@@ -136,34 +137,36 @@ class Scrubber:
             self._save()
 
     def run_once(self) -> None:
-        """Finish the pass that was begun, from its place on. Raises _Stopped, and what stops the process from
-        reading (not what is bad: that is found)."""
-        while self._place.directory < DIRECTORIES:
+        """Finish the current pass, resuming at the cursor.
+
+        Raises _Stopped, and errors that prevent reading. Corruption is reported and not raised.
+        """
+        while self._cursor.directory < DIRECTORIES:
             self._set_rate()
-            self._check_directory(self._place.directory)
-            self._advance(self._place.directory + 1, -1)
+            self._check_directory(self._cursor.directory)
+            self._advance(self._cursor.directory + 1, -1)
         for file in self._metadata.all():
             self._check_metadata(file.name)
-        self._place = ScrubCursor(self._place.started_s, self._now(), resting=True)
+        self._cursor = ScrubCursor(self._cursor.started_s, self._now(), resting=True)
         self._save()
-        self._metrics.scrub_finished.set(self._place.finished_s)
+        self._metrics.scrub_finished.set(self._cursor.finished_s)
         usage = self._store.usage()
-        log.info(event("all blocks were checked", blocks=usage.blocks, bytes=usage.used))
+        log.info(event("scrub finished", blocks=usage.blocks, bytes=usage.used))
         self._on_finished()
 
     def _now(self) -> float:
         return self._clock.wall_ns() / 1e9
 
     def _set_rate(self) -> None:
-        """What is left of the volume, over what is left of the period."""
+        """Set the rate to the remaining bytes divided by the rest of the period, within the limits."""
         usage = self._store.usage()
-        left_bytes = (usage.used + usage.blocks * _FILE_COST) * (1 - self._place.directory / DIRECTORIES)
-        left_s = max(1e-3, self._place.started_s + self._every_s - self._now())
+        left_bytes = (usage.used + usage.blocks * _FILE_COST) * (1 - self._cursor.directory / DIRECTORIES)
+        left_s = max(1e-3, self._cursor.started_s + self._every_s - self._now())
         self._pace.bytes_per_s = min(_RATE_MAX, max(_RATE_MIN, left_bytes / left_s))
 
     def _check_directory(self, number: int) -> None:
         for block in self._store.compare(number):
-            if block > self._place.after:
+            if block > self._cursor.after:
                 self._check_block(block)
                 self._advance(number, block)
 
@@ -175,7 +178,7 @@ class Scrubber:
                     self._metrics.scrubbed_bytes.inc(count)
                     self._pause(self._pace.delay_s(count))
         except NotFound:
-            return  # deleted, or missed and told by the store
+            return  # deleted, or missing and already reported by the store
         except BadBlock:
             self._metrics.scrub_bad.inc()
         except InputOutput as error:  # the next pass tries again
@@ -204,16 +207,16 @@ class Scrubber:
             raise _Stopped
 
     def _advance(self, directory: int, after: int) -> None:
-        self._place = replace(self._place, directory=directory, after=after)
+        self._cursor = replace(self._cursor, directory=directory, after=after)
         if self._clock.monotonic_s() - self._saved_s > _SAVE_EVERY_S:
             self._save()
 
     def _save(self) -> None:
         self._saved_s = self._clock.monotonic_s()
         try:
-            self._disk.replace_file(self._path, msgspec.json.encode(self._place) + b"\n")
-        except OSError as error:  # a full disk: the place is only a convenience
-            log.warning(event("the scrubber's place cannot be kept", path=self._path, reason=error))
+            self._disk.replace_file(self._path, msgspec.json.encode(self._cursor) + b"\n")
+        except OSError as error:  # on a full disk, for example; losing the cursor only repeats work
+            log.warning(event("cannot save the scrub cursor", path=self._path, reason=error))
 
     def _load(self) -> ScrubCursor:
         try:
@@ -221,6 +224,6 @@ class Scrubber:
         except FileNotFoundError:
             return ScrubCursor(self._now())
         except (OSError, *UNDECODABLE) as error:
-            log.warning(event("the scrubber's place cannot be read", path=self._path, reason=error, action="anew"))
+            log.warning(event("the scrub cursor cannot be read", path=self._path, reason=error, action="starting over"))
             return ScrubCursor(self._now())
         return replace(place, started_s=min(place.started_s, self._now()), directory=max(0, place.directory))

@@ -1,7 +1,7 @@
-"""Blocks in quarantine are read again, and stored anew where they are whole.
+"""Recheck quarantined blocks and restore those that schedule out to be intact.
 
-A disk behind a network or a loose cable fails every read for a while, and has lost nothing. What is read meanwhile goes
-into quarantine; where all datanodes share that disk's fate, every copy does.
+A network disk or a loose cable can fail every read for a while without losing data. Blocks read during that time are
+quarantined. If all datanodes share the fault, that includes every replica.
 """
 
 from __future__ import annotations
@@ -27,52 +27,56 @@ LOOK_EVERY_S: Final = 10.0
 """How often `run_once` is called."""
 
 
-class _Turn(NamedTuple):
+class _Schedule(NamedTuple):
     since_s: float
     due_s: float
 
 
 class SecondLook:
-    """The wait for a file's next look is as long as all before it: what is damaged costs a failing disk few reads."""
+    """Rechecks quarantined files at doubling intervals, so that real damage costs a failing disk few reads."""
 
     def __init__(
-        self, store: BlockStore, pool: ThreadPoolExecutor, monotonic: Callable[[], float], on_back: Callable[[], None]
+        self,
+        store: BlockStore,
+        pool: ThreadPoolExecutor,
+        monotonic: Callable[[], float],
+        on_restored: Callable[[], None],
     ) -> None:
-        """`monotonic`: seconds. `on_back` is called when a block is here again."""
+        """`monotonic` returns seconds. `on_restored` is called after a block is restored."""
         self._store = store
         self._pool = pool
         self._monotonic = monotonic
-        self._on_back = on_back
-        self._turns: dict[SetAside, _Turn] = {}
+        self._on_restored = on_restored
+        self._schedules: dict[SetAside, _Schedule] = {}
 
     async def run_once(self) -> None:
-        """Look at those whose turn it is, one after the other."""
+        """Recheck the files that are due, one at a time."""
         now_s = self._monotonic()
         while self._store.set_aside:
-            self._turns[self._store.set_aside.popleft()] = _Turn(now_s, now_s + LOOK_EVERY_S)
-        for file, turn in list(self._turns.items()):
-            if turn.due_s > now_s:
+            self._schedules[self._store.set_aside.popleft()] = _Schedule(now_s, now_s + LOOK_EVERY_S)
+        for file, schedule in list(self._schedules.items()):
+            if schedule.due_s > now_s:
                 continue
-            if await asyncio.get_running_loop().run_in_executor(self._pool, self._look_at, file):
-                del self._turns[file]
+            if await asyncio.get_running_loop().run_in_executor(self._pool, self._recheck, file):
+                del self._schedules[file]
             else:
-                self._turns[file] = turn._replace(due_s=now_s + (now_s - turn.since_s))
+                self._schedules[file] = schedule._replace(due_s=now_s + (now_s - schedule.since_s))
 
-    def _look_at(self, file: SetAside) -> bool:
-        """Whether it needs no other look."""
+    def _recheck(self, file: SetAside) -> bool:
+        """Restore the block if its quarantined file is intact. Return False if it should be rechecked later."""
         store, block = self._store, file.block
-        if block in store:  # from another datanode
+        if block in store:  # already repaired from another datanode
             return True
         try:
             with store.writing(block) as intent, closing(OpenBlock(block, file.path, store.disk)) as opened:
                 opened.check(0, opened.size)
                 write_anew(store, opened, intent)
-            log.warning(event("block from the quarantine is whole", block=format_block(block), action="stored anew"))
-            self._on_back()
+            log.warning(event("quarantined block is intact", block=format_block(block), action="restored"))
+            self._on_restored()
             if file.path != store.path(block):
                 file.path.unlink()
         except FileNotFoundError:
-            return True  # a person has removed it
+            return True  # removed by hand
         except (BadBlock, DfsError, OSError) as error:
             log.debug(event("block stays in quarantine", block=format_block(block), reason=error))
             return False

@@ -1,6 +1,6 @@
-"""Whom a datanode believes: its namenode, by their key, and whoever shows a pass of that one.
+"""Authentication on a datanode: signatures to and from the namenode, and the access tokens that it issues.
 
-`keys.json` (store/key_ring.py) has its keys.
+The datanode's keys are stored in keys.json (store/key_ring.py).
 """
 
 from __future__ import annotations
@@ -36,15 +36,15 @@ from dfslib.wire.messages import EnrolAnswer, HeartbeatAnswer, JoinAnswer
 
 
 class Signed(NamedTuple):
-    """A request to the namenode, and the key with which its answer is checked, which comes from `root`."""
+    """The signature of a request to the namenode, the key that verifies the response, and that key's root."""
 
     signature: Signature
     key: bytes
     root: str
 
 
-class _Shown(NamedTuple):
-    """A pass that was checked, and until when it holds."""
+class _Verified(NamedTuple):
+    """A verified access token and its expiry time."""
 
     text: str
     until_s: float
@@ -54,64 +54,64 @@ class Trust:
     def __init__(
         self, volume: Volume, ring: KeyRing, secret: Root | None, monotonic: Callable[[], float], chance: Random
     ) -> None:
-        """`secret`: the root, where the operator has given it. `monotonic`: seconds."""
+        """`secret` holds the root keys from DFS_SECRET_FILE, if set. `monotonic` returns seconds."""
         self._volume = volume
         self._ring = ring
         self._secret = secret
-        self._worthless: set[bytes] = set()
+        self._refused_keys: set[bytes] = set()
         """Keys that the namenode itself has refused."""
         self._retired: list[tuple[RootKey, float]] = []
-        """Root keys that the operator has taken away, each with the end of the passes that come from it."""
+        """Root keys removed by the operator, each with the time at which its tokens have all expired."""
         self._replaced: dict[str, float] = {}
-        """Until when a key that it was given counts, by its root, where the namenode has given another one for it."""
+        """For keys that the namenode has replaced: the time until which each is accepted, by root name."""
         self._monotonic = monotonic
         self._life: Final = chance.randbytes(LIFE_BYTES).hex()
         self._numbers = count(1)
         self._heard = ReplayWindow()
         self._namenode: tuple[str, str] | None = None
-        """For whom to sign: the life of the process, and the name of its root key."""
+        """The recipient of signed requests: the namenode's process ID (`life`) and the name of its root key."""
         self.readings: Final = ReadingKeys()
         self._ahead_s = 0.0
-        """Of the monotonic clock: the namenode's time."""
-        self._shown = _Shown("", 0.0)
+        """The namenode's clock minus the local monotonic clock."""
+        self._verified = _Verified("", 0.0)
 
     @property
     def challenge(self) -> str:
-        """What the namenode has to know in order to sign."""
+        """This process's random ID, which the namenode must include in its signatures."""
         return self._life
 
-    # ------------------------------------------------------------------------------------- towards the namenode
+    # Requests to the namenode
 
     def challenged(self, text: str) -> bool:
-        """The namenode has told for whom to sign; whether that is news."""
+        """Record the namenode's challenge (process ID and root key name). Return whether it changed."""
         life, _, root = text.partition(" ")
         if self._namenode is None or self._namenode[0] != life:
-            self._worthless.clear()  # it may have been an old copy of the metadata that knew no better
+            self._refused_keys.clear()  # the previous process may have refused them because its metadata was stale
         before, self._namenode = self._namenode, (life, root)
         return before != self._namenode
 
     @property
     def lacks_key(self) -> bool:
-        """Whether the namenode is known, and no key for it."""
+        """Whether the namenode has sent its challenge and this datanode has no usable key for it."""
         return self._namenode is not None and self._key() is None
 
     @property
     def is_stranger(self) -> bool:
-        """Whether the namenode lacks the secret that this datanode has, and that an earlier one had."""
-        return self._namenode is not None and not self._is_believed(self._namenode[1])
+        """Whether the namenode lacks the cluster secret that this datanode and an earlier namenode shared."""
+        return self._namenode is not None and not self._is_trusted(self._namenode[1])
 
-    def _is_believed(self, root: str) -> bool:
+    def _is_trusted(self, root: str) -> bool:
         return self._secret is None or not self._ring.has_met_secret or self._secret.named(root) is not None
 
     @property
     def meets_secret_first(self) -> bool:
-        """Whether a namenode that has answered is the first one with this datanode's secret."""
+        """Whether the current namenode is the first one seen with this datanode's cluster secret."""
         if self._secret is None or self._namenode is None or self._ring.has_met_secret:
             return False
         return self._secret.named(self._namenode[1]) is not None
 
     def note_secret(self) -> None:
-        """Believe no namenode without it from now on. Waits for the disk; raises OSError."""
+        """Reject namenodes without the cluster secret from now on. Blocks on disk I/O; raises OSError."""
         self._ring.note_secret()
 
     def _key(self) -> Key | None:
@@ -120,19 +120,22 @@ class Trust:
         return self._key_of(self._namenode[1])
 
     def _key_of(self, root: str) -> Key | None:
-        """One that it was given goes first: where an operator has let it in, no other one counts."""
-        keys = [self._ring.of(root) if self._is_believed(root) else None]
+        """Return the usable key for a root, or None.
+
+        An issued key precedes one derived from the secret: after an operator's approval, only the issued key is valid.
+        """
+        keys = [self._ring.of(root) if self._is_trusted(root) else None]
         if self._secret is not None and (secret := self._secret.named(root)) is not None:
             keys.append(Key(root, OF_SECRET, secret.of_datanode(self._volume.node_id, OF_SECRET).hex()))
-        return next((key for key in keys if key is not None and key.bytes not in self._worthless), None)
+        return next((key for key in keys if key is not None and key.bytes not in self._refused_keys), None)
 
     def enrolled(self, answer: EnrolAnswer) -> None:
-        """Waits for the disk."""
+        """Store the key issued at enrolment. Blocks on disk I/O."""
         assert self._namenode is not None
         self._ring.add(Key(self._namenode[1], answer.salt, answer.key))
 
     def sign(self, message: Message) -> Signed | None:
-        """None where there is no key for the namenode."""
+        """Sign a request to the namenode, or return None if there is no key for it."""
         key = self._key()
         if key is None or self._namenode is None:
             return None
@@ -140,14 +143,14 @@ class Trust:
         return Signed(sign(key.bytes, unsigned, message), key.bytes, key.root)
 
     def require_answer(self, signed: Signed | None, body: bytes, text: str | None) -> None:
-        """Raises Unavailable where a good answer is not from who has our key."""
+        """Raise Unavailable unless a successful response is signed with the request's key."""
         if signed is None or not is_answer(signed.key, signed.signature, body, text or ""):
-            raise Unavailable("what answers there does not show that it is the namenode of this datanode")
+            raise Unavailable("the response is not signed by this datanode's namenode: check DFS_NAMENODE_URL")
 
     def refused(self, signed: Signed, body: bytes, text: str | None) -> None:
-        """It is not believed. If who has its key says so, that key is worth nothing any more."""
+        """Handle an authentication failure: stop using the key if the refusal is signed with it."""
         if is_answer(signed.key, signed.signature, body, text or ""):
-            self._worthless.add(signed.key)
+            self._refused_keys.add(signed.key)
 
     def joined(self, answer: JoinAnswer, signed: Signed | None) -> None:
         self.is_time(answer.time_s)
@@ -155,26 +158,26 @@ class Trust:
             self._accept(answer.readings, signed)
 
     def beaten(self, answer: HeartbeatAnswer, signed: Signed | None) -> None:
-        """A heartbeat was answered."""
+        """Apply the time, root key name and reading keys from a heartbeat response."""
         self.is_time(answer.time_s)
         self.is_root(answer.root)
         if signed is not None and answer.readings:
             self._accept(answer.readings, signed)
 
     def is_root(self, name: str) -> None:
-        """The namenode's keys come from this one now; "": it does not tell."""
+        """Switch to the namenode's current root key if this datanode has a key for it. An empty name is ignored."""
         if name and self._namenode is not None and self._key_of(name) is not None:
             self._namenode = self._namenode[0], name
 
-    def _accept(self, told: Sequence[ReadingKeyBody], signed: Signed) -> None:
+    def _accept(self, bodies: Sequence[ReadingKeyBody], signed: Signed) -> None:
         keys = []
-        for one in told:
+        for one in bodies:
             once = f"{signed.signature.mac} {one.name}".encode()
             keys.append(ReadingKey(one.name, mask_key(bytes.fromhex(one.key), signed.key, once), one.until_s))
         self.readings.told(keys, self._now_s)
 
     def take_key(self, body: OwnKeyBody, signed: Signed) -> None:
-        """Sign with this one from now on. Waits for the disk; raises OSError."""
+        """Store a rotated key and sign with it from now on. Blocks on disk I/O; raises OSError."""
         assert self._namenode is not None
         key = mask_key(bytes.fromhex(body.key), signed.key, f"{signed.signature.mac} own".encode())
         self._replaced[signed.root] = self._monotonic() + access_tokens.LONGEST_S
@@ -182,7 +185,7 @@ class Trust:
         self._namenode = self._namenode[0], body.root
 
     def take_secret(self, keys: Sequence[RootKey]) -> None:
-        """The operator has given these now. What was allowed by those that are gone stays so until it expires."""
+        """Install reloaded cluster secrets. Tokens issued under removed secrets stay valid until they expire."""
         assert self._secret is not None
         now_s, end_s = self._monotonic(), self._monotonic() + access_tokens.LONGEST_S
         gone = [(key, end_s) for key in self._secret.keys if key not in keys]
@@ -190,14 +193,14 @@ class Trust:
         self._secret.keys = tuple(keys)
 
     def is_time(self, time_s: float) -> None:
-        """The namenode's; 0: it does not tell."""
+        """Align token expiry with the namenode's clock. 0 means that it sent no time."""
         if time_s:
             self._ahead_s = time_s - self._monotonic()
 
-    # ---------------------------------------------------------------------------------------------- others' requests
+    # Incoming requests
 
     def is_of_namenode(self, text: str, message: Message) -> bool:
-        """Whether it has signed this, for this process, and it was not heard before."""
+        """Return whether the namenode signed this message for this process, and it is not a replay."""
         signature = parse_signature(text)
         if signature is None or (signature.node, signature.to) != (self._volume.node_id, self._life):
             return False
@@ -206,19 +209,22 @@ class Trust:
         return self._heard.is_new(signature.by, signature.number)
 
     def _keys(self, salt: str = "") -> Iterator[bytes]:
-        """Of this datanode, those of a salt or all."""
+        """Yield this datanode's accepted keys, only those with `salt` if it is given."""
         if self._secret is not None and salt in ("", OF_SECRET):
             for root in self._secret.keys:
                 yield root.of_datanode(self._volume.node_id, OF_SECRET)
         for key in reversed(self._ring.keys):
-            if salt in ("", key.salt) and self._counts(key):
+            if salt in ("", key.salt) and self._is_accepted(key):
                 yield key.bytes
 
-    def _counts(self, key: Key) -> bool:
-        """The others are kept for a namenode that comes back with their root. That may have been replaced because it
-        has leaked."""
+    def _is_accepted(self, key: Key) -> bool:
+        """Return whether a stored key is accepted: it is in use, or was replaced only recently.
+
+        Other keys are kept in case a namenode returns with their root, but are not accepted, as that root may have
+        leaked.
+        """
         is_used = key == self._ring.keys[-1] or (self._namenode is not None and key.root == self._namenode[1])
-        return (is_used and self._is_believed(key.root)) or self._monotonic() < self._replaced.get(key.root, -math.inf)
+        return (is_used and self._is_trusted(key.root)) or self._monotonic() < self._replaced.get(key.root, -math.inf)
 
     def _retired_keys(self) -> Iterator[bytes]:
         now_s = self._monotonic()
@@ -227,16 +233,16 @@ class Trust:
                 yield root.of_datanode(self._volume.node_id, OF_SECRET)
 
     def require_access_token(self, what: access_tokens.Scope, text: str) -> None:
-        """For reading, or for sending something on. Raises AccessDenied; Unavailable where it cannot know yet."""
+        """Verify an access token for reading or relaying. Raises AccessDenied, or Unavailable before the first join."""
         self.readings.require_access_token(what, text, self._now_s)
 
     def may_read(self, text: str) -> bool:
-        """Whether this is a pass for blocks. For any thread: asked for each short read."""
-        shown, now_s = self._shown, self._now_s
-        if text == shown.text and now_s < shown.until_s:
+        """Return whether the token allows reading blocks. Thread-safe, and cached because every small read calls it."""
+        verified, now_s = self._verified, self._now_s
+        if text == verified.text and now_s < verified.until_s:
             return True
         try:
-            self._shown = _Shown(text, self.readings.require_access_token(access_tokens.BLOCKS, text, now_s))
+            self._verified = _Verified(text, self.readings.require_access_token(access_tokens.BLOCKS, text, now_s))
         except Unavailable:
             return False
         except AccessDenied:
@@ -244,15 +250,15 @@ class Trust:
         return True
 
     def may_write(self, block: BlockId, text: str) -> bool:
-        """Whether this is a pass for storing this block here."""
+        """Return whether the token allows storing this block here."""
         return self.is_given_for(access_tokens.of_write(block), text) or self.has_key(text)
 
     def is_given_for(self, what: access_tokens.Scope, text: str) -> bool:
-        """Whether this is the namenode's pass for something that this node alone does."""
+        """Return whether the namenode issued this token for `what` on this particular node."""
         return self._is_own(what, text, chain(self._keys(), self._retired_keys()))
 
     def has_key(self, text: str) -> bool:
-        """Whether this is a pass that only who has this datanode's key can make."""
+        """Return whether this is an all-access token, which only a holder of this datanode's key can create."""
         return self._is_own(access_tokens.EVERYTHING, text, self._keys())
 
     def _is_own(self, what: access_tokens.Scope, text: str, keys: Iterator[bytes]) -> bool:
@@ -268,12 +274,12 @@ class Trust:
     def _now_s(self) -> float:
         return self._monotonic() + self._ahead_s
 
-    # ---------------------------------------------------------------------------------------------- towards peers
+    # Requests to peers
 
     def headers(
         self, method: str, host: str | None, port: int | None, target: str, given: Mapping[str, str]
     ) -> dict[str, str]:
-        """What is to be shown with a request to another datanode."""
+        """Return the authentication headers for a request to another datanode."""
         key = self.readings.used
         if key is None or method not in ("GET", "HEAD") or not target.startswith(routes.BLOCKS):
             return {}

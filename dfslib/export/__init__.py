@@ -1,1 +1,1 @@
-"""Exports a folder of this machine: its files appear in the tree, and stay where they are."""
+"""The exporter: serves a local folder as part of the DFS tree, without copying its files."""

@@ -1,4 +1,4 @@
-"""What others ask of a folder (wire/exports.py), answered by a thread where it may have to wait for the disk."""
+"""Execute export operations (wire/exports.py): on the event loop if they cannot block, otherwise in a thread."""
 
 from __future__ import annotations
 
@@ -20,7 +20,11 @@ _Work = (
 
 
 class Asker(NamedTuple):
-    """`locks`: his, where he may have any. `watch`: see Watches.watch; None where he is not to be told."""
+    """The client of an operation.
+
+    `locks` holds its locks, or is None if it cannot lock. `watch` is as `Watches.watch`, or None if the client gets no
+    change notifications.
+    """
 
     user: User | None
     locks: Locks | None = None
@@ -30,7 +34,7 @@ class Asker(NamedTuple):
 def answer_from_memory(
     services: Services, export: Export, asked: wire.Operation, user: User | None
 ) -> wire.Result | None:
-    """None where somebody may have to wait for the disk. Raises DfsError."""
+    """Execute a read from cached data, or return None if it might block on the disk. Raises DfsError."""
     if isinstance(asked, wire.Read | wire.ReadShort):
         data = services.reading.from_memory(export.folder, asked, user)
         return None if data is None else _read(asked, data)
@@ -43,13 +47,13 @@ def answer_from_memory(
 
 
 async def answer(services: Services, export: Export, ask: wire.Ask, asker: Asker) -> wire.Result:
-    """Raises DfsError."""
+    """Execute an operation and return its result. Raises DfsError."""
     known = answer_from_memory(services, export, ask.operation, asker.user)
     return await answer_from_disk(services, export, ask, asker) if known is None else known
 
 
 async def answer_from_disk(services: Services, export: Export, ask: wire.Ask, asker: Asker) -> wire.Result:
-    """For what `answer_from_memory` does not know. Raises DfsError."""
+    """Execute an operation in a thread. A retried change is applied only once. Raises DfsError."""
     asked, user = ask.operation, asker.user
     if isinstance(asked, wire.Read | wire.ReadShort):
         return _read(asked, await services.reading.read(export.folder, asked, user))
@@ -82,10 +86,10 @@ def _run(export: Export, asked: _Work, asker: Asker) -> wire.Result:
         case wire.GetSpace():
             return folder.space()
         case wire.SetLock() | wire.Unlock() | wire.GetLock():
-            if locks is None or export.changes is None:  # its own programs would wait for who may only read
-                raise NotSupported("on another machine one locks what one may change there")
+            if locks is None or export.changes is None:  # a read-only client must not be able to block local programs
+                raise NotSupported("cannot lock this file: locks on an export need write access to it")
             return locks.run(export.changes, asked, user)
-        case wire.Sync() if export.changes is None:  # he has written nothing
+        case wire.Sync() if export.changes is None:  # a read-only client has nothing to sync
             return wire.Done()
         case _:
             return export.require_changes().run(asked, user)
@@ -94,7 +98,7 @@ def _run(export: Export, asked: _Work, asker: Asker) -> wire.Result:
 def _list(folder: Folder, asked: wire.ReadDirectory, asker: Asker) -> wire.Entries:
     with folder.listed(asked.path, asker.user) as directory:
         number = folder.attr_of(directory).ino if asked.path else folder.ino
-        # Before it is read: whatever happens from then on is told.
+        # Watch before reading, so that no change is missed.
         can_be_watched = folder.is_local and not ignores_case(directory)
         is_watched = can_be_watched and asker.watch is not None and asker.watch(directory, number)
         entries, more = folder.entries_in(directory, asked.after, min(asked.limit, wire.ENTRIES_MAX))

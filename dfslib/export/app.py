@@ -1,4 +1,4 @@
-"""The exporter's HTTP application: who may ask, and for what."""
+"""The exporter's HTTP application: routes and authorization."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from dfslib.datanode.web.whole_files import in_thread
 from dfslib.errors import AccessDenied, InvalidArgument, Unavailable
 from dfslib.export.answering import Asker, answer
 from dfslib.export.archive import answer_archive
-from dfslib.export.connections import close_with, converse
+from dfslib.export.connections import close_sockets_on_shutdown, converse
 from dfslib.export.locks import Locks
 from dfslib.export.sending import answer_file
 from dfslib.export.services import SERVICES, Services
@@ -45,23 +45,24 @@ def make_app(
     origins: Origins,
     monotonic: Callable[[], float],
 ) -> web.Application:
-    """`services` is entered when it starts and left when it ends; its start raises what that raises."""
+    """Build the application. It enters `services` at startup, propagating any error, and exits it at shutdown."""
     app = web.Application(middlewares=[error_middleware(audit_refusals(monotonic)), guard(names, origins)])
     app.on_response_prepare.append(origins.add_headers)
 
-    async def life(running: web.Application) -> AsyncIterator[None]:
+    async def lifespan(running: web.Application) -> AsyncIterator[None]:
         async with services() as made:
             running[SERVICES] = made
             yield
 
     async def healthz(request: web.Request) -> web.Response:
-        who = {routes.HEADER_CHALLENGE: request.app[SERVICES].trust.challenge}  # by it the namenode knows this process
+        # identifies this process to the namenode
+        who = {routes.HEADER_CHALLENGE: request.app[SERVICES].trust.challenge}
         if not is_offered():
-            return error_response(Unavailable("the namenode does not know of this exporter yet"), who)
+            return error_response(Unavailable("not registered with the namenode yet"), who)
         return answer_json(messages.HealthBody("ok"), 200, who)
 
-    app.cleanup_ctx.append(life)
-    close_with(app)
+    app.cleanup_ctx.append(lifespan)
+    close_sockets_on_shutdown(app)
     add_routes(
         app,
         [
@@ -76,7 +77,7 @@ def make_app(
 
 
 async def ask(request: web.Request) -> web.StreamResponse:
-    """One operation, or a WebSocket for many."""
+    """Execute the operation in the query, or open a WebSocket for many operations."""
     services, ino = request.app[SERVICES], request.match_info["ino"]
     query = parse_query(request.rel_url.raw_query_string)
     user = query.get(routes.USER, b"")
@@ -94,9 +95,9 @@ async def ask(request: web.Request) -> web.StreamResponse:
     try:
         asked = wire.decode_operation(urlsafe_b64decode(query[routes.ASK]))
     except (ValueError, *UNDECODABLE) as error:
-        raise InvalidArgument(f"this is no operation: {error}") from None
+        raise InvalidArgument(f"invalid export operation: {error}") from None
     if isinstance(asked, wire.Change) and request.method != "POST":
-        raise InvalidArgument("changes are asked for with POST")
+        raise InvalidArgument("operations that change files must use POST")
     named = query.get(routes.REQUEST, b"").decode("ascii", "replace")
     found = await answer(services, export, wire.Ask(0, asked, named), Asker(_user(user)))
     return web.Response(body=wire.encode(found), content_type="application/msgpack")
@@ -104,7 +105,7 @@ async def ask(request: web.Request) -> web.StreamResponse:
 
 @contextmanager
 def _locks(services: Services, about: str, query: dict[str, bytes]) -> Iterator[Locks | None]:
-    """Those of who connects; None where he does not say who he is. Raises LockLost."""
+    """Yield the connecting client's locks, or None if it sent no client ID. Raises LockLost."""
     if routes.CLIENT not in query:
         yield None
         return
@@ -113,7 +114,7 @@ def _locks(services: Services, about: str, query: dict[str, bytes]) -> Iterator[
 
 
 async def get_file(request: web.Request) -> web.StreamResponse:
-    """GET and HEAD of a file, or of a directory as an archive."""
+    """Serve a file, or a directory as a tar archive, for GET and HEAD."""
     services, ino = request.app[SERVICES], request.match_info["ino"]
     path = decode_component(request.rel_url.raw_path.split("/", 3)[3])
     query = parse_query(request.rel_url.raw_query_string)
@@ -123,7 +124,7 @@ async def get_file(request: web.Request) -> web.StreamResponse:
         return await answer_archive(request, services.pool, services.export(ino), path, _user(user))
     file = await in_thread(services.pool, partial(services.export(ino).folder.open, path, _user(user)))
     try:
-        # The URL is the same for every content: who keeps one has to ask whether it is the present one.
+        # The URL does not change with the content, so caches must revalidate.
         headers = sent_headers(path.rpartition(b"/")[2], to_be_saved=routes.DOWNLOAD in query)
         headers = {**headers, "Cache-Control": "private, no-cache"}
         return await answer_file(request, services.pool, file, headers, services.new_name, services.disk)
@@ -132,7 +133,7 @@ async def get_file(request: web.Request) -> web.StreamResponse:
 
 
 async def put_file(request: web.Request) -> web.StreamResponse:
-    """For the namenode, which has the body from a client."""
+    """Store an upload that the namenode forwards from a client."""
     services, ino = request.app[SERVICES], request.match_info["ino"]
     path = decode_component(request.rel_url.raw_path.split("/", 3)[3])
     query = parse_query(request.rel_url.raw_query_string)
@@ -145,26 +146,26 @@ async def put_file(request: web.Request) -> web.StreamResponse:
 def _require(
     request: web.Request, services: Services, what: access_tokens.Scope | None, query: dict[str, bytes]
 ) -> None:
-    """Raises AccessDenied."""
+    """Raise AccessDenied unless `_may` allows the request."""
     if not _may(request, services, what, query):
-        raise AccessDenied("this needs a pass for it, which the namenode gives, and which expires: ask there")
+        raise AccessDenied("the access token is missing, invalid or expired: request the path from the namenode again")
 
 
 def _may(request: web.Request, services: Services, what: access_tokens.Scope | None, query: dict[str, bytes]) -> bool:
-    """Whether the namenode asks, or somebody with its pass; None: there is none for it."""
+    """Return whether the namenode signed the request or issued a token for `what`. None accepts no token."""
     trust, signature = services.trust, request.headers.get(routes.HEADER_SIGNATURE)
     if signature is not None:
         about = routes.signed_headers(request.headers)
         return trust.is_of_namenode(signature, Message(request.method, request.raw_path, about=about))
-    shown = request.headers.get(routes.HEADER_PASS) or query.get(routes.PASS, b"").decode("ascii", "replace")
-    return what is not None and trust.is_given_for(what, shown)
+    token = request.headers.get(routes.HEADER_PASS) or query.get(routes.PASS, b"").decode("ascii", "replace")
+    return what is not None and trust.is_given_for(what, token)
 
 
 def _user(text: bytes) -> User | None:
-    """For whom modes hold; None for root. Raises InvalidArgument."""
+    """Parse the user whose permissions apply; None means root. Raises InvalidArgument."""
     if not text:
         return None
     if not _USER.fullmatch(text):
-        raise InvalidArgument("a user is numbers with commas between them: his own, and those of his groups")
+        raise InvalidArgument("invalid user: expected UID,GID, optionally followed by more group IDs")
     uid, gid, *groups = map(int, text.split(b","))
     return User(uid, gid, tuple(groups))

@@ -1,4 +1,4 @@
-"""A directory of an export with all that is below it, as a TAR that is made while it is sent."""
+"""Stream a directory tree of an export as a tar archive."""
 
 from __future__ import annotations
 
@@ -27,8 +27,10 @@ _PIECE_BYTES: Final = 1 << 20
 async def answer_archive(
     request: web.Request, pool: ThreadPoolExecutor, export: Export, path: bytes, user: User | None
 ) -> web.StreamResponse:
-    """`path` ends in a slash, but for the folder itself. An archive that broke off has no end. Raises what keeps the
-    directory from being read."""
+    """Respond with the directory at `path` as a tar archive. `path` ends in a slash, unless it is the export's root.
+
+    Raises a DfsError if the directory cannot be listed. A later error aborts the response.
+    """
     folder, top = export.folder, (path.strip(b"/") or export.path).rpartition(b"/")[2]
     first = await in_thread(pool, partial(folder.entries, path, b"", ENTRIES_MAX, user))
     response = web.StreamResponse(headers=archive_headers(top + b".tar"))
@@ -46,8 +48,8 @@ async def answer_archive(
                 await _write(response, tar_header(about))
         await _write(response, tar.END)
     except (DfsError, TimeoutError) as error:
-        reason = str(error) or "the client takes nothing"
-        raise ConnectionAbortedError(f"the archive of {path!r} was cut off: {reason}") from error
+        reason = str(error) or "the client stopped reading"
+        raise ConnectionAbortedError(f"the archive of {path!r} was aborted: {reason}") from error
     await response.write_eof()
     return response
 
@@ -55,7 +57,7 @@ async def answer_archive(
 async def _walk(
     pool: ThreadPoolExecutor, folder: Folder, top: bytes, user: User | None, first: tuple[list[Entry], bool]
 ) -> AsyncIterator[tuple[bytes, Entry]]:
-    """Each entry with its path below `top`, a directory before what is in it."""
+    """Yield each entry with its path relative to `top`, directories before their contents."""
     waiting = [b""]
     while waiting:
         directory = waiting.pop()
@@ -82,7 +84,7 @@ async def _send_file(
     user: User | None,
     about: tarfile.TarInfo,
 ) -> None:
-    """As it is now; nothing where it was removed. Raises Stale where it changes meanwhile."""
+    """Send a file as a member, or nothing if it was removed. Raises Stale if it changes while being read."""
     try:
         file = await in_thread(pool, partial(folder.open, path, user))
     except NotFound:
@@ -99,6 +101,6 @@ async def _send_file(
 
 
 async def _write(response: web.StreamResponse, data: bytes) -> None:
-    """Raises TimeoutError."""
+    """Write to the client. Raises TimeoutError if it stalls."""
     async with asyncio.timeout(STALL_S):
         await response.write(data)

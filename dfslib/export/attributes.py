@@ -1,4 +1,4 @@
-"""What stat(2) says of a file, as attributes of the tree."""
+"""Convert stat(2) results to DFS attributes."""
 
 from __future__ import annotations
 
@@ -14,29 +14,32 @@ from dfslib.runtime.executor import Executor
 _TYPES: Final = {bits: kind for kind, bits in TYPE_BITS.items()}
 _SECTOR: Final = 512
 _VERSION_BYTES: Final = 7
-"""JavaScript and others have signed numbers."""
-_APART: Final = 0x1E3779B97F4A7C15
-_VOLUMES_APART: Final = 0x12E5BE3D98C4A1F7
-"""Any large odd numbers."""
+"""Keeps versions positive in clients with signed 64-bit integers."""
+_EXPORT_STRIDE: Final = 0x1E3779B97F4A7C15
+_DEVICE_STRIDE: Final = 0x12E5BE3D98C4A1F7
+"""Arbitrary large odd multipliers that separate the inode numbers of different exports and devices."""
 _TICK_S: Final = 0.004
-_TURNS: Final = 5
+_SETTLE_ATTEMPTS: Final = 5
 
 
 def version_of(found: os.stat_result) -> int:
-    """Another one for any other content: what changes a file changes its ctime, which nobody can set."""
+    """Derive a file's version from its stat. Every modification changes the ctime, which cannot be set."""
     about = f"{found.st_ino} {found.st_size} {found.st_mtime_ns} {found.st_ctime_ns}"
     return int.from_bytes(blake2b(about.encode(), digest_size=_VERSION_BYTES).digest(), "big")
 
 
 def is_settled(found: os.stat_result, asked_ns: int) -> bool:
-    """Whether any later change shows in its times. `asked_ns`: what `Disk.time_ns` said before."""
+    """Return whether any later change would alter the ctime. `asked_ns` is `Disk.time_ns` from before the stat."""
     return found.st_ctime_ns < asked_ns
 
 
 def settled_stat(descriptor: int, disk: Disk, executor: Executor) -> os.stat_result:
-    """Of a file whose version is going to be relied on: one that was changed in this very moment could change again,
-    and look the same. What never comes to rest is told as it is."""
-    for _ in range(_TURNS):
+    """Stat a file, waiting briefly until its ctime is in the past so that its version can be relied on.
+
+    A file changed in the current clock tick could change again with the same times. If the file keeps changing, return
+    the last result.
+    """
+    for _ in range(_SETTLE_ATTEMPTS):
         asked_ns = disk.time_ns()
         found = os.fstat(descriptor)
         if is_settled(found, asked_ns):
@@ -46,16 +49,21 @@ def settled_stat(descriptor: int, disk: Disk, executor: Executor) -> os.stat_res
 
 
 def _number(found: os.stat_result, export: InodeId, device: int) -> InodeId:
-    """Another one for each file of an export. Those of other exports begin elsewhere, and those of the tree lie below:
-    clients go by them to see whether two paths lead to one file. Subvolumes of Btrfs have the same numbers each, and
-    other devices."""
-    volume = 0 if found.st_dev == device else found.st_dev * _VOLUMES_APART
-    return InodeId(FIRST_EXPORT_INODE | (found.st_ino + export * _APART + volume) % FIRST_EXPORT_INODE)
+    """Map a file to an inode number that is unique across exports and above those of the DFS tree.
+
+    Clients compare these numbers to detect that two paths are one file. The device is mixed in because Btrfs subvolumes
+    repeat inode numbers.
+    """
+    volume = 0 if found.st_dev == device else found.st_dev * _DEVICE_STRIDE
+    return InodeId(FIRST_EXPORT_INODE | (found.st_ino + export * _EXPORT_STRIDE + volume) % FIRST_EXPORT_INODE)
 
 
 def attr_of(found: os.stat_result, export: InodeId, device: int, target: bytes = b"") -> Attr:
-    """`export`: the inode of the folder in the tree. `device`: on which the folder itself is. `target`: of a symbolic
-    link. Directories have no size."""
+    """Convert a stat result to an `Attr`. Directories get size 0.
+
+    `export` is the export's inode in the DFS tree, `device` that of the exported folder, and `target` a symlink's
+    target.
+    """
     kind = _TYPES[stat.S_IFMT(found.st_mode)]
     size = found.st_size if kind is FileType.FILE else len(target)
     return Attr(

@@ -1,7 +1,7 @@
-"""What others change in a folder, where its owner lets them. All of it waits for the disk.
+"""Apply clients' changes to a writable export. Everything here blocks on disk I/O.
 
-A name is changed in its directory, which is open: whoever moves that meanwhile does not have the change go elsewhere.
-What is made or moved is on disk afterwards.
+Entries are changed through an open descriptor of their directory, so moving the directory concurrently cannot redirect
+the change. Directory changes are synced before they are acknowledged.
 """
 
 from __future__ import annotations
@@ -40,14 +40,14 @@ from dfslib.wire import exports as wire
 
 _STICKY: Final = 0o1000
 _MODE_BITS: Final = 0o1777
-"""No set-user-id: who is root here would have others be root on this machine."""
-_MAKES_MAX: Final = 100
-"""A name that is taken, and gone at the next look, is made again: never so often."""
+"""Excludes setuid and setgid: with a root exporter they would give clients root on this machine."""
+_CREATE_ATTEMPTS: Final = 100
+"""Attempts to create a name that exists but is gone again at the next lookup."""
 _ITSELF: Final = os.O_PATH | os.O_NOFOLLOW | os.O_CLOEXEC
 
 
 class _Level(NamedTuple):
-    """A directory that is being removed. `below`: those that are in it still."""
+    """A directory being removed: its name, its (device, inode), and its remaining subdirectories."""
 
     name: bytes
     number: tuple[int, int]
@@ -55,17 +55,17 @@ class _Level(NamedTuple):
 
 
 class Changes:
-    """Of one folder. For any thread."""
+    """Applies changes to one exported folder. Thread-safe."""
 
     def __init__(self, folder: Folder, disk: Disk, executor: Executor) -> None:
         self.folder: Final = folder
         self._disk = disk
         self._syncs = FolderSyncs(disk, executor)
         self._modes = executor.lock()
-        """Held while a mode or an owner is set, and while a mode is widened for a moment."""
+        """Held while a mode or owner is set, and while a mode is temporarily widened."""
 
     def run(self, asked: wire.Change, user: User | None) -> wire.Found | wire.Done:
-        """Raises DfsError."""
+        """Apply a change with the permissions of `user` (None is root). Raises DfsError."""
         before = 0 if isinstance(asked, wire.Create | wire.Remove | wire.Sync) else self._version(asked.path)
         match asked:
             case wire.Create():
@@ -89,7 +89,7 @@ class Changes:
                 return wire.Done(self._syncs.verifier)
 
     def _version(self, path: bytes) -> int:
-        """0 where there is none: the change finds out why."""
+        """Return the version of `path`, or 0 on error; the change itself then reports the cause."""
         with suppress(DfsError), self.folder.opened(path, None, follow=False) as found, disk_errors():
             return version_of(os.fstat(found))
         return 0
@@ -98,15 +98,17 @@ class Changes:
 
     @contextmanager
     def place(self, path: bytes, user: User | None, within: int = 0) -> Iterator[tuple[int, bytes]]:
-        """The directory of a name that is going to be changed, open, and the name. It is on disk afterwards. Raises
-        Stale where it has another number than `within`."""
+        """Yield the open parent directory and the last name of `path` for a change, then sync the directory.
+
+        Raises Stale if `within` is nonzero and is not the directory's inode number.
+        """
         above, _, name = path.rstrip(b"/").rpartition(b"/")
         if name in (b"", b".", b".."):
-            raise InvalidArgument("the path names no entry of a directory")
+            raise InvalidArgument("the path must end in a name other than '.' or '..'")
         with self.folder.opened(above, user, follow=True) as directory:
             with disk_errors():
                 attr = self.folder.attr_of(directory)
-            _require_meant(attr, within)
+            _require_inode(attr, within)
             if not attr.is_dir:
                 raise NotADirectory
             require(user, attr, WRITE | SEARCH)
@@ -123,13 +125,16 @@ class Changes:
                 self.finish(directory, made, asked.mode, (asked.uid, asked.gid), user)
                 if asked.kind is FileType.SYMLINK:
                     return self.folder.attr_at(directory, name)
-                return self.folder.attr_of(made)  # its name may be gone by now, or another one's
+                return self.folder.attr_of(made)  # its name may already be removed or reused
             finally:
                 os.close(made)
 
     def _make_or_find(self, directory: int, name: bytes, asked: wire.Create) -> int | Attr:
-        """A descriptor of what is made, or the file that is there and will do. Raises Exists, Stale, OSError."""
-        for _ in range(_MAKES_MAX):
+        """Create the entry and return a descriptor, or the attributes of an existing file if that is acceptable.
+
+        Raises Exists, Stale or OSError.
+        """
+        for _ in range(_CREATE_ATTEMPTS):
             with suppress(FileExistsError):
                 return _make(directory, name, asked)
             if asked.exclusive or asked.kind is not FileType.FILE:
@@ -142,8 +147,10 @@ class Changes:
         raise Stale
 
     def finish(self, directory: int | None, made: int, mode: int, owner: tuple[int, int], user: User | None) -> None:
-        """Give something new its owner, on the disk or by a note, and its mode. Raises Stale where somebody has put
-        something else in its place. `directory`: which may hand its group on."""
+        """Set the owner and mode of a new entry. A non-root exporter records the owner in an xattr (owners.py).
+
+        If `directory` has the setgid bit, its group is inherited. Raises Stale if the entry was replaced.
+        """
         uid, gid = owner if user is None else (user.uid, user.gid)
         with disk_errors():
             found = os.fstat(made)
@@ -151,7 +158,7 @@ class Changes:
                 raise Stale
             if directory is not None and (above := self.folder.attr_of(directory)).mode & stat.S_ISGID:
                 gid = above.gid
-            is_others = uid not in (0, found.st_uid)  # 0 is who names nobody, too
+            is_others = uid not in (0, found.st_uid)  # 0 is also what a client sends to name no owner
             if os.geteuid() == 0:
                 os.chown(_at(made), uid, gid)
             elif self.folder.notes_owners and is_others and self.folder.attr_of(made, found).type in NOTED:
@@ -168,9 +175,10 @@ class Changes:
             disk_errors(),
         ):
             there = self.folder.attr_at(source, name)
-            _require_meant(there, asked.meant)
+            _require_inode(there, asked.meant)
             if user is not None and user.uid != there.uid and not may(user, there, READ | WRITE):
-                raise NotPermitted("only who may write it gives it another name")  # as fs.protected_hardlinks has it
+                # The same rule as fs.protected_hardlinks.
+                raise NotPermitted("a hard link requires owning the file, or permission to read and write it")
             try:
                 os.link(name, new, src_dir_fd=source, dst_dir_fd=target, follow_symlinks=False)
             except FileExistsError:
@@ -183,26 +191,26 @@ class Changes:
             self.place(asked.to, user, asked.to_within) as (target, new),
             disk_errors(),
         ):
-            self._require_unstuck(source, name, user)
+            self._check_sticky(source, name, user)
             with suppress(FileNotFoundError):
-                self._require_unstuck(target, new, user)
+                self._check_sticky(target, new, user)
             if asked.noreplace:
                 rename_unless_taken(source, name, target, new)
             else:
                 os.rename(name, new, src_dir_fd=source, dst_dir_fd=target)
             return self.folder.attr_at(target, new)
 
-    def _require_unstuck(self, directory: int, name: bytes, user: User | None) -> None:
-        """In a directory with the sticky bit one removes what is one's own. Raises NotPermitted, FileNotFoundError."""
+    def _check_sticky(self, directory: int, name: bytes, user: User | None) -> None:
+        """Enforce the sticky bit: only an owner may remove the entry. Raises NotPermitted or FileNotFoundError."""
         if user is None:
             return
         above, there = self.folder.attr_of(directory), self.folder.attr_at(directory, name)
         if above.mode & _STICKY and user.uid not in (above.uid, there.uid):
-            raise NotPermitted("only who owns it removes it from here")
+            raise NotPermitted("the directory is sticky: only its owner or the entry's owner can remove this entry")
 
     def _remove(self, asked: wire.Remove, user: User | None) -> None:
         with self.place(asked.path, user, asked.within) as (directory, name), disk_errors():
-            self._require_unstuck(directory, name, user)
+            self._check_sticky(directory, name, user)
             is_directory = self.folder.attr_at(directory, name).is_dir
             if asked.what is wire.Removal.TREE and is_directory:
                 self._remove_tree(directory, name, user)
@@ -214,32 +222,34 @@ class Changes:
                 os.unlink(name, dir_fd=directory)
 
     def _remove_tree(self, above: int, name: bytes, user: User | None) -> None:
-        """What is in it first, however deep that is; no link is followed, and nothing that is mounted in it is
-        entered. One directory is open at a time: the way back is by `..`."""
-        directory, level = self._emptied(above, name, user)
-        way = [level]
+        """Remove a directory tree of any depth, without following symlinks or entering mount points.
+
+        Only one directory is open at a time; the walk goes back up through `..`.
+        """
+        directory, level = self._unlink_files(above, name, user)
+        stack = [level]
         try:
-            while way[-1].below or len(way) > 1:
-                if way[-1].below:
-                    following, level = self._emptied(directory, way[-1].below.pop(), user)
-                    way.append(level)
+            while stack[-1].below or len(stack) > 1:
+                if stack[-1].below:
+                    following, level = self._unlink_files(directory, stack[-1].below.pop(), user)
+                    stack.append(level)
                 else:
-                    done = way.pop()
-                    following = _left(directory, done.name, way[-1].number)
+                    done = stack.pop()
+                    following = _remove_and_ascend(directory, done.name, stack[-1].number)
                 os.close(directory)
                 directory = following
         finally:
             os.close(directory)
         os.rmdir(name, dir_fd=above)
 
-    def _emptied(self, above: int, name: bytes, user: User | None) -> tuple[int, _Level]:
-        """A directory, open, that has nothing but directories any more."""
+    def _unlink_files(self, above: int, name: bytes, user: User | None) -> tuple[int, _Level]:
+        """Open a directory, unlink everything in it except subdirectories, and return its descriptor and level."""
         directory = open_beneath(above, name, os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW)
         try:
             here, below = os.fstat(directory), []
             require(user, self.folder.attr_of(directory, here), WRITE | SEARCH)
             for entry in names_in(directory):
-                self._require_unstuck(directory, entry, user)
+                self._check_sticky(directory, entry, user)
                 if self.folder.attr_at(directory, entry).is_dir:
                     below.append(entry)
                 else:
@@ -253,8 +263,10 @@ class Changes:
 
     @contextmanager
     def _writable(self, path: bytes, user: User | None, ino: int = 0, *, is_open: bool = False) -> Iterator[int]:
-        """A regular file, open for writing. Raises Stale where it has another number than `ino`. `is_open`: a program
-        has it open for writing already, so its owner is not held to its mode."""
+        """Open a regular file for writing. Raises Stale if `ino` is nonzero and is not its inode number.
+
+        `is_open` means that the client already has it open for writing, so the mode is not checked for its owner.
+        """
         with self.folder.opened(path, user, follow=True) as found:
             with disk_errors():
                 attr = self.folder.attr_of(found)
@@ -262,7 +274,7 @@ class Changes:
                 raise IsADirectory
             if attr.type is not FileType.FILE:
                 raise InvalidArgument("not a regular file")
-            _require_meant(attr, ino)
+            _require_inode(attr, ino)
             is_owners = is_open and (user is None or user.uid == attr.uid)
             if not is_owners:
                 require(user, attr, WRITE)
@@ -274,17 +286,17 @@ class Changes:
             os.close(file)
 
     def _open_as_owner(self, found: int) -> int:
-        """An exporter that is not root has to widen the mode of a read-only file to open it. Raises OSError."""
+        """Open a file for writing. A non-root exporter must briefly widen a read-only mode. Raises OSError."""
         with suppress(PermissionError):
             return os.open(_at(found), os.O_RDWR)
         with self._modes, _widened(found):
             return os.open(_at(found), os.O_RDWR)
 
     def _sync(self, asked: wire.Sync, user: User | None) -> None:
-        """For who may read the file, or write it."""
+        """Fsync a file that the user may read or write."""
         with suppress(AccessDenied), self.folder.opened(asked.path, user, follow=True) as found, disk_errors():
             attr = self.folder.attr_of(found)
-            _require_meant(attr, asked.meant)
+            _require_inode(attr, asked.meant)
             if attr.type is FileType.FILE and may(user, attr, READ):
                 with _at(found).open("rb", buffering=0) as readable:
                     self._syncs.sync(readable.fileno())
@@ -293,12 +305,14 @@ class Changes:
             self._syncs.sync(file)
 
     def open_to_lock(self, path: bytes, ino: int, user: User | None, *, is_open: bool = False) -> int:
-        """A descriptor for writing, where he may write: what he has locked to read he may want to lock to write. Raises
-        Stale where the path leads to another file than `ino`. `is_open`: for writing, by who locks it."""
+        """Open a file for locking, for writing if permitted, since a read lock may later be upgraded.
+
+        Raises Stale if `path` is no longer inode `ino`. `is_open` means that the client has it open for writing.
+        """
         try:
             with self._writable(path, user, ino, is_open=is_open) as file:
                 return os.dup(file)
-        except (AccessDenied, InputOutput):  # it is not his to write, or a program that runs
+        except (AccessDenied, InputOutput):  # no write permission, or a running executable
             found = self.folder.open(path, user)
         try:
             if found.attr.ino != ino:
@@ -308,8 +322,10 @@ class Changes:
             found.close()
 
     def drop_privileges(self, file: int) -> None:
-        """Clear setuid and setgid before others change a file's content. The kernel does that for everybody but root.
-        Raises OSError."""
+        """Clear setuid and setgid before a client changes a file's content. Raises OSError.
+
+        The kernel does this itself unless the exporter runs as root.
+        """
         found = os.fstat(file)
         if found.st_mode & (stat.S_ISUID | stat.S_ISGID) and os.geteuid() == 0:
             os.fchmod(file, self.folder.attr_of(file, found).unprivileged_mode)
@@ -319,7 +335,7 @@ class Changes:
             data, at = memoryview(asked.data), asked.start
             require_size((os.fstat(file).st_size if at is None else at) + len(data))
             self.drop_privileges(file)
-            if at is None:  # the kernel finds the end: its owner's programs may append, too
+            if at is None:  # let the kernel find the end, since local programs may append too
                 fcntl.fcntl(file, fcntl.F_SETFL, os.O_APPEND)
             while data:
                 count = os.write(file, data) if at is None else os.pwrite(file, data, at)
@@ -330,10 +346,10 @@ class Changes:
         with self.folder.opened(asked.path, user, follow=asked.follow) as found, disk_errors():
             now = os.fstat(found)
             attr = self.folder.attr_of(found, now)
-            _require_meant(attr, asked.meant)
+            _require_inode(attr, asked.meant)
             self._require_change(attr, asked, user)
             if stat.S_ISLNK(now.st_mode) and (asked.size is not None or asked.mode is not None):
-                raise InvalidArgument("a symbolic link has neither a size nor a mode that could be set")
+                raise InvalidArgument("cannot set the size or mode of a symbolic link")
             if asked.opens:
                 with self._writable(asked.path, user):
                     pass
@@ -345,7 +361,7 @@ class Changes:
                     self._syncs.sync(file)
                 now = os.fstat(found)
             if asked.uid is not None or asked.gid is not None:
-                self._give(found, asked.uid, asked.gid)
+                self._chown(found, asked.uid, asked.gid)
             if asked.mode is not None:
                 with self._modes:
                     _at(found).chmod(asked.mode & _settable_bits(self.folder.attr_of(found), user))
@@ -355,8 +371,8 @@ class Changes:
                 os.utime(_at(found), ns=(atime_ns, mtime_ns))
             return self.folder.attr(found)
 
-    def _give(self, found: int, uid: int | None, gid: int | None) -> None:
-        """As chown(2); None leaves it as it is. Raises OSError."""
+    def _chown(self, found: int, uid: int | None, gid: int | None) -> None:
+        """Change the owner like chown(2); None leaves an ID unchanged. Raises OSError."""
         with self._modes:
             on_disk = os.fstat(found)
             attr = self.folder.attr_of(found, on_disk)
@@ -364,7 +380,7 @@ class Changes:
             if (attr.uid, attr.gid) == (on_disk.st_uid, on_disk.st_gid):
                 os.chown(_at(found), -1 if uid is None else uid, -1 if gid is None else gid)
             elif wanted != (attr.uid, attr.gid):
-                with _widened(found):  # an attribute is set by who may write
+                with _widened(found):  # setting an xattr needs write permission
                     note_owner(str(_at(found)), wanted)
 
     @staticmethod
@@ -373,21 +389,23 @@ class Changes:
             return
         if user.uid == attr.uid:
             if asked.uid not in (None, user.uid) or asked.gid not in (None, *user.all_groups):
-                raise NotPermitted("only root gives files away")
+                raise NotPermitted("only root can change the owner, or set a group that the owner is not in")
             return
         if any(one is not None for one in (asked.mode, asked.uid, asked.gid, asked.atime_ns)):
-            raise NotPermitted("only who owns it changes its attributes")
+            raise NotPermitted("only the file's owner can change its attributes")
         if asked.mtime_ns is not None and not may(user, attr, WRITE):
-            raise NotPermitted("only who owns it sets its times")
+            raise NotPermitted("setting a file's times requires owning it or permission to write it")
 
     def _set_xattr(self, asked: wire.SetXattr, user: User | None) -> Attr:
         if not asked.name.startswith(b"user."):
-            raise InvalidArgument("files of other machines cannot be immutable, and have `user.` attributes alone")
+            raise InvalidArgument(
+                "exported files support only `user.` extended attributes and cannot be made immutable"
+            )
         if asked.name.startswith(PREFIX.encode()):
-            raise NotPermitted("this attribute is the exporter's own")
+            raise NotPermitted("this extended attribute is reserved for the exporter")
         with self.folder.opened(asked.path, user, follow=True) as found, disk_errors():
             attr = self.folder.attr_of(found)
-            _require_meant(attr, asked.meant)
+            _require_inode(attr, asked.meant)
             require(user, attr, WRITE)
             if asked.value is None:
                 os.removexattr(_at(found), asked.name)
@@ -398,26 +416,28 @@ class Changes:
 
 
 def require_size(size_bytes: int) -> None:
-    """Raises FileTooLarge where the tree would: some disks take more."""
+    """Raise FileTooLarge above the DFS file size limit, which the local file system may exceed."""
     if size_bytes > FILE_SIZE_MAX:
         raise FileTooLarge
 
 
-def _require_meant(attr: Attr, ino: int) -> None:
-    """Raises Stale where a path has led to another inode than who asks has in mind; 0: any."""
+def _require_inode(attr: Attr, ino: int) -> None:
+    """Raise Stale unless the path resolved to the inode that the client expects; 0 accepts any."""
     if ino not in (0, attr.ino):
         raise Stale
 
 
 def _settable_bits(attr: Attr, user: User | None) -> int:
-    """On a directory setgid is no privilege: it hands the group on. Members of the group may set it."""
+    """Return the mode bits that `user` may set. Group members may set setgid on a directory, where it is harmless."""
     is_member = user is None or attr.gid in user.all_groups
     return _MODE_BITS | stat.S_ISGID if attr.is_dir and is_member else _MODE_BITS
 
 
-def _left(directory: int, name: bytes, number: tuple[int, int]) -> int:
-    """The directory above an empty one, open, and without it. Raises Stale where it has another number: somebody has
-    moved the empty one."""
+def _remove_and_ascend(directory: int, name: bytes, number: tuple[int, int]) -> int:
+    """Remove the empty `directory` and return a descriptor of its parent.
+
+    Raises Stale if the parent's (device, inode) is not `number`, which means that the directory was moved.
+    """
     above = os.open(b"..", _ITSELF | os.O_DIRECTORY, dir_fd=directory)
     try:
         if _number(os.fstat(above)) != number:
@@ -435,7 +455,7 @@ def _number(found: os.stat_result) -> tuple[int, int]:
 
 @contextmanager
 def _widened(found: int) -> Iterator[None]:
-    """Inside, its owner may read and write the file. For who has `_modes`. Raises OSError."""
+    """Temporarily give the owner read and write permission. The caller holds `_modes`. Raises OSError."""
     mode = stat.S_IMODE(os.fstat(found).st_mode)
     _at(found).chmod(mode | stat.S_IRUSR | stat.S_IWUSR)
     try:
@@ -445,12 +465,12 @@ def _widened(found: int) -> Iterator[None]:
 
 
 def _at(descriptor: int) -> Path:
-    """What is open (O_PATH), for calls that take a path. Of a symbolic link it is the link itself."""
+    """Return a path to an O_PATH descriptor's file. For a symlink it refers to the link itself."""
     return Path(f"/proc/self/fd/{descriptor}")
 
 
 def _make(directory: int, name: bytes, asked: wire.Create) -> int:
-    """A descriptor of what is made, for nobody yet but who exports. Raises FileExistsError."""
+    """Create an entry that only the exporter can access, and return a descriptor. Raises FileExistsError."""
     match asked.kind:
         case FileType.FILE:
             flags = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC
@@ -462,5 +482,5 @@ def _make(directory: int, name: bytes, asked: wire.Create) -> int:
         case FileType.FIFO:
             os.mkfifo(name, 0o600, dir_fd=directory)
         case _:
-            raise InvalidArgument("nobody makes devices and sockets on another machine")
+            raise InvalidArgument("cannot create devices or sockets in an export")
     return open_beneath(directory, name, _ITSELF)

@@ -1,4 +1,4 @@
-"""A client that asks much, such as a mount, has a WebSocket: `GET /exports/INO`."""
+"""The WebSocket at `GET /exports/INO`, for clients such as mounts that send many operations."""
 
 from __future__ import annotations
 
@@ -20,16 +20,16 @@ from dfslib.model import User
 from dfslib.wire import exports as wire
 from dfslib.wire.undecodable import UNDECODABLE
 
-_AT_ONCE: Final = 16
-"""Of one client; it may send more, and these wait in its connection."""
-_LONG: Final = 8 << 10
-"""Answers with more bytes leave at once: a client may ask for any number of them together."""
+_CONCURRENT_MAX: Final = 16
+"""Concurrent operations per client. Further requests wait in the connection."""
+_BATCHED_BYTES_MAX: Final = 8 << 10
+"""Larger responses are sent at once and not batched, since one frame may request any number of them."""
 _HEARTBEAT_S: Final = 10.0
 _OPEN: Final[web.AppKey[WeakSet[web.WebSocketResponse]]] = web.AppKey("export_sockets", WeakSet)
 
 
-def close_with(app: web.Application) -> None:
-    """Connections end when the application does."""
+def close_sockets_on_shutdown(app: web.Application) -> None:
+    """Close all WebSockets when the application shuts down."""
     sockets: WeakSet[web.WebSocketResponse] = WeakSet()
     app[_OPEN] = sockets
 
@@ -40,34 +40,33 @@ def close_with(app: web.Application) -> None:
     app.on_shutdown.append(close)
 
 
-class _Conversation:
-    """What is said to one client: in one frame what is short and comes together, and before it what has changed until
-    then."""
+class _Outbox:
+    """Sends messages to one client. Small responses share a frame, preceded by all pending change notifications."""
 
     def __init__(self, socket: web.WebSocketResponse, watches: Watches, tasks: asyncio.TaskGroup) -> None:
-        """To be left before `tasks` are."""
+        """Stop using the object before `tasks` exits."""
         self._socket = socket
         self._watches = watches
         self._tasks = tasks
-        self._is_telling = False
+        self._is_notifying = False
         self._waiting: list[wire.Said] = []
-        self.listener: Final = Listener(self._tell)
+        self.listener: Final = Listener(self._notify)
 
-    def _tell(self) -> None:
-        """Something has changed."""
-        if not self._is_telling:
-            self._is_telling = True
-            self._tasks.create_task(self._say_changes())
+    def _notify(self) -> None:
+        """Schedule sending the pending change notifications."""
+        if not self._is_notifying:
+            self._is_notifying = True
+            self._tasks.create_task(self._send_changes())
 
-    async def _say_changes(self) -> None:
-        await self.say([])
-        self._is_telling = False  # in the step in which nothing was left to be said
+    async def _send_changes(self) -> None:
+        await self.send([])
+        self._is_notifying = False  # no await separates this from `send` finding nothing left
 
-    async def say(self, said: list[wire.Said]) -> None:
-        """Returns when the connection has taken it, or has ended. A frame has its place among others at once."""
+    async def send(self, said: list[wire.Said]) -> None:
+        """Send messages; return when the socket has accepted them or is closed. Frames keep the order of calls."""
         self._waiting += said
         while frame := self._next():
-            with suppress(ConnectionError):  # it has gone, and `converse` ends
+            with suppress(ConnectionError):  # the client is gone, and the receive loop will end
                 await self._socket.send_bytes(wire.encode(frame))
 
     def _next(self) -> list[wire.Said]:
@@ -82,7 +81,7 @@ class _Conversation:
 
 
 def _size(said: wire.Said) -> int:
-    """Bytes, of what may be long."""
+    """Estimate a message's size in bytes, counting only payloads that can be large."""
     match said:
         case wire.ExportAnswer(_, wire.Data(data) | wire.ExportContent(_, bytes(data))):
             return len(data)
@@ -101,12 +100,14 @@ async def converse(
     locks: Locks | None,
     may_ask: Callable[[], bool],
 ) -> web.StreamResponse:
-    """Answer until the client ends it, or says what is no request, or its pass has expired: then it comes again with
-    another one, if it is still given any."""
+    """Serve operations until the client disconnects, sends an invalid frame, or its token expires.
+
+    After expiry the client reconnects with a new token, if the namenode still issues one.
+    """
     socket = web.WebSocketResponse(heartbeat=_HEARTBEAT_S, max_msg_size=wire.FRAME_MAX, compress=False)
     await socket.prepare(request)
     request.app[_OPEN].add(socket)
-    free = asyncio.Semaphore(_AT_ONCE)
+    free = asyncio.Semaphore(_CONCURRENT_MAX)
 
     async def reply(asked: wire.Ask) -> None:
         try:
@@ -115,14 +116,14 @@ async def converse(
                 found: wire.Result | DfsError = await find(services, export, asked, asker)
             except DfsError as error:
                 found = error
-            await conversation.say([_said(asked, found)])
+            await outbox.send([_message(asked, found)])
         finally:
-            free.release()  # not before: who takes no answers would have all of them wait in memory
+            free.release()  # only after sending, or responses to a client that does not read would pile up
 
     async with asyncio.TaskGroup() as tasks:
-        conversation = _Conversation(socket, services.watches, tasks)
-        with services.watches.listening(conversation.listener):
-            asker = Asker(user, locks, partial(services.watches.watch, listener=conversation.listener))
+        outbox = _Outbox(socket, services.watches, tasks)
+        with services.watches.listening(outbox.listener):
+            asker = Asker(user, locks, partial(services.watches.watch, listener=outbox.listener))
             while (message := await socket.receive()).type is WSMsgType.BINARY and may_ask():
                 try:
                     asks = wire.decode_asks(message.data)
@@ -133,28 +134,28 @@ async def converse(
                 for asked in asks:
                     if (said := _from_memory(services, export, asked, user)) is not None:
                         known.append(said)
-                        if _size(said) > _LONG:
-                            await conversation.say(known)
+                        if _size(said) > _BATCHED_BYTES_MAX:
+                            await outbox.send(known)
                             known = []
                     else:
                         await free.acquire()
                         tasks.create_task(reply(asked))
-                await conversation.say(known)
+                await outbox.send(known)
     return socket
 
 
 def _from_memory(services: Services, export: Export, asked: wire.Ask, user: User | None) -> wire.Said | None:
-    """None where that may have to wait for the disk, or is long: then others are not to wait until it is sent."""
+    """Answer a request inline, or return None if it might block or its large response would delay others."""
     if isinstance(asked.operation, wire.Read):
         return None
     try:
         found = answer_from_memory(services, export, asked.operation, user)
     except DfsError as error:
-        return _said(asked, error)
-    return None if found is None else _said(asked, found)
+        return _message(asked, error)
+    return None if found is None else _message(asked, found)
 
 
-def _said(asked: wire.Ask, found: wire.Result | DfsError) -> wire.Said:
+def _message(asked: wire.Ask, found: wire.Result | DfsError) -> wire.Said:
     if isinstance(found, DfsError):
         return wire.Failure(asked.number, found.code, found.message)
     return wire.ExportAnswer(asked.number, found)

@@ -1,7 +1,6 @@
-"""A folder of this machine's disk, as far as others may read it. All of it waits for the disk.
+"""Read access to an exported folder. Methods block on disk I/O unless they are named `..._from_memory`.
 
-Whatever is opened is opened beneath the folder's own descriptor: no path, link or race leads out of it. Nothing is
-written.
+Every path is opened beneath the folder's descriptor, so no path, symlink or race can escape from it.
 """
 
 from __future__ import annotations
@@ -77,8 +76,8 @@ _ERRORS: Final[dict[int, type[DfsError]]] = {
     errno.EAGAIN: WouldBlock,
     errno.ENOLCK: TooManyLocks,
 }
-_WITH_MEMORY: Final = frozenset({"bcachefs", "btrfs", "ext2", "ext3", "ext4", "f2fs", "tmpfs", "xfs"})
-"""File systems that ask nobody for the attributes of an inode that is in memory, and tell of each change."""
+_LOCAL_FILESYSTEMS: Final = frozenset({"bcachefs", "btrfs", "ext2", "ext3", "ext4", "f2fs", "tmpfs", "xfs"})
+"""Local file systems: they return a cached inode's attributes without I/O and report every change to inotify."""
 _GET_FLAGS: Final = 0x80086601
 _CASEFOLD: Final = 0x40000000
 _AS_PATH: Final = os.O_PATH | os.O_NOFOLLOW
@@ -88,18 +87,18 @@ _LINKS_MAX: Final = 40
 
 @contextmanager
 def disk_errors() -> Iterator[None]:
-    """An OSError of the body as one of ours."""
+    """Convert an OSError raised in the body to the matching DfsError."""
     try:
         yield
     except OSError as error:
         if error.errno == errno.EXDEV:
-            raise AccessDenied("this leads out of the folder that is exported") from None
+            raise AccessDenied("the path leads outside the exported folder") from None
         kind = _ERRORS.get(error.errno or 0)
-        raise (kind() if kind is not None else InputOutput(f"the exporter's disk: {error.strerror}")) from error
+        raise (kind() if kind is not None else InputOutput(f"disk error on the exporter: {error.strerror}")) from error
 
 
 class OpenFile:
-    """A file of one version, open for reading until `close`."""
+    """One version of a file, open for reading until `close`."""
 
     def __init__(self, descriptor: int, attr: Attr) -> None:
         self.file: Final = open(descriptor, "rb", buffering=0)  # noqa: SIM115  closed by `close`
@@ -107,30 +106,30 @@ class OpenFile:
         self.attr: Final = attr
 
     def read(self, start: int, end: int) -> bytes:
-        """Raises Stale where the file has changed since it was opened, also while it was read."""
+        """Read a range. Raises Stale if the file has changed since it was opened, even during the read."""
         return self.read_ranges([(start, end)])[0]
 
     def read_ranges(self, ranges: Sequence[tuple[int, int]]) -> list[bytes]:
-        """As `read`, each."""
+        """Read several ranges, like `read`."""
         with disk_errors():
             if len(ranges) > 1:
-                for start, end in ranges:  # the disk looks for all of them at once
+                for start, end in ranges:  # let the disk fetch them concurrently
                     os.posix_fadvise(self.descriptor, start, end - start, os.POSIX_FADV_WILLNEED)
             found = [os.pread(self.descriptor, end - start, start) for start, end in ranges]
         self.require_unchanged()
         return found
 
     def read_from_memory(self, ranges: Sequence[tuple[int, int]], quick: QuickReads) -> list[bytes] | None:
-        """As `read_ranges`; None where it would have to wait for the disk, or the file system cannot tell."""
+        """Like `read_ranges`, but return None if the read would block or the file system cannot guarantee otherwise."""
         found = quick.read(self.descriptor, self.attr.size, ranges)
         self.require_unchanged()
         return found
 
     def require_unchanged(self) -> None:
-        """Raises Stale."""
+        """Raise Stale if the file has changed since it was opened."""
         with disk_errors():
             now = os.fstat(self.descriptor)
-        attr = self.attr  # of which the version is made, as `version_of` has it
+        attr = self.attr  # compare the fields that `version_of` uses
         if (now.st_size, now.st_mtime_ns, now.st_ctime_ns) != (attr.size, attr.mtime_ns, attr.ctime_ns):
             raise Stale("the file has changed since it was opened")
 
@@ -139,90 +138,100 @@ class OpenFile:
 
 
 class Folder:
-    """For any thread. `close` gives its descriptor back."""
+    """An exported folder, open until `close`. Thread-safe. A `user` of None is root."""
 
     def __init__(self, path: bytes, disk: Disk, executor: Executor, *, notes_owners: bool = False) -> None:
-        """`notes_owners`: see owners.py. Raises OSError where it is no directory, NotSupported where the system cannot
-        keep others within it, and InvalidArgument in a mount of the tree."""
+        """Open the folder. `notes_owners` enables the recorded owners of owners.py.
+
+        Raises OSError if it is not a directory, NotSupported if the system cannot confine paths to it, and
+        InvalidArgument if it is inside a DFS mount.
+        """
         self._disk = disk
         self._executor = executor
         self.notes_owners: Final = notes_owners
         self._path = path
-        self._is_there = True
+        self._is_present = True
         self._root: Final = os.open(path, os.O_PATH | os.O_DIRECTORY | os.O_CLOEXEC)
         try:
             self._resolved = _path_of(self._root)
             kind = _kind_of_mount(self._root)
             if kind == FSTYPE:
-                raise InvalidArgument("this lies in a mount of DFS: all have it already", os.fsdecode(path))
-            self.is_local = kind in _WITH_MEMORY
-            """Nobody but this machine changes it, and the kernel has what it knows of it in memory."""
+                raise InvalidArgument(
+                    "cannot export a folder inside a DFS mount: it is already shared", os.fsdecode(path)
+                )
+            self.is_local = kind in _LOCAL_FILESYSTEMS
+            """Whether only this machine changes the file system, so that the kernel's caches are authoritative."""
             require_beneath(self._root)
             self.top = os.fstat(self._root)
-            """Of the folder itself, when it was opened."""
+            """The folder's own stat at the time it was opened."""
             self._device = self.top.st_dev
         except BaseException:
             os.close(self._root)
             raise
         self._listings = Listings(disk, executor)
         self.ino = InodeId(0)
-        """Its own in the tree, as the namenode has told; 0 before that."""
+        """The export's inode in the DFS tree, or 0 until the namenode has assigned it."""
 
     def close(self) -> None:
         os.close(self._root)
 
     def look_again(self) -> bool:
-        """Its path may lead to another directory by now: a disk was mounted, or it was made anew. Without any, there is
-        nothing to be read, and not an empty directory; nor behind a new link, which others may have made. Whether
-        something has changed."""
-        was_there = self._is_there
+        """Reopen the folder if its path now leads to another directory. Return whether anything changed.
+
+        That happens when a disk is mounted or the folder is recreated. If the folder is missing, operations fail
+        instead of showing an empty directory. They also fail if a symlink has replaced it, since a client may have made
+        that.
+        """
+        was_present = self._is_present
         try:
             now = os.open(self._path, os.O_PATH | os.O_DIRECTORY | os.O_CLOEXEC)
         except OSError:
-            self._is_there = False
-            return was_there
+            self._is_present = False
+            return was_present
         try:
             if is_another := not os.path.sameopenfile(now, self._root):
                 if (leads_to := _path_of(now)) != self._resolved:
-                    if was_there:
-                        log.error(event("a link has taken the place of the folder", leads_to=os.fsdecode(leads_to)))
-                    self._is_there = False
-                    return was_there
-                os.dup2(now, self._root, inheritable=False)  # whoever is at work there has the one or the other
+                    if was_present:
+                        log.error(
+                            event("the exported folder was replaced by a symlink", leads_to=os.fsdecode(leads_to))
+                        )
+                    self._is_present = False
+                    return was_present
+                os.dup2(now, self._root, inheritable=False)  # atomic for concurrent users
                 self._device = os.fstat(now).st_dev
-                self.is_local = _kind_of_mount(now) in _WITH_MEMORY
-            self._is_there = True
-            return is_another or not was_there
+                self.is_local = _kind_of_mount(now) in _LOCAL_FILESYSTEMS
+            self._is_present = True
+            return is_another or not was_present
         finally:
             os.close(now)
 
     @contextmanager
     def opened(self, path: bytes, user: User | None, *, follow: bool) -> Iterator[int]:
-        """What is there, whatever it is (O_PATH), if `user` may come to it."""
-        if not self._is_there:
-            raise InputOutput("the folder that is exported is not there")
+        """Open an entry of any type with O_PATH, if `user` may search all directories above it."""
+        if not self._is_present:
+            raise InputOutput("the exported folder is missing on its machine: was it removed or unmounted?")
         try:
             with disk_errors():
                 descriptor = open_beneath(self._root, path, os.O_PATH if follow else _AS_PATH)
         except (NotFound, NotADirectory):
-            if user is not None:  # he is not told what is missing where he may not look
+            if user is not None:  # do not reveal what is missing in a directory that the user may not search
                 self._require_search(path.split(b"/"), user)
             raise
         try:
             if user is not None:
-                self._require_way(descriptor, user)
+                self._require_ancestors(descriptor, user)
             yield descriptor
         finally:
             os.close(descriptor)
 
-    def _require_way(self, descriptor: int, user: User) -> None:
-        """That he may search all directories above it: those in which it lies, whatever links led there."""
+    def _require_ancestors(self, descriptor: int, user: User) -> None:
+        """Require search permission on the real ancestors of an open entry, whatever symlinks led to it."""
         with disk_errors():
             root, here = _path_of(self._root), _path_of(descriptor)
         self._require_search(here.removeprefix(root).split(b"/")[1:], user)
 
     def _require_search(self, names: list[bytes], user: User) -> None:
-        """That he may search each directory in which one of the names of a path is looked up."""
+        """Require search permission on each directory in which one of a path's `names` is looked up."""
         for depth in range(len(names)):
             with disk_errors():
                 above = open_beneath(self._root, b"/".join(names[:depth]), os.O_PATH | os.O_DIRECTORY)
@@ -232,8 +241,10 @@ class Folder:
                     os.close(above)
 
     def followed(self, path: bytes, user: User | None = None) -> bytes:
-        """The path that is meant where this one names a link that leads to something; else it itself. It goes by the
-        links: the file may have another name by the time that it is open."""
+        """Resolve the symlinks in the last component of `path`. Return `path` itself if it leads nowhere.
+
+        This reads the links instead of opening the target, which could be renamed in the meantime.
+        """
         meant = path
         for _ in range(_LINKS_MAX):
             try:
@@ -250,12 +261,12 @@ class Folder:
             return self.attr(descriptor)
 
     def stat_from_memory(self, path: bytes, *, follow: bool) -> Attr | None:
-        """As `stat`, for root; None where it would have to wait. Raises NotFound."""
+        """Like `stat` for root, but return None if it would block. Raises NotFound."""
         with self._opened_from_memory(path, follow=follow) as found:
             return None if found is None else found[1]
 
     def content_from_memory(self, path: bytes, most: int, quick: QuickReads) -> tuple[Attr, bytes | None] | None:
-        """As `content`, for root; None where it would have to wait. Raises NotFound."""
+        """Like `content` for root, but return None if it would block. Raises NotFound."""
         with self._opened_from_memory(path, follow=False) as found:
             if found is None:
                 return None
@@ -264,7 +275,7 @@ class Folder:
                 return attr, None
             try:
                 file = OpenFile(os.open(f"/proc/self/fd/{descriptor}", os.O_RDONLY | os.O_CLOEXEC), attr)
-            except OSError:  # others find out why
+            except OSError:  # the blocking path reports the cause
                 return None
             try:
                 data = file.read_from_memory([(0, attr.size)], quick)
@@ -276,8 +287,8 @@ class Folder:
 
     @contextmanager
     def _opened_from_memory(self, path: bytes, *, follow: bool) -> Iterator[tuple[int, Attr] | None]:
-        """What is there (O_PATH), unless that is a symbolic link, or may be changing."""
-        if not (self._is_there and self.is_local):
+        """Open an entry with O_PATH from the kernel's caches. Yield None for a miss, a symlink or a fresh change."""
+        if not (self._is_present and self.is_local):
             yield None
             return
         try:
@@ -295,18 +306,18 @@ class Folder:
             os.close(descriptor)
 
     def open(self, path: bytes, user: User | None = None) -> OpenFile:
-        """A regular file, through links. Raises IsADirectory, InvalidArgument for what is neither."""
+        """Open a regular file, following symlinks. Raises IsADirectory, or InvalidArgument for other types."""
         with self.opened(path, user, follow=True) as found:
             with disk_errors():
                 kind = os.fstat(found).st_mode
             if stat.S_ISDIR(kind):
                 raise IsADirectory
-            if not stat.S_ISREG(kind):  # to open a device, or a FIFO, does something
+            if not stat.S_ISREG(kind):  # opening a device or FIFO has side effects
                 raise InvalidArgument("not a regular file")
             return self._open(found, user)
 
     def _open(self, found: int, user: User | None) -> OpenFile:
-        """`found`: a regular file (O_PATH)."""
+        """Reopen the O_PATH descriptor of a regular file for reading, if `user` may read it."""
         with disk_errors():
             descriptor = os.open(f"/proc/self/fd/{found}", os.O_RDONLY | os.O_CLOEXEC)
         try:
@@ -319,7 +330,10 @@ class Folder:
             raise
 
     def content(self, path: bytes, most: int, user: User | None = None) -> tuple[Attr, bytes | None]:
-        """What is there, no link followed; with its bytes where it is a regular file of up to `most`."""
+        """Return an entry's attributes, and its data if it is a regular file of at most `most` bytes.
+
+        A final symlink is not followed.
+        """
         with self.opened(path, user, follow=False) as found:
             with disk_errors():
                 about = os.fstat(found)
@@ -334,7 +348,7 @@ class Folder:
                 file.close()
 
     def open_version(self, path: bytes, version: int, user: User | None = None) -> OpenFile:
-        """Raises Stale where it has another version now."""
+        """Open a file, raising Stale unless it still has `version`."""
         file = self.open(path, user)
         if file.attr.version != version:
             file.close()
@@ -342,7 +356,7 @@ class Folder:
         return file
 
     def seek(self, path: bytes, version: int, start: int, user: User | None = None, *, hole: bool) -> int:
-        """Raises NoSuchOffset, Stale."""
+        """Return the offset of the next hole or data from `start`. Raises NoSuchOffset or Stale."""
         file = self.open_version(path, version, user)
         try:
             with disk_errors():
@@ -354,11 +368,11 @@ class Folder:
 
     @contextmanager
     def listed(self, path: bytes, user: User | None = None) -> Iterator[int]:
-        """A directory that he may list, open for that."""
+        """Open a directory for listing, if `user` may list it."""
         with self.opened(path, user, follow=True) as found, disk_errors():
             if user is not None:
                 require(user, self.attr_of(found), LIST)
-            # Not by /proc: the kernel asks here whether who exports may read it.
+            # Not through /proc, so that the kernel checks the exporter's own permissions.
             directory = os.open(".", os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC, dir_fd=found)
             try:
                 yield directory
@@ -366,12 +380,12 @@ class Folder:
                 os.close(directory)
 
     def entries(self, path: bytes, after: bytes, limit: int, user: User | None = None) -> tuple[list[Entry], bool]:
-        """Up to `limit` entries behind the name `after`, sorted, and whether there are more."""
+        """Return up to `limit` sorted entries following the name `after`, and whether there are more."""
         with self.listed(path, user) as directory:
             return self.entries_in(directory, after, limit)
 
     def entries_in(self, directory: int, after: bytes, limit: int) -> tuple[list[Entry], bool]:
-        """As `entries`, of what `listed` gave."""
+        """Like `entries`, for a directory opened with `listed`."""
         more, entries = True, list[Entry]()
         while more and not entries:
             names, more = self._listings.names(directory, after, limit)
@@ -382,7 +396,7 @@ class Folder:
         return entries, more
 
     def xattrs(self, path: bytes, user: User | None = None, *, follow: bool = False) -> dict[bytes, bytes]:
-        """Those that programs set. Symbolic links have none."""
+        """Return an entry's `user.` extended attributes, except the exporter's own. Symlinks have none."""
         with self.opened(path, user, follow=follow) as found, disk_errors():
             attr = self.attr_of(found)
             if stat.S_ISLNK(os.fstat(found).st_mode):
@@ -391,7 +405,7 @@ class Folder:
             at = f"/proc/self/fd/{found}"
             values = {}
             for name in os.listxattr(at):
-                with suppress(OSError):  # removed meanwhile, or for others than who exports
+                with suppress(OSError):  # removed meanwhile, or not readable by the exporter
                     if name.startswith("user.") and not name.startswith(PREFIX):
                         values[os.fsencode(name)] = os.getxattr(at, name)
             return values
@@ -409,7 +423,7 @@ class Folder:
         return self.attr_of(descriptor, found)
 
     def attr_at(self, directory: int, name: bytes) -> Attr:
-        """Of an entry itself. Raises FileNotFoundError."""
+        """Return the attributes of a directory entry, not following a symlink. Raises FileNotFoundError."""
         found = os.stat(name, dir_fd=directory, follow_symlinks=False)
         if not stat.S_ISLNK(found.st_mode):
             return self._owned(found, directory, name)
@@ -418,15 +432,18 @@ class Folder:
         except OSError as error:
             if error.errno != errno.EINVAL:
                 raise
-            # It is no link any more.
+            # It is no longer a symlink.
             return self._owned(os.stat(name, dir_fd=directory, follow_symlinks=False), directory, name)
 
     def attr_of(self, descriptor: int, found: os.stat_result | None = None) -> Attr:
-        """At once, and without a link's target. `found`: what fstat(2) has said of it. Raises OSError."""
+        """Return an open file's attributes, without a symlink target and without waiting for its times to settle.
+
+        `found` is its fstat(2) result, if known. Raises OSError.
+        """
         return self._owned(found or os.fstat(descriptor), descriptor)
 
     def _owned(self, found: os.stat_result, descriptor: int, name: bytes = b"", target: bytes = b"") -> Attr:
-        """Of what is open, or has this name in it."""
+        """Return the attributes of `descriptor`, or of the entry `name` in it, with any recorded owner applied."""
         attr = attr_of(found, self.ino, self._device, target)
         if not self.notes_owners or found.st_uid != os.geteuid():
             return attr
@@ -439,7 +456,7 @@ class Folder:
 
 
 def ignores_case(directory: int) -> bool:
-    """Whether one name leads to what has another one there: ioctl_iflags(2)."""
+    """Return whether a directory is case-insensitive; see ioctl_iflags(2)."""
     flags = array("l", [0])
     try:
         fcntl.ioctl(directory, _GET_FLAGS, flags)
@@ -449,12 +466,12 @@ def ignores_case(directory: int) -> bool:
 
 
 def _path_of(descriptor: int) -> bytes:
-    """Where it lies now, without links."""
+    """Return a descriptor's current path, with symlinks resolved."""
     return os.fsencode(Path(f"/proc/self/fd/{descriptor}").readlink())
 
 
 def _kind_of_mount(descriptor: int) -> str:
-    """The type of the file system on which something lies: proc(5), mountinfo."""
+    """Return the type of the file system that holds a descriptor, from /proc/self/mountinfo."""
     wanted = str(mount_id(descriptor))
     lines = Path("/proc/self/mountinfo").read_bytes().decode("utf-8", "replace").split("\n")
     found = (line.partition(" - ")[2].split(" ")[0] for line in lines if line.split(" ")[0] == wanted)

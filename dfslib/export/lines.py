@@ -1,4 +1,7 @@
-"""An exporter that nobody reaches calls the namenode, and serves what comes over that line (wire/exporters.py)."""
+"""Reverse tunnels for an exporter that the namenode cannot reach (wire/exporters.py).
+
+The exporter connects to the namenode and serves the HTTP requests that arrive over that connection.
+"""
 
 from __future__ import annotations
 
@@ -21,19 +24,19 @@ log = logging.getLogger("dfs.export")
 
 
 class Calls:
-    """To be closed before the session is."""
+    """The exporter's open tunnels. Close this before `session`."""
 
     def __init__(self, session: PeerSession, protocol: Callable[[], asyncio.Protocol]) -> None:
-        """`protocol` makes what serves one connection of plain HTTP."""
+        """`protocol` creates the handler for one plain HTTP connection."""
         self._session: Final = session
         self._protocol: Final = protocol
         self._tasks: Final = Tasks()
         self._reason = ""
-        """Why the last call failed; told once."""
+        """The reason for the last failure, so that it is logged only once."""
 
     def call(self, namenode_url: str, ticket: str) -> None:
-        """Begin a line. It lasts until the namenode or the server here ends it."""
-        self._tasks.spawn(self._serve(namenode_url, ticket), "line to the namenode")
+        """Open a tunnel in the background. It lasts until the namenode or the local server closes it."""
+        self._tasks.spawn(self._serve(namenode_url, ticket), "tunnel to the namenode")
 
     async def close(self) -> None:
         await self._tasks.close()
@@ -43,8 +46,8 @@ class Calls:
         try:
             async with asyncio.timeout(CALL_S):
                 far = await self._session.ws_connect(url, max_msg_size=PIECE_MAX, compress=0)
-        except aiohttp.WSServerHandshakeError as error:  # its text has the ticket
-            self._failed(namenode_url, f"it answers {error.status}: does a proxy before it pass WebSockets on?")
+        except aiohttp.WSServerHandshakeError as error:  # its message contains the ticket, so it is not logged
+            self._failed(namenode_url, f"HTTP {error.status}: check that any proxy in between forwards WebSockets")
             return
         except (aiohttp.ClientError, TimeoutError, OSError) as error:
             self._failed(namenode_url, why_no_answer(error))
@@ -59,4 +62,4 @@ class Calls:
     def _failed(self, namenode_url: str, reason: str) -> None:
         if reason != self._reason:
             self._reason = reason
-            log.warning(event("the namenode cannot be called back", namenode=namenode_url, reason=reason))
+            log.warning(event("cannot open a tunnel to the namenode", namenode=namenode_url, reason=reason))

@@ -1,5 +1,4 @@
-"""The names of directories in their order, which the disk does not have: who asks for page after page finds them sorted
-already, as long as the directory is the same."""
+"""Sorted directory listings for paging. A large listing is cached for as long as its directory is unchanged."""
 
 from __future__ import annotations
 
@@ -13,20 +12,20 @@ from dfslib.runtime.disk import Disk
 from dfslib.runtime.executor import Executor
 
 _NAMES_KEPT: Final = 500_000
-"""Of all directories together; some 40 MB."""
+"""Total cache size in names, about 40 MB."""
 _COARSE_NS: Final = 2 * 10**9
-"""Where a file system keeps whole seconds, or every other one (FAT), changes within so long may have the same time."""
+"""With timestamps in whole seconds (two on FAT), changes within this time may get the same timestamp."""
 
 _Key = tuple[int, int, int, int]
 
 
 def names_in(directory: int) -> list[bytes]:
-    """As the disk has them. `directory`: open for reading."""
+    """Return the unsorted names in a directory that is open for reading."""
     return [os.fsencode(name) for name in os.listdir(directory)]
 
 
 class Listings:
-    """For any thread."""
+    """A cache of sorted listings. Thread-safe."""
 
     def __init__(self, disk: Disk, executor: Executor) -> None:
         self._disk = disk
@@ -35,7 +34,7 @@ class Listings:
         self._lock = executor.lock()
 
     def names(self, directory: int, after: bytes, limit: int) -> tuple[list[bytes], bool]:
-        """Up to `limit` names behind `after`, and whether there are more. `directory`: open for reading."""
+        """Return up to `limit` names following `after`, and whether there are more. `directory` is open for reading."""
         asked_ns = self._disk.time_ns()
         about = os.fstat(directory)
         key = about.st_dev, about.st_ino, about.st_mtime_ns, about.st_ctime_ns

@@ -1,8 +1,7 @@
-"""Locks of mounts on files of a folder: locks on this machine's disk, where its own programs meet them.
+"""File locks of mounts, taken as real locks on the exporter so that local programs see them.
 
-Each holder has an open file here, for that is what locks belong to: those of flock(2), and those of fcntl(2) by
-F_OFD_SETLK, which are in the way of ordinary ones as these are in theirs. Nobody waits here: who wants to wait asks
-again.
+Each holder has its own open file, since both flock(2) locks and F_OFD_SETLK locks belong to one. The latter conflict
+with ordinary fcntl(2) locks. Nothing blocks here: a client that wants to wait polls.
 """
 
 from __future__ import annotations
@@ -25,7 +24,7 @@ from dfslib.wire import exports as wire
 from dfslib.wire.session import LOCK_END
 
 _HOLDERS_MAX: Final = 1000
-"""Of all clients together; each has a descriptor here."""
+"""Limit across all clients; each holder uses a file descriptor."""
 _FLOCK: Final = struct.Struct("hhqqi4x")
 """struct flock of fcntl(2): type, whence, start, length, process."""
 
@@ -37,21 +36,21 @@ class _Holder(NamedTuple):
 
 
 class Locks:
-    """Of one client. For any thread."""
+    """The locks of one client. Thread-safe."""
 
-    def __init__(self, room: threading.Semaphore, executor: Executor) -> None:
-        """`room`: for as many holders."""
-        self._room = room
+    def __init__(self, slots: threading.Semaphore, executor: Executor) -> None:
+        """`slots` limits the number of holders across clients."""
+        self._slots = slots
         self._files: dict[_Holder, int] = {}
-        self._turn = executor.lock()
+        self._mutex = executor.lock()
 
     @property
     def are_held(self) -> bool:
         return bool(self._files)
 
     def run(self, changes: Changes, asked: wire.Locking, user: User | None) -> wire.Result:
-        """Raises DfsError."""
-        with self._turn:
+        """Set, release or test a lock. Raises DfsError."""
+        with self._mutex:
             match asked:
                 case wire.SetLock():
                     return self._set(changes, asked, user)
@@ -61,26 +60,26 @@ class Locks:
                     return self._find(changes, asked, user)
 
     def close(self) -> None:
-        """All of them are given up."""
-        with self._turn:
+        """Release all locks."""
+        with self._mutex:
             for holder in list(self._files):
                 self._drop(holder)
 
     def _drop(self, holder: _Holder) -> None:
         os.close(self._files.pop(holder))
-        self._room.release()
+        self._slots.release()
 
     def _set(self, changes: Changes, asked: wire.SetLock, user: User | None) -> wire.Found:
         holder = _Holder(asked.ino, asked.owner, asked.flock)
         is_new = holder not in self._files
         if is_new:
-            if not self._room.acquire(blocking=False):
+            if not self._slots.acquire(blocking=False):
                 raise TooManyLocks
             try:
-                is_open = asked.write and not asked.flock  # fcntl(2) demands it
+                is_open = asked.write and not asked.flock  # fcntl(2) requires a writable descriptor
                 self._files[holder] = changes.open_to_lock(asked.path, asked.ino, user, is_open=is_open)
             except BaseException:
-                self._room.release()
+                self._slots.release()
                 raise
         file = self._files[holder]
         try:
@@ -138,22 +137,24 @@ class _Client:
 
 
 class Clients:
-    """Who may have locks. Used on the event loop alone."""
+    """The clients that may hold locks. Event loop only."""
 
     def __init__(self, executor: Executor) -> None:
         self._executor = executor
-        self._room = executor.semaphore(_HOLDERS_MAX)
+        self._slots = executor.semaphore(_HOLDERS_MAX)
         self._known: dict[str, _Client] = {}
 
     @contextmanager
     def connected(self, name: str, *, holds: bool) -> Iterator[Locks]:
-        """The locks of a client, which it keeps while it has a connection, and for KEPT_S after that. Raises LockLost
-        where it relies on some that are gone."""
+        """Yield a client's locks, which last while it is connected and for KEPT_S afterwards.
+
+        Raises LockLost if the client claims to hold locks that are gone.
+        """
         client = self._known.get(name)
         if client is None:
             if holds:
                 raise LockLost
-            client = self._known[name] = _Client(Locks(self._room, self._executor))
+            client = self._known[name] = _Client(Locks(self._slots, self._executor))
         if client.end is not None:
             client.end.cancel()
         client.connections += 1

@@ -1,6 +1,6 @@
-"""Who reads several files of a directory from the disk is likely to read the others: the disk fetches them ahead.
+"""Prefetch a directory's small files into the page cache once a client has read several of them from disk.
 
-Nothing is kept here but by the kernel, so each file is still read as it is when somebody opens it.
+Only the kernel caches the data, so every open still sees the current file.
 """
 
 from __future__ import annotations
@@ -18,17 +18,17 @@ from dfslib.export.folder import Folder
 from dfslib.runtime.beneath import open_beneath
 from dfslib.wire.exports import SHORT_MAX
 
-_IN_A_ROW: Final = 8
-"""Fewer are somebody who picks a few."""
+_MISSES_MIN: Final = 8
+"""Consecutive misses in one directory that trigger a prefetch."""
 _FILES_MAX: Final = 1000
 _BYTES_MAX: Final = 8 << 20
-"""A wrong guess costs no more than these."""
-_AGAIN_S: Final = 1.0
-"""After a pause this long, a row begins anew."""
+"""Together with _FILES_MAX, bounds the cost of a wrong guess."""
+_RESET_AFTER_S: Final = 1.0
+"""A pause this long resets the count of consecutive misses."""
 
 
 class Neighbours:
-    """Used on the event loop alone. It takes one thread at most."""
+    """Detects runs of cache misses and prefetches, in at most one thread. Event loop only."""
 
     def __init__(self, pool: ThreadPoolExecutor, monotonic_s: Callable[[], float]) -> None:
         self._pool = pool
@@ -39,19 +39,19 @@ class Neighbours:
         self._fetching: Future[None] | None = None
 
     def missed(self, folder: Folder, path: bytes) -> None:
-        """A file is opened that is not in memory."""
+        """Record that a file being opened was not in the page cache."""
         directory, now_s = (folder, path.rpartition(b"/")[0]), self._monotonic_s()
-        goes_on = directory == self._directory and now_s < self._last_s + _AGAIN_S
+        goes_on = directory == self._directory and now_s < self._last_s + _RESET_AFTER_S
         self._directory, self._count, self._last_s = directory, self._count + 1 if goes_on else 1, now_s
-        if self._count == _IN_A_ROW and folder.is_local and (self._fetching is None or self._fetching.done()):
+        if self._count == _MISSES_MIN and folder.is_local and (self._fetching is None or self._fetching.done()):
             self._fetching = self._pool.submit(_fetch_all, *directory)
 
 
 def _fetch_all(folder: Folder, path: bytes) -> None:
-    """Errors are for those who open the files."""
+    """Prefetch a directory's files. Errors are ignored; a real open reports them."""
     left = _BYTES_MAX
     with suppress(DfsError), folder.listed(path) as directory, os.scandir(directory) as entries:
-        for entry in sorted(islice(entries, _FILES_MAX), key=os.DirEntry.inode):  # as they lie on the disk
+        for entry in sorted(islice(entries, _FILES_MAX), key=os.DirEntry.inode):  # approximates the order on disk
             with suppress(OSError):
                 left -= _fetch(directory, os.fsencode(entry.name))
             if left <= 0:
@@ -59,7 +59,7 @@ def _fetch_all(folder: Folder, path: bytes) -> None:
 
 
 def _fetch(directory: int, name: bytes) -> int:
-    """How many bytes are on their way. Only a regular file is opened: to open a device does something."""
+    """Start readahead of a small regular file and return its size, or 0. Opening other types has side effects."""
     found = open_beneath(directory, name, os.O_PATH | os.O_NOFOLLOW)
     try:
         about = os.fstat(found)

@@ -1,4 +1,4 @@
-"""The exporter as a whole: its settings, what it is made of, and the order in which that starts and ends."""
+"""The exporter: its settings, its components, and their startup and shutdown order."""
 
 from __future__ import annotations
 
@@ -46,7 +46,7 @@ _DISK_THREADS: Final = 16
 
 
 class Offered(NamedTuple):
-    """A folder, and where it is to be in the tree. `is_writable`: others may change what is in it."""
+    """A local folder `root` to export at `path` in the DFS tree. `is_writable` lets clients change it."""
 
     root: Path
     path: bytes
@@ -76,7 +76,7 @@ class Settings:
         roots: tuple[Path, ...] = values["DFS_EXPORT_ROOT"]
         paths: tuple[tuple[str, bool], ...] = values["DFS_EXPORT_PATH"]
         if len(roots) != len(paths):
-            raise ConfigError("DFS_EXPORT_PATH has to have as many lines as DFS_EXPORT_ROOT")
+            raise ConfigError("DFS_EXPORT_PATH must have as many lines as DFS_EXPORT_ROOT")
         places = zip(roots, paths, strict=True)
         folders = [Offered(root.resolve(), os.fsencode(path), writable) for root, (path, writable) in places]
         state = (values["DFS_EXPORT_STATE"] or _own_state(folders, env)).resolve()
@@ -99,45 +99,45 @@ class Settings:
 
 
 def _own_state(folders: Sequence[Offered], env: Mapping[str, str]) -> Path:
-    """Another one for other folders: each process has its own."""
+    """Return the default state directory, which depends on the exported folders so that each process has its own."""
     about = b"\0".join(part for one in folders for part in (os.fsencode(one.root), one.path))
     home = Path(env.get("XDG_STATE_HOME") or Path.home() / ".local/state")
     return home / "dfs" / f"export-{blake2b(about, digest_size=8).hexdigest()}"
 
 
 def _require_no_planted_link(roots: Sequence[Path], folders: Sequence[Offered]) -> None:
-    """Raises ConfigError where the way to a folder leads over a link that others may have made."""
-    ways = [root.absolute() for root in roots]
+    """Raise ConfigError if the path to a folder goes through a symlink that clients could have created."""
+    pending = [root.absolute() for root in roots]
     seen: set[Path] = set()
-    while ways:
-        way = ways.pop()
-        for link in {one.parent.resolve() / one.name for one in (way, *way.parents) if one.is_symlink()} - seen:
+    while pending:
+        current = pending.pop()
+        for link in {one.parent.resolve() / one.name for one in (current, *current.parents) if one.is_symlink()} - seen:
             if any(folder.is_writable and link.is_relative_to(folder.root) for folder in folders):
-                raise ConfigError(f"{link} is a link in a folder that others may change: name where it is to lead")
+                raise ConfigError(f"{link} is a symlink inside a writable export: specify its target instead")
             seen.add(link)
-            ways.append(link.parent / link.readlink())
+            pending.append(link.parent / link.readlink())
 
 
 def _check(folders: Sequence[Offered], state: Path) -> None:
-    """Raises ConfigError."""
+    """Raise ConfigError if an export is /, contains the state directory, or is nested in another export."""
     paths = [one.path for one in folders]
     for root, path, _ in folders:
         if root == Path("/"):
-            raise ConfigError("an export of / would show this machine's keys and devices: name a folder")
+            raise ConfigError("cannot export /, which would expose this machine's keys and devices: choose a folder")
         if state.is_relative_to(root):
             raise ConfigError(
-                f"{state} holds this exporter's key, and lies in what is exported: "
-                "name another place with --data-dir or DFS_EXPORT_STATE"
+                f"{state} holds this exporter's key and is inside an exported folder: "
+                "choose another directory with --data-dir or DFS_EXPORT_STATE"
             )
         if any(other == path or other.startswith(path + b"/") for other in paths if other is not path):
-            raise ConfigError(f"{os.fsdecode(path)} cannot have another export in it")
+            raise ConfigError(f"{os.fsdecode(path)} cannot contain another export: use separate paths")
 
 
 class ExportNode:
     """A node for server.py (runtime.serving.Node): `DFS_NODE_CLASS=export_node.ExportNode`."""
 
     role: ClassVar[Role] = Role.DATANODE
-    """To clients it is one: they are sent there for a file."""
+    """Clients treat it like a datanode: they are redirected to it for files."""
     event_loop: ClassVar[str] = "asyncio"
     """uvloop has no sendfile."""
 
@@ -152,11 +152,11 @@ class ExportNode:
 
     @classmethod
     def from_env(cls, env: Mapping[str, str], ports: Ports = SYSTEM) -> ExportNode:
-        """Raises ConfigError; touches nothing."""
+        """Create an exporter from its environment variables. Raises ConfigError."""
         return cls(Settings.from_env(env), ports)
 
     def app(self) -> web.Application:
-        """The application. Its start raises ForeignVolume or OSError where a folder cannot be used."""
+        """Build the HTTP application. Its startup raises ForeignVolume or OSError if a folder is unusable."""
         settings = self._settings
         addresses = settings.addresses
         return make_app(
@@ -172,16 +172,16 @@ class ExportNode:
 
     @property
     def is_offered(self) -> bool:
-        """Whether others see the folders."""
+        """Whether the namenode has registered the exports."""
         return self._registration is not None and self._registration.offered.is_set()
 
     async def until_ready(self) -> None:
-        """Return when others see the folders."""
+        """Wait until the namenode has registered the exports."""
         assert self._registration is not None
         await self._registration.offered.wait()
 
     async def run_while_serving(self) -> None:
-        """Keep the namenode informed. Raises DfsError where a folder cannot have its place in the tree."""
+        """Send heartbeats until cancelled. Raises DfsError if a folder cannot be exported at its path."""
         assert self._registration is not None
         await self._registration.run()
 
@@ -210,7 +210,7 @@ class ExportNode:
                 folder = await asyncio.to_thread(Folder, os.fsencode(root), disk, executor, notes_owners=notes_owners)
                 stack.callback(folder.close)
                 exports.append(Export(path, folder, Changes(folder, disk, executor) if is_writable else None))
-            # Ended before the folders are closed: whatever still reads is waited for.
+            # Closed before the folders, which waits for running reads.
             pool = stack.enter_context(executor.pool(_DISK_THREADS, "disk"))
             ring = await asyncio.to_thread(KeyRing, identity.root, disk)
             trust = self._trust = Trust(identity, ring, self._secret, clock.monotonic_s, chance)

@@ -1,4 +1,4 @@
-"""Changes that are asked for again, as their answers were lost: each is done once, and answered alike."""
+"""Deduplicate retried changes: each is applied once, and every retry gets the same result."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from typing import Any, Final, TypeVar
 T = TypeVar("T")
 
 _REMEMBERED: Final = 10_000
-"""A client asks again within minutes, or not at all. A process that starts anew has forgotten them."""
+"""Results kept, in memory only. Clients retry within minutes or not at all."""
 
 
 class Once:
@@ -19,7 +19,10 @@ class Once:
         self._known: OrderedDict[str, asyncio.Future[Any]] = OrderedDict()
 
     async def run(self, request: str, work: Callable[[], Awaitable[T]]) -> T:
-        """What the work comes to, or came to under this name before. One that failed is tried anew. "": no change."""
+        """Run `work`, or return the result of an earlier run with the same request ID.
+
+        Failures are not remembered. An empty ID disables deduplication.
+        """
         if not request:
             return await work()
         known = self._known.get(request)
@@ -28,7 +31,7 @@ class Once:
             known.add_done_callback(partial(self._ended, request))
             if len(self._known) > _REMEMBERED:
                 self._known.popitem(last=False)
-        # It goes on where who asks has gone: he comes again, and is told.
+        # Keep running if the client disconnects, so that its retry gets the result.
         done: T = await asyncio.shield(known)
         return done
 
@@ -37,5 +40,5 @@ class Once:
             del self._known[request]
 
     async def close(self) -> None:
-        """Return when nothing is under way any more."""
+        """Wait for the running changes to finish."""
         await asyncio.gather(*self._known.values(), return_exceptions=True)

@@ -1,8 +1,8 @@
-"""Whose a file is that somebody else has made, where the exporter is not root and cannot give it away.
+"""Ownership of files that clients create on a non-root exporter, which cannot chown them.
 
-On the disk it belongs to who exports. An extended attribute names its maker, as with `rsync --fake-super`, and others
-are told that. The numbers are in the attribute's name, because names can be listed whatever the file's mode is.
-Symbolic links and FIFOs cannot have one (xattr(7)): they belong to whom their directory does.
+On disk they belong to the exporter. An extended attribute records the creator, as with `rsync --fake-super`, and
+clients see that owner. The IDs are in the attribute's name, because names can be listed regardless of the file's mode.
+Symlinks and FIFOs cannot have the attribute (xattr(7)), so they take their directory's owner.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from dfslib.model import FileType
 
 NOTED: Final = (FileType.FILE, FileType.DIRECTORY)
 PREFIX: Final = "user.dfs.owner."
-"""Others neither see nor set attributes that begin so."""
+"""Clients can neither see nor set attributes with this prefix."""
 _NAME: Final = re.compile(rf"{re.escape(PREFIX)}([0-9]{{1,10}})\.([0-9]{{1,10}})")
 
 
@@ -26,7 +26,7 @@ class Owner(NamedTuple):
 
 
 def noted_owner(at: str, *, follow: bool = True) -> Owner | None:
-    """None where nobody is noted, or that cannot be told: then it is as the disk says."""
+    """Return the recorded owner, or None if there is none or it is unreadable; the on-disk owner then applies."""
     try:
         names = os.listxattr(at, follow_symlinks=follow)
     except OSError:
@@ -35,7 +35,7 @@ def noted_owner(at: str, *, follow: bool = True) -> Owner | None:
 
 
 def note_owner(at: str, owner: Owner) -> None:
-    """In the place of another one who is noted; nothing where the disk has no such attributes. Raises OSError."""
+    """Record the owner, replacing any earlier one. Does nothing without xattr support. Raises OSError."""
     before = noted_owner(at)
     try:
         os.setxattr(at, _name(owner), b"")

@@ -1,7 +1,7 @@
-"""Reads on the event loop, which never sleep: of what is in memory, or gets there within a moment.
+"""Non-blocking reads on the event loop, for data that is cached or arrives almost immediately.
 
-A read with RWF_NOWAIT that finds nothing sets the disk to work all the same. An SSD is done sooner than a thread is
-woken and has answered, so it is cheaper to ask again until then.
+A read with RWF_NOWAIT that misses the cache still starts the I/O. An SSD finishes sooner than a round trip to a thread,
+so polling briefly is cheaper.
 """
 
 from __future__ import annotations
@@ -12,25 +12,25 @@ from typing import Final
 from dfslib.runtime.disk import Disk
 from dfslib.wire.exports import SHORT_MAX
 
-_PATIENCE_S: Final = 0.0005
-"""About the CPU time that the way through a thread takes."""
-_IN_VAIN_MAX: Final = 4
-"""After so many waits in a row that were in vain, the disk counts as a slow one."""
-_AGAIN_S: Final = 0.05
-"""A slow disk is waited for so seldom that it costs a hundredth of the time."""
+_POLL_TIMEOUT_S: Final = 0.0005
+"""How long to poll: about the CPU time of a round trip to a thread."""
+_TIMEOUTS_MAX: Final = 4
+"""Consecutive poll timeouts after which the disk counts as slow."""
+_SLOW_DISK_PAUSE_S: Final = 0.05
+"""Pause between polls of a slow disk, which limits polling to 1% of the time."""
 
 
 class QuickReads:
-    """Of one disk. Used on the event loop alone."""
+    """Non-blocking reads from one disk. Event loop only."""
 
     def __init__(self, monotonic_s: Callable[[], float], disk: Disk) -> None:
         self._monotonic_s = monotonic_s
         self._disk = disk
-        self._in_vain = 0
+        self._timeouts = 0
         self._slow_until_s = 0.0
 
     def read(self, file: int, size: int, ranges: Sequence[tuple[int, int]]) -> list[bytes] | None:
-        """Each (start, end) of a file of `size` bytes. None where that takes longer, or the file system cannot tell."""
+        """Read (start, end) ranges of a file of `size` bytes. Return None if that would block or is unsupported."""
         pieces = [(start, bytearray(max(0, min(end, size) - start))) for start, end in ranges]
         try:
             missing = [piece for piece in pieces if not _fill(file, *piece, self._disk)]
@@ -46,12 +46,12 @@ class QuickReads:
             return False
         for piece in missing:
             while not _fill(file, *piece, self._disk):
-                if self._monotonic_s() > began_s + _PATIENCE_S:
-                    self._in_vain += 1
-                    if self._in_vain >= _IN_VAIN_MAX:
-                        self._slow_until_s = began_s + _AGAIN_S
+                if self._monotonic_s() > began_s + _POLL_TIMEOUT_S:
+                    self._timeouts += 1
+                    if self._timeouts >= _TIMEOUTS_MAX:
+                        self._slow_until_s = began_s + _SLOW_DISK_PAUSE_S
                     return False
-        self._in_vain = 0
+        self._timeouts = 0
         return True
 
 

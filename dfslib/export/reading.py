@@ -1,4 +1,4 @@
-"""Files of which mounts read piece after piece: they stay open for a moment, and what is in memory needs no thread."""
+"""Range reads for mounts. Files stay open briefly between reads, and cached data is read without a thread."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from dfslib.runtime.disk import Disk
 from dfslib.wire import exports as wire
 
 _KEPT_S: Final = 1.0
-"""A file that is removed keeps its place on the disk for so long."""
+"""Interval for closing idle files. A deleted file keeps its disk space until it is closed."""
 
 
 class _Key(NamedTuple):
@@ -34,29 +34,29 @@ class _Kept:
         self.file = file
         self.readers = 0
         self.was_read = True
-        """Since somebody looked."""
+        """Whether it was read since the last sweep."""
 
 
 class Reading:
-    """Used on the event loop alone."""
+    """Serves reads from a cache of open files. Event loop only."""
 
     def __init__(self, pool: ThreadPoolExecutor, monotonic_s: Callable[[], float], disk: Disk) -> None:
         self._pool = pool
         self._files: dict[_Key, _Kept] = {}
-        self._looks = False
-        self._neighbours = Neighbours(pool, monotonic_s)
+        self._sweep_scheduled = False
+        self._prefetcher = Neighbours(pool, monotonic_s)
         self._quick: defaultdict[Folder, QuickReads] = defaultdict(partial(QuickReads, monotonic_s, disk))
 
     def content_from_memory(self, folder: Folder, asked: wire.Open) -> wire.ExportContent | None:
-        """See Folder.content_from_memory."""
+        """Call `Folder.content_from_memory`, and count a miss towards prefetching."""
         content = folder.content_from_memory(asked.path, min(asked.most, wire.SHORT_MAX), self._quick[folder])
         if content is None:
-            self._neighbours.missed(folder, asked.path)
+            self._prefetcher.missed(folder, asked.path)
             return None
         return wire.ExportContent(*content)
 
     def from_memory(self, folder: Folder, asked: wire.Read | wire.ReadShort, user: User | None) -> list[bytes] | None:
-        """As `read`, of a file that was read a moment ago; None where it would have to wait for the disk."""
+        """Like `read`, but return None unless the file is already open and the data is cached."""
         kept = self._files.get(_Key(folder, asked.path, asked.version, user))
         if kept is None:
             return None
@@ -64,7 +64,7 @@ class Reading:
         return kept.file.read_from_memory(_ranges(asked), self._quick[folder])
 
     async def read(self, folder: Folder, asked: wire.Read | wire.ReadShort, user: User | None) -> list[bytes]:
-        """Raises Stale, and what opening the file does."""
+        """Read the requested ranges in a thread. Raises Stale and the errors of opening the file."""
         ranges = _ranges(asked)
         key = _Key(folder, asked.path, asked.version, user)
         kept = self._files.get(key)
@@ -81,28 +81,28 @@ class Reading:
                 kept.file.close()
 
     def _keep(self, key: _Key, opened: OpenFile) -> _Kept:
-        """Where several have opened it, the last one is kept; each of the others is closed by its reader."""
+        """Cache an open file. It replaces any that was opened concurrently, which its last reader closes."""
         before, kept = self._files.pop(key, None), _Kept(opened)
         if before is not None and not before.readers:
             before.file.close()
         self._files[key] = kept
-        if not self._looks:
-            self._looks = True
-            asyncio.get_running_loop().call_later(_KEPT_S, self._look)
+        if not self._sweep_scheduled:
+            self._sweep_scheduled = True
+            asyncio.get_running_loop().call_later(_KEPT_S, self._sweep)
         return kept
 
-    def _look(self) -> None:
-        """Close what nobody has read since the last time."""
+    def _sweep(self) -> None:
+        """Close the files that were not read since the last sweep."""
         for key, kept in list(self._files.items()):
             if not kept.was_read and not kept.readers:
                 self._files.pop(key).file.close()
             kept.was_read = False
-        self._looks = bool(self._files)
-        if self._looks:
-            asyncio.get_running_loop().call_later(_KEPT_S, self._look)
+        self._sweep_scheduled = bool(self._files)
+        if self._sweep_scheduled:
+            asyncio.get_running_loop().call_later(_KEPT_S, self._sweep)
 
     def close(self) -> None:
-        """Who still reads closes his file himself."""
+        """Close the idle files. The others are closed by their last reader."""
         while self._files:
             _, kept = self._files.popitem()
             if not kept.readers:
@@ -110,11 +110,11 @@ class Reading:
 
 
 def _ranges(asked: wire.Read | wire.ReadShort) -> Sequence[tuple[int, int]]:
-    """Raises InvalidArgument."""
+    """Return the validated ranges of a read. Raises InvalidArgument."""
     if isinstance(asked, wire.Read):
         ranges, most = [(asked.start, min(asked.end, asked.start + wire.READ_MAX))], wire.READ_MAX
     else:
         ranges, most = asked.ranges, wire.SHORT_MAX
     if not all(0 <= end - start <= most for start, end in ranges):
-        raise InvalidArgument(f"a range begins before it ends, and has up to {most} bytes")
+        raise InvalidArgument(f"invalid range: its length must be between 0 and {most} bytes")
     return ranges

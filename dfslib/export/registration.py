@@ -1,5 +1,7 @@
-"""An exporter's life with its namenode: it says again and again that it is there, and where; the namenode answers after
-about a second, so that the end of the connection tells at once that the exporter has gone."""
+"""An exporter's registration with the namenode, renewed by heartbeats that carry its address and exports.
+
+The namenode holds each heartbeat for about a second, so a closed connection shows at once that the exporter is gone.
+"""
 
 from __future__ import annotations
 
@@ -33,16 +35,16 @@ from dfslib.wire.paths import encode_path
 
 log = logging.getLogger("dfs.export")
 
-_FINAL: Final = (Exists, InvalidArgument, NameTooLong, NotADirectory, NotEmpty)
-"""They say at the start that a folder cannot be where it is wanted. Later somebody may make room again."""
+_FATAL_AT_START: Final = (Exists, InvalidArgument, NameTooLong, NotADirectory, NotEmpty)
+"""Errors that mean a folder cannot be exported at its path. Fatal at startup; later the conflict may go away."""
 _PAUSE_FIRST_S: Final = 0.1
 _PAUSE_MAX_S: Final = 2.0
 _BEAT_MIN_S: Final = 0.1
-"""A namenode that does not hold its answers must not be flooded."""
+"""Minimum heartbeat interval, in case the namenode does not hold heartbeats."""
 
 
 class Registration:
-    """`run` is the whole life; `leave` says good-bye once `run` has been cancelled."""
+    """Keeps the exporter registered while `run` runs. After cancelling `run`, call `leave` to deregister."""
 
     def __init__(
         self,
@@ -56,7 +58,7 @@ class Registration:
         relay: Relay,
         call: Callable[[str, str], None],
     ) -> None:
-        """`folder_changed`: one of them is another directory now. `call`: see Calls."""
+        """`folder_changed` is called when a folder was replaced or removed. `call` opens a tunnel (tunnels.py)."""
         self._namenode = namenode
         self._identity = identity
         self._exports = exports
@@ -68,14 +70,14 @@ class Registration:
         self._call = call
         self._is_relayed = relay == "always"
         self._reason = ""
-        """Why the namenode is waited for; told once."""
+        """The last reason for waiting for the namenode, so that it is logged only once."""
         self._pause_s = 0.0
         self._held = HeldRequest()
         self.offered: Final = asyncio.Event()
-        """Set once the namenode knows of it."""
+        """Set after the first successful registration."""
 
     async def run(self) -> None:
-        """Never returns. Raises what keeps the folders from having their places in the tree at the start."""
+        """Send heartbeats until cancelled. At startup, raises if a folder cannot be exported at its path."""
         while True:
             began_s = self._monotonic()
             try:
@@ -83,29 +85,29 @@ class Registration:
             except DfsError as error:
                 if isinstance(error, ForeignVolume) and not self.offered.is_set():
                     raise ForeignVolume(
-                        f"{error}. To export here, remove {self._identity.root}, which has its key, or name another "
+                        f"{error}. To export here, remove {self._identity.root}, which holds its key, or use another "
                         "folder with --data-dir or DFS_EXPORT_STATE"
                     ) from error
-                if isinstance(error, _FINAL) and not self.offered.is_set():
+                if isinstance(error, _FATAL_AT_START) and not self.offered.is_set():
                     raise
                 await self._wait(str(error))
                 continue
             self._pause_s, self._reason = 0.0, ""
-            if not is_wanted:  # else the next client would wait for this pause
+            if not is_wanted:  # a pause would delay the next tunnel request
                 await asyncio.sleep(max(0.0, _BEAT_MIN_S - (self._monotonic() - began_s)))
 
     async def leave(self) -> None:
-        """Nobody is sent here any more."""
+        """Deregister, so that no more clients are sent here."""
         try:
             if self.offered.is_set():
                 await self._namenode.offer(await self._request(leaving=True))
         except DfsError as error:
-            log.info(event("left without the namenode's knowledge", reason=error))
+            log.info(event("cannot notify the namenode of this stop", reason=error))
         finally:
             await self._held.close()
 
     async def _offer(self) -> bool:
-        """Whether the namenode has asked for lines."""
+        """Send one heartbeat and apply the response. Return whether the namenode requested tunnels."""
         for export in self._exports:
             if await asyncio.to_thread(export.folder.look_again):
                 self._folder_changed()
@@ -118,15 +120,15 @@ class Registration:
             self.offered.set()
             for export in self._exports:
                 log.info(event("exported", path=os.fsdecode(export.path), url=answer.url, inode=export.folder.ino))
-        self._tell_way(answer.relayed)
+        self._warn_if_relayed(answer.relayed)
         for ticket in answer.tickets:
             self._call(self._namenode.url, ticket)
         return bool(answer.tickets)
 
-    def _tell_way(self, relayed: str) -> None:
-        """Where it is news: that is slower, and its owner may have a port to open."""
+    def _warn_if_relayed(self, relayed: str) -> None:
+        """Warn when the namenode starts relaying: it is slower, and the owner may want to open a port."""
         if relayed and not self._is_relayed:
-            log.warning(event("not reached from outside", reason=relayed, action="the namenode relays"))
+            log.warning(event("the namenode cannot reach this exporter", reason=relayed, action="relaying"))
         self._is_relayed = bool(relayed)
 
     @property

@@ -1,8 +1,7 @@
-"""Files as answers, sent from the page cache (sendfile).
+"""Send exported files as HTTP responses, using sendfile.
 
-A file may change while it is sent. Each window is followed by a look at the file, and the last bytes of all leave
-only when nothing has changed: no answer that is whole has bytes of two contents. One that breaks off has told its
-length, and the client notices.
+A file may change while it is sent. It is checked after each window, and the last bytes are sent only if it is
+unchanged, so a complete response never mixes two versions. The client detects an aborted one by its Content-Length.
 """
 
 from __future__ import annotations
@@ -25,10 +24,10 @@ from dfslib.wire.conditions import Selected
 from dfslib.wire.ranges import ByteRange
 
 _SMALL_BYTES: Final = 256 << 10
-"""Read by a thread and written at once. As much is held back of a larger answer, until the end."""
+"""Responses up to this size are read in a thread and written at once. Larger ones hold back this much to the end."""
 _WINDOW_BYTES: Final = 4 << 20
 _SAMPLES_APART: Final = 128 << 10
-"""The kernel reads ahead by as much."""
+"""The kernel's readahead size."""
 
 
 async def answer_file(
@@ -39,7 +38,7 @@ async def answer_file(
     new_boundary: Callable[[], str],
     disk: Disk,
 ) -> web.StreamResponse:
-    """All of the file, the ranges asked for, 304 or 416. Raises ConditionFailed, Stale, InputOutput."""
+    """Respond with the file, the requested ranges, 304 or 416. Raises ConditionFailed, Stale or InputOutput."""
     attr = file.attr
     planned = plan(request, Selected(format_etag(attr), attr.mtime_ns), attr.size, headers, new_boundary)
     if isinstance(planned, web.Response):
@@ -53,8 +52,8 @@ async def answer_file(
     try:
         await _send(request, response, pool, file, planned, disk)
     except (DfsError, TimeoutError) as error:
-        reason = str(error) or "the client takes nothing"
-        raise ConnectionAbortedError(f"the answer was cut off: {reason}") from error
+        reason = str(error) or "the client stopped reading"
+        raise ConnectionAbortedError(f"response aborted: {reason}") from error
     await response.write_eof()
     return response
 
@@ -84,7 +83,7 @@ async def _send(
 
 
 def _windows(planned: Planned) -> Iterator[ByteRange | bytes]:
-    """Its parts, cut into pieces: the last one is small."""
+    """Split the response into windows, so that each range ends with a small one."""
     for part in planned.parts:
         if isinstance(part, bytes):
             yield part
@@ -108,14 +107,14 @@ async def _send_window(
 ) -> None:
     transport = request.transport
     if transport is None or transport.is_closing():
-        raise ConnectionResetError("the client has gone")
+        raise ConnectionResetError("the client disconnected")
     if transport.get_extra_info("ssl_object") is None:
-        if not _is_in_memory(file.descriptor, window, disk):  # the event loop does not wait for the disk
+        if not _is_in_memory(file.descriptor, window, disk):  # sendfile must not block the event loop
             await in_thread(pool, partial(_bring_to_memory, file, window))
         loop, count = asyncio.get_running_loop(), window.end - window.start
         try:
             sent = await loop.sendfile(transport, file.file, window.start, count, fallback=False)
-        except asyncio.SendfileNotAvailableError:  # a file system without it
+        except asyncio.SendfileNotAvailableError:  # not supported by the file system
             sent = 0
         window = ByteRange(window.start + sent, window.end)
     for at in range(window.start, window.end, _SMALL_BYTES):
@@ -124,12 +123,12 @@ async def _send_window(
 
 
 def _is_in_memory(descriptor: int, window: ByteRange, disk: Disk) -> bool:
-    """As far as some bytes of it tell."""
+    """Estimate whether a window is in the page cache, by sampling single bytes."""
     byte = bytearray(1)
     try:
         for at in (*range(window.start, window.end, _SAMPLES_APART), window.end - 1):
             disk.read_in_memory(descriptor, byte, at)
-    except OSError:  # it would have to wait, or the file system cannot tell
+    except OSError:  # it would block, or the file system does not support RWF_NOWAIT
         return False
     return True
 

@@ -1,4 +1,4 @@
-"""What the handlers of a running exporter share. Made and ended by `node`."""
+"""The components shared by a running exporter's request handlers. node.py creates and closes them."""
 
 from __future__ import annotations
 
@@ -23,33 +23,33 @@ from dfslib.runtime.executor import Executor
 
 
 class Export(NamedTuple):
-    """A folder, and where it is to be in the tree. `changes`: None where others only read."""
+    """An exported folder and its `path` in the DFS tree. `changes` is None if it is read-only."""
 
     path: bytes
     folder: Folder
     changes: Changes | None = None
 
     def name_of(self, request: str, user: User | None) -> str:
-        """Of a change: what somebody else calls the same is another one."""
+        """Return the deduplication key for a request ID, scoped to the user and the export."""
         return f"{request} {user} {self.path!r}" if request else ""
 
     def require_changes(self) -> Changes:
-        """Raises ReadOnly."""
+        """Return `changes`, or raise ReadOnly."""
         if self.changes is None:
-            raise ReadOnly("this lies on the disk of another machine, and is there to be read")
+            raise ReadOnly("this folder is exported read-only from another machine")
         return self.changes
 
 
 class Uploads:
-    """What all uploads to an exporter share."""
+    """State shared by all uploads to an exporter."""
 
     def __init__(self, disk: Disk, executor: Executor) -> None:
         self.disk: Final = disk
         self.executor: Final = executor
         self.appending: Final = executor.lock()
-        """Appends of several clients never overlap."""
-        self.taking_names: Final = executor.lock()
-        """Of several uploads on condition that a file is as it was, one succeeds."""
+        """Serializes appends, so that those of different clients never interleave."""
+        self.publishing: Final = executor.lock()
+        """Serializes the final check and rename, so that only one of several conditional uploads succeeds."""
 
 
 @dataclass(frozen=True)
@@ -58,24 +58,25 @@ class Services:
     trust: Trust
     disk: Disk
     pool: ThreadPoolExecutor
-    """For whatever waits for the disk."""
+    """Runs blocking disk I/O."""
     once: Once
     uploads: Uploads
     reading: Reading
     clients: Clients
     watches: Watches
     new_name: Callable[[], str]
-    """Makes what nobody can foresee: what stands between the parts of an answer, or a file could end its own part; and
-    names of files that are not whole yet."""
+    """Returns an unpredictable string, for temporary file names and for multipart boundaries, which a file's content
+    must not be able to match.
+    """
 
     def export(self, ino: str) -> Export:
-        """Raises NotFound, and ExporterAway until the namenode has told the numbers."""
+        """Return the export with this inode number. Raises NotFound, or ExporterAway until numbers are assigned."""
         for export in self.exports:
             if export.folder.ino and str(export.folder.ino) == ino:
                 return export
         if not all(export.folder.ino for export in self.exports):
             raise ExporterAway("the machine that has this file is starting")
-        raise NotFound("nothing is exported under this number here")
+        raise NotFound("this exporter has no export with that inode number")
 
 
 SERVICES: Final = web.AppKey("services", Services)

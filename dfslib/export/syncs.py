@@ -1,7 +1,8 @@
-"""Syncs of a folder's files, and the verifier by which a writer learns that what he has not synced may be lost.
+"""Fsync of exported files, and the write verifier that shows a client that its unsynced writes may be lost.
 
-Each request opens its file anew, and the kernel tells a new descriptor of no error that another one was told of. Nor
-does it tell anybody what it had in memory when the power went. See `verifier` in wire/exports.py.
+Each request reopens its file, and the kernel does not repeat to a new descriptor an error that it has reported to
+another. Nor does it report data lost in a power cut. So the verifier changes at each reboot and each failed sync. See
+`verifier` in wire/exports.py.
 """
 
 from __future__ import annotations
@@ -16,24 +17,24 @@ from dfslib.runtime.disk import Disk
 from dfslib.runtime.executor import Executor
 
 _LOCKS: Final = 256
-"""Files share them by their inodes: many more than there are threads."""
+"""Lock stripes, chosen by inode number; far more than there are threads."""
 
 
 class FolderSyncs:
-    """For any thread."""
+    """Syncs the files of one folder and maintains its verifier. Thread-safe."""
 
     def __init__(self, disk: Disk, executor: Executor) -> None:
         """Raises OSError."""
         self._disk = disk
         self.verifier = 1 + int.from_bytes(blake2b(boot_id().encode(), digest_size=7).digest())
-        """To be read before a write, and after a sync."""
+        """Read it before a write and after a sync."""
         self._later_verifiers = count(disk.time_ns())
-        """None is one that an earlier process has had."""
+        """Starts at the current time, so that no value repeats one of an earlier process."""
         self._locks = [executor.lock() for _ in range(_LOCKS)]
 
     def sync(self, file: int) -> None:
-        """As fsync(2). Raises OSError."""
-        # One of a file at a time: else this could return before the one that has taken the error has noted it.
+        """Fsync a file, changing the verifier on failure. Raises OSError."""
+        # Serialize per file, or this could succeed before a concurrent sync that got the error changes the verifier.
         with self._locks[os.fstat(file).st_ino % _LOCKS]:
             try:
                 self._disk.sync_file(file)

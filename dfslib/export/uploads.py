@@ -1,7 +1,7 @@
-"""Whole files that others put into a folder: `PUT /exports/INO/PATH`, from the namenode.
+"""Whole-file uploads to an export: `PUT /exports/INO/PATH`, forwarded by the namenode.
 
-The bytes come to a file beside the one that they are for, and take its name once they are on disk: so there is the old
-content or the new one.
+The data goes to a temporary file in the target directory, which is synced and then renamed, so readers see either the
+old or the new content.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ _MODE: Final = 0o644
 
 
 class Wanted(NamedTuple):
-    """How the file is to be; None as it is, or as new ones are. `append`: the bytes go to its end."""
+    """Options of an upload. None keeps the existing file's value, or uses the default for a new file."""
 
     append: bool = False
     mode: int | None = None
@@ -43,24 +43,23 @@ class Wanted(NamedTuple):
 
 
 def wanted_of(query: dict[str, bytes]) -> Wanted:
-    """Raises InvalidArgument."""
+    """Parse the upload options from a query. Raises InvalidArgument."""
     try:
         numbers = {name: int(query[name]) for name in ("mode", "uid", "gid", "mtime_ns") if name in query}
     except ValueError:
-        raise InvalidArgument("the attributes of an upload are whole numbers") from None
+        raise InvalidArgument("invalid upload: mode, uid, gid and mtime_ns must be integers") from None
     return Wanted("append" in query, **numbers)
 
 
 async def receive(
     request: web.Request, services: Services, export: Export, path: bytes, user: User | None, wanted: Wanted, name: str
 ) -> web.Response:
-    """`name`: of the request, as `Ask.request`. 201 where the file is new."""
+    """Store the request body at `path`; respond with 201 if the file is new. `name` is the request ID for retries."""
     changes, conditions = export.require_changes(), parse_conditions(request.headers)
     upload = _Upload(export.folder, changes, path, user, services.new_name(), services.uploads)
     try:
-        await in_thread(
-            services.pool, partial(upload.write, b"")
-        )  # what speaks against it is said before the body comes
+        # Create the temporary file first, so that errors are reported before the body is sent.
+        await in_thread(services.pool, partial(upload.write, b""))
         checksum = 0
         async for piece in pieces(request, _STALL_S):
             checksum = crc32c(piece, checksum)
@@ -78,27 +77,27 @@ async def receive(
 
 
 class _Upload:
-    """`write`, then `end`, then `close` in any case; each waits for the disk."""
+    """One upload: call `write`, then `end`, and always `close`. Each blocks on disk I/O."""
 
     def __init__(
         self, folder: Folder, changes: Changes, path: bytes, user: User | None, part: str, uploads: Uploads
     ) -> None:
-        """`part`: what nothing else is called, for the time until the end. Opens nothing yet."""
+        """`part` is a unique name for the temporary file, which is created at the first write."""
         self._uploads = uploads
         self._folder, self._changes, self._path, self._user = folder, changes, path, user
         self._part = f".{part}.dfs-part".encode()
         self._places = ExitStack()
         self._directory = self._file = -1
         self._name = b""
-        self._turn = uploads.executor.lock()
-        """A thread goes on with a step that nobody waits for any more."""
+        self._lock = uploads.executor.lock()
+        """Serializes the steps, because a thread keeps running after its request is cancelled."""
         self._is_closed = False
 
     @contextmanager
     def _open(self) -> Iterator[None]:
-        with self._turn:
+        with self._lock:
             if self._is_closed:
-                raise IncompleteBody("the upload was given up")
+                raise IncompleteBody("the upload was cancelled")
             if self._file < 0:
                 path = self._folder.followed(self._path, self._user)
                 self._directory, self._name = self._places.enter_context(self._changes.place(path, self._user))
@@ -112,7 +111,7 @@ class _Upload:
             _write_all(self._file, data)
 
     def end(self, wanted: Wanted, conditions: Conditions) -> tuple[Attr, bool]:
-        """The file as it is then, and whether it is new."""
+        """Publish the upload. Return the file's attributes and whether it is new."""
         with self._open():
             return self._end(wanted, conditions)
 
@@ -129,7 +128,7 @@ class _Upload:
             return self._append(conditions), False
         owner = (0, 0) if present is None else (present.uid, present.gid)
         owner = (owner[0] if wanted.uid is None else wanted.uid, owner[1] if wanted.gid is None else wanted.gid)
-        # Who replaces the content alone does not take the file from its owner, or from its group.
+        # Replacing only the content keeps the file's owner and group.
         is_content = present is not None and (wanted.mode, wanted.uid, wanted.gid) == (None, None, None)
         mode = (_MODE if present is None else present.mode) if wanted.mode is None else wanted.mode
         if is_content:
@@ -140,10 +139,10 @@ class _Upload:
             if wanted.mtime_ns is not None:
                 os.utime(self._file, ns=(wanted.mtime_ns, wanted.mtime_ns))
             self._uploads.disk.sync_file(self._file)
-        with self._uploads.taking_names, disk_errors():
-            if conditions != NO_CONDITIONS:  # another upload may have ended since
+        with self._uploads.publishing, disk_errors():
+            if conditions != NO_CONDITIONS:  # another upload may have finished meanwhile
                 conditions.require(_selected(self._present()))
-            if conditions.if_none_match is not None:  # nothing that somebody has made meanwhile is replaced
+            if conditions.if_none_match is not None:  # link never replaces a file created meanwhile
                 os.link(self._part, self._name, src_dir_fd=self._directory, dst_dir_fd=self._directory)
             else:
                 os.rename(self._part, self._name, src_dir_fd=self._directory, dst_dir_fd=self._directory)
@@ -157,7 +156,7 @@ class _Upload:
     def _append(self, conditions: Conditions) -> Attr:
         with self._uploads.appending, disk_errors():
             conditions.require(_selected(self._present()))
-            # Not blocking: somebody may have put a FIFO there, and all other appends would wait for its reader.
+            # O_NONBLOCK: if the file was replaced by a FIFO, opening it would block all appends.
             flags = os.O_WRONLY | os.O_APPEND | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_CLOEXEC
             file = open_beneath(self._directory, self._name, flags)
             try:
@@ -169,7 +168,7 @@ class _Upload:
                     while data := os.pread(self._file, _COPIED_BYTES, at):
                         at += os.write(file, data)
                     self._uploads.disk.sync_file(file)
-                except OSError:  # a full disk: it is as it was, unless others have added to it meanwhile
+                except OSError:  # on a full disk, for example: undo the append, unless others have appended since
                     if os.fstat(file).st_size == size + at:
                         os.truncate(file, size)
                     raise
@@ -178,8 +177,8 @@ class _Upload:
                 os.close(file)
 
     def close(self) -> None:
-        """What did not become the file's goes."""
-        with self._turn, self._places, disk_errors():
+        """Close the upload and remove its temporary file, if it still exists."""
+        with self._lock, self._places, disk_errors():
             self._is_closed = True
             if self._file >= 0:
                 os.close(self._file)

@@ -1,4 +1,4 @@
-"""Who is to be told of what changes in which directory: those who have listed it a moment ago."""
+"""Change notifications: watch directories with inotify for the clients that have listed them recently."""
 
 from __future__ import annotations
 
@@ -14,22 +14,22 @@ from dfslib.runtime.inotify import Inotify
 from dfslib.wire.exports import WATCHED_S, Changed
 
 _DIRECTORIES_MAX: Final = 4000
-"""On small machines a user's programs have 8,192 watches together."""
+"""Small machines allow a user 8,192 inotify watches in total."""
 _NAMES_MAX: Final = 1000
-"""Told one by one, of one directory."""
+"""Changed names reported individually per directory. Above this, the whole directory is reported."""
 _KEPT_S: Final = 2 * WATCHED_S
-"""Nobody goes by a listing for so long."""
-_TOGETHER_S: Final = 0.05
-"""What happens within this time is told together."""
+"""Lifetime of a watch: longer than any client trusts a listing."""
+_COALESCE_S: Final = 0.05
+"""Events within this time are reported together."""
 
 
 class Listener:
-    """One connection. `tell` is called on the event loop when there is something for `Watches.take`."""
+    """One connection's pending changes. `notify` is called on the event loop when `Watches.take` has something."""
 
-    def __init__(self, tell: Callable[[], None]) -> None:
-        self.tell = tell
+    def __init__(self, notify: Callable[[], None]) -> None:
+        self.notify = notify
         self.changed: dict[InodeId, set[bytes] | None] = {}
-        """In directories, by the numbers that it has for them. None: any name."""
+        """The changed names by the directory's inode number. None means that any name may have changed."""
 
     def add(self, directory: InodeId, name: bytes) -> None:
         names = self.changed.setdefault(directory, set())
@@ -42,29 +42,29 @@ class Listener:
 class _Watched:
     def __init__(self) -> None:
         self.until_s = 0.0
-        self.told: dict[tuple[Listener, InodeId], set[bytes]] = {}
-        """The names of which each has been told since it last began to list the directory."""
+        self.reported: dict[tuple[Listener, InodeId], set[bytes]] = {}
+        """The names reported to each listener since it last listed the directory."""
 
 
 class Watches:
-    """`watch` is for any thread, all else for the event loop, in which it is made."""
+    """The directory watches. `watch` is thread-safe; all else runs on the event loop that created the object."""
 
     def __init__(self, monotonic_s: Callable[[], float], executor: Executor) -> None:
         self._monotonic_s = monotonic_s
         self._loop = asyncio.get_running_loop()
         self._watched: OrderedDict[int, _Watched] = OrderedDict()
-        """The one listed last at the end."""
+        """By watch descriptor, most recently listed last."""
         self._listeners: set[Listener] = set()
-        self._turn = executor.lock()
+        self._lock = executor.lock()
         try:
             self._inotify: Inotify | None = Inotify()
-        except OSError:  # the user has as many as he may have
+        except OSError:  # the user's limit on inotify instances is reached
             self._inotify = None
         else:
-            self._loop.add_reader(self._inotify.descriptor, self._tell_soon)
+            self._loop.add_reader(self._inotify.descriptor, self._notify_soon)
 
     def close(self) -> None:
-        with self._turn:
+        with self._lock:
             if self._inotify is not None:
                 self._loop.remove_reader(self._inotify.descriptor)
                 self._inotify.close()
@@ -76,18 +76,20 @@ class Watches:
         try:
             yield
         finally:
-            with self._turn:
+            with self._lock:
                 self._listeners.discard(listener)
                 for watch, watched in list(self._watched.items()):
-                    for key in [key for key in watched.told if key[0] is listener]:
-                        del watched.told[key]
-                    if not watched.told:
+                    for key in [key for key in watched.reported if key[0] is listener]:
+                        del watched.reported[key]
+                    if not watched.reported:
                         self._remove(watch)
 
     def watch(self, directory: int, number: InodeId, listener: Listener) -> bool:
-        """Whether `listener` hears of whatever happens in a directory from now on. To be called before it is read.
-        `directory`: open. `number`: as in wire.Entries."""
-        with self._turn:
+        """Watch an open directory for `listener`, and return whether that succeeded. Call before reading it.
+
+        `number` is the directory's inode number, as in wire.Entries.
+        """
+        with self._lock:
             now_s = self._monotonic_s()
             while self._watched and self._watched[oldest := next(iter(self._watched))].until_s < now_s:
                 self._remove(oldest)
@@ -95,59 +97,59 @@ class Watches:
                 return False
             try:
                 watch = self._inotify.add(directory)
-            except OSError:  # the user has no more, or may not read it
+            except OSError:  # out of watches, or no read permission
                 return False
             watched = self._watched.setdefault(watch, _Watched())
             watched.until_s = now_s + _KEPT_S
-            watched.told[listener, number] = set()
+            watched.reported[listener, number] = set()
             self._watched.move_to_end(watch)
             return True
 
     def take(self, listener: Listener) -> list[Changed]:
-        """All that has happened up to now and is to be told."""
-        self._look()
+        """Return and clear all changes up to now for a listener."""
+        self._read_events()
         changed, listener.changed = listener.changed, {}
         if InodeId(0) in changed:
             return [Changed(InodeId(0))]
         return [Changed(number, None if names is None else list(names)) for number, names in changed.items()]
 
     def forget(self) -> None:
-        """What was listed may not be what is there now."""
-        with self._turn:
+        """Drop all watches and notify the listeners that any listing may be stale."""
+        with self._lock:
             self._forget()
-        self._tell()
+        self._notify()
 
-    def _tell_soon(self) -> None:
+    def _notify_soon(self) -> None:
         if self._inotify is not None:
             self._loop.remove_reader(self._inotify.descriptor)
-            self._loop.call_later(_TOGETHER_S, self._tell_now)
+            self._loop.call_later(_COALESCE_S, self._notify_now)
 
-    def _tell_now(self) -> None:
+    def _notify_now(self) -> None:
         if self._inotify is not None:
-            self._loop.add_reader(self._inotify.descriptor, self._tell_soon)
-            self._look()
-            self._tell()
+            self._loop.add_reader(self._inotify.descriptor, self._notify_soon)
+            self._read_events()
+            self._notify()
 
-    def _tell(self) -> None:
+    def _notify(self) -> None:
         for listener in self._listeners:
             if listener.changed:
-                listener.tell()
+                listener.notify()
 
-    def _look(self) -> None:
-        with self._turn:
+    def _read_events(self) -> None:
+        with self._lock:
             for watch, name, is_last in [] if self._inotify is None else self._inotify.read():
                 if watch == -1:
                     self._forget()
                 elif (watched := self._watched.get(watch)) is None:
                     pass
-                elif is_last:  # the directory is gone, or its disk
+                elif is_last:  # the directory was removed or unmounted
                     del self._watched[watch]
-                    for listener, number in watched.told:
+                    for listener, number in watched.reported:
                         listener.changed[number] = None
-                elif name:  # else it is the directory itself, of which the one above tells
-                    for (listener, number), told in watched.told.items():
-                        if name not in told:
-                            told.add(name)
+                elif name:  # an event on the directory itself is reported by its parent
+                    for (listener, number), reported in watched.reported.items():
+                        if name not in reported:
+                            reported.add(name)
                             listener.add(number, name)
 
     def _forget(self) -> None:

@@ -2,7 +2,7 @@
 
 | format | what it added | step |
 |---|---|---|
-| 1 | the first release | |
+| 1 | the initial format | |
 | 2 | request fingerprints, the hash chain of commits, block indexes | none: they are built where they are missing |
 | 3 | datanode keys | none: a datanode without a key enrols when it joins |
 | 4 | tokens, exports, immutable files | none: new keys only |
@@ -10,8 +10,8 @@
 | 6 | the write-ahead log (release 0.2.0) | none: an absent log is an empty one |
 | 7 | committed exclusive leases (release 0.3.0) | none: new keys only |
 
-The format number stands in the cluster record, in the header of each checkpoint and journal, and in a datanode's
-`identity.json`. Every release checks it in these places and refuses a newer one, so a number is raised even when no
+The format number is stored in the cluster record, in the header of each checkpoint and archived segment, and in
+a datanode's `identity.json`. Every release checks it there and refuses a newer one, so it is raised even when no
 data has to be converted.
 
 A step names keys by their bytes and imports no schema, so it keeps working when the schema changes. The namenode runs
@@ -36,7 +36,7 @@ def steps_from(format: int) -> list[Step]:
 
 
 def too_new(what: str, format: int) -> str:
-    """Return the one-line refusal of data that a newer release has written."""
+    """Return the error message for data that a newer release has written."""
     return (
         f"{what} has format {format}, and DFS {VERSION} reads formats up to {FORMAT_VERSION}: "
         "start the version that wrote it, or a newer one"

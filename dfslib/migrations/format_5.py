@@ -8,7 +8,7 @@ from dfslib.migrations.step import Keys, Step
 
 
 def _add_checksums(txn: Keys) -> None:
-    """The engine rewrites every value in the commit that adds this key, on each member of a group."""
+    """Add the key that makes the engine rewrite every value with a checksum, in this commit and on each namenode."""
     txn.put(b"#checksums", b"")
 
 

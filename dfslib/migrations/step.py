@@ -1,4 +1,4 @@
-"""What a migration step is."""
+"""The interface of a migration step."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ class Keys(Protocol):
 
 
 class Step(NamedTuple):
-    """Converts metadata to `format`. `growth`: the free space that it needs, as a multiple of the store's size."""
+    """Converts metadata to `format`. `growth` is the free space that it needs, as a multiple of the store's size."""
 
     format: int
     growth: float

@@ -123,7 +123,7 @@ def test_an_exporter_waits_to_be_let_in_and_is_kept_out(make_cluster: MakeCluste
     assert dfs.read_text("/x/file") == "file"
     dfs.revoke(node)
     wait_until(lambda: dfs.status().exports[0].state == "away", "it is heard no more")
-    with pytest.raises(OSError, match="away"):
+    with pytest.raises(OSError, match="offline"):
         dfs.read_text("/x/file")
     exporter.stop()
 
@@ -167,8 +167,8 @@ def test_an_exporter_that_is_stopped_is_not_taken_for_lost(make_cluster: MakeClu
     exporter.start()
     assert exporter.stop() == 0
     logged = cluster.namenode.log.read_text()
-    assert "exporter leaves" in logged
-    assert "exporter lost" not in logged
+    assert "exporter stopped" in logged
+    assert "exporter disconnected" not in logged
 
 
 def test_an_exporter_that_is_starting_does_not_say_that_a_file_is_missing(make_cluster: MakeCluster) -> None:

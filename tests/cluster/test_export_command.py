@@ -268,7 +268,7 @@ def test_who_is_refused_its_path_does_not_say_that_it_serves(cluster: Cluster, f
 
 
 def test_neither_the_whole_machine_nor_the_key_is_exported(cluster: Cluster, tmp_path: Path) -> None:
-    for folder, reason in (("/", "name a folder"), (tmp_path, "holds this exporter's key")):
+    for folder, reason in (("/", "choose a folder"), (tmp_path, "holds this exporter's key")):
         refused = run(cluster, "export", f"{folder}=/x", "--data-dir", str(tmp_path / "state"), cluster.url)
         assert (refused.returncode != 0, reason in refused.stderr) == (True, True), refused
 
@@ -288,4 +288,4 @@ def test_no_folder_is_exported_by_a_link_that_others_may_have_made(cluster: Clus
     (tmp_path / "shared" / "public").symlink_to("../secret")
     folders = f"{tmp_path}/shared=/s:rw", f"{tmp_path}/shared/public=/p"
     refused = run(cluster, "export", *folders, "--data-dir", str(tmp_path / "state"), cluster.url)
-    assert (refused.returncode != 0, "others may change" in refused.stderr) == (True, True), refused
+    assert (refused.returncode != 0, "inside a writable export" in refused.stderr) == (True, True), refused

@@ -323,7 +323,7 @@ def test_exports_that_cannot_be(cluster: Cluster, exporter: Exporter, dfs: HttpN
     for number, (path, reason) in enumerate(
         {
             "/machines/alice/photos": "exports a folder at this path",
-            "/machines/alice/photos/more": "cannot lie in another one",
+            "/machines/alice/photos/more": "inside another export",
             "/machines": "cannot export over existing files",
             "/files": "cannot export over existing files",
         }.items()

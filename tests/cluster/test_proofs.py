@@ -81,5 +81,5 @@ def test_a_copy_that_nobody_had_ordered_deleted_is_missed_and_made_again(make_cl
     (path,) = paths(server)
     assert call(server.url, "DELETE", f"/blocks/{path.name}", b"", **leaves(server)).status == 204
     wait_until(path.exists, "it is copied again")
-    assert f"block deleted, though not by order block={path.name}" in server.log.read_text()
+    assert f"block deleted by HTTP request block={path.name}" in server.log.read_text()
     assert "repair planned short=1" in cluster.namenode.log.read_text()

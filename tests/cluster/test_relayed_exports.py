@@ -95,7 +95,7 @@ def test_http_is_as_at_the_exporter(cluster: Cluster, exporter: Exporter) -> Non
         assert [(one.name, one.size) for one in archive] == [("a/long", len(LONG))]
     location = call(cluster.url, "GET", "/fs/nat/a/long").headers["location"]
     assert urljoin("https://proxy/dfs/fs/nat/a/long", location).startswith("https://proxy/dfs/exports/")
-    assert "not reached from outside" in exporter.log.read_text()
+    assert "the namenode cannot reach this exporter" in exporter.log.read_text()
 
 
 def test_clients_read_and_write(cluster: Cluster, dfs: HttpNameNode, exporter: Exporter) -> None:

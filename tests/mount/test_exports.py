@@ -186,7 +186,7 @@ def test_one_process_mounts_and_exports(cluster: Cluster, mount: Mount, make_mou
         assert refused.returncode == 2, refused
         assert "cannot export a directory" in refused.stderr
     refused = attempt(["./dfs.py", "export", f"{mount.path}/machines=/loop", cluster.url], ROOT)
-    assert "lies in a mount of DFS" in refused.stderr
+    assert "inside a DFS mount" in refused.stderr
     made.stop()
     wait_until(lambda: attempt(f"cat {mount.path}/machines/bob/f").returncode, "it is away")
 

@@ -1,1 +1,1 @@
-"""Blocks on a disk: format, checksums, atomic creation, quarantine, identity of the volume. No network."""
+"""On-disk storage of a datanode: blocks, metadata archive, standby log, quarantine and identity. No networking."""

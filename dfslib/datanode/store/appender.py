@@ -1,8 +1,8 @@
-"""Appending to a new file, past the page cache where it becomes long.
+"""Sequential writes to a new file, bypassing the page cache for large ones.
 
-A block of many megabytes is written with O_DIRECT from one aligned buffer: the kernel then neither finds
-pages for it nor copies it once more, which was two thirds of a datanode's CPU time in a large upload, and
-what others read stays cached. Short blocks go through the page cache, where they are likely read next.
+Large blocks are written with O_DIRECT from one aligned buffer. This avoids page allocation and a copy in the kernel,
+two thirds of a datanode's CPU time in a large upload, and does not evict cached data. Small blocks go through the page
+cache because they are likely to be read soon.
 """
 
 from __future__ import annotations
@@ -21,17 +21,17 @@ Bytes = bytes | bytearray | memoryview
 
 _DIRECT_FROM_BYTES: Final = 4 << 20
 _WRITEBACK_BYTES: Final = 8 << 20
-"""The disk starts on every 8 MiB while the next arrive, so that the final fsync has little left to wait for."""
+"""Writeback is started at this interval, so that the final fsync has little left to write."""
 _SYNC_FILE_RANGE_WRITE: Final = 2
 _IOV_MAX: Final = 512
-"""Pieces in one writev; the kernel takes 1,024."""
+"""Buffers per writev call; the kernel's limit is 1,024."""
 
 
 class Appender:
-    """Data in order to the end of a new file. Not for several threads at once. Raises OSError."""
+    """Appends data to a new file. Not thread-safe. Methods raise OSError."""
 
     def __init__(self, fd: int, announced_bytes: int) -> None:
-        """`announced_bytes`: how long the data becomes, or 0 where that is not known."""
+        """`announced_bytes` is the expected total size, or 0 if unknown."""
         self._fd = fd
         self.size = 0
         """Bytes appended."""
@@ -52,7 +52,7 @@ class Appender:
                 return
 
     def finish(self) -> None:
-        """Write what the buffer still holds: no multiple of the disk's blocks, so through the page cache."""
+        """Turn off O_DIRECT and write the rest of the buffer, which is not aligned, through the page cache."""
         if self._buffer is not None:
             rest, self._buffer = self._buffer[: self._pending], None
             self.size -= self._pending
@@ -60,7 +60,7 @@ class Appender:
             self._append_cached([rest])
 
     def _append_direct(self, view: memoryview) -> bool:
-        """False where the file system turns out not to take direct writes: all of `view` is cached then."""
+        """Append with direct I/O. If the file system rejects that, use the page cache instead and return False."""
         while len(view) and self._buffer is not None:
             part = view[: HUGE_PAGE_BYTES - self._pending]
             self._buffer[self._pending : self._pending + len(part)] = part
@@ -82,7 +82,7 @@ class Appender:
                 raise
             self.finish()
             return
-        if written != HUGE_PAGE_BYTES:  # a direct write is cut short by nothing but the disk's end
+        if written != HUGE_PAGE_BYTES:  # a direct write is short only when the disk is full
             raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
         self._pending = 0
 
@@ -98,7 +98,7 @@ class Appender:
 
 
 def _direct_buffer(fd: int) -> mmap.mmap | None:
-    """A page-aligned buffer, with the file switched to direct writes; None where it does not take them."""
+    """Switch the file to O_DIRECT and return a page-aligned buffer, or None if that is not supported."""
     try:
         fcntl.fcntl(fd, fcntl.F_SETFL, fcntl.fcntl(fd, fcntl.F_GETFL) | os.O_DIRECT)
     except OSError:
@@ -119,7 +119,9 @@ _sync_file_range: Final = _find_sync_file_range()
 
 
 def start_writeback(fd: int, offset: int, length: int) -> None:
-    """Tell the disk to begin (sync_file_range(2)); `length` 0 is up to the end. A hint, where it exists:
-    what fails here fails again in the fsync that counts."""
+    """Start writeback with sync_file_range(2), if available. A `length` of 0 means to the end of the file.
+
+    This is only a hint. Errors are ignored because the later fsync reports them.
+    """
     if _sync_file_range is not None:
         _sync_file_range(fd, offset, length, _SYNC_FILE_RANGE_WRITE)

@@ -1,4 +1,4 @@
-"""Checking a block's file against the disk itself: past the page cache, piece by piece, footer and all."""
+"""Verification of a whole block file, including its footer, as it is on disk and not in the page cache."""
 
 from __future__ import annotations
 
@@ -15,20 +15,20 @@ from dfslib.transfer.block_file import BadBlock, Footer, check_slices, decode_fo
 from dfslib.transfer.open_block import MEDIA_ERRNOS
 
 PIECE_BYTES: Final = 1 << 20
-"""Checked at a time; a multiple of the slices that have checksums."""
+"""Bytes verified per step; a multiple of the checksum slice size."""
 _ALIGN: Final = 4096
-"""What direct reads have to be multiples of."""
+"""Alignment required for direct reads."""
 
 
 def new_buffer() -> mmap.mmap:
-    """Scratch memory for one check at a time; its pages are aligned, as direct reads need it."""
+    """Allocate a page-aligned buffer for direct reads. Only one check may use it at a time."""
     return mmap.mmap(-1, PIECE_BYTES + 2 * _ALIGN)
 
 
 class BlockCheck:
-    """One file on its way through the checksums. What is cached of it stays so, what is not does not become so.
+    """Incremental verification of one block file. Direct reads leave the page cache unchanged.
 
-    Methods raise BadBlock where the file is not the block, and InputOutput where the process cannot read it.
+    Methods raise BadBlock if the file is corrupt, and InputOutput if it cannot be read for another reason.
     """
 
     def __init__(self, block: BlockId, path: Path, buffer: mmap.mmap) -> None:
@@ -47,7 +47,7 @@ class BlockCheck:
             raise
 
     def next(self) -> int:
-        """Check a piece; how many bytes it had, 0 when all are checked."""
+        """Verify the next chunk and return its size, or 0 when the whole block is verified."""
         count = min(PIECE_BYTES, self._footer.size - self._position)
         if count:
             check_slices(self._footer, self._position, self._read(self._position, count))
@@ -55,7 +55,7 @@ class BlockCheck:
         return count
 
     def inode(self) -> int:
-        """The file's own number, to tell it from another one that took its name meanwhile."""
+        """Return the inode number, which distinguishes this file from one that has replaced it."""
         return os.fstat(self._fd).st_ino
 
     def close(self) -> None:
@@ -72,14 +72,14 @@ class BlockCheck:
                 raise BadBlock(f"the disk cannot open it: {error.strerror}") from error
             if error.errno != errno.EINVAL:
                 raise
-        self._direct = False  # a file system in memory
+        self._direct = False  # no O_DIRECT support, as on tmpfs
         return os.open(path, os.O_RDONLY | os.O_CLOEXEC)
 
     def _read_footer(self) -> Footer:
         wanted = likely_ending(self._file_bytes)
         while True:
             if wanted > PIECE_BYTES:
-                raise BadBlock("the footer is longer than any")
+                raise BadBlock("the footer is larger than the maximum")
             ending = self._read(self._file_bytes - wanted, wanted)
             found = decode_footer(self.block, bytes(ending), self._file_bytes)
             if isinstance(found, Footer):
@@ -87,7 +87,7 @@ class BlockCheck:
             wanted = found
 
     def _read(self, position: int, count: int) -> memoryview:
-        """At most PIECE_BYTES; valid until the next call."""
+        """Read `count` bytes, at most PIECE_BYTES. The result is valid until the next call."""
         skip = position % _ALIGN
         end = -(-(skip + count) // _ALIGN) * _ALIGN
         done = 0
@@ -109,6 +109,6 @@ class BlockCheck:
                     raise BadBlock(f"the disk cannot read it at {position}: {error.strerror}") from error
                 if error.errno != errno.EINVAL or not self._direct:
                     raise InputOutput(f"block {format_block(self.block)} cannot be read: {error}") from error
-                # The disk wants another alignment, or the file system takes no direct reads after all.
+                # The disk needs another alignment, or the file system rejects direct reads: use buffered reads.
                 self._direct = False
                 fcntl.fcntl(self._fd, fcntl.F_SETFL, fcntl.fcntl(self._fd, fcntl.F_GETFL) & ~os.O_DIRECT)

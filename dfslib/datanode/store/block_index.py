@@ -1,7 +1,7 @@
-"""Which blocks a volume is to have, in memory: so that one that has vanished is missed.
+"""In-memory index of the blocks that a volume should have, so that a vanished file is detected as a loss.
 
-Twelve bytes a block, in an array for each directory: ten million blocks are no burden, and an insertion moves
-some kilobytes. Not for several threads at once: its owner has a lock.
+Each directory has its own sorted arrays, at 12 bytes per block. With ten million blocks an insertion moves only
+kilobytes. Not thread-safe: the owner locks it.
 """
 
 from __future__ import annotations
@@ -15,10 +15,11 @@ from dfslib.model import BlockId
 
 DIRECTORIES: Final = 256
 _DIRECTORY_SHIFT: Final = 30
-"""Ids are milliseconds << 20 (runtime.ids), so bits 30-37 name the second: blocks written together share a
-directory, and so one fsync of it."""
+"""IDs are milliseconds << 20 (runtime.ids), so bits 30-37 change about once a second. Blocks written together therefore
+share a directory and its fsync.
+"""
 _SIZE_MAX: Final = (1 << 32) - 1
-"""A block's file is much smaller; a stranger's with a block's name may be anything."""
+"""Sizes are clamped to 32 bits. Real blocks are far smaller, but a foreign file with a block's name may not be."""
 
 
 def directory_number(block: BlockId) -> int:
@@ -26,7 +27,7 @@ def directory_number(block: BlockId) -> int:
 
 
 class BlockIndex:
-    """Ids of blocks and the sizes of their files; `count` and `used_bytes` add them up."""
+    """Block IDs and their file sizes, with the totals `count` and `used_bytes`."""
 
     def __init__(self) -> None:
         self._ids: Final = [array("Q") for _ in range(DIRECTORIES)]
@@ -35,7 +36,7 @@ class BlockIndex:
         self.used_bytes = 0
 
     def fill(self, number: int, found: Iterable[tuple[BlockId, int]]) -> None:
-        """Enter all of one directory, which had nothing yet: blocks and the bytes of their files."""
+        """Load the (block, file size) pairs of directory `number`, which must be empty in the index."""
         ordered = sorted(found)
         self._ids[number] = array("Q", (block for block, _ in ordered))
         self._sizes[number] = array("I", (min(size, _SIZE_MAX) for _, size in ordered))
@@ -43,7 +44,7 @@ class BlockIndex:
         self.used_bytes += sum(self._sizes[number])
 
     def add(self, block: BlockId, size: int) -> bool:
-        """Enter a block with the bytes of its file. False where it is there already, with whatever size."""
+        """Add a block and its file size. Return False, changing nothing, if it is already indexed."""
         number = directory_number(block)
         ids = self._ids[number]
         at = bisect.bisect_left(ids, block)
@@ -56,7 +57,7 @@ class BlockIndex:
         return True
 
     def remove(self, block: BlockId) -> bool:
-        """False where it is not there."""
+        """Remove a block. Return False if it is not indexed."""
         number = directory_number(block)
         ids = self._ids[number]
         at = bisect.bisect_left(ids, block)
@@ -73,5 +74,5 @@ class BlockIndex:
         return at < len(ids) and ids[at] == block
 
     def in_directory(self, number: int) -> list[BlockId]:
-        """Sorted."""
+        """Return the indexed blocks of one directory, sorted."""
         return [BlockId(block) for block in self._ids[number]]

@@ -1,11 +1,11 @@
-"""The blocks of a volume: find, share, list, delete, quarantine, count and miss them.
+"""The blocks of a volume: open, list, count, delete and quarantine them, and detect missing ones.
 
-Making new ones is `block_writer`'s, the format of their files `block_file`'s. All methods block on the disk
-unless they say otherwise, and may be called from any thread.
+block_writer.py creates blocks and describes their files. Methods are thread-safe and block on disk I/O unless they say
+otherwise.
 
-Locks: `_names` is held while a name below blocks/ changes (rename, unlink), so that "is it there" and
-"put it there" are one step. `_tables` guards the dictionaries below, never during a system call that waits
-for the disk, so that the event loop may take it. `_names` is taken before `_tables`, never after.
+Locks: `_names` is held while an entry in blocks/ changes (rename, unlink), which makes check-then-create atomic.
+`_tables` guards the in-memory tables. It is never held during blocking I/O, so the event loop may take it. Always take
+`_names` before `_tables`.
 """
 
 from __future__ import annotations
@@ -38,14 +38,14 @@ from dfslib.transfer.open_block import OpenBlock
 log = logging.getLogger("dfs.store")
 
 _OPEN_MAX: Final = 256
-"""Blocks kept open for the next reader; below the usual limit of 1,024 file descriptors, with sockets."""
-_MISSED_MAX: Final = 10_000
-"""Blocks that were to be deleted and were not here. A mount that ends leaves some dozens which it never wrote."""
+"""Size of the open-file cache. Leaves enough of the usual 1,024 file descriptors for sockets."""
+_ABSENT_DELETIONS_MAX: Final = 10_000
+"""How many deletions of absent blocks are remembered. An exiting mount causes dozens, for blocks it never wrote."""
 
 
 @dataclass(frozen=True)
 class Usage:
-    """Bytes, and a number of blocks. `free` leaves out what is reserved."""
+    """Disk usage in bytes, and the number of blocks. `free` excludes the reserved space."""
 
     capacity: int
     used: int
@@ -54,29 +54,32 @@ class Usage:
 
 
 class Finding(enum.Enum):
-    """What turned out to be other than it should be."""
+    """A discrepancy between the expected and the actual state of a block."""
 
     BAD = "bad"
-    """A block's file does not hold what it should; it is in the quarantine."""
+    """The block is corrupt and was quarantined."""
     MISSING = "missing"
     """A block's file has vanished."""
     UNEXPECTED = "unexpected"
-    """A block has appeared that the namenode may not know of: its file was not written here, or it has come behind the
-    order to delete it. It may be a good one."""
+    """A possibly valid block appeared that the namenode may not know: its file was put here externally, or it arrived
+    after the order to delete it.
+    """
     UNSYNCED = "unsynced"
-    """The disk failed before a block was surely on it."""
+    """The disk failed before the block was durable."""
 
 
 class SetAside(NamedTuple):
-    """A block's file that was taken out of use: in the quarantine, or in its place if it could not be moved."""
+    """A block file taken out of service. `path` is in quarantine/, or the original path if the move failed."""
 
     block: BlockId
     path: Path
 
 
 class WriteIntent:
-    """A block that is being received or copied. `cancelled`: it was deleted meanwhile, or nobody waits for it any
-    more; then it must not appear."""
+    """A block write in progress.
+
+    `cancelled` is set if the block is deleted or the writer gives up. The block must then not be published.
+    """
 
     def __init__(self, block: BlockId) -> None:
         self.block = block
@@ -94,9 +97,9 @@ class BlockStore:
         *,
         on_finding: Callable[[BlockId, Finding], None] = lambda block, finding: None,
     ) -> None:
-        """Open the store of a volume: remove half-written blocks, count the whole ones.
+        """Open the store: delete temporary files and index the complete blocks.
 
-        `on_finding` is told what is found, once, from whichever thread found it.
+        `on_finding` is called once per finding, in the thread that made it.
         """
         self.wall_ns = wall_ns
         self.disk: Final = disk
@@ -111,17 +114,17 @@ class BlockStore:
         self._tables = executor.lock()
         self._open: OrderedDict[BlockId, OpenBlock] = OrderedDict()
         self._pins: Counter[BlockId] = Counter()
-        self._doomed: set[BlockId] = set()
-        self._missed: OrderedDict[BlockId, None] = OrderedDict()
-        """What deletions did not find, the oldest first: it may be on its way here."""
+        self._pending_deletes: set[BlockId] = set()
+        self._absent_deletions: OrderedDict[BlockId, None] = OrderedDict()
+        """Deleted blocks that were absent, oldest first. They may still be in flight to this datanode."""
         self._intents: dict[BlockId, set[WriteIntent]] = {}
         self._removals = 0
-        """Counts names taken away: a block opened while one was is not kept open, it may be that one."""
+        """Counts removals. A file opened concurrently with a removal is not cached, as it may be the removed one."""
         self._listings: list[Listing] = []
         self.unsynced: Final = Unsynced(executor)
         self._index = BlockIndex()
         for entry in self.tmp.iterdir():
-            entry.unlink()  # not renamed, so nobody was told that it is stored
+            entry.unlink()  # never published, so never acknowledged
         for directory in self._directories:
             directory.mkdir(exist_ok=True)
         disk.sync_directory(root / "blocks")
@@ -129,27 +132,27 @@ class BlockStore:
         for number in range(DIRECTORIES):
             self._index.fill(number, self._scan(number, with_sizes=True))
         self.set_aside: Final[deque[SetAside]] = deque()
-        """For `second_look`, which takes them out."""
+        """Newly quarantined files. `QuarantineRecheck` consumes this queue."""
         for path in sorted(self._quarantine.iterdir()):
-            with suppress(ValueError):  # a copy of metadata, or what a person has put there
+            with suppress(ValueError):  # a metadata archive file, or one put there by hand
                 self.set_aside.append(SetAside(parse_block(path.stem), path))
 
-    # Finding and sharing
+    # Opening
 
     def path(self, block: BlockId) -> Path:
         return self.directory(block) / format_block(block)
 
     def directory(self, block: BlockId) -> Path:
-        """Where the block's name stands."""
+        """Return the directory that holds the block's file."""
         return self._directories[directory_number(block)]
 
     def __contains__(self, block: BlockId) -> bool:
-        """Whether the block is here, as far as anyone has noticed. Never waits for the disk."""
+        """Return whether the block is in the in-memory index. Does not block."""
         with self._tables:
             return block in self._index
 
     def acquire(self, block: BlockId) -> OpenBlock:
-        """The block, open and pinned until `release`. Raises NotFound, or BadBlock after quarantining it."""
+        """Open a block and pin it until `release`. Raises NotFound, or BadBlock after quarantining it."""
         opened = self.acquire_if_open(block)
         if opened is not None:
             return opened
@@ -158,7 +161,7 @@ class BlockStore:
         try:
             opened = OpenBlock(block, path, self.disk)
         except FileNotFoundError:
-            self._miss(block)
+            self._report_if_missing(block)
             raise NotFound(f"block {format_block(block)} is not on this datanode") from None
         except BadBlock as error:
             self._to_quarantine(block, error, error.inode)
@@ -179,13 +182,13 @@ class BlockStore:
         return opened
 
     def acquire_if_open(self, block: BlockId) -> OpenBlock | None:
-        """As `acquire` where the block is open already, and its file as it was; never waits for the disk."""
+        """Like `acquire`, but without blocking: return None unless the block is already open and its file intact."""
         with self._tables:
             opened = self._open.get(block)
             if opened is None:
                 return None
             if not opened.is_whole():
-                self._forget(block)  # `acquire` is going to find out what has happened to it
+                self._forget(block)  # `acquire` will diagnose it
                 return None
             self._open.move_to_end(block)
             opened.references += 1
@@ -201,7 +204,7 @@ class BlockStore:
 
     @contextmanager
     def opened(self, block: BlockId) -> Iterator[OpenBlock]:
-        """`acquire` and `release`; a BadBlock raised inside quarantines the block."""
+        """Acquire a block and release it on exit. A BadBlock raised in the body quarantines the block."""
         opened = self.acquire(block)
         try:
             yield opened
@@ -213,8 +216,10 @@ class BlockStore:
 
     @contextmanager
     def pinned(self, blocks: set[BlockId]) -> Iterator[None]:
-        """Keep these from being deleted meanwhile, whether they are here or not. Does not wait for the disk
-        unless one of them was to be deleted."""
+        """Defer deletion of these blocks until exit, whether or not they are stored here.
+
+        Blocks on the disk only at exit, if a deferred deletion has to be carried out.
+        """
         with self._tables:
             self._pins.update(blocks)
         try:
@@ -230,49 +235,49 @@ class BlockStore:
                     self._pins[block] -= 1
                     continue
                 del self._pins[block]
-                if block in self._doomed:
+                if block in self._pending_deletes:
                     free.append(block)
         for block in free:
-            self._delete(block, only_doomed=True)
+            self._delete(block, only_pending=True)
 
     def _close_oldest(self) -> None:
-        """Under `_tables`."""
+        """Shrink the open-file cache to its limit. The caller holds `_tables`."""
         for block in list(self._open):
             if len(self._open) <= _OPEN_MAX:
                 break
             self._forget(block)
 
     def _forget(self, block: BlockId) -> None:
-        """Under `_tables`: do not give this open file to anyone else; close it when nobody has it."""
+        """Evict a block from the open-file cache; its last reader closes it. The caller holds `_tables`."""
         opened = self._open.pop(block, None)
         if opened is not None:
             opened.cached = False
             if not opened.references:
                 opened.close()
 
-    # Taking away
+    # Removing
 
     def delete(self, block: BlockId) -> bool:
-        """Delete a block, now or as soon as nobody is being served it. False where it is not here.
+        """Delete a block, deferring the deletion while it is pinned. Return False if it is not stored here.
 
-        Not synced: a name that comes back after a power cut is reported, and deleted again.
+        The deletion is not synced: a file that reappears after a power cut is reported and deleted again.
         """
-        return self._delete(block, only_doomed=False)
+        return self._delete(block, only_pending=False)
 
-    def _delete(self, block: BlockId, *, only_doomed: bool) -> bool:
-        """`only_doomed`: not where that was taken back meanwhile, or somebody is served it again."""
+    def _delete(self, block: BlockId, *, only_pending: bool) -> bool:
+        """With `only_pending`, do nothing if the deferred deletion was cancelled or the block is pinned again."""
         with self._names:
             path = self.path(block)
             with self._tables:
-                if only_doomed and (block not in self._doomed or self._pins[block]):
+                if only_pending and (block not in self._pending_deletes or self._pins[block]):
                     return False
                 for intent in self._intents.get(block, ()):
                     intent.cancelled = True
                 if self._pins[block] and path.exists():
-                    self._doomed.add(block)
+                    self._pending_deletes.add(block)
                     return True
-                self._pins.pop(block, None)  # Counter keeps a zero that was looked at
-                self._doomed.discard(block)
+                self._pins.pop(block, None)  # drop a zero count
+                self._pending_deletes.discard(block)
                 self._removals += 1
                 self._forget(block)
             try:
@@ -283,18 +288,18 @@ class BlockStore:
             with self._tables:
                 self._index.remove(block)
                 if not found:
-                    self._missed[block] = None
-                    if len(self._missed) > _MISSED_MAX:
-                        self._missed.popitem(last=False)
+                    self._absent_deletions[block] = None
+                    if len(self._absent_deletions) > _ABSENT_DELETIONS_MAX:
+                        self._absent_deletions.popitem(last=False)
             self.unsynced.gone(block)
             return found
 
     def quarantine(self, opened: OpenBlock | BlockCheck, error: BadBlock) -> None:
-        """Take an open block that turned out bad out of use; its file is kept for a person to look at."""
+        """Take an open block that failed verification out of service. Its file is kept for inspection."""
         self._to_quarantine(opened.block, error, opened.inode())
 
     def give_up(self, block: BlockId, error: DfsError) -> None:
-        """Take a block out of use that cannot be made durable; its file is kept, as long as the memory has it."""
+        """Quarantine a block that cannot be made durable. Its data may survive only in the page cache."""
         self._to_quarantine(block, error, None, Finding.UNSYNCED)
 
     def _to_quarantine(
@@ -309,16 +314,16 @@ class BlockStore:
                     self._forget(block)
                 try:
                     if inode is not None and path.stat().st_ino != inode:
-                        return  # a good copy has taken its place already
+                        return  # already replaced by a good replica
                     until_noted.enter_context(self.unsynced.losing(block))
                     path = path.rename(kept)
-                    # Else a power cut brings the bad block back, after its repair was thought unneeded.
+                    # Otherwise a power cut could restore the bad file, which would then count as a valid replica.
                     self.disk.sync_directory(self._quarantine)
                     self._sync_names(block)
                 except FileNotFoundError:
-                    return  # another reader has found it first
+                    return  # another reader quarantined it first
                 except OSError as failure:
-                    # It is not served all the same, and the namenode has to know.
+                    # Still stop serving it, and report the loss.
                     log.error(event("bad block cannot be moved", block=format_block(block), reason=failure))  # noqa: TRY400
                 with self._tables:
                     self._index.remove(block)
@@ -327,24 +332,24 @@ class BlockStore:
             self._on_finding(block, finding)
         self.set_aside.append(SetAside(block, path))
 
-    def _miss(self, block: BlockId) -> None:
-        """Note that a block's file is not there, if it should be."""
+    def _report_if_missing(self, block: BlockId) -> None:
+        """Report a block as missing if it is indexed but its file is gone."""
         with ExitStack() as until_noted:
-            with self._names:  # nobody is deleting or publishing it now
+            with self._names:  # excludes concurrent deletion and publication
                 if self.path(block).exists():
                     return
                 with self._tables:
                     if not self._index.remove(block):
                         return
-                    self._doomed.discard(block)
+                    self._pending_deletes.discard(block)
                     self._forget(block)
                 until_noted.enter_context(self.unsynced.losing(block))
                 self.unsynced.gone(block)
             log.error(event("block has vanished", block=format_block(block), path=self.path(block)))
             self._on_finding(block, Finding.MISSING)
 
-    def _take_up(self, block: BlockId) -> None:
-        """Note a file that is there, if nobody knows of it."""
+    def _adopt(self, block: BlockId) -> None:
+        """Index a block file that is not yet known, and report it as unexpected."""
         with self._names:
             try:
                 size = self.path(block).stat().st_size
@@ -357,7 +362,10 @@ class BlockStore:
         self._on_finding(block, Finding.UNEXPECTED)
 
     def compare(self, number: int) -> list[BlockId]:
-        """Look which blocks are in a directory, and note those that are missing or unexpected; sorted."""
+        """Compare directory `number` with the index, reporting missing and unexpected blocks.
+
+        Return the blocks found on disk, sorted.
+        """
         try:
             found = {block for block, _ in self._scan(number, with_sizes=False)}
         except FileNotFoundError:
@@ -367,19 +375,22 @@ class BlockStore:
             known = self._index.in_directory(number)
         for block in known:
             if block not in found:
-                self._miss(block)
+                self._report_if_missing(block)
         for block in found.difference(known):
-            self._take_up(block)
+            self._adopt(block)
         return sorted(found)
 
     @contextmanager
     def checking(self, block: BlockId, buffer: mmap.mmap) -> Iterator[BlockCheck]:
-        """The block's file for a check of all of it, opened anew. Raises NotFound; a BadBlock, from here or raised
-        inside, quarantines the block. A block that is deleted meanwhile can be checked to its end."""
+        """Open a block's file for full verification, bypassing the open-file cache.
+
+        Raises NotFound. A BadBlock raised here or in the body quarantines the block. A concurrent deletion does not
+        interrupt the check.
+        """
         try:
             check = BlockCheck(block, self.path(block), buffer)
         except FileNotFoundError:
-            self._miss(block)
+            self._report_if_missing(block)
             raise NotFound(f"block {format_block(block)} is not on this datanode") from None
         except BadBlock as error:
             self._to_quarantine(block, error, error.inode)
@@ -394,7 +405,7 @@ class BlockStore:
         finally:
             check.close()
 
-    # Making (called by block_writer)
+    # Creating (called by block_writer)
 
     def require_space(self, size: int) -> None:
         """Raise NoSpace unless `size` more bytes leave the reserve untouched."""
@@ -403,14 +414,14 @@ class BlockStore:
             raise NoSpace(f"the datanode has {max(0, free)} bytes left for blocks")
 
     def require_metadata_space(self, size: int) -> None:
-        """As `require_space`, but half of the reserve may be used: metadata must be protected on a full cluster too."""
+        """Like `require_space`, but allow half of the reserve, so a full cluster can still archive its metadata."""
         space = self.disk.space(self._root)
         if space.f_flag & os.ST_RDONLY or self._free(space) + self._reserved // 2 < max(1, size):
             raise NoSpace("the datanode has no space left for metadata")
 
     @contextmanager
     def writing(self, block: BlockId) -> Iterator[WriteIntent]:
-        """Let deletions know of a write from its very beginning. One that is left by an exception is cancelled."""
+        """Register a write for the duration of the body, so that a deletion can cancel it. So does an exception."""
         intent = WriteIntent(block)
         with self._tables:
             self._intents.setdefault(block, set()).add(intent)
@@ -428,10 +439,10 @@ class BlockStore:
     def publish(
         self, block: BlockId, temporary: Path, size: int, intent: WriteIntent | None = None, *, over_unsynced: bool
     ) -> int | None:
-        """Give a whole file its block's name; the number of that change, for `confirm`. None where the name is taken;
-        `over_unsynced`: unless by a file that is not known to be on disk. `size` is the file's.
+        """Rename a complete temporary file of `size` bytes into place. Return the change number for `confirm`.
 
-        Raises Unavailable where the intent was cancelled.
+        Return None if the block already exists. With `over_unsynced`, an existing file that is not known to be durable
+        is replaced instead. Raises Unavailable if the intent was cancelled.
         """
         with self._names:
             if intent is not None and intent.cancelled:
@@ -439,27 +450,29 @@ class BlockStore:
             path = self.path(block)
             if path.exists() and not (over_unsynced and not self.unsynced.is_synced(block)):
                 return None
-            if not path.parent.exists():  # deleted by hand; no reason to refuse what comes now
+            if not path.parent.exists():  # the directory was deleted by hand
                 self._make_directory(directory_number(block))
             temporary.rename(path)
             change = self._sync_of(block).changed()
             with self._tables:
-                if self._index.remove(block):  # whose file has vanished, or is another one now
+                if self._index.remove(block):  # its old file vanished or was just replaced
                     self._removals += 1
                     self._forget(block)
                 self._index.add(block, size)
                 for listing in self._listings:
                     listing.recent.add(block)
-                is_late = block in self._missed
-                self._missed.pop(block, None)
+                is_late = block in self._absent_deletions
+                self._absent_deletions.pop(block, None)
             self.unsynced.published(block)
         if is_late:
             self._on_finding(block, Finding.UNEXPECTED)
         return change
 
     def confirm(self, block: BlockId, inode: int, change: int, *, was_here: bool) -> None:
-        """Make the name durable of a file that is. Raises OSError where that fails; then the block is not here, but for
-        one that was here before, unsynced, and is still."""
+        """Sync the directory entry of a published block whose file is already synced.
+
+        On failure, raise OSError and remove the block, unless `was_here` says that it replaced an unsynced replica.
+        """
         try:
             with self.unsynced.syncing():
                 self._sync_of(block).sync(change)
@@ -470,32 +483,32 @@ class BlockStore:
         self.unsynced.confirmed(block)
 
     def _withdraw(self, block: BlockId, inode: int) -> None:
-        """Take back a file that was given its name for nothing: nobody has been told that the block is stored."""
+        """Remove a published but unacknowledged block whose directory sync failed."""
         path = self.path(block)
         with self._names:
             try:
                 if path.stat().st_ino != inode:
-                    return  # somebody else's, who is told what becomes of that
+                    return  # another writer replaced the file and is responsible for it
                 path.unlink()
                 self.unsynced.gone(block)
             except FileNotFoundError:
                 return
             except OSError as error:
-                # It stays among the unsynced: nobody is going to be told that it is stored.
+                # It stays in the unsynced set, so it is never acknowledged.
                 log.error(event("unsynced block cannot be removed", block=format_block(block), reason=error))  # noqa: TRY400
             with self._tables:
                 self._removals += 1
                 self._forget(block)
                 self._index.remove(block)
-        self._on_finding(block, Finding.UNSYNCED)  # a report may have told of it
+        self._on_finding(block, Finding.UNSYNCED)  # a block report may already have listed it
 
     def keep(self, block: BlockId) -> None:
-        """Take back a deletion that has not happened yet: the block was written again."""
+        """Cancel the deferred deletion of a block that is needed again."""
         with self._tables:
-            self._doomed.discard(block)
+            self._pending_deletes.discard(block)
 
     def recent(self, since_ns: int) -> list[BlockId]:
-        """Blocks whose files have changed since then (seconds since the epoch, in ns)."""
+        """Return the blocks whose files were modified at or after `since_ns` (Unix time in nanoseconds)."""
         found: list[BlockId] = []
         for number in range(DIRECTORIES):
             for block, _ in self._scan(number, with_sizes=False):
@@ -503,7 +516,7 @@ class BlockStore:
                     if self.path(block).stat().st_mtime_ns >= since_ns:
                         found.append(block)
                 except FileNotFoundError:
-                    continue  # deleted while we look
+                    continue  # deleted during the scan
         return found
 
     def sync_each(self, blocks: Iterable[BlockId]) -> None:
@@ -513,7 +526,7 @@ class BlockStore:
             try:
                 fd = os.open(self.path(block), os.O_RDONLY | os.O_CLOEXEC)
             except FileNotFoundError:
-                self._miss(block)
+                self._report_if_missing(block)
                 continue
             try:
                 self.disk.sync_file(fd)
@@ -527,7 +540,7 @@ class BlockStore:
         return self._directory_syncs[directory_number(block)]
 
     def _sync_names(self, block: BlockId) -> None:
-        """Make a change in the block's directory durable that has just been made."""
+        """Make the latest change to the block's directory durable."""
         names = self._sync_of(block)
         names.sync(names.changed())
 
@@ -539,18 +552,20 @@ class BlockStore:
     # Counting and listing
 
     def usage(self) -> Usage:
-        """Does not wait for the disk."""
+        """Return the current usage. Does not block."""
         space = self.disk.space(self._root)
         index = self._index
         return Usage(space.f_blocks * space.f_frsize, index.used_bytes, max(0, self._free(space)), index.count)
 
     def _free(self, space: os.statvfs_result) -> int:
-        """Nothing, where the volume has become read-only: file systems do that to themselves after errors."""
+        """Return the bytes available for blocks; 0 if the file system is read-only, as it may be after errors."""
         return 0 if space.f_flag & os.ST_RDONLY else space.f_bavail * space.f_frsize - self._reserved
 
     def start_listing(self) -> Listing:
-        """All blocks but those that are going to be deleted, sorted; those that come until `end_listing` are in its
-        later pages too."""
+        """Start a sorted listing of all blocks that are not awaiting deletion.
+
+        Blocks published before `end_listing` appear in its later pages too.
+        """
         listing = Listing()
         with self._tables:
             self._listings.append(listing)
@@ -559,7 +574,7 @@ class BlockStore:
             for number in range(DIRECTORIES):
                 found.extend(self.compare(number))
             with self._tables:
-                doomed = set(self._doomed)
+                doomed = set(self._pending_deletes)
             listing.found = array("Q", sorted(block for block in found if block not in doomed))
         except BaseException:
             self.end_listing(listing)
@@ -567,12 +582,12 @@ class BlockStore:
         return listing
 
     def end_listing(self, listing: Listing) -> None:
-        """Never waits for the disk."""
+        """Stop adding new blocks to a listing. Does not block."""
         with self._tables:
             self._listings.remove(listing)
 
     def close(self) -> None:
-        """Close what is kept open for readers."""
+        """Close the cached open files."""
         with self._tables:
             for block in list(self._open):
                 self._forget(block)
@@ -587,7 +602,7 @@ class BlockStore:
                     log.warning(event("not a block", path=entry.path, action="ignored"))
                     continue
                 except FileNotFoundError:
-                    continue  # deleted while we look
+                    continue  # deleted during the scan
                 if directory_number(block) != number:
                     log.warning(event("block in a wrong directory", path=entry.path, action="ignored"))
                     continue

@@ -1,13 +1,26 @@
-"""Making a block durable in one visible order, one at a time or many with few waits for the disk.
+"""Write blocks durably, singly or in batches that share their syncs.
 
-1. a temporary file in tmp/, data in order, then the footer     a crash: tmp/ is emptied at start
-2. fsync of the file                before the rename, else the name could appear before the data
-3. rename to blocks/XX/ID           atomic: the block is whole or absent
-4. fsync of blocks/XX               else the name may be gone after a power cut
-5. only now is anyone told that the block is stored
+A block is the immutable file blocks/XX/ID. ID is the block ID as `format_block` prints it, and XX is bits 30-37 of the
+ID in hex. transfer/block_file.py encodes its content:
 
-Where step 2 or 4 fails the file is removed: the same sync may succeed the next time, with nothing on disk. Who stores
-the same block meanwhile, or again, puts a file of its own in the place of one that is not known to be on disk.
+ offset 0        the data, at most BLOCK_SIZE bytes
+ offset `size`   msgpack `Footer`, with the running CRC32C of the data at each 4 KiB boundary
+ last 20 bytes   magic, format version (2), and the footer's length and CRC32C
+
+With running checksums, any range of pages is verified in one computation, from the sum before it to the sum at its end.
+Version 1, which has an independent checksum for each 64 KiB, is still read.
+
+A write takes these steps:
+
+ 1. Write data and footer to a file in tmp/, which is emptied at startup.
+ 2. Fsync the file, so that its name cannot reach the disk before its data.
+ 3. Rename it to blocks/XX/ID. The block is now complete or absent, never partial.
+ 4. Fsync blocks/XX, so that the name survives a power cut.
+ 5. Acknowledge the block.
+
+If step 2 or 4 fails, the file is removed. The sync is not retried, because the kernel reports a write error only once,
+and a retry could succeed with nothing on disk. A concurrent or later writer of the same block replaces any file that is
+not known to be durable.
 """
 
 from __future__ import annotations
@@ -29,14 +42,18 @@ from dfslib.transfer.open_block import OpenBlock
 
 _PIECE_BYTES: Final = 1 << 20
 _numbers = itertools.count()
-"""Two writers of the same block have different temporary files."""
+"""Gives concurrent writers of one block different temporary files."""
 
 
 @dataclass(frozen=True)
 class NewBlock:
-    """What a block is to become. `expected_crc32c`: refuse other data. `cached`: it is going to be read soon,
-    keep it in the page cache. `sync`: on disk before anyone is told; else it is with the store's next `sync`.
-    `intent`: as `BlockStore.writing` gave it."""
+    """Parameters of a block write.
+
+    - `expected_crc32c`: reject data with another checksum.
+    - `cached`: keep the data in the page cache, because it will be read soon.
+    - `sync`: make the block durable before acknowledging it, instead of at the next volume sync.
+    - `intent`: the handle from `BlockStore.writing`.
+    """
 
     block: BlockId
     origins: list[Origin] = field(default_factory=list)
@@ -48,7 +65,7 @@ class NewBlock:
 
 @dataclass(frozen=True)
 class Stored:
-    """What is there, durably unless that was not asked for. `created` is False where the block was there before."""
+    """A stored block, which is durable if `NewBlock.sync` was set. `created` is False if it already existed."""
 
     block: BlockId
     size: int
@@ -57,22 +74,22 @@ class Stored:
 
 
 class IncomingBlock:
-    """One block on its way to the disk. Calls may come from different threads; they take turns.
+    """Writes one block: call `write`, then `finish`. Any thread may call `abort` at any time.
 
-    `write` and then `finish`; or `abort`, at any time and from any thread. Raises NoSpace, InputOutput,
-    FileTooLarge, ChecksumMismatch or Exists, after which the temporary file is gone.
+    Calls from different threads are serialized. Methods raise NoSpace, InputOutput, FileTooLarge, ChecksumMismatch or
+    Exists, and remove the temporary file when they do.
     """
 
     def __init__(self, store: BlockStore, new: NewBlock, announced_bytes: int = 0) -> None:
         self._store = store
         self._new = new
         self._sums = Checksums()
-        self._turn = store.executor.lock()
+        self._lock = store.executor.lock()
         self.temporary: Final = store.tmp / f"{format_block(new.block)}.{next(_numbers)}"
         self._footer: Footer | None = None
         self._inode = 0
         self._change: int | None = None
-        """Of `publish`, where our file has the name."""
+        """The change number from `BlockStore.publish`, if this writer's file was renamed into place."""
         self._was_here = False
         self._failures = store.unsynced.failures
         self._fd = -1
@@ -83,12 +100,12 @@ class IncomingBlock:
 
     def write(self, pieces: Sequence[Bytes]) -> None:
         """Append data. Does nothing after `abort`."""
-        with self._turn, self._aborting():
+        with self._lock, self._aborting():
             if self._fd < 0:
                 return
             size = sum(len(piece) for piece in pieces)
             if self._sums.size + size > BLOCK_SIZE:
-                raise FileTooLarge(f"a block has at most {BLOCK_SIZE} bytes")
+                raise FileTooLarge(f"the block exceeds the maximum of {BLOCK_SIZE} bytes")
             self._store.require_space(size)
             for piece in pieces:
                 self._sums.update(piece)
@@ -96,22 +113,22 @@ class IncomingBlock:
 
     def finish(self) -> Stored:
         """Make the block durable under its name."""
-        with self._turn, self._aborting():
+        with self._lock, self._aborting():
             self.seal()
             self.sync()
             stored = self.publish()
             self.confirm()
         return stored
 
-    # The steps of `finish`, for those who take them for many blocks at once
+    # The steps of `finish`, which `write_batch` runs for many blocks at once
 
     def seal(self) -> None:
-        """Append the footer. Raises ChecksumMismatch where other data was announced."""
+        """Append the footer. Raises ChecksumMismatch if the data does not have the expected checksum."""
         expected = self._new.expected_crc32c
         if expected is not None and expected != self._sums.crc32c:
             raise ChecksumMismatch(
-                f"block {format_block(self._new.block)} was announced with CRC32C {expected:08x} "
-                f"and arrived with {self._sums.crc32c:08x}"
+                f"block {format_block(self._new.block)} was corrupted in transit: expected CRC32C {expected:08x}, "
+                f"received {self._sums.crc32c:08x}"
             )
         self._footer = self._sums.footer(self._new.block, self._new.origins, self._store.wall_ns())
         self._file.finish()
@@ -126,7 +143,7 @@ class IncomingBlock:
                 self._store.disk.sync_file(self._fd)
 
     def publish(self) -> Stored:
-        """Give the file its name. Raises Exists where another block of that name has other content."""
+        """Rename the file into place. Raises Exists if the block is already stored with different content."""
         assert self._footer is not None
         block, size = self._new.block, self._file.size
         self._inode = os.fstat(self._fd).st_ino
@@ -139,19 +156,19 @@ class IncomingBlock:
                 self.temporary.unlink()
                 break
         if change is not None and not self._new.sync and self._store.unsynced.failures != self._failures:
-            self._store.unsynced.doubt([block])  # the sync that has failed may have failed for these bytes
+            self._store.unsynced.doubt([block])  # a sync failed during the write, possibly for this data
         self._change, self._was_here = change, same
         self._close()
         return Stored(block, self._footer.size, self._footer.crc32c, created=not same)
 
     def confirm(self) -> None:
-        """Make the name durable, if the block is to be and was not before; else it is not here."""
+        """Sync the directory entry if the write must be durable and made a new one. See `BlockStore.confirm`."""
         if self._new.sync and self._change is not None:
             self._store.confirm(self._new.block, self._inode, self._change, was_here=self._was_here)
 
     def abort(self) -> None:
-        """Forget the block; does nothing once it has its name."""
-        with self._turn:
+        """Discard the temporary file. Does nothing once the block is published."""
+        with self._lock:
             self._abort()
 
     def _abort(self) -> None:
@@ -174,10 +191,10 @@ class IncomingBlock:
             raise
 
     def _is_stored(self) -> bool:
-        """Whether the block with our name has our content; False where it was bad and is gone now.
+        """Return True if the existing block has the same content, or False if it is gone or was just quarantined.
 
-        Raises Exists where it is a good block with other content. Its data is read: what is about to be
-        acknowledged must be there, and a repair may be the reason for writing it again.
+        Raises Exists if it is valid but has different content. Its data is verified, because it is about to be
+        acknowledged and this write may be a repair.
         """
         footer = self._footer
         assert footer is not None
@@ -190,14 +207,16 @@ class IncomingBlock:
             return False
         except BadBlock as error:
             if self._store.path(footer.block).exists():
-                raise InputOutput(f"a bad file is in the way, and cannot be moved: {error}") from error
+                raise InputOutput(
+                    f"cannot store the block: its corrupt file cannot be moved to quarantine: {error}"
+                ) from error
             return False
         self._store.keep(footer.block)
         return True
 
 
 def write_anew(store: BlockStore, opened: OpenBlock, intent: WriteIntent) -> None:
-    """Store a block durably, with what an open file of it holds. Raises BadBlock, and as `IncomingBlock`."""
+    """Copy an open block to a new file and store that durably. Raises BadBlock and the errors of `IncomingBlock`."""
     footer = opened.footer
     writer = IncomingBlock(store, NewBlock(opened.block, footer.origins, footer.crc32c, intent=intent), footer.size)
     try:
@@ -209,11 +228,11 @@ def write_anew(store: BlockStore, opened: OpenBlock, intent: WriteIntent) -> Non
 
 
 def write_batch(store: BlockStore, batch: Sequence[tuple[NewBlock, Bytes]]) -> list[Stored | DfsError]:
-    """Store small blocks together, each as `IncomingBlock` does; one that fails fails alone, but for a disk that fails
-    to sync: that fails all of them.
+    """Store several small blocks together and return the result or error of each.
 
-    The disk is told of all files before the first is waited for, and each directory is synced once: in
-    batches of 16 a file costs a quarter of the CPU time and half of the waiting that it costs alone.
+    Blocks fail individually, except that a failed file sync fails the whole batch. Writeback starts for all files
+    before the first fsync, and each directory is synced once. In batches of 16, this takes a quarter of the CPU time
+    and half the waiting per block.
     """
     results: dict[int, Stored | DfsError] = {}
     writers: dict[int, IncomingBlock] = {}
@@ -239,7 +258,7 @@ def write_batch(store: BlockStore, batch: Sequence[tuple[NewBlock, Bytes]]) -> l
             results[index] = error
     each(IncomingBlock.seal)
     if len(writers) > 1:
-        each(IncomingBlock.start_sync)  # for those without `sync`, too: there is less to wait for later
+        each(IncomingBlock.start_sync)  # also without `sync`: it shortens the later volume sync
     try:
         with disk_errors():
             for writer in writers.values():
@@ -250,5 +269,5 @@ def write_batch(store: BlockStore, batch: Sequence[tuple[NewBlock, Bytes]]) -> l
             results[index] = error
         writers.clear()
     each(IncomingBlock.publish)
-    each(IncomingBlock.confirm)  # the first one in a directory for all of them
+    each(IncomingBlock.confirm)  # the first sync of a directory covers the others in it
     return [results[index] for index in range(len(batch))]

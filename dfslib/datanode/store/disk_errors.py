@@ -1,4 +1,4 @@
-"""What a disk answers to a writer, as errors of DFS."""
+"""Translation of disk errors to DFS errors."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from dfslib.runtime.disk import NO_SPACE
 
 @contextlib.contextmanager
 def disk_errors() -> Iterator[None]:
-    """Raises NoSpace or InputOutput for an OSError of the body."""
+    """Convert an OSError raised in the body to NoSpace or InputOutput."""
     try:
         yield
     except OSError as error:

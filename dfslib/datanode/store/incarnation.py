@@ -1,10 +1,9 @@
-"""Which of a volume's processes this is, so that two copies of one volume are told apart.
+"""Incarnations: a random name for each process that uses a volume, to distinguish clones of the volume.
 
-    incarnation.json    {starts, names}: how many processes have joined with this volume, and how each of them was
-                        called, the latest one last
+ incarnation.json    {starts, names, place, local}: the number of starts and their names, newest last
 
-A file of its own: a release that knows nothing of it leaves it as it is. A copy of the volume has the same file up to
-when it was made; from then on each of the two has names that the other one has not.
+A clone shares the history up to the moment of copying. After that each side gains names that the other lacks. The
+history has a separate file so that older releases leave it intact.
 """
 
 from __future__ import annotations
@@ -24,21 +23,24 @@ log = logging.getLogger("dfs.volume")
 
 _FILE: Final = "incarnation.json"
 _NAMES_MAX: Final = 100
-"""Starts that a namenode's metadata may be behind, as after it was restored from an older copy."""
+"""History length: how many starts the namenode's metadata may lag behind, for example after a restore."""
 
 
 class _Starts(msgspec.Struct, frozen=True):
     starts: Annotated[int, msgspec.Meta(ge=0)] = 0
     names: list[str] = []
     place: str = ""
-    """The very folder in which the latest one ran: its machine's boot, its device and its inode."""
+    """The directory in which the latest process ran: boot ID, device and inode."""
     local: Annotated[int, msgspec.Meta(ge=0)] = 0
     """How many of the last `names` ran there."""
 
 
 class Incarnation(NamedTuple):
-    """A process: `starts` is its number among those of the volume, `ancestors` are those before it. `name` is empty
-    where the volume cannot remember it. The last `ended` ancestors have surely ended: they held the same lock."""
+    """One process in a volume's history.
+
+    `starts` is its sequence number and `ancestors` names its predecessors. The last `ended` of them have certainly
+    exited, because they held the same lock. `name` is empty if it could not be recorded on the volume.
+    """
 
     name: str
     starts: int
@@ -50,9 +52,9 @@ NONE: Final = Incarnation("", 0, [])
 
 
 def begin(root: Path, chance: Random, disk: Disk, place: str = "") -> Incarnation:
-    """A new incarnation, durable on the volume. To be called once a process, before anyone is told of it.
+    """Create an incarnation and record it durably. Call once per process, before joining the namenode.
 
-    One that could be forgotten would make the next start a stranger. So a volume that takes no writes gives none.
+    Return NONE if the volume is not writable: an unrecorded incarnation would make the next start look like a clone.
     """
     before = _read(root / _FILE)
     name = chance.randbytes(16).hex()
@@ -61,7 +63,7 @@ def begin(root: Path, chance: Random, disk: Disk, place: str = "") -> Incarnatio
     try:
         disk.replace_file(root / _FILE, msgspec.json.encode(now) + b"\n")
     except OSError as error:
-        log.warning(event("start cannot be noted", root=root, reason=error, action="joining without an incarnation"))
+        log.warning(event("cannot record this start", root=root, reason=error, action="joining without an incarnation"))
         return NONE
     return Incarnation(name, now.starts, now.names[:-1], ended)
 
@@ -72,6 +74,6 @@ def _read(path: Path) -> _Starts:
     except FileNotFoundError:
         return _Starts()
     except (*UNDECODABLE, OSError) as error:
-        # The blocks are as good as ever. The namenode takes this for an older copy of the volume.
-        log.warning(event("starts of the volume cannot be read", path=path, reason=error, action="counted anew"))
+        # The blocks are unaffected. The namenode treats this as an older copy of the volume.
+        log.warning(event("the start history cannot be read", path=path, reason=error, action="starting a new one"))
         return _Starts()

@@ -1,7 +1,7 @@
-"""The keys that a datanode was given, on its volume (security/key_file.py).
+"""Persistent storage of the keys that the namenode has issued to this datanode (format: security/key_file.py).
 
-A namenode that has lost its root key gives new ones; one that comes back with an older root is spoken to with the key
-that came from there. A file of its own: a release that knows nothing of it leaves it as it is.
+A namenode that lost its root key issues new keys. Earlier keys are kept in case a namenode returns with an older root.
+The keys have a separate file so that older releases leave them intact.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ _KEYS_MAX: Final = 8
 
 
 class KeyRing:
-    """For one thread at a time."""
+    """The datanode's keys, at most one per root key. Not thread-safe."""
 
     def __init__(self, root: Path, disk: Disk) -> None:
         """`root` is the volume's folder. Raises OSError."""
@@ -30,7 +30,7 @@ class KeyRing:
 
     @property
     def keys(self) -> list[Key]:
-        """The latest last."""
+        """The stored keys, newest last."""
         return self._file.keys
 
     @property
@@ -38,16 +38,16 @@ class KeyRing:
         return self._file.has_met_secret
 
     def of(self, root: str) -> Key | None:
-        """The one that comes from this root key."""
+        """Return the key derived from the root key with this name, or None."""
         return next((key for key in self.keys if key.root == root), None)
 
     def add(self, key: Key) -> None:
-        """Durable when it returns: the namenode refuses whoever has lost a key that it has seen. Raises OSError."""
+        """Store a key durably: once it is used, the namenode rejects a datanode that has lost it. Raises OSError."""
         keys = [*(one for one in self.keys if one.root != key.root), key][-_KEYS_MAX:]
         self._write(KeyFile(keys, self.has_met_secret))
 
     def note_secret(self) -> None:
-        """A namenode has shown that it has the datanode's secret. Raises OSError."""
+        """Durably record that a namenode has proved that it has the cluster secret. Raises OSError."""
         self._write(KeyFile(self.keys, has_met_secret=True))
 
     def _write(self, file: KeyFile) -> None:
@@ -61,6 +61,6 @@ def _read(path: Path) -> KeyFile:
     except FileNotFoundError:
         return KeyFile()
     except ValueError as error:
-        # The namenode says what is to be done, if it does not take this for the datanode any more.
-        log.warning(event("keys of the volume cannot be read", path=path, reason=error))
+        # If the namenode then rejects this datanode, its error explains what to do.
+        log.warning(event("the volume's key file cannot be read", path=path, reason=error))
         return KeyFile()

@@ -1,4 +1,4 @@
-"""The blocks of a volume page by page, while blocks come and go."""
+"""A paged listing of a volume's blocks that tolerates concurrent changes."""
 
 from __future__ import annotations
 
@@ -7,15 +7,17 @@ from array import array
 
 
 class Listing:
-    """Pages of block ids. `found` is 8 bytes a block, so ten million are no burden; `recent` are those that
-    came since."""
+    """Pages of block IDs.
+
+    `found` is the sorted snapshot, at 8 bytes per block. `recent` holds the blocks published since.
+    """
 
     def __init__(self) -> None:
         self.found: array[int] = array("Q")
         self.recent: set[int] = set()
 
     def page(self, after: int, limit: int) -> tuple[list[int], bool]:
-        """The next `limit` ids above `after` (and newer ones among them), and whether these are the last."""
+        """Return the next `limit` IDs above `after`, plus recent ones in that range, and whether the listing ends."""
         first = bisect.bisect_right(self.found, after)
         ids = self.found[first : first + limit].tolist()
         last = first + limit >= len(self.found)

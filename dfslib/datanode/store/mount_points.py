@@ -1,7 +1,7 @@
-"""Keeps a new volume off the bare mount point of a disk that is not mounted.
+"""Prevent creating a volume on the bare mount point of an unmounted disk.
 
-Such a folder looks like a new, empty disk, and the volume that could tell the difference is away. So the evidence comes
-from elsewhere: /etc/fstab, and a note in the user's state folder for each mount point that has held a volume.
+Such a directory looks like a new, empty disk. The evidence that it is not comes from /etc/fstab, and from a marker file
+in the user's state directory for each mount point that has held a volume.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ _ESCAPE: Final = re.compile(rb"\\([0-3][0-7]{2})")
 
 
 class MountPoints:
-    """`state` is the folder for the notes, or None if the user has none."""
+    """Detects unmounted disks. `state` is the directory for marker files, or None if the user has none."""
 
     def __init__(self, state: Path | None, fstab: Path = _FSTAB, mountinfo: Path = _MOUNTINFO) -> None:
         self._state = state
@@ -50,7 +50,7 @@ class MountPoints:
             )
 
     def remember(self, root: Path, disk: Disk) -> None:
-        """Note the mount point of the volume at `root`."""
+        """Record the mount point of the volume at `root`."""
         for point in self._up_to_mount(root)[-1:]:
             note = self._note(point)
             if note is None or point == point.parent or os.path.lexists(note):
@@ -59,7 +59,7 @@ class MountPoints:
                 note.parent.mkdir(parents=True, exist_ok=True)
                 disk.replace_file(note, os.fsencode(point) + b"\n")
             except OSError as error:  # normal in a container, where the folder is always a mount point
-                log.debug(event("cannot note the mount point", path=point, reason=error))
+                log.debug(event("cannot record the mount point", path=point, reason=error))
 
     def _up_to_mount(self, root: Path) -> list[Path]:
         """Return `root` and its parents up to the first mount point, or nothing if mounts are unknown."""

@@ -1,8 +1,8 @@
-"""Files that have a block's bytes and nothing else, for mounts whose kernel reads them itself.
+"""Temporary files with the data of blocks and nothing else, which a mount's kernel reads by FUSE passthrough.
 
-A block's own file has its checksums behind the data, and the kernel would read on there; and a large file has several
-blocks. A finished copy has no name: it is gone when nobody has it open any more. Where the file
-system can (XFS, Btrfs), it takes no room.
+Block files cannot be used directly: the kernel would read on into the footer, and a large file spans several blocks. A
+finished copy is unlinked, so it disappears on its last close. On XFS and Btrfs it shares extents with the blocks and
+takes no space.
 """
 
 from __future__ import annotations
@@ -27,30 +27,33 @@ _FREE_BYTES: Final = 4 << 30
 
 
 def bytes_left_to_blocks(capacity: int) -> int:
-    """No copy is made that leaves less free on a disk of so many bytes."""
+    """Return how much of a disk of `capacity` bytes must stay free after making a plain copy."""
     return min(capacity // _FREE_PART, _FREE_BYTES)
 
 
 def plain_copy(blocks: Sequence[WholeBlock], store: BlockStore, is_wanted: Callable[[], bool]) -> int:
-    """A descriptor of a file that has the bytes of these blocks, one behind the other, for reading. It is on the disk,
-    and checked there. Waits for the disk; `is_wanted` is asked at each block. Raises NotFound, NoSpace, InvalidArgument
-    where a block has another size, InputOutput, OSError where there can be no such file, BadBlock where a block is bad,
-    and Unavailable where it is not wanted any more."""
+    """Concatenate the data of `blocks` into a synced, verified file and return a read-only descriptor for it.
+
+    Blocks on disk I/O. `is_wanted` is polled before each block, and Unavailable is raised if it returns False. Also
+    raises NotFound, NoSpace, InputOutput, BadBlock, InvalidArgument if a block has an unexpected size, and OSError if
+    the file cannot be created.
+    """
     usage = store.usage()
     if usage.free - sum(block.size for block in blocks) < bytes_left_to_blocks(usage.capacity):
-        raise NoSpace("the disk is too full for copies of blocks")
-    # It has a name until it is sealed: ext4 takes what it seals off its list of files to be freed after a power cut.
+        raise NoSpace("not enough free space for a passthrough copy of the file")
+    # Unlink only after enabling fs-verity: ext4 removes a sealed file from its orphan list, so a power cut would leak
+    # it.
     path = store.tmp / f"plain-{format_block(blocks[0].block)}"
     copy = os.open(path, os.O_CREAT | os.O_EXCL | os.O_RDWR | os.O_CLOEXEC, 0o600)
     try:
         try:
             _each(blocks, store, is_wanted, partial(_fill, copy))
-            store.disk.sync_file(copy)  # else it could become zeros when the memory is wanted, and nobody would be told
+            store.disk.sync_file(copy)  # otherwise a failed writeback could silently turn evicted pages into zeros
             _each(blocks, store, is_wanted, partial(_check, copy))
         finally:
             os.close(copy)
         with path.open("rb", buffering=0) as kept:
-            seal(kept.fileno())  # which takes the right to write it, unless this is root
+            seal(kept.fileno())  # needs write permission, except for root, so it precedes the chmod
             path.chmod(0o400)
             return os.dup(kept.fileno())
     finally:
@@ -63,18 +66,18 @@ def _each(
     is_wanted: Callable[[], bool],
     step: Callable[[OpenBlock, int], None],
 ) -> None:
-    """`step` is given each block, and where it begins in the copy."""
+    """Call `step` with each opened block and its offset in the copy."""
     position = 0
     for block in blocks:
         if not is_wanted():
-            raise Unavailable("nobody waits for the copy any more")
+            raise Unavailable("passthrough copy cancelled: the mount has disconnected")
         with store.opened(block.block) as opened:
             if opened.size != block.size:
                 raise InvalidArgument(f"block {format_block(block.block)} has {opened.size} bytes, not {block.size}")
             try:
                 step(opened, position)
             except (BadBlock, OSError) as error:
-                opened.check(0, opened.size)  # raises BadBlock where it is the block's fault
+                opened.check(0, opened.size)  # raises BadBlock if the source is corrupt
                 raise InputOutput(f"block {format_block(block.block)} cannot be copied: {error}") from error
         position += block.size
 
@@ -86,14 +89,14 @@ def _fill(copy: int, opened: OpenBlock, start: int) -> None:
         if not count:
             raise BadBlock(f"the file ends at {position}")
         position += count
-    start_writeback(copy, start, opened.size)  # so that the sync of all of it, for which a stop waits, is short
+    start_writeback(copy, start, opened.size)  # shortens the final fsync, which delays shutdown
 
 
 def _check(copy: int, opened: OpenBlock, start: int) -> None:
-    """What was copied is what is read from now on, without another look at checksums."""
+    """Verify one block's data in the copy. Later reads of the copy are not checked against these checksums."""
     buffer = memoryview(bytearray(CHECK_BYTES))
     for position in range(0, opened.size, CHECK_BYTES):
         view = buffer[: min(CHECK_BYTES, opened.size - position)]
         if os.preadv(copy, [view], start + position) != len(view):
-            raise InputOutput(f"a copy of block {format_block(opened.block)} is cut off")
+            raise InputOutput(f"the passthrough copy of block {format_block(opened.block)} is truncated")
         check_slices(opened.footer, position, view)

@@ -1,12 +1,14 @@
-"""Which blocks of a volume are not known to be on disk, and what a sync that fails means for them. Knows no files.
+"""Tracks which blocks are not known to be durable. Does no I/O.
 
-published --its file and its name synced, or a sync of the whole volume--> synced
-    | any sync on the volume fails: doubtful, and no sync makes it durable any more, since the kernel takes for
-    v written what it could not write
-doubtful --written anew (volume_sync.py)--> synced
-    | found bad, vanished, given up
-    v
-lost, until the namenode has been told
+ published --file and directory synced, or whole volume synced--> synced
+     | any sync on the volume fails
+     v
+ doubtful --rewritten (volume_sync.py)--> synced
+     | corrupt, vanished or given up
+     v
+ lost, until reported to the namenode
+
+No later sync makes a doubtful block durable, because the kernel marks pages clean even if writing them failed.
 """
 
 from __future__ import annotations
@@ -21,7 +23,7 @@ from dfslib.runtime.executor import Executor
 
 
 class Unsynced:
-    """For any thread; never waits for the disk."""
+    """The durability state of a volume's blocks. Thread-safe and non-blocking."""
 
     def __init__(self, executor: Executor) -> None:
         self._lock = executor.lock()
@@ -31,35 +33,36 @@ class Unsynced:
         self._being_lost: Counter[BlockId] = Counter()
         """See `losing`."""
         self._confirmed: set[BlockId] | None = set()
-        """Until a sync of the volume: the blocks that are known to be on disk all the same, whatever a process before
-        this one has left. None after that."""
+        """Blocks synced individually before the first volume sync. Any other block may have been left unsynced by the
+        previous process. None after that sync.
+        """
         self.published_count = 0
         self.failures = 0
         self.is_failing = False
-        """A sync has failed and none has succeeded since: what comes is to be synced at once."""
+        """The last sync failed, so new blocks must be synced immediately."""
 
     def is_synced(self, block: BlockId) -> bool:
-        """Whether a block that is here is known to be on disk."""
+        """Return whether a stored block is known to be durable."""
         with self._lock:
             return self._is_synced(block)
 
     @property
     def is_new(self) -> bool:
-        """Whether what a process before this one has left may not be on disk."""
+        """Whether the previous process may have left unsynced blocks that have not been checked yet."""
         return self._confirmed is not None
 
     def blocks(self) -> set[BlockId]:
-        """All that this process has got, or doubts, and that are not known to be on disk."""
+        """Return the published and doubtful blocks that are not known to be durable."""
         with self._lock:
             return set(self._unsynced)
 
     def waiting(self) -> set[BlockId]:
-        """Blocks that are on disk once a sync of the volume has succeeded that begins now."""
+        """Return the blocks that a successful volume sync starting now would make durable."""
         with self._lock:
             return self._unsynced - self._doubtful
 
     def doubtful(self) -> set[BlockId]:
-        """Blocks that are to be written anew."""
+        """Return the blocks that must be rewritten."""
         with self._lock:
             return set(self._doubtful)
 
@@ -69,19 +72,19 @@ class Unsynced:
             self.published_count += 1
 
     def confirmed(self, block: BlockId) -> None:
-        """Its own file and name have been synced."""
+        """Mark a block durable after its file and directory were synced."""
         with self._lock:
             self._forget(block)
             if self._confirmed is not None:
                 self._confirmed.add(block)
 
     def synced(self, blocks: Iterable[BlockId]) -> None:
-        """A sync of the volume has succeeded that began when these were `waiting`: but for those in doubt since."""
+        """Mark `blocks` durable after a volume sync, except those that became doubtful since it started."""
         with self._lock:
             self._unsynced.difference_update(set(blocks) - self._doubtful)
 
     def checked(self) -> None:
-        """What a process before this one has left is on disk, but for what is in doubt."""
+        """Record that the previous process's blocks are durable, except those marked doubtful."""
         with self._lock:
             self._confirmed = None
 
@@ -92,7 +95,7 @@ class Unsynced:
 
     @contextmanager
     def syncing(self) -> Iterator[None]:
-        """Around a sync of whatever is on the volume: one that fails may be one of all that waits."""
+        """Wrap any sync on the volume. On failure all unsynced blocks become doubtful: any may be affected."""
         try:
             yield
         except OSError as error:
@@ -105,13 +108,16 @@ class Unsynced:
         self.is_failing = False
 
     def gone(self, block: BlockId) -> None:
-        """It is not here any more."""
+        """Forget a block that is no longer stored."""
         with self._lock:
             self._forget(block)
 
     @contextmanager
     def losing(self, block: BlockId) -> Iterator[None]:
-        """For a block that somebody may count on: from before a sync can miss its file until its loss is noted."""
+        """Count an unsynced block as lost, even while its loss is not yet queued for the namenode.
+
+        Enter before a sync could skip the block's file, and exit once the loss is queued.
+        """
         with self._lock:
             if not self._is_synced(block):
                 self._lost.add(block)
@@ -123,7 +129,7 @@ class Unsynced:
                 self._being_lost -= Counter([block])
 
     def count_lost(self, is_told: Callable[[BlockId], bool]) -> int:
-        """How many were lost before they were known to be on disk, but for those of which the namenode was told."""
+        """Count the blocks that were lost before they were durable and are not yet reported to the namenode."""
         with self._lock:
             self._lost = {block for block in self._lost if block in self._being_lost or not is_told(block)}
             return len(self._lost)

@@ -1,5 +1,7 @@
-"""fs-verity: the kernel keeps a tree of hashes behind a file that nobody changes any more, and checks each page that it
-reads from the disk. See fs-verity in the kernel's documentation, and linux/fsverity.h."""
+"""Enable fs-verity, with which the kernel checks each page of a read-only file against a hash tree.
+
+See fs-verity in the kernel documentation, and linux/fsverity.h.
+"""
 
 from __future__ import annotations
 
@@ -14,8 +16,10 @@ _ENABLE: Final = struct.pack("=III116x", 1, 1, 4096)
 
 
 def seal(descriptor: int) -> None:
-    """Have the kernel check what is read of a file from now on: bits that rot are an EIO. `descriptor` is for reading,
-    and nobody has the file open for writing. Does nothing where the volume or the kernel cannot: ext4 has to be made
-    with `-O verity`."""
+    """Enable fs-verity on a file, so that reading corrupt data fails with EIO.
+
+    `descriptor` must be read-only and the file must have no writers. Does nothing if the kernel or the file system
+    lacks support; ext4 needs `mkfs -O verity`.
+    """
     with suppress(OSError):
         fcntl.ioctl(descriptor, _FS_IOC_ENABLE_VERITY, _ENABLE)

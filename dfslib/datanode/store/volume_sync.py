@@ -1,17 +1,20 @@
-"""All blocks of a volume on disk, also those that came without a sync; and what to do where the disk fails at that.
+"""Make all blocks of a volume durable, including those written without a sync, and recover from failed syncs.
 
-The kernel tells once that something could not be written, not of which file, and takes it for written from then on:
-what is read comes from memory, and the next sync succeeds for nothing. So after a sync that failed, each block that it
-was to make durable is written anew from what the memory has, to a file of its own that is synced for itself. What
-cannot be written for a minute is given up: it goes to the quarantine, and the namenode is told that it is lost here.
+The kernel reports a write error once, without naming the file, and then treats the pages as clean: reads come from
+memory and the next sync succeeds. So after a failed sync, every affected block is rewritten from the page cache to a
+new file with its own fsync. A block that cannot be rewritten for a minute is quarantined and reported as lost. Until it
+is reported, `sync` fails.
 
-A host that loses its power may leave an unsynced block with its name and without its bytes. So the first sync of the
-next process reads those that came last: else it would vouch for them.
+After a power cut, an unsynced block may exist without its data. So the first sync of a new process verifies the most
+recent blocks before it declares them durable.
 
-One syncfs(2) covers all blocks. On a file system that may ignore it, such as FUSE, each block's file is synced instead.
+One syncfs(2) covers all blocks. It uses a descriptor that stays open, because errors are reported once per open file
+description. On a file system that may ignore syncfs, such as FUSE, each block's file and directory is synced instead.
 
-    sync-failed     there while blocks are to be written anew, for a process that comes after this one
-    unsynced-since  nanoseconds since the epoch: older blocks are on disk; a stop with all on disk removes it
+Files in the volume's root:
+
+ sync-failed     exists while blocks need rewriting, for the benefit of the next process
+ unsynced-since  Unix time in nanoseconds; older blocks are durable. Removed by a stop with everything synced.
 """
 
 from __future__ import annotations
@@ -38,19 +41,19 @@ from dfslib.transfer.block_file import BadBlock
 log = logging.getLogger("dfs.store")
 
 GIVE_UP_S: Final = 60.0
-"""So long a disk has time to work again, as one behind a network does: meanwhile the memory has the blocks."""
-_TURN_S: Final = 30.0
-"""Whoever waits longer for its turn keeps a thread that others need."""
+"""How long a disk, such as a network disk, may take to recover. Meanwhile the blocks are in the page cache."""
+_LOCK_TIMEOUT_S: Final = 30.0
+"""Maximum wait for another sync, since each waiter occupies a disk thread."""
 _RECENT_NS: Final = 3600 * 10**9
-"""What an earlier process wrote longer ago than this has been written by the kernel, which begins after 30 s."""
+"""Older data is assumed to be on disk: the kernel starts writeback after 30 s."""
 NOTE_EVERY_S: Final = 5.0
-"""How often `note_synced` is called. After a crash, the blocks of about three such periods are read again."""
+"""Interval between calls of `note_synced`. After a crash, about three intervals' worth of blocks is verified."""
 _NAMED_WITHIN_NS: Final = 10 * 10**9
-"""A block's file has the time of its last write, and gets its name later."""
+"""Margin between a block file's mtime, which is that of its last write, and its later rename."""
 
 
 class _Moment(NamedTuple):
-    """`published`: how many blocks this process had got by then."""
+    """The sync state at one time. `published` is the number of blocks this process had published by then."""
 
     wall_ns: int
     published: int
@@ -58,7 +61,7 @@ class _Moment(NamedTuple):
 
 
 class VolumeSync:
-    """For any thread; whoever comes while a sync is under way waits for the next one."""
+    """Syncs a volume. Thread-safe; a caller that arrives during a sync waits and then runs the next one."""
 
     def __init__(
         self,
@@ -69,12 +72,15 @@ class VolumeSync:
         *,
         is_told: Callable[[BlockId], bool] = lambda block: True,
     ) -> None:
-        """`root` is the volume's. `is_told`: whether the namenode knows that a block is lost. Raises OSError."""
+        """`root` is the volume's directory. `is_told` returns False while a block's loss is unreported.
+
+        Raises OSError.
+        """
         self._store = store
         self._unsynced = store.unsynced
         self._is_told = is_told
         self._monotonic = clock.monotonic_s
-        self._turn = executor.lock()
+        self._lock = executor.lock()
         self._filesystem = FilesystemSync(store.tmp, store.disk)
         self._mark = root / "sync-failed"
         self._wall_ns = clock.wall_ns
@@ -82,47 +88,52 @@ class VolumeSync:
         self._failing_since_s: float | None = None
         self._since = root / "unsynced-since"
         self._left_since_ns = _read_time(self._since, self._opened_ns - _RECENT_NS)
-        """From when on the process before this one may have left unsynced blocks; None where it has left none."""
+        """The time from which the previous process may have left unsynced blocks, or None if it left none."""
         self._next = self._now()
-        """To be noted once its blocks are on disk."""
+        """The moment to record once its blocks are durable."""
         self._noted: int | None = 0
-        """`published` of what was noted last; None while that fails."""
+        """`published` of the last recorded moment, or None while recording fails."""
         if self._left_since_ns is None:
             self._write_since(self._next)
 
     def sync(self) -> None:
-        """Make every block durable that was published before. Raises InputOutput where that fails, and as long as the
-        namenode has not been told of what is lost by that, since it would take it for durable; Unavailable where others
-        keep the disk busy for long."""
-        if not self._turn.acquire(timeout=_TURN_S):
+        """Make all previously published blocks durable.
+
+        Raises InputOutput on failure, and for as long as the loss of an unsynced block is unreported, since the
+        namenode would consider that block durable. Raises Unavailable if another sync takes too long.
+        """
+        if not self._lock.acquire(timeout=_LOCK_TIMEOUT_S):
             raise Unavailable("the datanode's disk is still busy with another sync")
         try:
             if self._unsynced.is_new or self._unsynced.waiting():
                 self._sync_all()
             if doubtful := self._unsynced.doubtful():
-                self._note()
-                self._write_anew(doubtful)
+                self._mark_failed()
+                self._rewrite(doubtful)
             self._failing_since_s = None
             self._mark.unlink(missing_ok=True)
             if count := self._unsynced.count_lost(self._is_told):
-                raise InputOutput(f"{count} blocks were lost here before they were on disk")
+                raise InputOutput(f"{count} blocks were lost on this datanode before they were synced to disk")
         except OSError as error:
             raise InputOutput(f"the datanode's disk failed: {error}") from error
         finally:
-            self._turn.release()
+            self._lock.release()
 
     def note_synced(self) -> None:
-        """Write down the time of an earlier call, once all blocks of then are on disk. For one thread at a time."""
+        """Advance unsynced-since to the time of an earlier call, once that call's blocks are durable.
+
+        Not thread-safe.
+        """
         if not self._unsynced.is_new and all(map(self._unsynced.is_synced, self._next.unsynced)):
             if self._next.published != self._noted:
                 self._write_since(self._next)
             self._next = self._now()
 
     def close(self) -> None:
-        """Nothing writes blocks any more. Does nothing the second time."""
+        """Release the volume once all writers have stopped. Idempotent."""
         self._filesystem.close()
         if not self._unsynced.blocks() and not self._unsynced.is_new:
-            with suppress(OSError):  # then the next process reads some blocks for nothing
+            with suppress(OSError):  # the next process merely verifies some blocks needlessly
                 self._since.unlink()
 
     def _now(self) -> _Moment:
@@ -132,9 +143,9 @@ class VolumeSync:
         try:
             self._store.disk.replace_file(self._since, b"%d\n" % moment.wall_ns)
             self._noted = moment.published
-        except OSError as error:  # the disk is full or fails, and blocks are still to be served
+        except OSError as error:  # a full or failing disk must still serve its blocks
             if self._noted is not None:
-                log.warning(event("what is synced cannot be noted", path=self._since, reason=error))
+                log.warning(event("cannot record sync progress", path=self._since, reason=error))
             self._noted = None
 
     def _sync_all(self) -> None:
@@ -149,7 +160,7 @@ class VolumeSync:
             if error.errno in NO_DESCRIPTORS:
                 raise
             failed = True
-            log.error(event("sync failed", reason=error, unsynced=len(blocks), action="written anew"))  # noqa: TRY400
+            log.error(event("sync failed", reason=error, unsynced=len(blocks), action="rewriting"))  # noqa: TRY400
         if self._unsynced.is_new:
             doubts_ns = [self._opened_ns - _RECENT_NS] if failed_before or failed else []
             if self._left_since_ns is not None:
@@ -167,34 +178,34 @@ class VolumeSync:
             blocks = blocks.union(self._store.recent(self._left_since_ns - _NAMED_WITHIN_NS))
         self._store.sync_each(blocks)
 
-    def _note(self) -> None:
-        """Where it cannot be, the disk takes no writes, and the next process finds that out by itself."""
+    def _mark_failed(self) -> None:
+        """Create the sync-failed marker. If the disk rejects that, the next process will see it fail too."""
         try:
             self._mark.touch()
         except OSError as error:
-            log.warning(event("failed sync cannot be noted", path=self._mark, reason=error))
+            log.warning(event("cannot record the failed sync", path=self._mark, reason=error))
 
     def _not_on_disk(self, since_ns: int) -> list[BlockId]:
-        """Blocks that were written since then, and that the disk does not have as they should be."""
+        """Return the blocks modified since `since_ns` that fail verification when read directly from disk."""
         buffer = new_buffer()
         recent = self._store.recent(since_ns)
         return [block for block in recent if not _is_on_disk(block, self._store.path(block), buffer)]
 
-    def _write_anew(self, blocks: Iterable[BlockId]) -> None:
-        """Raises InputOutput where some cannot be."""
+    def _rewrite(self, blocks: Iterable[BlockId]) -> None:
+        """Rewrite doubtful blocks, giving up on them after GIVE_UP_S. Raises InputOutput if any cannot be written."""
         failures: dict[BlockId, DfsError] = {}
         done = 0
         for block in blocks:
             try:
-                self._write_one_anew(block)
+                self._rewrite_one(block)
                 done += 1
             except NotFound:
-                self._unsynced.gone(block)  # deleted; or found bad, of which the namenode is told
+                self._unsynced.gone(block)  # deleted, or corrupt and reported as such
             except DfsError as error:
                 if block in self._store:
                     failures[block] = error
         if done:
-            log.warning(event("unsynced blocks written anew", count=done))
+            log.warning(event("unsynced blocks rewritten", count=done))
         if not failures:
             return
         now_s = self._monotonic()
@@ -204,9 +215,9 @@ class VolumeSync:
                 if not (isinstance(cause := failure.__cause__, OSError) and cause.errno in NO_DESCRIPTORS):
                     self._store.give_up(block, failure)
         last = next(reversed(failures.values()))
-        raise InputOutput(f"the datanode's disk failed, and {len(failures)} blocks are not on it: {last}")
+        raise InputOutput(f"the datanode's disk failed, and {len(failures)} blocks could not be made durable: {last}")
 
-    def _write_one_anew(self, block: BlockId) -> None:
+    def _rewrite_one(self, block: BlockId) -> None:
         with self._store.writing(block) as intent:
             try:
                 with self._store.opened(block) as opened:
@@ -215,14 +226,14 @@ class VolumeSync:
                 raise NotFound(f"block {format_block(block)} is bad: {error}") from error
 
 
-def _read_time(path: Path, where_damaged_ns: int) -> int | None:
-    """None without the file."""
+def _read_time(path: Path, fallback_ns: int) -> int | None:
+    """Read a timestamp file. Return None if it is missing, and `fallback_ns` if it is unreadable."""
     try:
         return int(path.read_bytes())
     except FileNotFoundError:
         return None
     except (OSError, ValueError):
-        return where_damaged_ns
+        return fallback_ns
 
 
 def _is_on_disk(block: BlockId, path: Path, buffer: mmap.mmap) -> bool:

@@ -1,1 +1,1 @@
-"""The datanode's HTTP handlers: receiving blocks, sending checked ranges of blocks and files."""
+"""The datanode's HTTP handlers, which receive blocks and send verified ranges of blocks and files."""

@@ -1,4 +1,4 @@
-"""Who is answered: the table of addresses (wire/api.py) says whom each is for, and here they show it."""
+"""Authorization middleware: enforces the access level that wire/api.py assigns to each route."""
 
 from __future__ import annotations
 
@@ -20,12 +20,12 @@ from dfslib.wire.api import Who, may
 from dfslib.wire.paths import parse_query
 
 _IN_URL: Final = re.compile(rf"(?:^|&){routes.PASS}=([^&]*)")
-"""Nothing in a pass is ever percent-encoded, and to parse a query costs more than to check one."""
+"""Tokens are never percent-encoded, and parsing the whole query would cost more than verifying the token."""
 
 
 @web.middleware
 async def admitted(request: web.Request, handler: Handler) -> web.StreamResponse:
-    """Raises AccessDenied where the request has no pass for what it wants."""
+    """Reject a request with AccessDenied unless it has the signature or token that its route requires."""
     trust = request.app[SERVICES].trust
     path = declared_path(request)
     if path is None:
@@ -35,7 +35,7 @@ async def admitted(request: web.Request, handler: Handler) -> web.StreamResponse
         if who is Who.WHOLE:
             await request.app[SERVICES].metrics_access.require(request.headers.get("Authorization", ""))
         elif who is not Who.PASS:
-            error = AccessDenied("this is for the namenode of this datanode, which signs what it asks")
+            error = AccessDenied("this route requires a request signed by the datanode's namenode")
             return error_response(error, {routes.HEADER_CHALLENGE: trust.challenge})
         else:
             _require_pass(trust, request, path)
@@ -43,7 +43,7 @@ async def admitted(request: web.Request, handler: Handler) -> web.StreamResponse
 
 
 def _has_key(trust: Trust, request: web.Request) -> bool:
-    """Whether the namenode asks, or who else has this datanode's key: he may do everything here."""
+    """Return whether the request proves possession of this datanode's key, which permits everything."""
     text = request.headers.get(routes.HEADER_SIGNATURE)
     if text is None:
         return trust.has_key(request.headers.get(routes.HEADER_PASS, ""))
@@ -52,17 +52,18 @@ def _has_key(trust: Trust, request: web.Request) -> bool:
 
 
 def _require_pass(trust: Trust, request: web.Request, path: str) -> None:
-    shown = request.headers.get(routes.HEADER_PASS, "")
-    if not shown and (found := _IN_URL.search(request.rel_url.raw_query_string)):
-        shown = found[1]
+    token = request.headers.get(routes.HEADER_PASS, "")
+    if not token and (found := _IN_URL.search(request.rel_url.raw_query_string)):
+        token = found[1]
     if request.method != "PUT":
-        trust.require_access_token(_what(request, path), shown)
-    elif routes.HEADER_GRANT not in request.headers and not trust.may_write(_block(request), shown):
-        raise AccessDenied("a block is stored with a pass of the namenode for it")  # a grant has its own (relaying.py)
+        trust.require_access_token(_scope(request, path), token)
+    elif routes.HEADER_GRANT not in request.headers and not trust.may_write(_block(request), token):
+        # A write grant carries its own tokens, which relaying.py checks.
+        raise AccessDenied("storing a block requires an access token that the namenode issued for it")
 
 
-def _what(request: web.Request, path: str) -> access_tokens.Scope:
-    """What is to be read."""
+def _scope(request: web.Request, path: str) -> access_tokens.Scope:
+    """Return the scope that a token must have for this read."""
     if path.startswith(routes.FILES):
         return access_tokens.of_file(request.match_info["ino"], request.match_info["version"])
     if "part" in request.match_info:
@@ -79,6 +80,6 @@ def _what(request: web.Request, path: str) -> access_tokens.Scope:
 
 
 def _block(request: web.Request) -> BlockId:
-    """-1 where it is none: there is no pass for that."""
+    """Return the block ID in the path, or -1, for which no token exists, if it is malformed."""
     text = request.match_info["block"]
     return BlockId(int(text, 16) if len(text) == 16 and text.isalnum() and text.isascii() else -1)

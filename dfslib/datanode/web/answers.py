@@ -1,6 +1,6 @@
-"""Answers to GET and HEAD of something with a size and an entity tag, made of pieces of blocks.
+"""Respond to GET and HEAD for content made of block ranges, including conditional and range requests.
 
-Where the bytes come from is `sending`'s.
+sending.py reads and sends the bytes.
 """
 
 from __future__ import annotations
@@ -19,8 +19,10 @@ from dfslib.wire.conditions import Selected
 
 @dataclass(frozen=True)
 class Representation:
-    """`pieces(start, end)` tells what makes up a range. `etag` has its quotes. `replan(position)`: as
-    sending.Replan, with the position in the content."""
+    """The content of a response.
+
+    `what` names it in logs. `etag` includes the quotes. `pieces(start, end)` returns the pieces of a byte range.
+    """
 
     what: str
     size: int
@@ -29,16 +31,16 @@ class Representation:
     mtime_ns: int | None = None
     headers: Mapping[str, str] = field(default_factory=dict)
     replan: Callable[[int, int], Replan] | None = None
-    """Gives, for the range [start, end) of the content, the Replan of that answer."""
+    """Returns the `Replan` for a response that covers the range [start, end)."""
     from_peers: bool = True
     meter: Callable[[int], None] = lambda size: None
     """Called with the number of bytes as they are sent."""
 
 
 async def answer(request: web.Request, services: Services, content: Representation) -> web.StreamResponse:
-    """Answer with the content, the ranges asked for, 304 or 416.
+    """Respond with the content, the requested ranges, 304 or 416.
 
-    Raises ConditionFailed, and as Sender.read where the first bytes cannot be had.
+    Raises ConditionFailed, and the errors of `Sender.read` if the first bytes are unavailable.
     """
     selected = Selected(content.etag, content.mtime_ns)
     planned = plan(request, selected, content.size, content.headers, services.new_boundary)
@@ -63,7 +65,7 @@ def _pieces(content: Representation, planned: Planned) -> Iterator[BodyPiece]:
 
 
 def _replan(content: Representation, planned: Planned) -> Replan | None:
-    """None of several ranges: such an answer is cut off where blocks move while it is sent."""
+    """Return the response's `Replan`. A multi-range response has none, and is aborted if its blocks move."""
     first = planned.parts[0]
     if content.replan is None or len(planned.parts) > 1 or isinstance(first, bytes):
         return None

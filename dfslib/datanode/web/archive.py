@@ -1,6 +1,6 @@
-"""A TAR that is made while it is sent.
+"""Stream a tar archive while building it.
 
-Short files are read together: a turn of a thread costs more than one of them.
+Small files are read in batches, because a thread hand-off costs more than reading one of them.
 """
 
 from __future__ import annotations
@@ -29,13 +29,13 @@ from dfslib.wire.reads import BlockRange
 log = logging.getLogger("dfs.sending")
 
 _STEP: Final = 1 << 20
-"""Bytes read at a time, and written."""
-_FILLING: Final = bytes(tar.BLOCK)
+"""Bytes read and written at a time."""
+_PADDING: Final = bytes(tar.BLOCK)
 
 
 @dataclass(frozen=True)
 class Member:
-    """A header, and behind it the bytes from `start` up to `end` of a file, where there is one."""
+    """An archive member: a tar header, followed by the bytes [start, end) of the file if `layout` is set."""
 
     header: bytes
     layout: VersionLayout | None = None
@@ -45,7 +45,7 @@ class Member:
 
 class Archive:
     def __init__(self, services: Services, response: web.StreamResponse, query: str) -> None:
-        """`query`: of the request, which names its client."""
+        """`query` is the request's query string, which names the client for traffic accounting."""
         self._meter = services.downloads.meter(query)
         self._services = services
         self._response = response
@@ -54,7 +54,7 @@ class Archive:
         self._is_within_member = False
 
     async def add(self, member: Member) -> None:
-        """Raises as Sender.read where bytes cannot be had: of this one, or of one that was added before."""
+        """Queue a member. Raises the errors of `Sender.read`, possibly for a member that was added earlier."""
         self._waiting.append(member)
         self._waiting_bytes += len(member.header) + member.end - member.start
         if self._waiting_bytes >= _STEP:
@@ -66,12 +66,12 @@ class Archive:
         await self._response.write_eof()
 
     async def break_off(self, request: web.Request, reason: Exception) -> None:
-        """End the connection behind what was sent, and not between two members: tar takes that for the end."""
+        """Abort the response inside a member, because tar would take a stop between members for a normal end."""
         if not isinstance(reason, ConnectionError):
-            log.warning(event("archive cut off", path=request.path, reason=repr(reason)))
+            log.warning(event("archive download aborted", path=request.path, reason=repr(reason)))
             self._services.metrics.aborted_answers.inc()
         if not self._is_within_member:
-            with suppress(ConnectionError):  # nobody reads it
+            with suppress(ConnectionError):  # the client is gone
                 await self._response.write(tar.UNFINISHED)
         if request.transport is not None:
             request.transport.close()
@@ -95,14 +95,14 @@ class Archive:
                     if len(data) == _STEP:
                         await self._send(parts, is_within_member=left > 0)
                         parts = []
-            parts.append(_FILLING[: (member.start - member.end) % tar.BLOCK])
+            parts.append(_PADDING[: (member.start - member.end) % tar.BLOCK])
         await self._send(parts)
 
     async def _read(self, wanted: list[BlockRange]) -> list[bytes | None]:
         return await in_thread(self._services.pool, partial(read_together, self._services.store, wanted))
 
     async def _with_end_first(self, layout: VersionLayout, start: int, end: int) -> AsyncIterator[bytes]:
-        """As `_contents`; the short pieces at the end of a long file are read before the others."""
+        """Like `_contents`, but read a large file's short trailing pieces first (see `short_at_end`)."""
         pieces = await listed(layout.pieces(start, end)) if end - start > _STEP else []
         middle = end - sum(map(len, pieces[len(pieces) - short_at_end(pieces) :]))
         last = [data async for data in self._contents(layout, middle, end)]
@@ -112,7 +112,7 @@ class Archive:
             yield data
 
     async def _contents(self, layout: VersionLayout, at: int, end: int) -> AsyncIterator[bytes]:
-        """In steps, from wherever they can be had."""
+        """Yield the bytes [at, end) in chunks, from this datanode or from peers."""
         ino = InodeId(layout.body.ino)
         sender = Sender(self._services, from_peers=True, what=f"archived file of inode {ino}")
         while at < end:
@@ -136,7 +136,7 @@ class Archive:
 
 
 def _short_range(member: Member) -> BlockRange | None:
-    """Where all of its bytes lie, if that is one place and they are few."""
+    """Return the block range of a small member that lies in one extent, or None for any other member."""
     if member.layout is None or not 0 < member.end - member.start <= SMALL_BYTES:
         return None
     match list(islice(member.layout.pieces(member.start, member.end), 2)):

@@ -1,7 +1,6 @@
-"""Many files as one archive, made while it is sent: `/trees/NAME.tar?path=PATH`, a directory with all that is below it,
-and `/batch`, the files that are asked for.
+"""Routes that stream tar archives: `/trees/NAME.tar?path=PATH` for a directory tree, and `/batch` for listed files.
 
-An archive that broke off has no end, and its connection none either: tar, browsers and clients notice.
+After an error, both the archive and the HTTP response are left unterminated, so tar, browsers and clients notice.
 """
 
 from __future__ import annotations
@@ -31,31 +30,31 @@ _TYPES: Final = {
     "character": tarfile.CHRTYPE,
     "block": tarfile.BLKTYPE,
 }
-"""Sockets are left out: they mean nothing elsewhere."""
+"""Sockets are omitted because tar cannot represent them."""
 _BATCH_BYTES_MAX: Final = 4 << 20
 
 
-def _listed(handler: Handler) -> Handler:
-    """List each call as a running download, so that the namenode deletes no block early."""
+def _tracked(handler: Handler) -> Handler:
+    """Track each call of a handler as a running download, so that the namenode deletes no block early."""
 
-    async def listed(request: web.Request) -> web.StreamResponse:
+    async def tracked_handler(request: web.Request) -> web.StreamResponse:
         with request.app[SERVICES].downloads.running(None):
             return await handler(request)
 
-    return listed
+    return tracked_handler
 
 
 def archive_headers(name: bytes) -> dict[str, str]:
-    """Of an answer that is saved under this name."""
+    """Return the response headers for an archive to be saved as `name`."""
     return {
         "Content-Type": "application/x-tar",
         "Content-Disposition": f"attachment; filename*=UTF-8''{quote_from_bytes(name, safe='')}",
     }
 
 
-@_listed
+@_tracked
 async def get_tree(request: web.Request) -> web.StreamResponse:
-    """Raises NotFound, NotADirectory where there is no such directory, Unavailable."""
+    """Stream a directory tree as a tar archive. Raises NotFound, NotADirectory or Unavailable."""
     values = parse_query(request.rel_url.raw_query_string)
     path = values.get("path", b"")
     if not path.startswith(b"/"):
@@ -74,15 +73,18 @@ async def get_tree(request: web.Request) -> web.StreamResponse:
             if member := _member(top + below, found):
                 await archive.add(member)
         await archive.end()
-    except Exception as error:  # noqa: BLE001 - the head is sent: this is the one way left to tell
+    except Exception as error:  # noqa: BLE001 - after the headers, aborting is the only way to report it
         await archive.break_off(request, error)
     return response
 
 
-@_listed
+@_tracked
 async def get_batch(request: web.Request) -> web.StreamResponse:
-    """The files of a BatchBody, in its order. Raises what keeps one from being read, before anything is sent; one whose
-    layout the namenode has left out is looked up again at its turn."""
+    """Stream the files listed in a BatchBody as a tar archive, in order.
+
+    If a file cannot be read, its error is raised before anything is sent. Layouts that the namenode omitted from the
+    batch are fetched when their file is reached.
+    """
     services = request.app[SERVICES]
     within = parse_query(request.rel_url.raw_query_string).get("within", b"")
     batch = decode(await whole_body(request, _BATCH_BYTES_MAX), BatchBody)
@@ -99,13 +101,13 @@ async def get_batch(request: web.Request) -> web.StreamResponse:
             header = tar.file_header(name, end - start, layout.body.mtime_ns // 10**9)
             await archive.add(Member(header, layout, start, end))
         await archive.end()
-    except Exception as error:  # noqa: BLE001 - the head is sent: this is the one way left to tell
+    except Exception as error:  # noqa: BLE001 - after the headers, aborting is the only way to report it
         await archive.break_off(request, error)
     return response
 
 
 def member_of(path: bytes, entry: AttrBody) -> tarfile.TarInfo | None:
-    """What an archive says of an entry; None where that has no place in archives."""
+    """Return the tar metadata for an entry, or None if its type cannot be archived."""
     if entry.type not in _TYPES:
         return None
     about = tarfile.TarInfo(path.decode("utf-8", "surrogateescape"))
@@ -117,7 +119,7 @@ def member_of(path: bytes, entry: AttrBody) -> tarfile.TarInfo | None:
 
 
 def _member(name: bytes, found: Found) -> Member | None:
-    """None where it has no place in archives. `name`: in the archive."""
+    """Return the archive member called `name` for an entry, or None if its type cannot be archived."""
     about = member_of(name, found.entry)
     if about is None or found.layout is None:
         return None if about is None else Member(tar_header(about))

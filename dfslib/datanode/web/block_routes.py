@@ -1,4 +1,4 @@
-"""`/blocks/ID`: blocks in and out, by id."""
+"""`/blocks/ID`: store, fetch and delete blocks by ID."""
 
 from __future__ import annotations
 
@@ -37,9 +37,9 @@ _PART: Final = re.compile(r"(\d{1,10})-(\d{1,10})", re.ASCII)
 
 
 async def put_block(request: web.Request) -> web.Response:
-    """201, or 200 where the same block was here already; only once it is durable, unless told not to sync.
+    """Store a block and respond with 201, or 200 if it already existed. It is durable unless X-DFS-Sync is false.
 
-    With a grant it goes to the datanodes that the grant names, which this one need not be among.
+    With a write grant, relay the block to the grant's targets, which need not include this datanode.
     """
     services = request.app[SERVICES]
     headers = request.headers
@@ -63,7 +63,7 @@ async def put_block(request: web.Request) -> web.Response:
 
 
 async def sync_blocks(request: web.Request) -> web.Response:
-    """204 when every block that was acknowledged before is on disk, or the namenode knows that it is lost."""
+    """Respond with 204 once every previously acknowledged block is durable or reported as lost."""
     services = request.app[SERVICES]
     await asyncio.get_running_loop().run_in_executor(services.pool, services.sync.sync)
     if routes.HEADER_SIGNATURE in request.headers and not services.is_member():
@@ -73,7 +73,7 @@ async def sync_blocks(request: web.Request) -> web.Response:
 
 
 async def get_block(request: web.Request) -> web.StreamResponse:
-    """GET and HEAD. `?local=true`: 404 rather than what another datanode holds."""
+    """Serve a block for GET and HEAD, from a peer if necessary. With `?local=true`, respond with 404 instead."""
     block = _block_of(request)
     local = _parse_local(request.rel_url.raw_query_string)
     found = await _describe(request.app[SERVICES], block, local)
@@ -92,8 +92,10 @@ async def get_block(request: web.Request) -> web.StreamResponse:
 
 
 async def get_part(request: web.Request) -> web.StreamResponse:
-    """Some bytes of a block, for who may read no more of it. Others' bytes are beside them, so nothing is told of the
-    block itself."""
+    """Serve a byte range to a client that may read only that range.
+
+    The block may hold other users' data, so the response reveals nothing about the block as a whole.
+    """
     block, start, end = _block_of(request), *_parse_part(request.match_info["part"])
     content = Representation(
         what=f"block {format_block(block)}",
@@ -105,14 +107,16 @@ async def get_part(request: web.Request) -> web.StreamResponse:
 
 
 async def delete_block(request: web.Request) -> web.Response:
-    """204; the block is gone, or goes when those it is being sent to have it. The namenode orders deletions otherwise,
-    and is told of this one as of any loss."""
+    """Delete a block, deferred while it is being read, and respond with 204.
+
+    The namenode orders its own deletions in heartbeats, so this one is reported to it as a loss.
+    """
     block = _block_of(request)
     loop = asyncio.get_running_loop()
     if not await loop.run_in_executor(request.app[SERVICES].pool, request.app[SERVICES].store.delete, block):
         raise NotFound(f"block {format_block(block)} is not on this datanode")
     request.app[SERVICES].losses.add(block)
-    log.warning(event("block deleted, though not by order", block=format_block(block), peer=request.remote))
+    log.warning(event("block deleted by HTTP request", block=format_block(block), peer=request.remote))
     return web.Response(status=204)
 
 
@@ -148,7 +152,7 @@ def _block_of(request: web.Request) -> BlockId:
 def _parse_part(text: str) -> tuple[int, int]:
     found = _PART.fullmatch(text)
     if found is None or not int(found[1]) < int(found[2]) <= BLOCK_SIZE:
-        raise InvalidArgument(f"{text!r} is not START-END, END behind the last byte")
+        raise InvalidArgument(f"invalid block range {text!r}: expected START-END, with END exclusive")
     return int(found[1]), int(found[2])
 
 
@@ -156,7 +160,7 @@ def _parse_local(query: str) -> bool:
     parameters = parse_query(query)
     local = parameters.pop("local", b"false")
     if parameters or local not in (b"true", b"false"):
-        raise InvalidArgument("the one parameter is `local`, true or false")
+        raise InvalidArgument("invalid query: the only parameter is `local`, which is true or false")
     return local == b"true"
 
 

@@ -1,6 +1,6 @@
-"""A file for `loop.sendfile` that is empty from some time on: so a call ends then, and tells how far it has come.
+"""A file for `loop.sendfile` that appears empty after a deadline.
 
-One that is cancelled does not tell that.
+The call then ends and returns the number of bytes sent, which cancelling it would not reveal.
 """
 
 from __future__ import annotations
@@ -12,7 +12,10 @@ from dfslib.runtime.linux_calls import memfd_create
 
 
 class ExpiringFile:
-    """asyncio calls `fileno` once, and hands what it gets to each `os.sendfile`, which calls `__index__`."""
+    """Switches to an empty file's descriptor at `until_s`.
+
+    asyncio calls `fileno` once and passes the result to every `os.sendfile`, which calls `__index__` each time.
+    """
 
     def __init__(self, descriptor: int, until_s: float, now_s: Callable[[], float]) -> None:
         self._descriptor = descriptor

@@ -1,4 +1,4 @@
-"""`/files/INO/VERSION/NAME`: whole files, made of blocks as the namenode's layout says."""
+"""`/files/INO/VERSION/NAME`: serve whole files, assembled from blocks according to their layout."""
 
 from __future__ import annotations
 
@@ -26,18 +26,18 @@ log = logging.getLogger("dfs.files")
 
 _NUMBER_MAX: Final = (1 << 64) - 1
 _FOUND_AT: Final = re.compile(rf"(?:^|&){routes.FOUND_AT}=([^&]*)")
-"""To parse a query costs more."""
+"""A regular expression is cheaper than parsing the query."""
 _MTIME_NS: Final = re.compile(rf"(?:^|&){routes.MTIME_NS}=(-?[0-9]{{1,19}})(?:&|$)")
 
 
 async def get_file(request: web.Request) -> web.StreamResponse:
-    """GET and HEAD. A file that was replaced since the redirect is served as it is now, if its path has it still."""
+    """Serve a file for GET and HEAD. If it changed since the redirect, serve the current version at that path."""
     ino = InodeId(_number(request, "ino"))
     version = _number(request, "version")
     encoded = request.rel_url.raw_path.split("/", 4)[4]
     path = _found_at(request)
     layouts = request.app[SERVICES].layouts
-    # A file's time may be set without a new version: a condition on it is decided by what the namenode says now.
+    # The mtime can change without a new version, so date conditions need a fresh layout.
     conditions = parse_conditions(request.headers)
     dated = conditions.if_modified_since or conditions.if_unmodified_since
     if dated:
@@ -69,14 +69,14 @@ async def _answer(request: web.Request, layout: VersionLayout, encoded: str) -> 
         replan=lambda start, end: _replan(services, layout, start, end),
         meter=services.downloads.meter(request.rel_url.raw_query_string),
     )
-    if body.size <= SMALL_BYTES:  # read at once
+    if body.size <= SMALL_BYTES:  # read in one step
         return await answer(request, services, content)
     with services.downloads.running(layout):
         return await answer(request, services, content)
 
 
 def _headers(request: web.Request, name: bytes) -> Mapping[str, str]:
-    # The URL has a pass: it is nobody else's, and is told to no other site.
+    # The URL contains an access token, so it must not be cached for others or leak to other sites.
     to_be_saved = routes.DOWNLOAD in request.rel_url.raw_query_string and routes.DOWNLOAD in request.query
     return {**sent_headers(name, to_be_saved=to_be_saved), "Cache-Control": "private"}
 
@@ -86,26 +86,26 @@ def _replan(services: Services, layout: VersionLayout, start: int, end: int) -> 
         try:
             again = await services.layouts.refetch(InodeId(layout.body.ino), layout.body.version)
         except DfsError as error:
-            log.warning(event("layout cannot be had again", ino=layout.body.ino, reason=error))
+            log.warning(event("cannot refetch the layout", ino=layout.body.ino, reason=error))
             return None
         if again.body.version != layout.body.version or again.body == layout.body:
-            return None  # another content, or the same blocks: either cannot complete this answer
+            return None  # different content, or the same blocks: neither can complete this response
         return await listed(again.pieces(start + sent, end))
 
     return replan
 
 
 def _found_at(request: web.Request) -> bytes:
-    """Nothing where the URL does not tell."""
+    """Return the file's path from the query, or b"" if it is absent."""
     found = _FOUND_AT.search(request.rel_url.raw_query_string)
     try:
         return urlsafe_b64decode(found[1] + "==") if found else b""
     except ValueError:
-        raise InvalidArgument(f"parameter {routes.FOUND_AT} is no base64url", request.path) from None
+        raise InvalidArgument(f"parameter {routes.FOUND_AT} is not valid base64url", request.path) from None
 
 
 def _mtime_ns(request: web.Request) -> int | None:
-    """None if the URL does not state it."""
+    """Return the mtime from the query, or None if it is absent."""
     found = _MTIME_NS.search(request.rel_url.raw_query_string)
     return int(found[1]) if found else None
 
@@ -113,5 +113,5 @@ def _mtime_ns(request: web.Request) -> int | None:
 def _number(request: web.Request, name: str) -> int:
     text = request.match_info[name]
     if not (text.isascii() and text.isdigit() and len(text) <= 20 and int(text) <= _NUMBER_MAX):
-        raise InvalidArgument(f"{text!r} is not a number of an inode or a version", request.path)
+        raise InvalidArgument(f"{text!r} is not a valid inode or version number", request.path)
     return int(text)

@@ -1,4 +1,4 @@
-"""A connection's socket, lent to a thread while its transport does not read, so past the event loop."""
+"""Direct socket access for a worker thread, bypassing the event loop while the transport's reading is paused."""
 
 from __future__ import annotations
 
@@ -12,34 +12,34 @@ _RECEIVE_BYTES: Final = 64 << 10
 
 
 class LentSocket:
-    """Nothing here blocks but `receive`. What goes wrong ends the loan; the transport then finds out by itself."""
+    """A transport's socket, used by a thread. Only `receive` blocks. Errors are left for the transport to detect."""
 
     def __init__(self, fd: int, executor: Executor) -> None:
         self._fd = fd
-        # The number may be another connection's as soon as the transport has closed it.
-        self._turn = executor.lock()
+        # Once the transport closes the socket, another connection may reuse its descriptor number.
+        self._lock = executor.lock()
         self._poll = select.poll()
         self._poll.register(fd, select.POLLIN)
 
     def end(self) -> None:
-        """The transport is about to close it; called on the event loop."""
-        with self._turn:
+        """Stop using the socket. Call on the event loop before the transport closes it."""
+        with self._lock:
             self._fd = -1
 
     def send(self, data: bytes) -> int:
-        """How many bytes were taken."""
-        with self._turn:
+        """Send without blocking and return the number of bytes written."""
+        with self._lock:
             try:
                 return os.write(self._fd, data) if self._fd >= 0 else 0
             except OSError:
                 return 0
 
     def receive(self, timeout_s: float) -> bytes:
-        """What has arrived in time; nothing where the connection has ended, too. Reading goes on with the transport."""
-        # Where the number is another connection's by now, that is found out before anything is read.
+        """Return the data that arrives within the timeout, or b"" on timeout, error or end of stream."""
+        # Polling a reused descriptor is harmless: `_fd` is checked before reading.
         if not self._poll.poll(timeout_s * 1000):
             return b""
-        with self._turn:
+        with self._lock:
             try:
                 return os.read(self._fd, _RECEIVE_BYTES) if self._fd >= 0 else b""
             except OSError:

@@ -1,4 +1,4 @@
-"""`/proofs`: the namenode asks whether blocks are here, before it has copies of others deleted."""
+"""`/proofs`: prove to the namenode that blocks are stored here, before it deletes other replicas."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from dfslib.wire.reads import BlockRange
 
 
 async def prove_blocks(request: web.Request) -> web.Response:
-    """A block that turns out to be bad is put into quarantine, as at any other read."""
+    """Respond with a proof for each requested range. A corrupt block is quarantined, as in any other read."""
     services = request.app[SERVICES]
     wanted = parse_wanted(request.rel_url.raw_query_string)
     proofs = await asyncio.get_running_loop().run_in_executor(services.pool, _prove, services, wanted)
@@ -25,10 +25,10 @@ async def prove_blocks(request: web.Request) -> web.Response:
 
 
 def _prove(services: Services, wanted: Wanted) -> list[str]:
-    """Raises as `VolumeSync.sync`."""
+    """Sync the blocks if needed and compute their proofs. Raises the errors of `VolumeSync.sync`."""
     store = services.store
     if not all(store.unsynced.is_synced(one.block) for one in wanted.ranges):
-        services.sync.sync()  # no copy on a disk is to go for one that is in memory
+        services.sync.sync()  # a durable replica must not be deleted in favor of one that is only in memory
     return [_prove_one(store, wanted.nonce, one) for one in wanted.ranges]
 
 

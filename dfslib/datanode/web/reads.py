@@ -1,4 +1,4 @@
-"""Short ranges of blocks that are here, several at a time."""
+"""Batched reads of small ranges of local blocks."""
 
 from __future__ import annotations
 
@@ -19,11 +19,11 @@ from dfslib.wire.paths import parse_query
 from dfslib.wire.reads import READS, BlockRange, encode_answer, parse_reads
 
 _GAP_BYTES: Final = 16 << 10
-"""Read along, these cost less than another read."""
+"""Reading through a gap of this size is cheaper than a second read."""
 
 
 class Found(NamedTuple):
-    """The bytes of a range, and what its block is."""
+    """The data of a range, with the size and checksum of its whole block."""
 
     data: bytes
     size: int
@@ -31,7 +31,7 @@ class Found(NamedTuple):
 
 
 def read_if_in_memory(store: BlockStore, wanted: BlockRange) -> Found | None:
-    """None where the disk would have to be waited for, and where there is anything wrong with the block."""
+    """Read a range from the page cache. Return None if that would block or the block has any problem."""
     opened = store.acquire_if_open(wanted.block)
     if opened is None:
         return None
@@ -41,14 +41,16 @@ def read_if_in_memory(store: BlockStore, wanted: BlockRange) -> Found | None:
         data = opened.read_if_in_memory(wanted.start, min(wanted.end, opened.size))
         return None if data is None else Found(data, opened.size, opened.footer.crc32c)
     except BadBlock:
-        return None  # whoever reads the disk finds out, and puts it into quarantine
+        return None  # the disk read that follows will quarantine it
     finally:
         store.release(opened)
 
 
 def read_ranges(store: BlockStore, wanted: Sequence[BlockRange]) -> list[Found]:
-    """All of them; the disk works on them at the same time. Raises BadBlock, and NotFound where a block is not here
-    or has no such bytes."""
+    """Read all ranges, using readahead so that the disk serves them concurrently.
+
+    Raises BadBlock, or NotFound if a block is not stored here or a range starts past its end.
+    """
     if len(wanted) > 1:
         for one in wanted:
             with store.opened(one.block) as block:
@@ -59,14 +61,16 @@ def read_ranges(store: BlockStore, wanted: Sequence[BlockRange]) -> list[Found]:
 def _read(store: BlockStore, wanted: BlockRange) -> Found:
     with store.opened(wanted.block) as block:
         if wanted.start >= block.size:
-            raise NotFound(f"block {format_block(wanted.block)} has {block.size} bytes")
+            raise NotFound(
+                f"block {format_block(wanted.block)} has only {block.size} bytes: the range starts past its end"
+            )
         return Found(block.read(wanted.start, min(wanted.end, block.size)), block.size, block.footer.crc32c)
 
 
 def read_together(store: BlockStore, wanted: Sequence[BlockRange]) -> list[bytes | None]:
-    """The bytes of many short ranges; None where they cannot be had here, and asked for alone they tell why.
+    """Read many small ranges. A range that is unavailable yields None; read it alone to get the error.
 
-    Files that were written together are neighbours in a block: such ranges are read and checked as one.
+    Files written together are adjacent in a block, so nearby ranges are merged into one read.
     """
     found: list[bytes | None] = [None] * len(wanted)
     waiting = deque(sorted(range(len(wanted)), key=wanted.__getitem__))
@@ -87,7 +91,7 @@ def read_together(store: BlockStore, wanted: Sequence[BlockRange]) -> list[bytes
 
 
 def _read_if_good(store: BlockStore, wanted: BlockRange) -> bytes | None:
-    """Nothing follows from a bad place: it may be in a part that nobody has asked for."""
+    """Read a range, or return None on any error. Corruption is not acted on: it may lie in an unrequested gap."""
     try:
         opened = store.acquire(wanted.block)
     except (BadBlock, NotFound, InputOutput):
@@ -101,11 +105,11 @@ def _read_if_good(store: BlockStore, wanted: BlockRange) -> bytes | None:
 
 
 async def get_blocks(request: web.Request) -> web.Response:
-    """`GET /blocks?reads=`: 404 where one of the blocks is not here or bad; asked for alone, it comes from a peer."""
+    """Serve `GET /blocks?reads=`. Respond with 404 if any block is missing or corrupt; peers are not consulted."""
     parameters = parse_query(request.rel_url.raw_query_string)
     text = parameters.pop(READS, None)
     if text is None or parameters:
-        raise InvalidArgument(f"the one parameter is `{READS}`")
+        raise InvalidArgument(f"invalid query: expected `{READS}` as the only parameter")
     wanted = parse_reads(text)
     services = request.app[SERVICES]
     loop = asyncio.get_running_loop()

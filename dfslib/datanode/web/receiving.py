@@ -1,4 +1,4 @@
-"""Receiving bodies and having them stored: small blocks together, all else while it arrives."""
+"""Store request bodies: small blocks through group commit, everything else streamed to disk."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from dfslib.model import BLOCK_SIZE
 from dfslib.wire import routes
 
 _GATHER_BYTES: Final = 1 << 20
-"""Written in one call of a thread: a switch costs 50 µs, 1 MiB of checksums and copying 300."""
+"""Bytes per hand-off to a thread. A hand-off costs 50 µs; checksumming and copying 1 MiB costs 300 µs."""
 
 
 T = TypeVar("T")
@@ -24,8 +24,10 @@ T_co = TypeVar("T_co", covariant=True)
 
 
 class Writer(Protocol[T_co]):
-    """A file that is being stored; its calls wait for the disk. `abort` may come at any time, from any
-    thread, and does nothing once `finish` has returned."""
+    """A file being stored, whose methods block on disk I/O.
+
+    Any thread may call `abort` at any time. It does nothing after `finish` has returned.
+    """
 
     def write(self, pieces: list[bytes]) -> None: ...
 
@@ -35,9 +37,9 @@ class Writer(Protocol[T_co]):
 
 
 async def receive_block(services: Services, new: NewBlock, pieces: AsyncIterator[bytes], length: int | None) -> Stored:
-    """Store what arrives as a block; `length` where it was announced. Nothing is stored where this raises.
+    """Store `pieces` as a block. `length` is the announced size, if any. On error nothing is stored.
 
-    Raises FileTooLarge past BLOCK_SIZE, what IncomingBlock raises, and what `pieces` raises.
+    Raises FileTooLarge above BLOCK_SIZE, and the errors of `IncomingBlock` and of `pieces`.
     """
     check_length(length)
     with services.store.writing(new.block) as intent:
@@ -52,16 +54,16 @@ async def receive_block(services: Services, new: NewBlock, pieces: AsyncIterator
 
 
 def check_length(length: int | None) -> None:
-    """Raises FileTooLarge."""
+    """Raise FileTooLarge if an announced length exceeds the block size."""
     if length is not None and length > BLOCK_SIZE:
-        raise FileTooLarge(f"a block has at most {BLOCK_SIZE} bytes, and {length} were announced")
+        raise FileTooLarge(f"the block of {length} bytes exceeds the maximum of {BLOCK_SIZE}")
 
 
 async def receive(services: Services, pieces: AsyncIterator[bytes], make_writer: Callable[[], Writer[T]]) -> T:
-    """Store what arrives with a writer, which is made in a thread. Nothing is stored where this raises.
+    """Stream `pieces` into a writer that is created in a thread. On error nothing is stored.
 
-    Raises what `pieces` and what the writer raises. The next megabyte is received while a thread writes the
-    last one; so at most three are in memory.
+    Raises the errors of `pieces` and of the writer. The next MiB is received while a thread writes the previous one, so
+    at most 3 MiB are in memory.
     """
     loop = asyncio.get_running_loop()
     writer = await _made(services, make_writer)
@@ -82,8 +84,8 @@ async def receive(services: Services, pieces: AsyncIterator[bytes], make_writer:
             writing = None
         return await loop.run_in_executor(services.pool, _write_last, writer, gathered)
     finally:
-        # After success this does nothing. The writer lets a thread that is still writing finish first, so
-        # it cannot write to a file descriptor that is someone else's by then.
+        # Does nothing after success. `abort` waits for a write in progress, which therefore cannot hit a reused file
+        # descriptor.
         services.pool.submit(writer.abort)
         if writing is not None:
             writing.add_done_callback(_forget_outcome)
@@ -94,7 +96,7 @@ async def _made(services: Services, make_writer: Callable[[], Writer[T]]) -> Wri
     try:
         return await asyncio.wrap_future(making)
     except asyncio.CancelledError:
-        # The thread may be making it now, and nobody else will know of its file.
+        # The thread may still create the writer, and nothing else would remove its file.
         making.add_done_callback(_abort_made)
         raise
 
@@ -110,13 +112,13 @@ def _write_last(writer: Writer[T], pieces: list[bytes]) -> T:
 
 
 def _forget_outcome(writing: asyncio.Future[None]) -> None:
-    """The request has failed already; what became of its last write is no news."""
+    """Discard the outcome of the last write of a request that has already failed."""
     if not writing.cancelled():
         writing.exception()
 
 
 def parse_crc32c(text: str | None) -> int | None:
-    """The header X-DFS-CRC32C; None where it is missing. Raises InvalidArgument."""
+    """Parse the X-DFS-CRC32C header, or return None if it is absent. Raises InvalidArgument."""
     if text is None:
         return None
     try:

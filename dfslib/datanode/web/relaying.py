@@ -1,4 +1,7 @@
-"""A block of a mount: sent once, to whichever datanode the mesh picked, and from here to all that are to hold it."""
+"""Relay a mount's block to the datanodes that must store it.
+
+The mount sends the block once, to whichever datanode the routing mesh picks.
+"""
 
 from __future__ import annotations
 
@@ -18,16 +21,15 @@ from dfslib.wire.messages import BlockBody, GrantedBody
 from dfslib.wire.session import Grant
 
 _STALL_TIMEOUT_S: Final = 10.0
-"""As the namenode's default. The mount that waits for this has a time limit of its own."""
+"""The same as the namenode's default. The waiting mount has its own timeout."""
 
 
 async def relay_block(
     services: Services, new: NewBlock, grant: Grant, pieces: AsyncIterator[bytes], length: int | None
 ) -> GrantedBody:
-    """Send what arrives to all targets of the grant, this datanode among them or not.
+    """Stream `pieces` to all targets of the grant, which may include this datanode.
 
-    Raises NotEnoughDatanodes or NoSpace where fewer than required have it then, ChecksumMismatch, and what
-    `pieces` raises.
+    Raises NotEnoughDatanodes or NoSpace if too few stored the block, ChecksumMismatch, and the errors of `pieces`.
     """
     if grant.block != new.block:
         raise InvalidArgument(f"the grant is for block {format_block(grant.block)}")
@@ -38,7 +40,7 @@ async def relay_block(
 
     async def store(own: AsyncIterator[bytes]) -> BlockBody:
         if not services.trust.may_write(new.block, writing[services.node_id]):
-            raise AccessDenied("the grant has no pass for this datanode")
+            raise AccessDenied("the write grant has no valid token for this datanode")
         stored = await receive_block(services, new, own, length)
         return BlockBody(format_block(stored.block), stored.size, f"{stored.crc32c:08x}")
 
@@ -50,7 +52,7 @@ async def relay_block(
         home=grant.targets[0].node,
         sync=new.sync,
     )
-    # A process that is none of the cluster yet may have a copy of the volume of the one that is meant.
+    # A process that has not joined yet may be running on a clone of the intended datanode's volume.
     here = LocalTarget(services.node_id, store) if services.is_member() else None
     fan = FanOut(services.block_client, delivery, length, here)
     finished = False
@@ -58,9 +60,11 @@ async def relay_block(
         async for piece in pieces:
             await fan.send(piece)
         if new.expected_crc32c is not None and new.expected_crc32c != fan.crc32c:
-            raise ChecksumMismatch(f"announced with CRC32C {new.expected_crc32c:08x}, arrived with {fan.crc32c:08x}")
+            raise ChecksumMismatch(
+                f"block corrupted in transit: expected CRC32C {new.expected_crc32c:08x}, received {fan.crc32c:08x}"
+            )
         finished = True
-    except Unavailable:  # nobody is left to send to
+    except Unavailable:  # every target has failed
         finished = True
     finally:
         if not finished:
@@ -71,7 +75,7 @@ async def relay_block(
 def _granted(result: FanOutResult, grant: Grant) -> GrantedBody:
     if len(result.stored) < grant.required:
         reasons = "; ".join(f"{node}: {error}" for node, error in result.failures.items())
-        message = f"{len(result.stored)} datanodes have the block, it needs {grant.required}: {reasons}"
+        message = f"only {len(result.stored)} of the required {grant.required} datanodes stored the block: {reasons}"
         full = [node for node, error in result.failures.items() if isinstance(error, NoSpace)]
         short = NoSpace(message) if full else NotEnoughDatanodes(message)
         short.failed = tuple(full or result.failures)

@@ -1,9 +1,8 @@
-"""Sending pieces of blocks: nothing leaves before its checksums were checked.
+"""Send ranges of blocks, verifying checksums before any byte leaves.
 
-Small answers are read, checked and written as bytes. Large ones go out by windows: a thread reads and checks
-the next window while the kernel sends this one from the page cache (sendfile), so that data is checked
-without being copied to the socket by us, unless the connection is encrypted or slow. What is missing or bad here
-comes from another datanode.
+Small responses are read, verified and written from memory. Large ones are sent in windows: a thread verifies the next
+window while sendfile sends the current one from the page cache. That avoids copying, unless the connection is encrypted
+or the client is slow. Blocks that are missing or corrupt here are streamed from a peer.
 """
 
 from __future__ import annotations
@@ -31,26 +30,27 @@ from dfslib.transfer.open_block import OpenBlock
 log = logging.getLogger("dfs.sending")
 
 SMALL_BYTES: Final = 256 << 10
-"""Up to here one write of bytes is cheaper than headers, thread and sendfile."""
-_READ_IN_TURN: Final = 64
-"""Pieces that are read in a turn of the event loop, some 1 ms: those in memory wait for nothing."""
+"""Up to this size, a single write is cheaper than separate headers, a thread hand-off and sendfile."""
+_PIECES_PER_ITERATION: Final = 64
+"""Pieces read per event loop iteration, about 1 ms. Reads from the page cache would otherwise never yield."""
 _WINDOW_BYTES: Final = 4 << 20
-"""Checked and then sent as one: a turn of thread, event loop and sendfile costs 150 µs, 4 MiB take 2 ms."""
+"""Bytes verified and sent as a unit. The overhead per window is 150 µs, and 4 MiB take 2 ms."""
 _PIECE_BYTES: Final = 256 << 10
-"""Written at once where there is no sendfile: it stays in the processor's cache while it is encrypted, which takes two
-thirds of the time then."""
+"""Write size without sendfile. It fits in the CPU cache, which makes encryption a third faster."""
 _CHECK_HOLDS_S: Final = 1.0
-"""Later the kernel may have dropped the pages that were checked, and would send what the disk gives it then."""
+"""How long a verification is trusted. Later the kernel may have evicted the pages and would send unverified data from
+disk. The rest of the window is then read, verified and copied, at about five times the CPU cost.
+"""
 _STALL_S: Final = 300
-"""A client that takes less than a window in this time is cut off: it holds files and pins."""
+"""A client that does not accept a window within this time is disconnected, because it holds files and pins."""
 _ZEROS: Final = bytes(_WINDOW_BYTES)
 
 Replan = Callable[[int], Awaitable[list[BodyPiece] | None]]
-"""Where the bytes from this position of the answer on lie by now; None where they cannot be had any more."""
+"""Given the bytes sent so far, returns the current pieces for the rest of the response, or None if unavailable."""
 
 
 class Sender:
-    """Reads and sends pieces for one request. `from_peers`: other datanodes may be asked."""
+    """Reads and sends the pieces of one response. With `from_peers`, it may fetch them from other datanodes."""
 
     def __init__(self, services: Services, *, from_peers: bool, what: str) -> None:
         """`what` names the block or file in the log."""
@@ -60,12 +60,15 @@ class Sender:
         self._what = what
 
     async def read(self, pieces: Iterable[BodyPiece]) -> bytes:
-        """The bytes of a small answer. Raises NotFound or InputOutput where a block cannot be had, NotEnoughDatanodes
-        while its holders are away, Unavailable while the namenode is."""
+        """Read and verify the pieces of a small response.
+
+        Raises NotFound or InputOutput if a block is lost, NotEnoughDatanodes while its holders are unreachable, and
+        Unavailable while the namenode is.
+        """
         parts: list[bytes] = []
         for piece in pieces:
             parts.append(await self._read_piece(piece))
-            if not len(parts) % _READ_IN_TURN:
+            if not len(parts) % _PIECES_PER_ITERATION:
                 await asyncio.sleep(0)
         return parts[0] if len(parts) == 1 else b"".join(parts)
 
@@ -80,7 +83,7 @@ class Sender:
                 try:
                     data = opened.read_if_in_memory(piece.start, piece.end) if piece.end <= opened.size else None
                 except BadBlock:
-                    data = None  # the thread will find out, and put it into quarantine
+                    data = None  # the read in the thread will quarantine it
                 finally:
                     self._store.release(opened)
                 if data is not None:
@@ -111,16 +114,16 @@ class Sender:
         replan: Replan | None,
         meter: Callable[[int], None],
     ) -> None:
-        """Send a large answer. Raises as `read` while nothing was sent.
+        """Send a large response. Until the headers are sent, raises the errors of `read`.
 
-        Once the headers are out, a block that nobody has ends the connection in the middle of the body, so
-        that the client notices; raises ConnectionAbortedError then.
+        After that, an unavailable block aborts the connection so that the client notices, and ConnectionAbortedError is
+        raised.
         """
         stream = _Stream(self, request, response, meter)
-        # All of them at once: the last block must be there still when the first gigabytes have been sent.
+        # Pin all blocks now: the last one must still exist after gigabytes have been sent.
         with self._store.pinned({piece.block for piece in pieces if piece.block is not None}):
             try:
-                await stream.send(await self._with_end_here(pieces))
+                await stream.send(await self._prefetch_tail(pieces))
             except (DfsError, TimeoutError) as error:
                 if not response.prepared:
                     raise
@@ -129,8 +132,8 @@ class Sender:
                 self._services.metrics.sent_bytes.inc(stream.sent)
         await response.write_eof()
 
-    async def _with_end_here(self, pieces: list[BodyPiece]) -> list[BodyPiece]:
-        """The same, with the bytes of the short ones at the end that other datanodes have: those are not pinned."""
+    async def _prefetch_tail(self, pieces: list[BodyPiece]) -> list[BodyPiece]:
+        """Return `pieces` with the short trailing ones read into memory if they are on peers, where no pin holds."""
         found = list(pieces)
         for at in range(len(pieces) - short_at_end(pieces), len(pieces)):
             if (block := pieces[at].block) is not None and block not in self._store:
@@ -144,14 +147,14 @@ class Sender:
                 raise error
             await stream.send(pieces)
         except (DfsError, TimeoutError) as final:
-            reason = str(final) or "the client takes nothing"
-            log.error(event("answer cut off", what=self._what, sent=stream.sent, reason=reason))  # noqa: TRY400
+            reason = str(final) or "the client stopped reading"
+            log.error(event("response aborted", what=self._what, sent=stream.sent, reason=reason))  # noqa: TRY400
             self._services.metrics.aborted_answers.inc()
             stream.abort()
-            raise ConnectionAbortedError("the answer was cut off") from final
+            raise ConnectionAbortedError("response aborted") from final
 
     def start_check(self, window: BodyPiece) -> Future[OpenBlock | None] | None:
-        """Check a window in a thread; the result is the block, acquired, or None where it is not good here."""
+        """Verify a window in a thread. The future has the acquired block, or None if it is missing or corrupt here."""
         if window.block is None:
             return None
         return self._services.pool.submit(self._check, window.block, window.start, window.end)
@@ -178,16 +181,16 @@ class Sender:
         return self._from_peer(window.block, window.start, window.end, NotFound("missing or bad"))
 
     async def read_window(self, opened: OpenBlock, start: int, end: int) -> bytes:
-        """Of a block that was checked. Raises BadBlock where it has changed since."""
+        """Read and verify a range of an open block in a thread. Raises BadBlock."""
         return await asyncio.get_running_loop().run_in_executor(self._services.pool, opened.read, start, end)
 
     async def quarantine(self, opened: OpenBlock, error: BadBlock) -> None:
-        """Take a block out of use that has gone bad while it was sent."""
+        """Quarantine a block that became corrupt while it was being sent."""
         loop = asyncio.get_running_loop()
         await loop.run_in_executor(self._services.pool, self._store.quarantine, opened, error)
 
     def release_unused(self, checking: Future[OpenBlock | None]) -> None:
-        """Give back what a check acquired that nobody will look at."""
+        """Release the block that an abandoned check acquires, once the check ends."""
 
         def release(done: Future[OpenBlock | None]) -> None:
             if not done.cancelled() and done.exception() is None and (opened := done.result()) is not None:
@@ -200,7 +203,7 @@ class Sender:
 
 
 class _Stream:
-    """The windows of one answer on their way out."""
+    """Sends the windows of one response, verifying one window ahead."""
 
     def __init__(
         self, sender: Sender, request: web.Request, response: web.StreamResponse, meter: Callable[[int], None]
@@ -253,7 +256,7 @@ class _Stream:
     async def _send_from_peer(self, window: BodyPiece) -> None:
         async with aclosing(await self._sender.peer_source(window)) as source:
             async for part in source:
-                await self._prepare()  # only now: until the first byte an error can still be answered properly
+                await self._prepare()  # as late as possible, so that an earlier error gets a proper error response
                 await self._write(part)
 
     async def _prepare(self) -> None:
@@ -266,18 +269,21 @@ class _Stream:
         self._meter(len(data))
 
     async def _send_file(self, opened: OpenBlock, window: BodyPiece, expires_s: float) -> int:
-        """How many bytes were sent: not all where the file has changed since its check, which holds until then."""
+        """Send a local window, using sendfile until its verification expires at `expires_s`.
+
+        Return the bytes sent, which are fewer than the window if the block has become corrupt.
+        """
         transport = self._request.transport
         if transport is None or transport.is_closing():
-            raise ConnectionResetError("the client has gone")
+            raise ConnectionResetError("the client disconnected")
         loop, sent, step = asyncio.get_running_loop(), 0, _WINDOW_BYTES
         if transport.get_extra_info("ssl_object") is None:
             file: Any = ExpiringFile(opened.file.fileno(), expires_s, loop.time)
-            with suppress(asyncio.SendfileNotAvailableError):  # a file system without it
+            with suppress(asyncio.SendfileNotAvailableError):  # not supported by the file system
                 sent = await loop.sendfile(transport, file, window.start, len(window), fallback=False)
             self.sent += sent
             self._meter(sent)
-            step = _PIECE_BYTES  # a slow client keeps little memory
+            step = _PIECE_BYTES  # limits the memory held for a slow client
         for start in range(window.start + sent, window.end, step):
             try:
                 data = memoryview(await self._sender.read_window(opened, start, min(start + step, window.end)))
@@ -295,13 +301,12 @@ class _Stream:
 
 def _require(opened: OpenBlock, end: int) -> None:
     if end > opened.size:
-        # The block is good, but not the one that the layout means: another datanode cannot help.
+        # The block is valid but does not match the layout, so its replicas would not either.
         raise NotFound(f"block {format_block(opened.block)} has {opened.size} bytes, and {end} were expected")
 
 
 def _take_window(rest: deque[BodyPiece]) -> BodyPiece | None:
-    """The next window off `rest`. Cut at multiples of _WINDOW_BYTES in the block, so that no slice is
-    checked twice."""
+    """Pop the next window from `rest`. Windows end at multiples of _WINDOW_BYTES, so no slice is verified twice."""
     if not rest:
         return None
     piece = rest.popleft()
@@ -312,7 +317,7 @@ def _take_window(rest: deque[BodyPiece]) -> BodyPiece | None:
 
 
 def _with_rest_of_piece(window: BodyPiece, rest: deque[BodyPiece]) -> BodyPiece:
-    """What is not here comes from another datanode in one request, and not window by window."""
+    """Extend a window to the end of its piece, so that a peer serves it in one request."""
     if window.block is not None and rest and (rest[0].block, rest[0].start) == (window.block, window.end):
         return BodyPiece(window.block, window.start, rest.popleft().end)
     return window

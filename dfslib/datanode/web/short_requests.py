@@ -1,8 +1,8 @@
-"""Short requests for blocks, answered without the HTTP framework: a GET of small ranges, a PUT of a small block.
+"""Fast path that serves small block GETs and PUTs without aiohttp.
 
-Mounts and the namenode send thousands of these a second; parsed here, one costs a third of the CPU time. What is not
-exactly such a request, and everything that follows on its connection, goes to the framework untouched, so that this is
-never the place where HTTP is interpreted.
+Mounts and the namenode send thousands of these per second, and here each costs a third of the CPU time. Only requests
+that match the expected bytes exactly are handled. Any other request, and the rest of its connection, is passed to
+aiohttp unchanged, so this module never has to interpret HTTP in general.
 """
 
 from __future__ import annotations
@@ -36,10 +36,11 @@ log = logging.getLogger("dfs.datanode")
 
 _HEAD_MAX: Final = 64 << 10
 _AHEAD_MAX: Final = 256 << 10
-"""Bytes of requests that may wait here behind the one under way; the rest waits with whoever sends them."""
-_STAY_S: Final = 0.01
-"""A thread that has answered waits so long for the next read: several times what a reader, one at a time, needs to
-ask each of a few datanodes."""
+"""Limit on buffered pipelined requests. Above it, reading pauses."""
+_NEXT_READ_WAIT_S: Final = 0.01
+"""How long a thread waits for the connection's next read: several times what a sequential reader needs to go round a
+few datanodes.
+"""
 _HOST: Final = re.compile(rb"\r\nHost: ([^\r\n]+)\r\n")
 _PASS: Final = rb"(?:X-DFS-Pass: ([0-9A-Za-z._-]{1,64})\r\n)?"
 _GET: Final = re.compile(
@@ -57,16 +58,16 @@ _PUT: Final = re.compile(
     + _PASS
     + rb"\r\n"
 )
-"""What transfer.block_client sends."""
+"""The exact form that transfer.block_client sends."""
 
 
 class _Get(NamedTuple):
-    """`many`: how it was asked, and is to be answered. `shown`: the pass."""
+    """A parsed GET. `many` means the `?reads=` form, which has its own response format."""
 
     reads: list[BlockRange]
     request: bytes
     many: bool
-    shown: str
+    token: str
 
 
 class _Put(NamedTuple):
@@ -75,14 +76,14 @@ class _Put(NamedTuple):
 
 
 class ShortRequests(asyncio.Protocol):
-    """One connection. `inner` is the framework's protocol for it; `services` gives what handlers share.
+    """The protocol of one connection. `inner` is aiohttp's protocol, to which it falls back.
 
-    One request at a time is under way: in `_task`, or in a thread, for reads that wait for the disk. The thread stays
-    with the connection as long as such reads follow on one another, and the transport does not read meanwhile; a way
-    over the loop and back for each of them would be most of what it costs.
+    One request runs at a time: a PUT in `_task`, or a read that needs the disk in a thread. That thread keeps the
+    connection, with the transport paused, while such reads follow each other, because a round trip through the event
+    loop would be most of their cost.
 
-    Requests that were sent in advance are begun one in each turn of the loop, and none while answers wait to be taken:
-    what a peer can have this process keep and do is bounded, however much it sends and however little it reads.
+    Pipelined requests start one per loop iteration, and not while the write buffer is full. This bounds the memory and
+    work that a peer can cause, however much it sends and however little it reads.
     """
 
     def __init__(
@@ -97,15 +98,15 @@ class ShortRequests(asyncio.Protocol):
         self._handed_over = False
         self._received = b""
         self._task: asyncio.Task[None] | None = None
-        self._under_way = False
-        """A request is, or the next one is to be begun in the loop's next turn."""
-        self._unread = False
-        """More answers wait to be sent than the transport likes."""
-        self._holding = False
-        """The transport does not read, since enough waits here."""
+        self._busy = False
+        """A request is running, or the next one is scheduled for the next loop iteration."""
+        self._writing_paused = False
+        """The transport's write buffer is above its high-water mark."""
+        self._reading_paused = False
+        """The transport's reading is paused."""
         self._loop = asyncio.get_running_loop()
         self._socket: LentSocket | None = None
-        """None where the transport encrypts what it sends."""
+        """None on TLS connections."""
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         assert isinstance(transport, asyncio.Transport)
@@ -126,35 +127,35 @@ class ShortRequests(asyncio.Protocol):
         return self._inner.eof_received()
 
     def pause_writing(self) -> None:
-        self._unread = True
+        self._writing_paused = True
         self._inner.pause_writing()
 
     def resume_writing(self) -> None:
-        self._unread = False
+        self._writing_paused = False
         self._inner.resume_writing()
-        if not self._handed_over and not self._under_way:
-            self._go_on()
+        if not self._handed_over and not self._busy:
+            self._schedule_next()
 
     def data_received(self, data: bytes) -> None:
         if self._handed_over:
             self._inner.data_received(data)
             return
         self._received = self._received + data if self._received else data
-        if not self._under_way and not self._unread:
+        if not self._busy and not self._writing_paused:
             self._begin()
         elif len(self._received) > _AHEAD_MAX:
             self._hold(True)
 
     def _hold(self, hold: bool) -> None:
         assert self._transport is not None
-        if hold != self._holding and not self._transport.is_closing():
-            self._holding = hold
+        if hold != self._reading_paused and not self._transport.is_closing():
+            self._reading_paused = hold
             (self._transport.pause_reading if hold else self._transport.resume_reading)()
 
     def _begin(self) -> None:
-        """Begin the request that has arrived, if it has, as a whole."""
+        """Start the first buffered request, if it is complete."""
         assert self._transport is not None
-        self._under_way = False
+        self._busy = False
         if self._transport.is_closing():
             return
         data = self._received
@@ -174,28 +175,28 @@ class ShortRequests(asyncio.Protocol):
                 self._hand_over()
                 return
             new = NewBlock(BlockId(int(match[1], 16)), origins, int(match[5], 16), sync=match[4] != b"false")
-            if not self._get_services().trust.may_write(new.block, _shown(match[6])):
+            if not self._get_services().trust.may_write(new.block, _token(match[6])):
                 self._hand_over()
                 return
             self._received = data[end:]
             self._run(_Put(new, data[match.end() : end]))
         elif not data.startswith((b"GET /blocks/", b"PUT /blocks/")) or b"\r\n\r\n" in data or len(data) > _HEAD_MAX:
             self._hand_over()
-        else:  # the head has not arrived as a whole
+        else:  # the header is incomplete
             self._hold(False)
 
     def _is_refused(self, data: bytes) -> bool:
-        """Whether the framework refuses it for its Host (browsers.py)."""
+        """Return whether aiohttp's middleware would reject the request's Host header (browsers.py)."""
         host = _HOST.search(data) if self._on_loopback else None
         return host is not None and not self._names.has(host[1].decode("latin-1"))
 
     def _parse_get(self, data: bytes) -> _Get | None:
-        """The short read that `data` begins with, if it does, and it may be answered. For any thread."""
+        """Parse the small read at the start of `data`; return None if there is no authorized one. Thread-safe."""
         wanted = _parse_get(data)
-        return wanted if wanted is not None and self._get_services().trust.may_read(wanted.shown) else None
+        return wanted if wanted is not None and self._get_services().trust.may_read(wanted.token) else None
 
     def _hand_over(self) -> None:
-        """The framework serves this connection from here on."""
+        """Pass the buffered data and the rest of the connection to aiohttp."""
         self._handed_over = True
         self._hold(False)
         data, self._received = self._received, b""
@@ -215,20 +216,22 @@ class ShortRequests(asyncio.Protocol):
         assert self._transport is not None
         self._transport.writelines(_answer(wanted, found))
         services.metrics.sent_bytes.inc(sum(len(one.data) for one in found))
-        self._go_on()
+        self._schedule_next()
 
     def _lend(self, services: Services, wanted: _Get) -> None:
-        """Have a thread read and answer."""
+        """Serve a read in a worker thread."""
         assert self._transport is not None
-        self._under_way = True
+        self._busy = True
         self._hold(True)
-        # What was sent before has to leave first, and what has arrived is to be begun here.
+        # The thread may use the socket only if no earlier response is unsent and no later request is buffered.
         alone = not self._transport.get_write_buffer_size() and not self._received
         services.pool.submit(self._serve, services, self._socket if alone else None, wanted)
 
     def _serve(self, services: Services, socket: LentSocket | None, wanted: _Get) -> None:
-        """In a thread: this read, and those that follow while they come without a pause. `socket`: where the answers
-        may go by themselves."""
+        """Serve a read, and those that follow without a pause. Runs in a worker thread.
+
+        Responses are written directly to `socket` if it is given, and otherwise by the event loop.
+        """
         stays = socket is not None and services.stays.acquire(blocking=False)
         following: _Get | None = wanted
         rest, received, failed = b"", b"", False
@@ -241,11 +244,11 @@ class ShortRequests(asyncio.Protocol):
                 if socket is not None:
                     rest = rest[socket.send(rest) :]
                 if stays and socket is not None and not rest:
-                    received = socket.receive(_STAY_S)
+                    received = socket.receive(_NEXT_READ_WAIT_S)
                     following = None if self._is_refused(received) else self._parse_get(received)
                     if following and len(following.request) != len(received):
                         following = None
-        except (DfsError, BadBlock):  # not here, bad, or asked for in vain: that is for the framework to say
+        except (DfsError, BadBlock):  # missing, corrupt or out of range: let aiohttp handle it
             received, failed = wanted.request, True
         except Exception:
             log.exception(event("short request failed unexpectedly"))
@@ -253,11 +256,10 @@ class ShortRequests(asyncio.Protocol):
         finally:
             if stays:
                 services.stays.release()
-            self._loop.call_soon_threadsafe(self._take_back, rest, received, failed)
+            self._loop.call_soon_threadsafe(self._resume_after_thread, rest, received, failed)
 
-    def _take_back(self, rest: bytes, received: bytes, failed: bool) -> None:
-        """The thread is done: `rest` of its answer is to be sent, `received` to be begun, by the framework where it
-        `failed`."""
+    def _resume_after_thread(self, rest: bytes, received: bytes, failed: bool) -> None:
+        """Resume on the event loop after `_serve`: send `rest`, then process `received`, in aiohttp if `failed`."""
         assert self._transport is not None
         if self._transport.is_closing():
             return
@@ -268,7 +270,7 @@ class ShortRequests(asyncio.Protocol):
         if failed:
             self._hand_over()
         else:
-            self._go_on()
+            self._schedule_next()
 
     # ---------------------------------------------------------------------------------------------------- PUT
 
@@ -282,8 +284,7 @@ class ShortRequests(asyncio.Protocol):
         self._send(201 if stored.created else 200, messages.encode(body))
 
     async def _store(self, put: _Put) -> Stored:
-        """What need not be on the disk yet is written right here: into the page cache, which takes less time than to
-        wake a thread."""
+        """Store a small block. An unsynced one is written on the event loop, which is faster than waking a thread."""
         services = self._get_services()
         if put.new.sync or services.store.unsynced.is_failing:
             new = replace(put.new, sync=True)
@@ -302,10 +303,10 @@ class ShortRequests(asyncio.Protocol):
         head = f"HTTP/1.1 {status} \r\n{error}Content-Length: {len(body)}\r\nContent-Type: application/json\r\n\r\n"
         self._transport.write(head.encode() + body)
 
-    # ------------------------------------------------------------------------------------------- one by one
+    # Request sequencing
 
     def _run(self, put: _Put) -> None:
-        self._under_way = True
+        self._busy = True
         self._task = self._loop.create_task(self._work(put))
 
     async def _work(self, put: _Put) -> None:
@@ -313,34 +314,34 @@ class ShortRequests(asyncio.Protocol):
             await self._put(put)
         except Exception:
             log.exception(event("short request failed unexpectedly"))
-            self._send(500, messages.encode_error(InputOutput("unforeseen; the server's log tells more")))
+            self._send(500, messages.encode_error(InputOutput("internal error: see the datanode's log")))
         finally:
             self._task = None
-        self._go_on()
+        self._schedule_next()
 
-    def _go_on(self) -> None:
-        """The request under way is done, or answers were taken: the next one has its turn behind what others ask."""
-        self._under_way = bool(self._received) and not self._unread
-        if self._under_way:
+    def _schedule_next(self) -> None:
+        """Schedule the next buffered request for the next loop iteration, or resume reading if there is none."""
+        self._busy = bool(self._received) and not self._writing_paused
+        if self._busy:
             self._loop.call_soon(self._begin)
-        elif not self._unread:
+        elif not self._writing_paused:
             self._hold(False)
 
 
 def _parse_get(data: bytes) -> _Get | None:
-    """The request for short reads that `data` begins with, if it does."""
+    """Parse the small read at the start of `data`, or return None."""
     if match := _GET.match(data):
         read = BlockRange(BlockId(int(match[1], 16)), int(match[2]), int(match[3]) + 1)
-        return _Get([read], match[0], many=False, shown=_shown(match[4])) if 0 < read.size <= SMALL_ANSWER else None
+        return _Get([read], match[0], many=False, token=_token(match[4])) if 0 < read.size <= SMALL_ANSWER else None
     if match := _GET_MANY.match(data):
         try:
-            return _Get(parse_reads(match[1]), match[0], many=True, shown=_shown(match[2]))
-        except InvalidArgument:  # the framework says what is wrong with it
+            return _Get(parse_reads(match[1]), match[0], many=True, token=_token(match[2]))
+        except InvalidArgument:  # aiohttp reports the error
             return None
     return None
 
 
-def _shown(found: bytes | None) -> str:
+def _token(found: bytes | None) -> str:
     return (found or b"").decode()
 
 

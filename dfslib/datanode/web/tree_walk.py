@@ -1,8 +1,8 @@
-"""All that is below a directory, with the layouts of its files, as far as who asks may read it.
+"""Walk a directory tree with the client's permissions, yielding entries and the layouts of files.
 
-The tree changes meanwhile. A file's layout is asked for by its path, since only then does the namenode check who asks,
-and counts only if it is of the inode that was listed. Else the name is listed again: no bytes get another file's mode
-and owner, and a link that has taken a file's place is not followed.
+The tree may change during the walk. Layouts are requested by path, because only then does the namenode check
+permissions, and are accepted only for the inode that was listed. Otherwise the name is listed again. So data is never
+paired with another file's mode and owner, and a symlink that has replaced a file is not followed.
 """
 
 from __future__ import annotations
@@ -23,33 +23,36 @@ from dfslib.wire.messages import AttrBody, BatchPart, LayoutBody
 from dfslib.wire.paths import encode_path
 
 _FRESH_S: Final = 2.0
-"""So long the layouts that came together are used. A reader may take hours for a page, and the blocks of a file
-that is replaced are deleted after DFS_GARBAGE_DELAY."""
+"""How long a batch of layouts is used. A client may take hours to read a page of files, and the blocks of a replaced
+file are deleted after DFS_GARBAGE_DELAY.
+"""
 _TRIES: Final = 20
-"""For a name that leads to another file each time it is looked at."""
+"""Attempts for a name that refers to a different file at each lookup."""
 
 
 class Found(NamedTuple):
     entry: AttrBody
     layout: VersionLayout | None = None
-    """Of a regular file."""
+    """Set for regular files."""
 
 
 class TreeWalk:
     def __init__(self, namenode: NamenodeClient, root: bytes, within: bytes) -> None:
-        """`within`: what bounds who asks (Principal.bounds)."""
+        """`within` encodes the client's restrictions (Principal.bounds)."""
         self._namenode = namenode
         self._root = root
         self._within = within
 
     async def first_page(self) -> EntriesBody:
-        """Raises NotFound, NotADirectory, AccessDenied, Unavailable."""
+        """List the first page of the root. Raises NotFound, NotADirectory, AccessDenied or Unavailable."""
         return await self._namenode.list_directory(self._root, b"", self._within)
 
     async def below(self, first: EntriesBody) -> AsyncIterator[tuple[bytes, Found]]:
-        """Each entry with its path below the root, a directory before what is in it. Raises AccessDenied at the first
-        that may not be read, Stale, Unavailable; in the end NotFound or Stale where the root has gone: all that was
-        left then has been taken for removed."""
+        """Yield each entry with its path relative to the root, directories before their contents.
+
+        Raises AccessDenied at the first unreadable entry, Stale or Unavailable. At the end, raises NotFound or Stale if
+        the root was removed or moved, since its remaining entries were then skipped as deleted.
+        """
         root = self._root.rstrip(b"/")
         waiting = [root]
         while waiting:
@@ -66,7 +69,7 @@ class TreeWalk:
     async def _pages(
         self, directory: bytes, after: bytes, first: EntriesBody | None = None
     ) -> AsyncIterator[tuple[bytes, list[AttrBody]]]:
-        """Each with the name behind which it begins."""
+        """Yield each page of a directory with the name that it follows."""
         with suppress(NotFound, NotADirectory):  # removed or replaced meanwhile
             page = first or await self._namenode.list_directory(directory or b"/", after, self._within)
             while page.entries:
@@ -77,7 +80,7 @@ class TreeWalk:
                 page = await self._namenode.list_directory(directory or b"/", after, self._within)
 
     async def _settled(self, directory: bytes, after: bytes, entries: list[AttrBody]) -> AsyncIterator[Found]:
-        """Those of a page that are there still."""
+        """Yield the entries of a page that still exist, with current layouts."""
         clock = asyncio.get_running_loop().time
         known: dict[bytes, LayoutBody | None] = {}
         fresh_until_s = -math.inf
@@ -93,16 +96,16 @@ class TreeWalk:
             after = _name(entry)
 
     async def _together(self, directory: bytes, entries: list[AttrBody]) -> dict[bytes, LayoutBody | None]:
-        """The layouts of the files among them, by their names, with one request; not of all long ones."""
+        """Fetch the layouts of the files among `entries` in one request, by name. Large layouts may be omitted."""
         names = [_name(entry) for entry in entries if entry.type == "file"]
         parts = [BatchPart(encode_path(directory + b"/" + name)) for name in names]
         try:
             return dict(zip(names, await self._namenode.layouts(parts, self._within), strict=True))
-        except DfsError:  # one of them is refused, or their paths are too long: each is asked for alone
+        except DfsError:  # one file was refused, or the paths are too long: fetch them one by one
             return {}
 
     async def _as_it_is_now(self, directory: bytes, after: bytes, entry: AttrBody) -> Found | None:
-        """What has the entry's name; None where nothing has. `after`: a name before it."""
+        """Return what the entry's name refers to now, or None if it is gone. `after` is a name that precedes it."""
         name = _name(entry)
         for _ in range(_TRIES):
             if entry.type != "file":
@@ -122,7 +125,7 @@ class TreeWalk:
             if again.ino == entry.ino and refusal is not None and not isinstance(refusal, NotFound | Stale):
                 raise refusal
             entry = again
-        raise Stale("it is replaced faster than it can be read")
+        raise Stale("cannot archive a file that keeps being replaced: try again later")
 
     async def _listed(self, directory: bytes, after: bytes, name: bytes) -> AttrBody | None:
         async for _, entries in self._pages(directory, after):
@@ -137,7 +140,8 @@ class TreeWalk:
         except NameTooLong:
             if self._within:
                 raise
-            return await self._namenode.layout(InodeId(entry.ino), entry.version, path)  # he may read every file
+            # an unrestricted client may read any file
+            return await self._namenode.layout(InodeId(entry.ino), entry.version, path)
 
 
 def _name(entry: AttrBody) -> bytes:

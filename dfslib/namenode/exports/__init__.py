@@ -1,1 +1,1 @@
-"""Directories whose files other machines have on their own disks."""
+"""The namenode's side of exports: directories whose files are served from other machines' own disks."""

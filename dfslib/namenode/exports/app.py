@@ -1,4 +1,4 @@
-"""`/cluster/export`: exporters say that they are there, and get their places in the tree."""
+"""`/cluster/export`: receive exporters' heartbeats and create their directories in the tree."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ from dfslib.wire.versions import require_protocol
 log = logging.getLogger("dfs.exports")
 
 _HOLD_S: Final = 1.0
-"""How long an answer is held: while it is, the end of its connection tells at once that the exporter has gone."""
+"""How long a heartbeat is held. Meanwhile a closed connection shows at once that the exporter is gone."""
 
 
 class ExporterRoutes:
@@ -57,7 +57,7 @@ class ExporterRoutes:
         service: Service,
         delegations: Delegations,
     ) -> None:
-        """`why_unreached`: see reach.py."""
+        """`why_unreached` probes an exporter's address (reach.py)."""
         self._engine = engine
         self._trust = trust
         self._acceptance = acceptance
@@ -77,11 +77,11 @@ class ExporterRoutes:
         return [web.post(routes.CLUSTER_EXPORT, heard), web.get(routes.CLUSTER_EXPORT_LINE, self._lines.answer)]
 
     def stop_waiting(self) -> None:
-        """The namenode is stopping: who waits is answered now."""
+        """Answer the held heartbeats now, because the namenode is stopping."""
         self._stopping.set()
 
     async def offer(self, signed: SignedRequest) -> web.Response:
-        """Raises what keeps the exporter from the cluster, or a folder from its place."""
+        """Handle a heartbeat. Raises if the exporter may not join or a folder cannot be exported at its path."""
         message = messages.decode(signed.body, ExporterRequest)
         signed.require(message.node_id)
         self._require_cluster(message)
@@ -94,7 +94,7 @@ class ExporterRoutes:
         self._trust.register_address(exporter.url, signed.by)
         if message.leaving:
             self._exporters.lost(exporter)
-            log.info(event("exporter leaves", node=node, url=url))
+            log.info(event("exporter stopped", node=node, url=url))
         try:
             inodes = [] if message.leaving else await self._place(signed.request, signed.by, message)
             if was_there and not message.leaving:
@@ -106,7 +106,7 @@ class ExporterRoutes:
             self._exporters.lost(exporter)
             raise
         if not was_there:
-            log.info(event("exporter is there", node=node, url=url, relayed=exporter.relayed or "no"))
+            log.info(event("exporter registered", node=node, url=url, relayed=exporter.relayed or "no"))
         cluster = self._cluster
         answer = ExporterAnswer(
             cluster.id,
@@ -122,13 +122,13 @@ class ExporterRoutes:
         return answer_json(answer)
 
     async def _located(self, message: ExporterRequest, by: Signed, own_url: str) -> Exporter:
-        """With the ways to it. They stay as they are while it is there and has this address."""
+        """Build the exporter's record. The decision to relay is kept while the same process has the same address."""
         node, life = by.node, by.signature.by
         stays = message.leaving or self._exporters.is_there(node, self._monotonic())
         before = self._exporters.find(node) if stays else None
         public_url = message.public_url.rstrip("/")
         if message.relay == "always":
-            relayed, public_url = "it asks for that", ""
+            relayed, public_url = "requested by the exporter", ""
         elif message.relay == "never":
             relayed = ""
         elif before is not None and (before.life, before.own_url) == (life, own_url):
@@ -141,7 +141,7 @@ class ExporterRoutes:
 
     def _lost(self, exporter: Exporter) -> None:
         if self._exporters.lost(exporter):
-            log.warning(event("exporter lost, its connection ended", node=exporter.id, url=exporter.own_url))
+            log.warning(event("exporter disconnected", node=exporter.id, url=exporter.own_url))
 
     async def _hold(self, exporter: Exporter) -> None:
         try:
@@ -151,16 +151,16 @@ class ExporterRoutes:
             pass
 
     def _require_cluster(self, message: ExporterRequest) -> None:
-        """Raises ForeignVolume; Unavailable where this namenode is out of date."""
+        """Raise ForeignVolume for an exporter of another cluster, and Unavailable if this namenode is stale."""
         cluster = self._cluster
         cluster.require_open()
         if message.cluster_id and message.cluster_id != cluster.id:
-            raise ForeignVolume(f"the exporter is one of cluster {message.cluster_id}, this is cluster {cluster.id}")
+            raise ForeignVolume(f"the exporter belongs to cluster {message.cluster_id}, not to {cluster.id}")
         if message.epoch > cluster.epoch:
-            raise Unavailable("this namenode is out of date: the exporter has seen a later one")
+            raise Unavailable("this namenode is out of date: the exporter has seen a later epoch")
 
     async def _place(self, request: web.Request, by: Signed, message: ExporterRequest) -> list[InodeId]:
-        """The directories of its exports, in their order; made where they are missing."""
+        """Return the inode of each export's directory, in order, creating the missing ones."""
         paths = message.paths
         wanted = [ExportRecord(by.node, parse_target(path).raw) for path in paths]
         found = self._engine.read(lambda txn: [find_placed(txn, record) for record in wanted])
@@ -168,19 +168,19 @@ class ExporterRoutes:
         if known is not None and None not in found:
             await self._acceptance.note_key(by)
             return [ino for ino in found if ino is not None]
-        # Nobody else is given a key for it from now on.
+        # From now on, no other process is issued a key for this node ID.
         admitted = records.AdmittedRecord(by.node, root=by.root, keyed_ns=self._now_ns())
         self._registry.remember(admitted)
         standing, now_ns = self._acceptance.joined(by.node), self._now_ns()
-        # Everybody may come in, as far as the tree is concerned: the exporter decides who reads.
+        # The tree lets everyone enter the directory; the exporter enforces the real permissions.
         likes = [AttrChange(mode=one.mode | 0o755, uid=one.uid, gid=one.gid) for one in message.folders]
         folders = list(zip(wanted, likes or [AttrChange()] * len(wanted), strict=True))
         try:
             places = await self._service.transact(partial(_enter, admitted, standing, folders, now_ns))
         except Exported:
-            raise Exists("one export cannot lie in another one: take another path") from None
+            raise Exists("cannot create an export inside another export: choose another path") from None
         log_request("exported", request, by.node, paths=",".join(paths))
-        await self._delegations.have_forgotten(places)  # mounts may know them as empty ones
+        await self._delegations.have_forgotten(places)  # mounts may have cached them as empty directories
         return places
 
 

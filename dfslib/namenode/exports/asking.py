@@ -1,4 +1,4 @@
-"""The files of exports, asked for where they are, on behalf of whoever uses the tree by paths."""
+"""The namenode's client for exporters, used on behalf of clients that access exported files by path."""
 
 from __future__ import annotations
 
@@ -28,14 +28,16 @@ from dfslib.wire.undecodable import UNDECODABLE
 T = TypeVar("T", bound=msgspec.Struct)
 
 _TIMEOUT: Final = aiohttp.ClientTimeout(total=10, sock_connect=2)
-"""A disk that has to spin up takes some seconds."""
+"""Allows for a disk that has to spin up."""
 READING: Final = aiohttp.ClientTimeout(connect=TURN_S, sock_connect=2, sock_read=60)
-"""`connect`: until a line is free, where it is relayed."""
+"""For file transfers. `connect` covers the wait for a free tunnel to a relayed exporter."""
 
 
 class Elsewhere(NamedTuple):
-    """A place in an export. `names` lead there from the export's directory; the last one is b"" where only a directory
-    may be there. `exporter`: who has it."""
+    """A path inside an export, as the `names` below the export's directory.
+
+    A last name of b"" means that the path must be a directory.
+    """
 
     export: InodeId
     names: Sequence[bytes]
@@ -47,8 +49,7 @@ class Elsewhere(NamedTuple):
 
 
 class Way(NamedTuple):
-    """How the namenode asks an exporter. `is_line`: the exporter makes the connections; else `url` is any address that
-    it has named."""
+    """How to reach an exporter. With `is_tunnel` it makes the connections; otherwise `url` is an address it chose."""
 
     session: PeerSession
     url: str
@@ -65,7 +66,7 @@ class ExportedFiles:
         trust: Trust,
         monotonic: Callable[[], float],
     ) -> None:
-        """`lines`: the session for exporters that are relayed."""
+        """`tunnels` is the session for relayed exporters."""
         self._engine = engine
         self._session = session
         self._lines = lines
@@ -75,12 +76,12 @@ class ExportedFiles:
         self._monotonic = monotonic
 
     def place(self, directory: InodeId, names: Sequence[bytes] = ()) -> Elsewhere | None:
-        """What these names lead to from a directory, where that is an export."""
+        """Return the path `names` inside the export at `directory`, or None if the directory is not an export."""
         found = self._engine.read(lambda txn: find_export(txn, directory))
         return None if found is None else Elsewhere(directory, names, found.exporter)
 
     async def attr(self, place: Elsewhere, who: Principal, *, follow: bool) -> Attr:
-        """Raises what the exporter answers, and ExporterAway."""
+        """Stat an exported path. Raises the exporter's error, or ExporterAway."""
         return (await self._ask(place, wire.Stat(place.path, follow), who, wire.Found)).attr
 
     async def xattrs(self, place: Elsewhere, who: Principal) -> dict[bytes, bytes]:
@@ -89,7 +90,7 @@ class ExportedFiles:
     async def entries(
         self, place: Elsewhere, who: Principal, after: bytes = b"", limit: int | None = None
     ) -> AsyncIterator[list[Entry]]:
-        """Up to `limit` entries behind the name `after`, page by page."""
+        """Yield pages with up to `limit` entries in total, following the name `after`."""
         more = True
         while more and limit != 0:
             size = wire.ENTRIES_MAX if limit is None else min(wire.ENTRIES_MAX, limit)
@@ -102,21 +103,23 @@ class ExportedFiles:
             limit = None if limit is None else limit - len(page.entries)
 
     def connection(self, directory: InodeId, who: Principal) -> str:
-        """Where a mount asks for all that is in an export, with the pass for it; a path alone is the namenode's. Raises
-        InvalidArgument where the directory is none, ExporterAway."""
+        """Return the signed URL of the export's WebSocket for a mount. A bare path refers to the namenode.
+
+        Raises InvalidArgument if the directory is not an export, or ExporterAway.
+        """
         place = self.place(directory)
         if place is None:
-            raise InvalidArgument("the directory is no export")
+            raise InvalidArgument("the directory is not an export")
         exporter = self._require(place)
         return exporter.public_url + self._trust.export(place.exporter, directory, who.numbers, writes=who.may_write)
 
     def location(self, place: Elsewhere, who: Principal) -> str:
-        """Where a client can read the file, with the pass for it; a path alone is the namenode's."""
+        """Return a signed URL for reading the file. A bare path refers to the namenode."""
         exporter = self._require(place)
         return exporter.public_url + self._trust.exported(place.exporter, place.export, place.path, who.numbers)
 
     def archive(self, place: Elsewhere, who: Principal) -> str:
-        """As `location`, of a directory with all that is in it."""
+        """Return a signed URL for downloading a directory as a tar archive, like `location`."""
         below = place._replace(names=[*(name for name in place.names if name), b""] if place.names else [])
         return f"{self.location(below, who)}&{routes.ARCHIVE}=tar"
 
@@ -124,8 +127,10 @@ class ExportedFiles:
     async def content(
         self, place: Elsewhere, who: Principal, client: str, etag: str
     ) -> AsyncIterator[AsyncIterator[bytes]]:
-        """All bytes of a file of this version. `client`: as for `turn`. Raises ConditionFailed where it has another
-        one; ExporterAway and Stale, also while they are read."""
+        """Stream the content of the file version `etag`, counting the connection against `client`.
+
+        Raises ConditionFailed if the version differs. ExporterAway and Stale may also be raised while reading.
+        """
         way = self.way(place)
         address = self._trust.exported(place.exporter, place.export, place.path, who.numbers)
         async with self.turn(way, client):
@@ -139,14 +144,17 @@ class ExportedFiles:
                 yield _pieces(response)
 
     async def change(self, place: Elsewhere, asked: wire.Change, who: Principal, request: str) -> Attr | None:
-        """What it comes to there. `request`: its name, by which it is done once. Raises ReadOnly, too."""
+        """Apply a change and return the resulting attributes, if any. `request` is the ID that makes retries safe.
+
+        Raises the exporter's error, such as ReadOnly, or ExporterAway.
+        """
         done = await self._answer(place, asked, who, request)
         return done.attr if isinstance(done, wire.Found) else None
 
     async def put(
         self, place: Elsewhere, who: Principal, body: AsyncIterator[bytes], headers: Mapping[str, str], query: str
     ) -> Done:
-        """Have a file made of these bytes, or have them at its end. `query`: see export/uploads.py."""
+        """Upload `body` as a file or append it. export/uploads.py defines the options in `query`."""
         way, address = self.way(place), routes.exported(place.export, place.path, who.numbers)
         url = URL(f"{way.url}{address}{'&' if '?' in address else '?'}{query}", encoded=True)
         with answering():
@@ -157,13 +165,15 @@ class ExportedFiles:
         return Done(_expected(wire.Found, _decoded(data)).attr, created=response.status == 201)
 
     def way(self, place: Elsewhere) -> Way:
-        """Raises ExporterAway."""
+        """Return the route to the exporter of `place`. Raises ExporterAway."""
         exporter = self._require(place)
         return Way(self._lines if exporter.relayed else self._session, exporter.url, bool(exporter.relayed))
 
     def turn(self, way: Way, client: str) -> AbstractAsyncContextManager[None]:
-        """Around whatever a client can keep a connection for. Raises ExporterAway where it is a line, and he has his
-        share of these for too long."""
+        """Reserve a tunnel, if the route needs one, around any request that a client can keep open.
+
+        Raises ExporterAway if the client stays at its limit for too long.
+        """
         return self._shares.line(way.url, client) if way.is_line else nullcontext()
 
     def _require(self, place: Elsewhere) -> Exporter:
@@ -185,30 +195,30 @@ class ExportedFiles:
 
 
 def _decoded(data: bytes) -> wire.Result:
-    """Raises ExporterAway where it is none."""
+    """Decode an exporter's response. Raises ExporterAway if it is malformed."""
     try:
         found: wire.Result = wire.decode_result(data)
     except UNDECODABLE as error:
-        raise ExporterAway(f"what answers in the place of the exporter is none: {error}") from error
+        raise ExporterAway(f"the exporter sent an invalid response: {error}") from error
     return found
 
 
 def _expected(kind: type[T], found: wire.Result) -> T:
-    """Raises ExporterAway where it is something else."""
+    """Return the result if it has the expected type, or raise ExporterAway."""
     if not isinstance(found, kind):
-        raise ExporterAway("the exporter answers something else than it was asked")
+        raise ExporterAway("the exporter sent a response of the wrong type")
     return found
 
 
 @contextmanager
 def answering() -> Iterator[None]:
-    """Raises ExporterAway where the answer that is waited for inside does not come."""
+    """Convert connection errors and timeouts in the body to ExporterAway."""
     try:
         yield
     except (aiohttp.ClientError, TimeoutError, OSError) as error:
-        if isinstance(error.__cause__, DfsError):  # of a body that was to be sent there
+        if isinstance(error.__cause__, DfsError):  # raised by the request body being forwarded
             raise error.__cause__ from None
-        raise ExporterAway(f"the machine that has these files does not answer: {why_no_answer(error)}") from error
+        raise ExporterAway(f"the machine that exports these files does not respond: {why_no_answer(error)}") from error
 
 
 async def _pieces(response: aiohttp.ClientResponse) -> AsyncIterator[bytes]:
@@ -216,5 +226,5 @@ async def _pieces(response: aiohttp.ClientResponse) -> AsyncIterator[bytes]:
         try:
             async for piece in response.content.iter_any():
                 yield piece
-        except aiohttp.ClientPayloadError as error:  # so the exporter ends an answer that would have two contents
-            raise Stale("the file was changed while it was read, or its machine has gone") from error
+        except aiohttp.ClientPayloadError as error:  # the exporter aborts a response that would mix two versions
+            raise Stale("the file changed during the read, or its exporter went offline: try again") from error

@@ -1,4 +1,4 @@
-"""Which exporters are there. Without I/O: what is heard goes in, with the time on a monotonic clock in seconds."""
+"""The registry of live exporters. It does no I/O; callers pass in monotonic time in seconds."""
 
 from __future__ import annotations
 
@@ -9,13 +9,19 @@ from dfslib.errors import ExporterAway, Unavailable
 from dfslib.model import NodeId
 
 _REMEMBERED_S: Final = 86_400.0
-"""Where one was that is away; its directory in the tree says that there was one, until that is removed."""
+"""How long an offline exporter's address is remembered. Its directory stays in the tree until it is removed."""
 
 
 @dataclass
 class Exporter:
-    """`url`: where the namenode asks it, which is its `own_url` unless `relayed` says why not. `public_url`: where
-    clients do; empty for the namenode's own. `life`: the name of its process. `beat` counts what was heard of it."""
+    """An exporter as of its latest heartbeat.
+
+    - `url`: where the namenode reaches it. This is `own_url` unless it is relayed.
+    - `relayed`: the reason for relaying, or "".
+    - `public_url`: where clients reach it, or "" for through the namenode.
+    - `life`: the random ID of its process.
+    - `beat`: the number of heartbeats received.
+    """
 
     id: NodeId
     url: str
@@ -29,28 +35,28 @@ class Exporter:
 
 
 class Exporters:
-    """Those that have come since this process started. Changed on the event loop alone."""
+    """The exporters seen since this process started. Modify only on the event loop."""
 
     def __init__(self, silent_s: float) -> None:
-        """`silent_s`: who is not heard for so long is away."""
+        """An exporter is offline after `silent_s` without a heartbeat."""
         self._silent_s = silent_s
         self._known: dict[NodeId, Exporter] = {}
 
     def heard(self, exporter: Exporter) -> None:
-        """Raises Unavailable where another process has its identity, or another exporter its address."""
+        """Record a heartbeat. Raises Unavailable if another live process has the same ID or address."""
         now_s = exporter.heard_s
         before = self._known.get(exporter.id)
-        if before is not None and before.life != exporter.life and self._is_there(before, now_s):
-            raise Unavailable(f"another process is this exporter, at {before.own_url}: each needs a state of its own")
-        if any(one.url == exporter.url and self._is_there(one, now_s) for one in self.all() if one.id != exporter.id):
-            raise Unavailable(f"another exporter is at {exporter.url}")
+        if before is not None and before.life != exporter.life and self._is_online(before, now_s):
+            raise Unavailable(f"this exporter already runs at {before.own_url}: each process needs its own --data-dir")
+        if any(one.url == exporter.url and self._is_online(one, now_s) for one in self.all() if one.id != exporter.id):
+            raise Unavailable(f"another exporter is already registered at {exporter.url}")
         if before is None:
             self._known = {node: one for node, one in self._known.items() if now_s - one.heard_s < _REMEMBERED_S}
         exporter.beat = before.beat + 1 if before is not None else 1
         self._known[exporter.id] = exporter
 
     def lost(self, exporter: Exporter) -> bool:
-        """Its connection broke, or it says good-bye; whether that is the last that was heard."""
+        """Mark an exporter offline after it stopped or disconnected. Return False if a newer heartbeat has arrived."""
         known = self._known.get(exporter.id)
         if known is None or known.beat != exporter.beat:
             return False
@@ -65,14 +71,14 @@ class Exporters:
 
     def is_there(self, node: NodeId, now_s: float) -> bool:
         exporter = self._known.get(node)
-        return exporter is not None and self._is_there(exporter, now_s)
+        return exporter is not None and self._is_online(exporter, now_s)
 
     def require(self, node: NodeId, now_s: float) -> Exporter:
-        """Raises ExporterAway."""
+        """Return a live exporter, or raise ExporterAway."""
         exporter = self._known.get(node)
-        if exporter is None or not self._is_there(exporter, now_s):
-            raise ExporterAway(f"the machine that has these files is away ({node[:8]})")
+        if exporter is None or not self._is_online(exporter, now_s):
+            raise ExporterAway(f"the machine that exports these files is offline ({node[:8]})")
         return exporter
 
-    def _is_there(self, exporter: Exporter, now_s: float) -> bool:
+    def _is_online(self, exporter: Exporter, now_s: float) -> bool:
         return not exporter.has_ended and now_s - exporter.heard_s < self._silent_s

@@ -1,6 +1,6 @@
-"""Connections to exporters that nobody reaches: each is a line that the exporter has made (wire/exporters.py).
+"""Reverse tunnels to exporters that the namenode cannot reach (wire/exporters.py).
 
-Whoever asks such an exporter takes `session` and the URL that `url_of` gives, and speaks HTTP as to any other.
+The exporter opens each tunnel on request. Callers use `session` with the URL from `url_of`, as for any HTTP server.
 """
 
 from __future__ import annotations
@@ -30,66 +30,65 @@ _SECRET_BYTES: Final = 16
 
 
 @dataclass
-class _Party:
-    """One exporter. `untold`: tickets that it does not know yet."""
+class _Relayed:
+    """The tunnels of one relayed exporter. `unsent` holds the tickets that it has not received yet."""
 
     node: NodeId
-    untold: list[str] = field(default_factory=list)
+    unsent: list[str] = field(default_factory=list)
     is_wanted: asyncio.Event = field(default_factory=asyncio.Event)
     lines: set[asyncio.Transport] = field(default_factory=set)
 
 
 class _Call(NamedTuple):
-    """Somebody waits for a line, and is `answered` the socket at which he speaks."""
+    """A pending tunnel request. `answered` resolves to the requester's socket."""
 
-    party: _Party
+    relayed: _Relayed
     answered: asyncio.Future[socket.socket]
 
 
 class Lines:
-    """To be made and closed in the event loop."""
+    """The tunnels to all relayed exporters. Create and close it on the event loop."""
 
     def __init__(self, credentials: Credentials, chance: Random, is_there: Callable[[NodeId], bool]) -> None:
         self._chance = chance
         self._is_there = is_there
         self._key = b""
-        self._parties: dict[str, _Party] = {}
-        """By their URLs."""
+        self._exporters: dict[str, _Relayed] = {}
+        """By URL."""
         self._calls: dict[str, _Call] = {}
-        """By their tickets."""
+        """By ticket."""
         self.session: Final = open_peer_session(credentials, connector=_Connector(self._connect))
 
     def url_of(self, node: NodeId) -> str:
-        """Where `session` finds an exporter for as long as it is there. No other one can guess it, and claim it."""
+        """Return the URL of an exporter for `session`. It is unguessable, so no other exporter can claim it."""
         self._key = self._key or self._chance.randbytes(_SECRET_BYTES)
         url = f"http://{mac(self._key, 'line', node)[:_SECRET_BYTES].hex()}.invalid"
-        self._parties.setdefault(url, _Party(node))
+        self._exporters.setdefault(url, _Relayed(node))
         return url
 
     async def wanted(self, url: str) -> None:
-        """Return when there are `tickets` for it, or it is cut off."""
-        if (party := self._parties.get(url)) is not None:
-            await party.is_wanted.wait()
+        """Wait until the exporter at `url` has new tickets or is disconnected."""
+        if (relayed := self._exporters.get(url)) is not None:
+            await relayed.is_wanted.wait()
 
     def tickets(self, url: str) -> list[str]:
-        """For the lines that it is to make; each is told once."""
-        party = self._parties.get(url)
-        if party is None:
+        """Return and clear the unsent tickets of the exporter at `url`, one for each tunnel to open."""
+        relayed = self._exporters.get(url)
+        if relayed is None:
             return []
-        party.is_wanted.clear()
-        untold, party.untold = party.untold, []
-        return untold
+        relayed.is_wanted.clear()
+        unsent, relayed.unsent = relayed.unsent, []
+        return unsent
 
     async def answer(self, request: web.Request) -> web.StreamResponse:
-        """The handler of an exporter's call; returns when the line ends. Raises Unproven, InvalidArgument,
-        Unavailable."""
+        """Accept an exporter's tunnel and carry it until it closes. Raises Unproven, InvalidArgument or Unavailable."""
         ticket, transport = request.query.get(routes.PASS, ""), request.transport
         far = web.WebSocketResponse(max_msg_size=PIECE_MAX, compress=False)
         if ticket not in self._calls or self._calls[ticket].answered.done():
-            raise Unproven("this is for exporters that the namenode has asked to call, at once")
+            raise Unproven("the exporter's tunnel ticket is unknown or has expired")
         if transport is None or not far.can_prepare(request).ok:
-            raise InvalidArgument("a line is a WebSocket")
-        party, answered = self._calls.pop(ticket)
+            raise InvalidArgument("a tunnel must be opened as a WebSocket")
+        relayed, answered = self._calls.pop(ticket)
         with ExitStack() as stack:
             try:
                 stack.enter_context(request.app[CONNECTIONS].counting(2))
@@ -99,65 +98,65 @@ class Lines:
             near, asking = socket.socketpair()
             stack.enter_context(near)
             answered.set_result(asking)
-            party.lines.add(transport)
-            stack.callback(party.lines.discard, transport)
+            relayed.lines.add(transport)
+            stack.callback(relayed.lines.discard, transport)
             await far.prepare(request)
             await carry_stream(far, near)
         return far
 
     async def run_once(self) -> None:
-        """Cut off exporters that are away: a line that has fallen silent tells nobody."""
-        for url in [url for url, party in self._parties.items() if not self._is_there(party.node)]:
+        """Close the tunnels of offline exporters, since a silent connection raises no error."""
+        for url in [url for url, relayed in self._exporters.items() if not self._is_there(relayed.node)]:
             self._cut(url)
 
     def cut_all(self) -> None:
-        """The namenode is stopping."""
-        for url in list(self._parties):
+        """Close all tunnels, because the namenode is stopping."""
+        for url in list(self._exporters):
             self._cut(url)
 
     async def close(self) -> None:
         await self.session.close()
 
     def _cut(self, url: str) -> None:
-        party = self._parties.pop(url)
-        party.is_wanted.set()
+        relayed = self._exporters.pop(url)
+        relayed.is_wanted.set()
         for call in self._calls.values():
-            if call.party is party and not call.answered.done():
-                call.answered.set_exception(ExporterAway("the machine that has these files is away"))
-        for line in list(party.lines):
+            if call.relayed is relayed and not call.answered.done():
+                call.answered.set_exception(ExporterAway("the machine that exports these files is offline"))
+        for line in list(relayed.lines):
             line.abort()
 
     async def _connect(self, url: str) -> socket.socket:
-        """Raises ExporterAway."""
-        party = self._parties.get(url)
-        if party is None:
-            raise ExporterAway("the machine that has these files is away")
+        """Request a tunnel and return its socket. Raises ExporterAway."""
+        relayed = self._exporters.get(url)
+        if relayed is None:
+            raise ExporterAway("the machine that exports these files is offline")
         answered: asyncio.Future[socket.socket] = asyncio.get_running_loop().create_future()
         try:
-            return await self._call(_Call(party, answered))
+            return await self._call(_Call(relayed, answered))
         except BaseException:
-            if answered.done() and not answered.cancelled() and answered.exception() is None:  # in the same moment
+            if answered.done() and not answered.cancelled() and answered.exception() is None:  # it arrived just now
                 answered.result().close()
             raise
 
     async def _call(self, call: _Call) -> socket.socket:
-        party, ticket = call.party, self._chance.randbytes(_SECRET_BYTES).hex()
+        relayed, ticket = call.relayed, self._chance.randbytes(_SECRET_BYTES).hex()
         self._calls[ticket] = call
-        party.untold.append(ticket)
-        party.is_wanted.set()
+        relayed.unsent.append(ticket)
+        relayed.is_wanted.set()
         try:
             async with asyncio.timeout(CALL_S):
                 return await call.answered
         except TimeoutError:
-            raise ExporterAway("the machine that has these files does not call back: its log may tell why") from None
+            raise ExporterAway("the relayed exporter did not open a connection in time: check its log") from None
         finally:
-            with suppress(ValueError):  # it was told
-                party.untold.remove(ticket)
+            with suppress(ValueError):  # already sent
+                relayed.unsent.remove(ticket)
             self._calls.pop(ticket, None)
 
 
 class _Connector(aiohttp.BaseConnector):
-    """As aiohttp's UnixConnector, of sockets that `connect` gives for a URL. Idle ones are used again for a while."""
+    """A connector like aiohttp's UnixConnector that gets its sockets from `connect`. Idle ones are reused."""
 
     def __init__(self, connect: Callable[[str], Awaitable[socket.socket]]) -> None:
         super().__init__(limit=0, limit_per_host=LINES_MAX)

@@ -1,4 +1,4 @@
-"""Whether an exporter is asked where it says that it is, or is relayed. That is decided when it comes."""
+"""Probe a newly registered exporter, to decide whether it is reached directly or must be relayed."""
 
 from __future__ import annotations
 
@@ -10,12 +10,15 @@ from dfslib.transfer.peer_session import PeerSession, why_no_answer
 from dfslib.wire import routes
 
 _TIMEOUT: Final = aiohttp.ClientTimeout(total=5, sock_connect=2)
-"""A firewall may say nothing. The exporter waits ten seconds for its answer."""
+"""A firewall may drop packets silently, and the exporter waits only ten seconds for its response."""
 
 
 async def why_unreached(session: PeerSession, url: str, life: str) -> str:
-    """What keeps the namenode from the process with this name at `url`; empty where nothing does. Behind NAT an
-    exporter names an address of its own network, which another machine may have in the namenode's."""
+    """Return why the exporter process `life` cannot be reached at `url`, or "" if it can.
+
+    The process ID is checked because an exporter behind NAT reports a private address, which may belong to another
+    machine in the namenode's network.
+    """
     try:
         async with session.get(url + routes.HEALTHZ, timeout=_TIMEOUT) as answer:
             is_it = answer.headers.get(routes.HEADER_CHALLENGE) == life

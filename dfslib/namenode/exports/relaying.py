@@ -1,8 +1,8 @@
-"""`/exports` at the namenode: clients that cannot reach an exporter ask here what they would ask there.
+"""`/exports` on the namenode: proxy clients' requests to relayed exporters.
 
-The answer comes from the namenode's own origin, where browsers have their tokens, and an exporter may be anybody's
-machine. So it hears no credentials of a client, and the namenode itself says what a browser may do with a file.
-It can make passes for itself and name any address, so nothing is passed on but over its own lines.
+Responses come from the namenode's origin, where browsers hold their tokens, and an exporter may be anyone's machine. So
+client credentials are not forwarded, and the namenode sets the security headers itself. An exporter can also forge
+tokens for itself and claim any address, so requests are proxied only over its own tunnels.
 """
 
 from __future__ import annotations
@@ -27,12 +27,12 @@ from dfslib.wire.exports import FRAME_MAX
 from dfslib.wire.paths import decode_component, parse_query
 
 _STALL_S: Final = 60.0
-"""As long as an exporter waits for a client that takes nothing."""
+"""How long to wait for a client that has stopped reading."""
 _BUFFER_BYTES: Final = 128 << 10
-"""Twice as much waits here for a slow client."""
+"""aiohttp buffers up to twice this for a slow client."""
 _HANDSHAKE_S: Final = 10.0
-_ASKED: Final = ("Range", "If-Range", "If-Match", "If-None-Match", "If-Modified-Since", "If-Unmodified-Since")
-_ANSWERED: Final = (
+_REQUEST_HEADERS: Final = ("Range", "If-Range", "If-Match", "If-None-Match", "If-Modified-Since", "If-Unmodified-Since")
+_RESPONSE_HEADERS: Final = (
     "Accept-Ranges", "Content-Length", "Content-Range", "ETag", "Last-Modified",
     routes.HEADER_ERROR, routes.HEADER_MESSAGE,
 )  # fmt: skip
@@ -51,25 +51,25 @@ class RelayRoutes:
         ]
 
     async def converse(self, request: web.Request) -> web.StreamResponse:
-        """A mount's WebSocket. Its pings go from end to end, so each side notices by itself that the other has gone."""
+        """Proxy a mount's WebSocket. Pings pass through, so each end detects the loss of the other by itself."""
         ino, user = request.match_info["ino"], parse_query(request.rel_url.raw_query_string).get(routes.USER, b"")
         way, shown = self._admit(
             request, access_tokens.of_export(ino, user, writes=True), access_tokens.of_export(ino, user)
         )
         async with self._exported.turn(way, payer_of(request)):
-            return await self._carry_conversation(request, way, shown)
+            return await self._carry_websocket(request, way, shown)
 
-    async def _carry_conversation(self, request: web.Request, way: Way, shown: dict[str, str]) -> web.StreamResponse:
+    async def _carry_websocket(self, request: web.Request, way: Way, shown: dict[str, str]) -> web.StreamResponse:
         with answering():
             try:
                 async with asyncio.timeout(_HANDSHAKE_S):
                     theirs = await way.session.ws_connect(
-                        _there(way, request), headers=shown, max_msg_size=FRAME_MAX, autoping=False
+                        _upstream_url(way, request), headers=shown, max_msg_size=FRAME_MAX, autoping=False
                     )
             except aiohttp.WSServerHandshakeError as error:
                 code = error.headers.get(routes.HEADER_ERROR) if error.headers else None
                 raise from_code(
-                    code or ExporterAway.code, "the machine that has these files refuses the connection"
+                    code or ExporterAway.code, "the machine that exports these files refused the connection"
                 ) from None
         try:
             ours = web.WebSocketResponse(max_msg_size=FRAME_MAX, compress=False, autoping=False)
@@ -81,7 +81,7 @@ class RelayRoutes:
         return ours
 
     async def get_file(self, request: web.Request) -> web.StreamResponse:
-        """GET and HEAD of a file, or of a directory as an archive. It breaks off where the exporter's answer does."""
+        """Proxy GET and HEAD of a file or a directory archive. If the exporter aborts its response, so does this."""
         path = decode_component(request.rel_url.raw_path.split("/", 3)[3])
         query = parse_query(request.rel_url.raw_query_string)
         what = access_tokens.of_exported(request.match_info["ino"], path, query.get(routes.USER, b""))
@@ -96,10 +96,14 @@ class RelayRoutes:
     async def _carry_file(
         self, request: web.Request, way: Way, shown: dict[str, str], name: bytes, *, to_be_saved: bool
     ) -> web.StreamResponse:
-        asked = {one: request.headers[one] for one in _ASKED if one in request.headers}
+        asked = {one: request.headers[one] for one in _REQUEST_HEADERS if one in request.headers}
         with answering():
             answer = await way.session.request(
-                request.method, _there(way, request), headers=asked | shown, timeout=READING, read_bufsize=_BUFFER_BYTES
+                request.method,
+                _upstream_url(way, request),
+                headers=asked | shown,
+                timeout=READING,
+                read_bufsize=_BUFFER_BYTES,
             )
         async with answer:
             headers = _headers(answer, name, to_be_saved=to_be_saved)
@@ -110,35 +114,37 @@ class RelayRoutes:
                     async with asyncio.timeout(_STALL_S):
                         await response.write(piece)
             except (aiohttp.ClientError, TimeoutError) as error:
-                raise ConnectionAbortedError(f"the answer was cut off: {error!r}") from error
+                raise ConnectionAbortedError(f"response aborted: {error!r}") from error
         await response.write_eof()
         return response
 
     def _admit(self, request: web.Request, *whats: access_tokens.Scope) -> tuple[Way, dict[str, str]]:
-        """The way to the exporter, and the client's pass as a header: with that the namenode signs nothing in its own
-        name (Trust.headers). Raises AccessDenied unless the pass is for one of `whats` and the exporter is relayed;
-        ExporterAway."""
+        """Authorize a request; return the route to the exporter and the client's token as a header.
+
+        With that header the namenode does not sign the request itself (Trust.headers). Raises AccessDenied unless the
+        token is for one of `whats` and the exporter is relayed, or ExporterAway.
+        """
         ino, shown = request.match_info["ino"], request.query.get(routes.PASS, "")
         is_number = ino.isascii() and ino.isdigit() and len(ino) < len(str(FIRST_EXPORT_INODE))
         place = self._exported.place(InodeId(int(ino))) if is_number else None
         if place is None or not any(self._trust.has_given(place.exporter, what, shown) for what in whats):
-            raise AccessDenied("this needs a pass for it, which expires: ask for the file by its path")
+            raise AccessDenied("the access token is missing, invalid or expired: request the file by its path")
         way = self._exported.way(place)
         if not way.is_line:
-            raise AccessDenied("the machine that has these files is not relayed: ask for the file by its path")
+            raise AccessDenied("this export is not relayed by the namenode: request the file by its path")
         return way, {routes.HEADER_PASS: shown}
 
 
-def _there(way: Way, request: web.Request) -> URL:
+def _upstream_url(way: Way, request: web.Request) -> URL:
     return URL(way.url + request.rel_url.raw_path_qs, encoded=True)
 
 
 def _headers(answer: aiohttp.ClientResponse, name: bytes, *, to_be_saved: bool) -> dict[str, str]:
-    """For the client, of an answer about the file with this name."""
-    headers = {one: answer.headers[one] for one in _ANSWERED if one in answer.headers}
+    """Return the headers to send to the client for an exporter's response about the file `name`."""
+    headers = {one: answer.headers[one] for one in _RESPONSE_HEADERS if one in answer.headers}
     if answer.status >= 400:
         return headers | {"Content-Type": "application/json", "X-Content-Type-Options": "nosniff"}
     headers |= {**sent_headers(name, to_be_saved=to_be_saved), "Cache-Control": "private, no-cache"}
     if (kind := answer.headers.get("Content-Type", "")).startswith(_PARTS):
-        headers |= {"Content-Type": kind, "Content-Security-Policy": "sandbox"}  # each part names a type itself
+        headers |= {"Content-Type": kind, "Content-Security-Policy": "sandbox"}  # each part has its own content type
     return headers

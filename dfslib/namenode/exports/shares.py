@@ -1,6 +1,6 @@
-"""No client has all lines of a relayed exporter: he gets one more while he has fewer than are free.
+"""Share a relayed exporter's tunnels fairly: a client gets another only while it holds fewer than are free.
 
-So one alone has half of them, the next one half of the rest, and who has none gets one as long as there is any
+A single client can use half of them and the next one half of the rest. A client with none gets one if any is free
 (Choudhury and Hahne, "Dynamic queue length thresholds for shared-memory packet switches", 1998).
 """
 
@@ -16,40 +16,40 @@ from dfslib.errors import ExporterAway
 from dfslib.wire.exporters import LINES_MAX
 
 TURN_S: Final = 10.0
-"""So long a client waits for a line: less than ours wait for an answer."""
+"""How long a request waits for a tunnel; shorter than the response timeout of DFS clients."""
 
 
 class Shares:
     def __init__(self) -> None:
         self._held: dict[str, Counter[str]] = {}
-        """By exporter and client."""
+        """Tunnels in use, by exporter and client."""
         self._freed = asyncio.Event()
-        """Set, and replaced, when a line is given back."""
+        """Set and replaced whenever a tunnel is released."""
 
     @asynccontextmanager
     async def line(self, exporter: str, client: str) -> AsyncIterator[None]:
-        """Inside he may use one. Raises ExporterAway where his turn does not come."""
+        """Reserve a tunnel for the client during the body. Raises ExporterAway if none is available in time."""
         try:
             async with asyncio.timeout(TURN_S):
-                while self._has_his_share(exporter, client):
+                while self._is_at_limit(exporter, client):
                     await self._freed.wait()
         except TimeoutError:
             raise ExporterAway(
-                "the machine that has these files is relayed, and no more of its connections are free for this client"
+                "this client has too many connections to a relayed exporter: close some, or try again later"
             ) from None
         self._held.setdefault(exporter, Counter())[client] += 1
         try:
             yield
         finally:
-            self._give_back(exporter, client)
+            self._release(exporter, client)
 
-    def _give_back(self, exporter: str, client: str) -> None:
-        self._held[exporter] -= Counter([client])  # which drops who has none left
+    def _release(self, exporter: str, client: str) -> None:
+        self._held[exporter] -= Counter([client])  # also drops clients whose count reaches zero
         if not self._held[exporter]:
             del self._held[exporter]
         self._freed.set()
         self._freed = asyncio.Event()
 
-    def _has_his_share(self, exporter: str, client: str) -> bool:
+    def _is_at_limit(self, exporter: str, client: str) -> bool:
         held = self._held.get(exporter)
         return held is not None and held[client] >= LINES_MAX - held.total()

@@ -256,10 +256,10 @@ def test_a_deletion_that_is_taken_back_in_the_last_moment_is_not_done(
     store_block(store, 5, DATA)
     delete = store._delete
 
-    def late(block: BlockId, *, only_doomed: bool) -> bool:
-        if only_doomed:
+    def late(block: BlockId, *, only_pending: bool) -> bool:
+        if only_pending:
             store.keep(block)
-        return delete(block, only_doomed=only_doomed)
+        return delete(block, only_pending=only_pending)
 
     monkeypatch.setattr(store, "_delete", late)
     with store.pinned({BlockId(5)}):

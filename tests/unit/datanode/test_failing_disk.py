@@ -93,7 +93,7 @@ def test_a_sync_that_failed_does_not_succeed_the_next_time_for_nothing(datanode:
     datanode.put(ONE, b"one", sync=False)
     datanode.disk.fails = True
     for _ in range(3):
-        with pytest.raises(InputOutput, match="1 blocks are not on it"):
+        with pytest.raises(InputOutput, match="1 blocks could not be made durable"):
             datanode.sync.sync()
     assert ONE in datanode.store
     datanode.disk.fails = False
@@ -146,7 +146,7 @@ def test_a_disk_that_fails_for_a_minute_has_lost_the_blocks_and_the_namenode_is_
         datanode.sync.sync()
     assert ONE not in datanode.store
     datanode.disk.fails = False
-    with pytest.raises(InputOutput, match="lost here"):
+    with pytest.raises(InputOutput, match="lost on this datanode"):
         datanode.sync.sync()
     assert datanode.tell() == {ONE}
     datanode.sync.sync()
