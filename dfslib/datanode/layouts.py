@@ -42,7 +42,7 @@ class BodyPiece(msgspec.Struct, frozen=True, gc=False):
         return self.end - self.start
 
 
-async def listed(pieces: Iterator[BodyPiece]) -> list[BodyPiece]:
+async def collect(pieces: Iterator[BodyPiece]) -> list[BodyPiece]:
     """Collect the pieces into a list, yielding to the event loop periodically."""
     found: list[BodyPiece] = []
     while True:
@@ -53,7 +53,7 @@ async def listed(pieces: Iterator[BodyPiece]) -> list[BodyPiece]:
         await asyncio.sleep(0)
 
 
-def short_at_end(pieces: Sequence[BodyPiece]) -> int:
+def count_short_tail(pieces: Sequence[BodyPiece]) -> int:
     """Return how many short trailing pieces a slow download should read in advance.
 
     The namenode merges these extents as the file grows, and only the next version's layout has their new location.

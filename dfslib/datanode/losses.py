@@ -21,17 +21,17 @@ class Losses:
             self._count += 1
             self._lost[block] = self._count
 
-    def untold(self) -> dict[BlockId, int]:
+    def unreported(self) -> dict[BlockId, int]:
         """Return the unreported blocks, each with the number of its latest loss."""
         with self._lock:
             return dict(self._lost)
 
-    def is_told(self, block: BlockId) -> bool:
+    def is_reported(self, block: BlockId) -> bool:
         """Return False if the block has an unreported loss."""
         with self._lock:
             return block not in self._lost
 
-    def told(self, losses: Mapping[BlockId, int]) -> None:
+    def acknowledge(self, losses: Mapping[BlockId, int]) -> None:
         """Drop the losses that the namenode has acknowledged, keeping blocks that were lost again since."""
         with self._lock:
             for block, number in losses.items():

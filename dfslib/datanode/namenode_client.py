@@ -109,49 +109,49 @@ class NamenodeClient:
         return self._urls[0]
 
     async def join(self, request: JoinRequest) -> JoinAnswer:
-        answer, signed = await self._ask_with_key(routes.CLUSTER_JOIN, JoinAnswer, request)
-        self._trust.joined(answer, signed)
+        answer, signed = await self._request_with_key(routes.CLUSTER_JOIN, JoinAnswer, request)
+        self._trust.apply_join(answer, signed)
         self._joined = "" if signed is None else signed.signature.to
         await self._note_secret()
         return answer
 
     async def offer(self, request: ExporterRequest) -> ExporterAnswer:
         """Send an exporter's heartbeat. The namenode responds after about a second."""
-        answer, signed = await self._ask_with_key(routes.CLUSTER_EXPORT, ExporterAnswer, request)
-        self._trust.is_time(answer.time_s)
-        self._trust.is_root(answer.root)
+        answer, signed = await self._request_with_key(routes.CLUSTER_EXPORT, ExporterAnswer, request)
+        self._trust.set_namenode_time(answer.time_s)
+        self._trust.set_root(answer.root)
         await self._note_secret()
-        await self._take_key(answer.key, signed)
+        await self._install_key(answer.key, signed)
         return answer
 
     async def _note_secret(self) -> None:
-        if self._trust.meets_secret_first:
+        if self._trust.is_first_with_secret:
             try:
                 await asyncio.to_thread(self._trust.note_secret)
             except OSError as error:
                 log.warning(event("cannot record that the namenode has the cluster secret", reason=error))
 
-    async def _ask_with_key(
+    async def _request_with_key(
         self, path: str, kind: type[T], request: JoinRequest | ExporterRequest
     ) -> tuple[T, Signed | None]:
-        """POST like `_ask`, first enrolling for a key if this node has none."""
+        """POST like `_request`, first enrolling for a key if this node has none."""
         # after a full round, all may just be slow
         is_another_left = len(self._urls) > 1 and self._unanswered < len(self._urls)
         try:
-            return await self._ask("POST", path, kind, request, _IN_GROUP_TIMEOUT if is_another_left else _TIMEOUT)
+            return await self._request("POST", path, kind, request, _IN_GROUP_TIMEOUT if is_another_left else _TIMEOUT)
         except Unproven:
             if not self._trust.lacks_key:
                 raise
-            if self._trust.is_stranger:
+            if self._trust.is_untrusted_namenode:
                 raise Unproven(f"the namenode {self.url} lacks the secret of this server (DFS_SECRET_FILE)") from None
             await self._enrol(request.node_id)
-            return await self._ask("POST", path, kind, request)
+            return await self._request("POST", path, kind, request)
 
     async def _enrol(self, node_id: str) -> None:
         """Ask for a key and store it. Raises Unproven if the namenode gives none."""
         token = await asyncio.to_thread(token_of_file, self._token) if isinstance(self._token, Path) else self._token
         try:
-            answer, _ = await self._ask(
+            answer, _ = await self._request(
                 "POST",
                 routes.CLUSTER_ENROL,
                 EnrolAnswer,
@@ -180,15 +180,15 @@ class NamenodeClient:
     async def heartbeat(self, request: HeartbeatRequest) -> HeartbeatAnswer:
         request = replace(request, readings=self._trust.readings.names, time_ms=self._wall_ns() // 10**6)
         timeout = _IN_GROUP_TIMEOUT if len(self._urls) > 1 else _TIMEOUT
-        answer, signed = await self._ask("POST", routes.CLUSTER_HEARTBEAT, HeartbeatAnswer, request, timeout)
-        self._trust.beaten(answer, signed)
-        await self._take_key(answer.key, signed)
+        answer, signed = await self._request("POST", routes.CLUSTER_HEARTBEAT, HeartbeatAnswer, request, timeout)
+        self._trust.apply_heartbeat(answer, signed)
+        await self._install_key(answer.key, signed)
         return answer
 
-    async def _take_key(self, key: OwnKeyBody | None, signed: Signed | None) -> None:
+    async def _install_key(self, key: OwnKeyBody | None, signed: Signed | None) -> None:
         if key is not None and signed is not None:
             try:
-                await asyncio.to_thread(self._trust.take_key, key, signed)
+                await asyncio.to_thread(self._trust.install_key, key, signed)
             except OSError as error:  # the next response repeats the key
                 log.warning(event("cannot store the new key", reason=error))
 
@@ -254,11 +254,11 @@ class NamenodeClient:
         timeout: aiohttp.ClientTimeout = _TIMEOUT,
     ) -> T:
         try:
-            return (await self._ask(method, path, kind, body, timeout))[0]
+            return (await self._request(method, path, kind, body, timeout))[0]
         except Unproven as error:  # not an authentication failure of the client that this datanode serves
             raise Unavailable(f"this datanode is not currently a member of the cluster: {error}") from error
 
-    async def _ask(
+    async def _request(
         self,
         method: str,
         path: str,

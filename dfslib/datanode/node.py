@@ -18,17 +18,17 @@ from dfslib.datanode.app import make_app
 from dfslib.datanode.commit_queue import CommitQueue
 from dfslib.datanode.downloads import Downloads
 from dfslib.datanode.layouts import Layouts
-from dfslib.datanode.local_door import LocalDoor
+from dfslib.datanode.local_socket import LocalSocket
 from dfslib.datanode.location import locate
 from dfslib.datanode.losses import Losses
 from dfslib.datanode.metrics import Metrics
 from dfslib.datanode.metrics_access import MetricsAccess
 from dfslib.datanode.namenode_client import NamenodeClient
 from dfslib.datanode.pacing import Pace
+from dfslib.datanode.recheck import RECHECK_EVERY_S, QuarantineRecheck
 from dfslib.datanode.registration import Registration
 from dfslib.datanode.replication import Replication
-from dfslib.datanode.scrub import CURSOR_FILE, Scrubbed, Scrubber
-from dfslib.datanode.second_look import LOOK_EVERY_S, SecondLook
+from dfslib.datanode.scrub import CURSOR_FILE, Scrubber, ScrubTarget
 from dfslib.datanode.services import Services
 from dfslib.datanode.store.block_store import BlockStore, Finding
 from dfslib.datanode.store.key_ring import KeyRing
@@ -186,7 +186,7 @@ class DataNode:
         assert self._secret is not None
         keys = read_secrets(self._settings.secret_file)
         if self._running is not None:
-            self._running.trust.take_secret(keys)
+            self._running.trust.install_secrets(keys)
         else:
             self._secret.keys = tuple(keys)
 
@@ -207,11 +207,11 @@ class DataNode:
             stack.enter_context(real_names_in_errors())
 
             losses = Losses(executor)
-            door: LocalDoor | None = None
+            local_socket: LocalSocket | None = None
 
             def on_finding(block: BlockId, finding: Finding) -> None:
-                if door is not None and finding is not Finding.UNEXPECTED:
-                    door.withdraw(block)  # first, so that mounts are notified before anyone else
+                if local_socket is not None and finding is not Finding.UNEXPECTED:
+                    local_socket.withdraw(block)  # first, so that mounts are notified before anyone else
                 metrics.findings[finding].inc()
                 if finding is not Finding.UNEXPECTED:
                     losses.add(block)
@@ -222,7 +222,9 @@ class DataNode:
                 BlockStore, volume.pinned, settings.reserved_bytes, clock.wall_ns, disk, executor, on_finding=on_finding
             )
             stack.callback(store.close)
-            sync = await asyncio.to_thread(VolumeSync, store, volume.pinned, clock, executor, is_told=losses.is_told)
+            sync = await asyncio.to_thread(
+                VolumeSync, store, volume.pinned, clock, executor, is_reported=losses.is_reported
+            )
             stack.callback(sync.close)
             # Closed before the volume is unlocked, which waits for running writes.
             pool = stack.enter_context(executor.pool(_DISK_THREADS, "disk"))
@@ -282,10 +284,10 @@ class DataNode:
                 on_registered=lambda: metrics.registered.set(1),
             )
             stack.callback(self._forget_registration)
-            second_look = SecondLook(store, pool, clock.monotonic_s, self._registration.report_soon)
-            tasks.spawn(run_forever(second_look.run_once, LOOK_EVERY_S, "recheck quarantine"), "recheck quarantine")
+            recheck = QuarantineRecheck(store, pool, clock.monotonic_s, self._registration.report_soon)
+            tasks.spawn(run_forever(recheck.run_once, RECHECK_EVERY_S, "recheck quarantine"), "recheck quarantine")
             scrubber = Scrubber(
-                Scrubbed(store, metadata, volume.pinned / CURSOR_FILE),
+                ScrubTarget(store, metadata, volume.pinned / CURSOR_FILE),
                 settings.scrub_every_s,
                 metrics,
                 clock,
@@ -316,10 +318,10 @@ class DataNode:
                 losses=losses,
                 is_member=self._is_registered,
                 new_boundary=lambda: chance.randbytes(16).hex(),
-                stays=executor.semaphore(_CONNECTION_THREADS_MAX),
+                connection_slots=executor.semaphore(_CONNECTION_THREADS_MAX),
             )
-            door = LocalDoor(self._running, executor)
-            await stack.enter_async_context(door.open_in(settings.local_folder))
+            local_socket = LocalSocket(self._running, executor)
+            await stack.enter_async_context(local_socket.open_in(settings.local_folder))
             yield self._running
 
     def _forget_registration(self) -> None:

@@ -21,7 +21,7 @@ class ReadingKeys:
         """The names of the keys last received, in the namenode's order."""
         self._keys: Sequence[ReadingKey] = ()
 
-    def told(self, keys: Sequence[ReadingKey], now_s: float) -> None:
+    def update(self, keys: Sequence[ReadingKey], now_s: float) -> None:
         """Install the namenode's current keys. Dropped keys stay valid until their tokens have expired."""
         names = [key.name for key in keys]
         end_s = now_s + access_tokens.LONGEST_S

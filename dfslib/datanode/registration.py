@@ -202,14 +202,14 @@ class Registration:
         self._report_wanted = False
         self._to_delete.clear()  # the report lists them, so the namenode repeats the orders that still apply
         # The listing reflects earlier losses. It may include blocks that are lost later, so those stay unreported.
-        losses = self._losses.untold()
+        losses = self._losses.unreported()
         listing = await self._in_thread(self._store.start_listing)
         try:
             await self._report_pages(listing)
         finally:
             self._store.end_listing(listing)
         if len(losses) > _LOSSES_MAX:  # otherwise a heartbeat lists them, as a report does not cover in-flight blocks
-            self._losses.told(losses)
+            self._losses.acknowledge(losses)
 
     async def _report_pages(self, listing: Listing) -> None:
         after, last = 0, False
@@ -225,14 +225,14 @@ class Registration:
         self._volume.require_present()
         loop = asyncio.get_running_loop()
         began = loop.time()
-        outcomes, losses = self._replication.outcomes(), self._losses.untold()
+        outcomes, losses = self._replication.outcomes(), self._losses.unreported()
         if len(losses) > _LOSSES_MAX:
             await self._report()
-            losses = self._losses.untold()
+            losses = self._losses.unreported()
         answer = await self._held.answer(self._namenode.heartbeat(self._heartbeat(outcomes, losses)))
         self.ready = self.ready or answer.whole
-        self._replication.told(outcomes)
-        self._losses.told(losses)
+        self._replication.acknowledge(outcomes)
+        self._losses.acknowledge(losses)
         self._order_copies(answer.copy)
         await self._delete(answer.delete)
         if self._report_wanted or answer.report:
@@ -313,8 +313,8 @@ class Registration:
         url = self._namenode.url  # several namenodes are tried in turn
         if self._logged_waits.get(url) != (reason, late):
             self._logged_waits[url] = (reason, late)
-            told = event("waiting for the namenode", namenode=url, reason=reason)
-            log.log(logging.WARNING if late else logging.INFO, told)
+            line = event("waiting for the namenode", namenode=url, reason=reason)
+            log.log(logging.WARNING if late else logging.INFO, line)
         if self._heartbeat_succeeded:  # retry at once: a new leader's writes may be waiting for this datanode
             self._heartbeat_succeeded = False
             return

@@ -70,7 +70,7 @@ class Replication:
     def outcomes(self) -> Outcomes:
         return Outcomes(dict(self._copied), dict(self._failed))
 
-    def told(self, outcomes: Outcomes) -> None:
+    def acknowledge(self, outcomes: Outcomes) -> None:
         """Drop the results that the namenode has acknowledged, keeping newer results for the same blocks."""
         for unreported, known in ((self._copied, outcomes.copied), (self._failed, outcomes.failed)):
             for block, number in known.items():
@@ -100,8 +100,8 @@ class Replication:
                 log.warning(event("copy failed", block=format_block(block), error=error))
             except Exception as error:
                 self._note(self._failed, block)
-                told = event("copy failed", block=format_block(block), reason=repr(error))
-                log.exception(told, exc_info=traceback_of(error))
+                line = event("copy failed", block=format_block(block), reason=repr(error))
+                log.exception(line, exc_info=traceback_of(error))
             else:
                 self._note(self._copied, block)
             finally:

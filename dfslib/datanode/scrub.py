@@ -63,12 +63,12 @@ class ScrubCursor(msgspec.Struct, frozen=True):
 
 
 @dataclass(frozen=True)
-class Scrubbed:
+class ScrubTarget:
     """The stores to scrub, and the path of the cursor file."""
 
     store: BlockStore
     metadata: MetadataFiles
-    place: Path
+    cursor_path: Path
 
 
 class _Stopped(Exception):
@@ -80,7 +80,7 @@ class Scrubber:
 
     def __init__(
         self,
-        volume: Scrubbed,
+        volume: ScrubTarget,
         every_s: float,
         metrics: Metrics,
         clock: Clock,
@@ -94,7 +94,7 @@ class Scrubber:
         self._executor = executor
         self._store: Final = volume.store
         self._metadata: Final = volume.metadata
-        self._path: Final = volume.place
+        self._path: Final = volume.cursor_path
         self._every_s: Final = every_s
         self._metrics: Final = metrics
         self._on_finished = on_finished
@@ -130,8 +130,8 @@ class Scrubber:
                 except _Stopped:
                     raise
                 except Exception as error:
-                    told = event("scrubbing failed", reason=repr(error), action="trying again")
-                    log.exception(told, exc_info=traceback_of(error))
+                    line = event("scrubbing failed", reason=repr(error), action="trying again")
+                    log.exception(line, exc_info=traceback_of(error))
                     self._pause(_RETRY_S)
         except _Stopped:
             self._save()
@@ -220,10 +220,10 @@ class Scrubber:
 
     def _load(self) -> ScrubCursor:
         try:
-            place = msgspec.json.decode(self._path.read_bytes(), type=ScrubCursor)
+            cursor = msgspec.json.decode(self._path.read_bytes(), type=ScrubCursor)
         except FileNotFoundError:
             return ScrubCursor(self._now())
         except (OSError, *UNDECODABLE) as error:
             log.warning(event("the scrub cursor cannot be read", path=self._path, reason=error, action="starting over"))
             return ScrubCursor(self._now())
-        return replace(place, started_s=min(place.started_s, self._now()), directory=max(0, place.directory))
+        return replace(cursor, started_s=min(cursor.started_s, self._now()), directory=max(0, cursor.directory))

@@ -54,7 +54,7 @@ class Services:
     """Whether the namenode currently accepts this process as `node_id`."""
     new_boundary: Callable[[], str]
     """Returns a multipart boundary. It must be unpredictable, or a stored file could terminate its own part."""
-    stays: threading.BoundedSemaphore
+    connection_slots: threading.BoundedSemaphore
     """Limits how many pool threads may hold a connection and wait for its next request."""
 
 

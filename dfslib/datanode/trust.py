@@ -67,7 +67,7 @@ class Trust:
         self._monotonic = monotonic
         self._life: Final = chance.randbytes(LIFE_BYTES).hex()
         self._numbers = count(1)
-        self._heard = ReplayWindow()
+        self._replays = ReplayWindow()
         self._namenode: tuple[str, str] | None = None
         """The recipient of signed requests: the namenode's process ID (`life`) and the name of its root key."""
         self.readings: Final = ReadingKeys()
@@ -96,7 +96,7 @@ class Trust:
         return self._namenode is not None and self._key() is None
 
     @property
-    def is_stranger(self) -> bool:
+    def is_untrusted_namenode(self) -> bool:
         """Whether the namenode lacks the cluster secret that this datanode and an earlier namenode shared."""
         return self._namenode is not None and not self._is_trusted(self._namenode[1])
 
@@ -104,7 +104,7 @@ class Trust:
         return self._secret is None or not self._ring.has_met_secret or self._secret.named(root) is not None
 
     @property
-    def meets_secret_first(self) -> bool:
+    def is_first_with_secret(self) -> bool:
         """Whether the current namenode is the first one seen with this datanode's cluster secret."""
         if self._secret is None or self._namenode is None or self._ring.has_met_secret:
             return False
@@ -152,19 +152,19 @@ class Trust:
         if is_answer(signed.key, signed.signature, body, text or ""):
             self._refused_keys.add(signed.key)
 
-    def joined(self, answer: JoinAnswer, signed: Signed | None) -> None:
-        self.is_time(answer.time_s)
+    def apply_join(self, answer: JoinAnswer, signed: Signed | None) -> None:
+        self.set_namenode_time(answer.time_s)
         if signed is not None:
             self._accept(answer.readings, signed)
 
-    def beaten(self, answer: HeartbeatAnswer, signed: Signed | None) -> None:
+    def apply_heartbeat(self, answer: HeartbeatAnswer, signed: Signed | None) -> None:
         """Apply the time, root key name and reading keys from a heartbeat response."""
-        self.is_time(answer.time_s)
-        self.is_root(answer.root)
+        self.set_namenode_time(answer.time_s)
+        self.set_root(answer.root)
         if signed is not None and answer.readings:
             self._accept(answer.readings, signed)
 
-    def is_root(self, name: str) -> None:
+    def set_root(self, name: str) -> None:
         """Switch to the namenode's current root key if this datanode has a key for it. An empty name is ignored."""
         if name and self._namenode is not None and self._key_of(name) is not None:
             self._namenode = self._namenode[0], name
@@ -174,9 +174,9 @@ class Trust:
         for one in bodies:
             once = f"{signed.signature.mac} {one.name}".encode()
             keys.append(ReadingKey(one.name, mask_key(bytes.fromhex(one.key), signed.key, once), one.until_s))
-        self.readings.told(keys, self._now_s)
+        self.readings.update(keys, self._now_s)
 
-    def take_key(self, body: OwnKeyBody, signed: Signed) -> None:
+    def install_key(self, body: OwnKeyBody, signed: Signed) -> None:
         """Store a rotated key and sign with it from now on. Blocks on disk I/O; raises OSError."""
         assert self._namenode is not None
         key = mask_key(bytes.fromhex(body.key), signed.key, f"{signed.signature.mac} own".encode())
@@ -184,7 +184,7 @@ class Trust:
         self._ring.add(Key(body.root, body.salt, key.hex()))
         self._namenode = self._namenode[0], body.root
 
-    def take_secret(self, keys: Sequence[RootKey]) -> None:
+    def install_secrets(self, keys: Sequence[RootKey]) -> None:
         """Install reloaded cluster secrets. Tokens issued under removed secrets stay valid until they expire."""
         assert self._secret is not None
         now_s, end_s = self._monotonic(), self._monotonic() + access_tokens.LONGEST_S
@@ -192,21 +192,21 @@ class Trust:
         self._retired = [*(one for one in self._retired if one[1] > now_s and one[0] not in keys), *gone]
         self._secret.keys = tuple(keys)
 
-    def is_time(self, time_s: float) -> None:
+    def set_namenode_time(self, time_s: float) -> None:
         """Align token expiry with the namenode's clock. 0 means that it sent no time."""
         if time_s:
             self._ahead_s = time_s - self._monotonic()
 
     # Incoming requests
 
-    def is_of_namenode(self, text: str, message: Message) -> bool:
+    def is_signed_by_namenode(self, text: str, message: Message) -> bool:
         """Return whether the namenode signed this message for this process, and it is not a replay."""
         signature = parse_signature(text)
         if signature is None or (signature.node, signature.to) != (self._volume.node_id, self._life):
             return False
         if not any(is_signed(key, signature, message) for key in self._keys(signature.salt)):
             return False
-        return self._heard.is_new(signature.by, signature.number)
+        return self._replays.is_new(signature.by, signature.number)
 
     def _keys(self, salt: str = "") -> Iterator[bytes]:
         """Yield this datanode's accepted keys, only those with `salt` if it is given."""
@@ -251,9 +251,9 @@ class Trust:
 
     def may_write(self, block: BlockId, text: str) -> bool:
         """Return whether the token allows storing this block here."""
-        return self.is_given_for(access_tokens.of_write(block), text) or self.has_key(text)
+        return self.is_issued_for(access_tokens.of_write(block), text) or self.has_key(text)
 
-    def is_given_for(self, what: access_tokens.Scope, text: str) -> bool:
+    def is_issued_for(self, what: access_tokens.Scope, text: str) -> bool:
         """Return whether the namenode issued this token for `what` on this particular node."""
         return self._is_own(what, text, chain(self._keys(), self._retired_keys()))
 

@@ -13,13 +13,13 @@ from aiohttp import web
 
 from dfslib.datanode.web.whole_files import in_thread
 from dfslib.errors import AccessDenied, InvalidArgument, Unavailable
-from dfslib.export.answering import Asker, answer
 from dfslib.export.archive import answer_archive
-from dfslib.export.connections import close_sockets_on_shutdown, converse
+from dfslib.export.connections import close_sockets_on_shutdown, serve_websocket
 from dfslib.export.locks import Locks
+from dfslib.export.operations import Caller, answer
 from dfslib.export.sending import answer_file
 from dfslib.export.services import SERVICES, Services
-from dfslib.export.uploads import receive, wanted_of
+from dfslib.export.uploads import parse_options, receive
 from dfslib.model import User
 from dfslib.security import access_tokens
 from dfslib.security.signatures import Message
@@ -91,15 +91,15 @@ async def ask(request: web.Request) -> web.StreamResponse:
         what = access_tokens.of_export(ino, user, writes=writes)
         with _locks(services, f"{ino} {user!r}", query) as locks:
             may_ask = partial(_may, request, services, what, query)
-            return await converse(request, services, export, _user(user), locks, may_ask)
+            return await serve_websocket(request, services, export, _user(user), locks, may_ask)
     try:
-        asked = wire.decode_operation(urlsafe_b64decode(query[routes.ASK]))
+        operation = wire.decode_operation(urlsafe_b64decode(query[routes.ASK]))
     except (ValueError, *UNDECODABLE) as error:
         raise InvalidArgument(f"invalid export operation: {error}") from None
-    if isinstance(asked, wire.Change) and request.method != "POST":
+    if isinstance(operation, wire.Change) and request.method != "POST":
         raise InvalidArgument("operations that change files must use POST")
     named = query.get(routes.REQUEST, b"").decode("ascii", "replace")
-    found = await answer(services, export, wire.Ask(0, asked, named), Asker(_user(user)))
+    found = await answer(services, export, wire.Ask(0, operation, named), Caller(_user(user)))
     return web.Response(body=wire.encode(found), content_type="application/msgpack")
 
 
@@ -140,7 +140,7 @@ async def put_file(request: web.Request) -> web.StreamResponse:
     _require(request, services, None, query)
     named = query.get(routes.REQUEST, b"").decode("ascii", "replace")
     user = _user(query.get(routes.USER, b""))
-    return await receive(request, services, services.export(ino), path, user, wanted_of(query), named)
+    return await receive(request, services, services.export(ino), path, user, parse_options(query), named)
 
 
 def _require(
@@ -156,9 +156,9 @@ def _may(request: web.Request, services: Services, what: access_tokens.Scope | N
     trust, signature = services.trust, request.headers.get(routes.HEADER_SIGNATURE)
     if signature is not None:
         about = routes.signed_headers(request.headers)
-        return trust.is_of_namenode(signature, Message(request.method, request.raw_path, about=about))
+        return trust.is_signed_by_namenode(signature, Message(request.method, request.raw_path, about=about))
     token = request.headers.get(routes.HEADER_PASS) or query.get(routes.PASS, b"").decode("ascii", "replace")
-    return what is not None and trust.is_given_for(what, token)
+    return what is not None and trust.is_issued_for(what, token)
 
 
 def _user(text: bytes) -> User | None:

@@ -64,28 +64,28 @@ class Changes:
         self._modes = executor.lock()
         """Held while a mode or owner is set, and while a mode is temporarily widened."""
 
-    def run(self, asked: wire.Change, user: User | None) -> wire.Found | wire.Done:
+    def run(self, operation: wire.Change, user: User | None) -> wire.Found | wire.Done:
         """Apply a change with the permissions of `user` (None is root). Raises DfsError."""
-        before = 0 if isinstance(asked, wire.Create | wire.Remove | wire.Sync) else self._version(asked.path)
-        match asked:
+        before = 0 if isinstance(operation, wire.Create | wire.Remove | wire.Sync) else self._version(operation.path)
+        match operation:
             case wire.Create():
-                return wire.Found(self._create(asked, user))
+                return wire.Found(self._create(operation, user))
             case wire.Link():
-                return wire.Found(self._link(asked, user), before)
+                return wire.Found(self._link(operation, user), before)
             case wire.Rename():
-                return wire.Found(self._rename(asked, user), before)
+                return wire.Found(self._rename(operation, user), before)
             case wire.Remove():
-                self._remove(asked, user)
+                self._remove(operation, user)
                 return wire.Done()
             case wire.SetAttr():
-                return wire.Found(self._set_attr(asked, user), before)
+                return wire.Found(self._set_attr(operation, user), before)
             case wire.Write():
                 verifier = self._syncs.verifier
-                return wire.Found(self._write(asked, user), before, verifier)
+                return wire.Found(self._write(operation, user), before, verifier)
             case wire.SetXattr():
-                return wire.Found(self._set_xattr(asked, user), before)
+                return wire.Found(self._set_xattr(operation, user), before)
             case wire.Sync():
-                self._sync(asked, user)
+                self._sync(operation, user)
                 return wire.Done(self._syncs.verifier)
 
     def _version(self, path: bytes) -> int:
@@ -116,28 +116,28 @@ class Changes:
             with disk_errors():
                 self._disk.sync_directory(f"/proc/self/fd/{directory}")
 
-    def _create(self, asked: wire.Create, user: User | None) -> Attr:
-        with self.place(asked.path, user, asked.within) as (directory, name), disk_errors():
-            made = self._make_or_find(directory, name, asked)
+    def _create(self, operation: wire.Create, user: User | None) -> Attr:
+        with self.place(operation.path, user, operation.within) as (directory, name), disk_errors():
+            made = self._make_or_find(directory, name, operation)
             if isinstance(made, Attr):
                 return made
             try:
-                self.finish(directory, made, asked.mode, (asked.uid, asked.gid), user)
-                if asked.kind is FileType.SYMLINK:
+                self.finish(directory, made, operation.mode, (operation.uid, operation.gid), user)
+                if operation.kind is FileType.SYMLINK:
                     return self.folder.attr_at(directory, name)
                 return self.folder.attr_of(made)  # its name may already be removed or reused
             finally:
                 os.close(made)
 
-    def _make_or_find(self, directory: int, name: bytes, asked: wire.Create) -> int | Attr:
+    def _make_or_find(self, directory: int, name: bytes, operation: wire.Create) -> int | Attr:
         """Create the entry and return a descriptor, or the attributes of an existing file if that is acceptable.
 
         Raises Exists, Stale or OSError.
         """
         for _ in range(_CREATE_ATTEMPTS):
             with suppress(FileExistsError):
-                return _make(directory, name, asked)
-            if asked.exclusive or asked.kind is not FileType.FILE:
+                return _make(directory, name, operation)
+            if operation.exclusive or operation.kind is not FileType.FILE:
                 raise Exists
             with suppress(FileNotFoundError):
                 found = self.folder.attr_at(directory, name)
@@ -168,14 +168,14 @@ class Changes:
             elif not stat.S_ISLNK(found.st_mode):
                 _at(made).chmod(mode & _MODE_BITS)
 
-    def _link(self, asked: wire.Link, user: User | None) -> Attr:
+    def _link(self, operation: wire.Link, user: User | None) -> Attr:
         with (
-            self.place(asked.path, user) as (source, name),
-            self.place(asked.to, user, asked.to_within) as (target, new),
+            self.place(operation.path, user) as (source, name),
+            self.place(operation.to, user, operation.to_within) as (target, new),
             disk_errors(),
         ):
             there = self.folder.attr_at(source, name)
-            _require_inode(there, asked.meant)
+            _require_inode(there, operation.meant)
             if user is not None and user.uid != there.uid and not may(user, there, READ | WRITE):
                 # The same rule as fs.protected_hardlinks.
                 raise NotPermitted("a hard link requires owning the file, or permission to read and write it")
@@ -185,16 +185,16 @@ class Changes:
                 raise Exists from None
             return self.folder.attr_at(target, new)
 
-    def _rename(self, asked: wire.Rename, user: User | None) -> Attr:
+    def _rename(self, operation: wire.Rename, user: User | None) -> Attr:
         with (
-            self.place(asked.path, user, asked.within) as (source, name),
-            self.place(asked.to, user, asked.to_within) as (target, new),
+            self.place(operation.path, user, operation.within) as (source, name),
+            self.place(operation.to, user, operation.to_within) as (target, new),
             disk_errors(),
         ):
             self._check_sticky(source, name, user)
             with suppress(FileNotFoundError):
                 self._check_sticky(target, new, user)
-            if asked.noreplace:
+            if operation.noreplace:
                 rename_unless_taken(source, name, target, new)
             else:
                 os.rename(name, new, src_dir_fd=source, dst_dir_fd=target)
@@ -208,13 +208,13 @@ class Changes:
         if above.mode & _STICKY and user.uid not in (above.uid, there.uid):
             raise NotPermitted("the directory is sticky: only its owner or the entry's owner can remove this entry")
 
-    def _remove(self, asked: wire.Remove, user: User | None) -> None:
-        with self.place(asked.path, user, asked.within) as (directory, name), disk_errors():
+    def _remove(self, operation: wire.Remove, user: User | None) -> None:
+        with self.place(operation.path, user, operation.within) as (directory, name), disk_errors():
             self._check_sticky(directory, name, user)
             is_directory = self.folder.attr_at(directory, name).is_dir
-            if asked.what is wire.Removal.TREE and is_directory:
+            if operation.what is wire.Removal.TREE and is_directory:
                 self._remove_tree(directory, name, user)
-            elif asked.what is wire.Removal.DIRECTORY or (is_directory and asked.what is not wire.Removal.FILE):
+            elif operation.what is wire.Removal.DIRECTORY or (is_directory and operation.what is not wire.Removal.FILE):
                 os.rmdir(name, dir_fd=directory)
             elif is_directory:
                 raise IsADirectory
@@ -292,16 +292,16 @@ class Changes:
         with self._modes, _widened(found):
             return os.open(_at(found), os.O_RDWR)
 
-    def _sync(self, asked: wire.Sync, user: User | None) -> None:
+    def _sync(self, operation: wire.Sync, user: User | None) -> None:
         """Fsync a file that the user may read or write."""
-        with suppress(AccessDenied), self.folder.opened(asked.path, user, follow=True) as found, disk_errors():
+        with suppress(AccessDenied), self.folder.opened(operation.path, user, follow=True) as found, disk_errors():
             attr = self.folder.attr_of(found)
-            _require_inode(attr, asked.meant)
+            _require_inode(attr, operation.meant)
             if attr.type is FileType.FILE and may(user, attr, READ):
                 with _at(found).open("rb", buffering=0) as readable:
                     self._syncs.sync(readable.fileno())
                 return
-        with self._writable(asked.path, user, asked.meant, is_open=True) as file, disk_errors():
+        with self._writable(operation.path, user, operation.meant, is_open=True) as file, disk_errors():
             self._syncs.sync(file)
 
     def open_to_lock(self, path: bytes, ino: int, user: User | None, *, is_open: bool = False) -> int:
@@ -330,9 +330,9 @@ class Changes:
         if found.st_mode & (stat.S_ISUID | stat.S_ISGID) and os.geteuid() == 0:
             os.fchmod(file, self.folder.attr_of(file, found).unprivileged_mode)
 
-    def _write(self, asked: wire.Write, user: User | None) -> Attr:
-        with self._writable(asked.path, user, asked.ino, is_open=True) as file, disk_errors():
-            data, at = memoryview(asked.data), asked.start
+    def _write(self, operation: wire.Write, user: User | None) -> Attr:
+        with self._writable(operation.path, user, operation.ino, is_open=True) as file, disk_errors():
+            data, at = memoryview(operation.data), operation.start
             require_size((os.fstat(file).st_size if at is None else at) + len(data))
             self.drop_privileges(file)
             if at is None:  # let the kernel find the end, since local programs may append too
@@ -342,32 +342,34 @@ class Changes:
                 data, at = data[count:], None if at is None else at + count
             return self.folder.attr_of(file)
 
-    def _set_attr(self, asked: wire.SetAttr, user: User | None) -> Attr:
-        with self.folder.opened(asked.path, user, follow=asked.follow) as found, disk_errors():
+    def _set_attr(self, operation: wire.SetAttr, user: User | None) -> Attr:
+        with self.folder.opened(operation.path, user, follow=operation.follow) as found, disk_errors():
             now = os.fstat(found)
             attr = self.folder.attr_of(found, now)
-            _require_inode(attr, asked.meant)
-            self._require_change(attr, asked, user)
-            if stat.S_ISLNK(now.st_mode) and (asked.size is not None or asked.mode is not None):
+            _require_inode(attr, operation.meant)
+            self._require_change(attr, operation, user)
+            if stat.S_ISLNK(now.st_mode) and (operation.size is not None or operation.mode is not None):
                 raise InvalidArgument("cannot set the size or mode of a symbolic link")
-            if asked.opens:
-                with self._writable(asked.path, user):
+            if operation.opens:
+                with self._writable(operation.path, user):
                     pass
-            if asked.size is not None:
-                with self._writable(asked.path, user, asked.ino or asked.meant, is_open=bool(asked.ino)) as file:
-                    require_size(asked.size)
+            if operation.size is not None:
+                with self._writable(
+                    operation.path, user, operation.ino or operation.meant, is_open=bool(operation.ino)
+                ) as file:
+                    require_size(operation.size)
                     self.drop_privileges(file)
-                    os.truncate(file, asked.size)
+                    os.truncate(file, operation.size)
                     self._syncs.sync(file)
                 now = os.fstat(found)
-            if asked.uid is not None or asked.gid is not None:
-                self._chown(found, asked.uid, asked.gid)
-            if asked.mode is not None:
+            if operation.uid is not None or operation.gid is not None:
+                self._chown(found, operation.uid, operation.gid)
+            if operation.mode is not None:
                 with self._modes:
-                    _at(found).chmod(asked.mode & _settable_bits(self.folder.attr_of(found), user))
-            if asked.atime_ns is not None or asked.mtime_ns is not None:
-                atime_ns = now.st_atime_ns if asked.atime_ns is None else asked.atime_ns
-                mtime_ns = now.st_mtime_ns if asked.mtime_ns is None else asked.mtime_ns
+                    _at(found).chmod(operation.mode & _settable_bits(self.folder.attr_of(found), user))
+            if operation.atime_ns is not None or operation.mtime_ns is not None:
+                atime_ns = now.st_atime_ns if operation.atime_ns is None else operation.atime_ns
+                mtime_ns = now.st_mtime_ns if operation.mtime_ns is None else operation.mtime_ns
                 os.utime(_at(found), ns=(atime_ns, mtime_ns))
             return self.folder.attr(found)
 
@@ -384,34 +386,34 @@ class Changes:
                     note_owner(str(_at(found)), wanted)
 
     @staticmethod
-    def _require_change(attr: Attr, asked: wire.SetAttr, user: User | None) -> None:
+    def _require_change(attr: Attr, operation: wire.SetAttr, user: User | None) -> None:
         if user is None:
             return
         if user.uid == attr.uid:
-            if asked.uid not in (None, user.uid) or asked.gid not in (None, *user.all_groups):
+            if operation.uid not in (None, user.uid) or operation.gid not in (None, *user.all_groups):
                 raise NotPermitted("only root can change the owner, or set a group that the owner is not in")
             return
-        if any(one is not None for one in (asked.mode, asked.uid, asked.gid, asked.atime_ns)):
+        if any(one is not None for one in (operation.mode, operation.uid, operation.gid, operation.atime_ns)):
             raise NotPermitted("only the file's owner can change its attributes")
-        if asked.mtime_ns is not None and not may(user, attr, WRITE):
+        if operation.mtime_ns is not None and not may(user, attr, WRITE):
             raise NotPermitted("setting a file's times requires owning it or permission to write it")
 
-    def _set_xattr(self, asked: wire.SetXattr, user: User | None) -> Attr:
-        if not asked.name.startswith(b"user."):
+    def _set_xattr(self, operation: wire.SetXattr, user: User | None) -> Attr:
+        if not operation.name.startswith(b"user."):
             raise InvalidArgument(
                 "exported files support only `user.` extended attributes and cannot be made immutable"
             )
-        if asked.name.startswith(PREFIX.encode()):
+        if operation.name.startswith(PREFIX.encode()):
             raise NotPermitted("this extended attribute is reserved for the exporter")
-        with self.folder.opened(asked.path, user, follow=True) as found, disk_errors():
+        with self.folder.opened(operation.path, user, follow=True) as found, disk_errors():
             attr = self.folder.attr_of(found)
-            _require_inode(attr, asked.meant)
+            _require_inode(attr, operation.meant)
             require(user, attr, WRITE)
-            if asked.value is None:
-                os.removexattr(_at(found), asked.name)
+            if operation.value is None:
+                os.removexattr(_at(found), operation.name)
             else:
-                flags = os.XATTR_CREATE * asked.create | os.XATTR_REPLACE * asked.replace
-                os.setxattr(_at(found), asked.name, asked.value, flags)
+                flags = os.XATTR_CREATE * operation.create | os.XATTR_REPLACE * operation.replace
+                os.setxattr(_at(found), operation.name, operation.value, flags)
             return self.folder.attr(found)
 
 
@@ -469,16 +471,16 @@ def _at(descriptor: int) -> Path:
     return Path(f"/proc/self/fd/{descriptor}")
 
 
-def _make(directory: int, name: bytes, asked: wire.Create) -> int:
+def _make(directory: int, name: bytes, operation: wire.Create) -> int:
     """Create an entry that only the exporter can access, and return a descriptor. Raises FileExistsError."""
-    match asked.kind:
+    match operation.kind:
         case FileType.FILE:
             flags = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC
             return os.open(name, flags, 0o600, dir_fd=directory)
         case FileType.DIRECTORY:
             os.mkdir(name, 0o700, dir_fd=directory)
         case FileType.SYMLINK:
-            os.symlink(asked.target, name, dir_fd=directory)
+            os.symlink(operation.target, name, dir_fd=directory)
         case FileType.FIFO:
             os.mkfifo(name, 0o600, dir_fd=directory)
         case _:

@@ -12,8 +12,8 @@ from weakref import WeakSet
 from aiohttp import WSCloseCode, WSMsgType, web
 
 from dfslib.errors import DfsError
-from dfslib.export.answering import Asker, answer, answer_from_disk, answer_from_memory
 from dfslib.export.locks import Locks
+from dfslib.export.operations import Caller, answer, answer_from_disk, answer_from_memory
 from dfslib.export.services import Export, Services
 from dfslib.export.watches import Listener, Watches
 from dfslib.model import User
@@ -62,17 +62,17 @@ class _Outbox:
         await self.send([])
         self._is_notifying = False  # no await separates this from `send` finding nothing left
 
-    async def send(self, said: list[wire.Said]) -> None:
+    async def send(self, messages: list[wire.Said]) -> None:
         """Send messages; return when the socket has accepted them or is closed. Frames keep the order of calls."""
-        self._waiting += said
+        self._waiting += messages
         while frame := self._next():
             with suppress(ConnectionError):  # the client is gone, and the receive loop will end
                 await self._socket.send_bytes(wire.encode(frame))
 
     def _next(self) -> list[wire.Said]:
         size = count = 0
-        for said in self._waiting:
-            size += _size(said)
+        for message in self._waiting:
+            size += _size(message)
             if count and size > wire.SHORT_MAX:
                 break
             count += 1
@@ -80,9 +80,9 @@ class _Outbox:
         return [*self._watches.take(self.listener), *frame]
 
 
-def _size(said: wire.Said) -> int:
+def _size(message: wire.Said) -> int:
     """Estimate a message's size in bytes, counting only payloads that can be large."""
-    match said:
+    match message:
         case wire.ExportAnswer(_, wire.Data(data) | wire.ExportContent(_, bytes(data))):
             return len(data)
         case wire.ExportAnswer(_, wire.Pieces(pieces)):
@@ -92,7 +92,7 @@ def _size(said: wire.Said) -> int:
     return 0
 
 
-async def converse(
+async def serve_websocket(
     request: web.Request,
     services: Services,
     export: Export,
@@ -109,53 +109,53 @@ async def converse(
     request.app[_OPEN].add(socket)
     free = asyncio.Semaphore(_CONCURRENT_MAX)
 
-    async def reply(asked: wire.Ask) -> None:
+    async def reply(ask: wire.Ask) -> None:
         try:
             try:
-                find = answer if isinstance(asked.operation, wire.Read) else answer_from_disk
-                found: wire.Result | DfsError = await find(services, export, asked, asker)
+                find = answer if isinstance(ask.operation, wire.Read) else answer_from_disk
+                found: wire.Result | DfsError = await find(services, export, ask, caller)
             except DfsError as error:
                 found = error
-            await outbox.send([_message(asked, found)])
+            await outbox.send([_message(ask, found)])
         finally:
             free.release()  # only after sending, or responses to a client that does not read would pile up
 
     async with asyncio.TaskGroup() as tasks:
         outbox = _Outbox(socket, services.watches, tasks)
         with services.watches.listening(outbox.listener):
-            asker = Asker(user, locks, partial(services.watches.watch, listener=outbox.listener))
-            while (message := await socket.receive()).type is WSMsgType.BINARY and may_ask():
+            caller = Caller(user, locks, partial(services.watches.watch, listener=outbox.listener))
+            while (frame := await socket.receive()).type is WSMsgType.BINARY and may_ask():
                 try:
-                    asks = wire.decode_asks(message.data)
+                    asks = wire.decode_asks(frame.data)
                 except UNDECODABLE as error:
                     await socket.close(code=WSCloseCode.INVALID_TEXT, message=str(error).encode()[:100])
                     break
                 known = list[wire.Said]()
-                for asked in asks:
-                    if (said := _from_memory(services, export, asked, user)) is not None:
-                        known.append(said)
-                        if _size(said) > _BATCHED_BYTES_MAX:
+                for ask in asks:
+                    if (message := _from_memory(services, export, ask, user)) is not None:
+                        known.append(message)
+                        if _size(message) > _BATCHED_BYTES_MAX:
                             await outbox.send(known)
                             known = []
                     else:
                         await free.acquire()
-                        tasks.create_task(reply(asked))
+                        tasks.create_task(reply(ask))
                 await outbox.send(known)
     return socket
 
 
-def _from_memory(services: Services, export: Export, asked: wire.Ask, user: User | None) -> wire.Said | None:
+def _from_memory(services: Services, export: Export, ask: wire.Ask, user: User | None) -> wire.Said | None:
     """Answer a request inline, or return None if it might block or its large response would delay others."""
-    if isinstance(asked.operation, wire.Read):
+    if isinstance(ask.operation, wire.Read):
         return None
     try:
-        found = answer_from_memory(services, export, asked.operation, user)
+        found = answer_from_memory(services, export, ask.operation, user)
     except DfsError as error:
-        return _message(asked, error)
-    return None if found is None else _message(asked, found)
+        return _message(ask, error)
+    return None if found is None else _message(ask, found)
 
 
-def _message(asked: wire.Ask, found: wire.Result | DfsError) -> wire.Said:
+def _message(ask: wire.Ask, found: wire.Result | DfsError) -> wire.Said:
     if isinstance(found, DfsError):
-        return wire.Failure(asked.number, found.code, found.message)
-    return wire.ExportAnswer(asked.number, found)
+        return wire.Failure(ask.number, found.code, found.message)
+    return wire.ExportAnswer(ask.number, found)

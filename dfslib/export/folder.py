@@ -175,7 +175,7 @@ class Folder:
     def close(self) -> None:
         os.close(self._root)
 
-    def look_again(self) -> bool:
+    def refresh(self) -> bool:
         """Reopen the folder if its path now leads to another directory. Return whether anything changed.
 
         That happens when a disk is mounted or the folder is recreated. If the folder is missing, operations fail

@@ -48,16 +48,16 @@ class Locks:
     def are_held(self) -> bool:
         return bool(self._files)
 
-    def run(self, changes: Changes, asked: wire.Locking, user: User | None) -> wire.Result:
+    def run(self, changes: Changes, operation: wire.Locking, user: User | None) -> wire.Result:
         """Set, release or test a lock. Raises DfsError."""
         with self._mutex:
-            match asked:
+            match operation:
                 case wire.SetLock():
-                    return self._set(changes, asked, user)
+                    return self._set(changes, operation, user)
                 case wire.Unlock():
-                    return self._unlock(asked)
+                    return self._unlock(operation)
                 case wire.GetLock():
-                    return self._find(changes, asked, user)
+                    return self._find(changes, operation, user)
 
     def close(self) -> None:
         """Release all locks."""
@@ -69,48 +69,48 @@ class Locks:
         os.close(self._files.pop(holder))
         self._slots.release()
 
-    def _set(self, changes: Changes, asked: wire.SetLock, user: User | None) -> wire.Found:
-        holder = _Holder(asked.ino, asked.owner, asked.flock)
+    def _set(self, changes: Changes, operation: wire.SetLock, user: User | None) -> wire.Found:
+        holder = _Holder(operation.ino, operation.owner, operation.flock)
         is_new = holder not in self._files
         if is_new:
             if not self._slots.acquire(blocking=False):
                 raise TooManyLocks
             try:
-                is_open = asked.write and not asked.flock  # fcntl(2) requires a writable descriptor
-                self._files[holder] = changes.open_to_lock(asked.path, asked.ino, user, is_open=is_open)
+                is_open = operation.write and not operation.flock  # fcntl(2) requires a writable descriptor
+                self._files[holder] = changes.open_to_lock(operation.path, operation.ino, user, is_open=is_open)
             except BaseException:
                 self._slots.release()
                 raise
         file = self._files[holder]
         try:
             with disk_errors():
-                if asked.flock:
-                    fcntl.flock(file, (fcntl.LOCK_EX if asked.write else fcntl.LOCK_SH) | fcntl.LOCK_NB)
+                if operation.flock:
+                    fcntl.flock(file, (fcntl.LOCK_EX if operation.write else fcntl.LOCK_SH) | fcntl.LOCK_NB)
                 else:
-                    _lock(file, fcntl.F_OFD_SETLK, _kind(asked), asked)
+                    _lock(file, fcntl.F_OFD_SETLK, _kind(operation), operation)
                 return wire.Found(changes.folder.attr(file))
         except BaseException:
             if is_new:
                 self._drop(holder)
             raise
 
-    def _unlock(self, asked: wire.Unlock) -> wire.Done:
-        holder = _Holder(asked.ino, asked.owner, asked.flock)
+    def _unlock(self, operation: wire.Unlock) -> wire.Done:
+        holder = _Holder(operation.ino, operation.owner, operation.flock)
         if holder not in self._files:
             return wire.Done()
-        if asked.flock or (asked.start, asked.end) == (0, LOCK_END):
+        if operation.flock or (operation.start, operation.end) == (0, LOCK_END):
             self._drop(holder)
         else:
             with disk_errors():
-                _lock(self._files[holder], fcntl.F_OFD_SETLK, fcntl.F_UNLCK, asked)
+                _lock(self._files[holder], fcntl.F_OFD_SETLK, fcntl.F_UNLCK, operation)
         return wire.Done()
 
-    def _find(self, changes: Changes, asked: wire.GetLock, user: User | None) -> wire.HeldLock | wire.Done:
-        own = self._files.get(_Holder(asked.ino, asked.owner, flock=False))
-        file = changes.open_to_lock(asked.path, asked.ino, user) if own is None else own
+    def _find(self, changes: Changes, operation: wire.GetLock, user: User | None) -> wire.HeldLock | wire.Done:
+        own = self._files.get(_Holder(operation.ino, operation.owner, flock=False))
+        file = changes.open_to_lock(operation.path, operation.ino, user) if own is None else own
         try:
             with disk_errors():
-                found = _lock(file, fcntl.F_OFD_GETLK, _kind(asked), asked)
+                found = _lock(file, fcntl.F_OFD_GETLK, _kind(operation), operation)
         finally:
             if own is None:
                 os.close(file)
@@ -120,13 +120,13 @@ class Locks:
         return wire.HeldLock(kind == fcntl.F_WRLCK, start, start + length - 1 if length else LOCK_END)
 
 
-def _kind(asked: wire.SetLock | wire.GetLock) -> int:
-    return fcntl.F_WRLCK if asked.write else fcntl.F_RDLCK
+def _kind(operation: wire.SetLock | wire.GetLock) -> int:
+    return fcntl.F_WRLCK if operation.write else fcntl.F_RDLCK
 
 
-def _lock(file: int, command: int, kind: int, asked: wire.Locking) -> bytes:
-    length = 0 if asked.end == LOCK_END else asked.end - asked.start + 1
-    return fcntl.fcntl(file, command, _FLOCK.pack(kind, os.SEEK_SET, asked.start, length, 0))
+def _lock(file: int, command: int, kind: int, operation: wire.Locking) -> bytes:
+    length = 0 if operation.end == LOCK_END else operation.end - operation.start + 1
+    return fcntl.fcntl(file, command, _FLOCK.pack(kind, os.SEEK_SET, operation.start, length, 0))
 
 
 class _Client:

@@ -21,13 +21,13 @@ from dfslib.datanode.store.volume import Volume
 from dfslib.datanode.trust import Trust
 from dfslib.export.app import make_app
 from dfslib.export.changes import Changes
+from dfslib.export.deduplication import Deduplicator
 from dfslib.export.folder import Folder
-from dfslib.export.lines import Calls
 from dfslib.export.locks import Clients
-from dfslib.export.once import Once
-from dfslib.export.reading import Reading
+from dfslib.export.reading import FileReader
 from dfslib.export.registration import Registration
 from dfslib.export.services import Export, Services, Uploads
+from dfslib.export.tunnels import Tunnels
 from dfslib.export.watches import Watches
 from dfslib.runtime.hangup import Rereads
 from dfslib.runtime.own_address import Addresses
@@ -45,7 +45,7 @@ from dfslib.wire.versions import Role
 _DISK_THREADS: Final = 16
 
 
-class Offered(NamedTuple):
+class FolderSpec(NamedTuple):
     """A local folder `root` to export at `path` in the DFS tree. `is_writable` lets clients change it."""
 
     root: Path
@@ -57,7 +57,7 @@ class Offered(NamedTuple):
 class Settings:
     """An exporter's `DFS_*` variables, parsed."""
 
-    folders: Sequence[Offered]
+    folders: Sequence[FolderSpec]
     state: Path
     namenode_urls: str
     addresses: Addresses
@@ -78,7 +78,7 @@ class Settings:
         if len(roots) != len(paths):
             raise ConfigError("DFS_EXPORT_PATH must have as many lines as DFS_EXPORT_ROOT")
         places = zip(roots, paths, strict=True)
-        folders = [Offered(root.resolve(), os.fsencode(path), writable) for root, (path, writable) in places]
+        folders = [FolderSpec(root.resolve(), os.fsencode(path), writable) for root, (path, writable) in places]
         state = (values["DFS_EXPORT_STATE"] or _own_state(folders, env)).resolve()
         _check(folders, state)
         _require_no_planted_link(roots, folders)
@@ -98,14 +98,14 @@ class Settings:
         )
 
 
-def _own_state(folders: Sequence[Offered], env: Mapping[str, str]) -> Path:
+def _own_state(folders: Sequence[FolderSpec], env: Mapping[str, str]) -> Path:
     """Return the default state directory, which depends on the exported folders so that each process has its own."""
     about = b"\0".join(part for one in folders for part in (os.fsencode(one.root), one.path))
     home = Path(env.get("XDG_STATE_HOME") or Path.home() / ".local/state")
     return home / "dfs" / f"export-{blake2b(about, digest_size=8).hexdigest()}"
 
 
-def _require_no_planted_link(roots: Sequence[Path], folders: Sequence[Offered]) -> None:
+def _require_no_planted_link(roots: Sequence[Path], folders: Sequence[FolderSpec]) -> None:
     """Raise ConfigError if the path to a folder goes through a symlink that clients could have created."""
     pending = [root.absolute() for root in roots]
     seen: set[Path] = set()
@@ -118,7 +118,7 @@ def _require_no_planted_link(roots: Sequence[Path], folders: Sequence[Offered]) 
             pending.append(link.parent / link.readlink())
 
 
-def _check(folders: Sequence[Offered], state: Path) -> None:
+def _check(folders: Sequence[FolderSpec], state: Path) -> None:
     """Raise ConfigError if an export is /, contains the state directory, or is nested in another export."""
     paths = [one.path for one in folders]
     for root, path, _ in folders:
@@ -195,7 +195,7 @@ class ExportNode:
 
     def _read_secrets(self) -> None:
         if self._trust is not None:
-            self._trust.take_secret(read_secrets(self._settings.secret_file))
+            self._trust.install_secrets(read_secrets(self._settings.secret_file))
 
     @asynccontextmanager
     async def _services(self) -> AsyncIterator[Services]:
@@ -218,8 +218,8 @@ class ExportNode:
             stack.callback(watches.close)
             session = await stack.enter_async_context(open_peer_session(tls=self._tls))
             namenode = NamenodeClient(session, settings.namenode_urls, trust, settings.token)
-            lines = Calls(session, self._protocol)
-            stack.push_async_callback(lines.close)
+            tunnels = Tunnels(session, self._protocol)
+            stack.push_async_callback(tunnels.close)
             self._registration = Registration(
                 namenode,
                 identity,
@@ -229,20 +229,20 @@ class ExportNode:
                 clock.monotonic_s,
                 watches.forget,
                 settings.relay,
-                lines.call,
+                tunnels.call,
             )
-            once = Once()
-            stack.push_async_callback(once.close)
+            deduplicator = Deduplicator()
+            stack.push_async_callback(deduplicator.close)
             clients = Clients(executor)
             stack.callback(clients.close)
-            reading = Reading(pool, clock.monotonic_s, disk)
+            reading = FileReader(pool, clock.monotonic_s, disk)
             stack.callback(reading.close)
             yield Services(
                 exports,
                 trust,
                 disk,
                 pool,
-                once,
+                deduplicator,
                 Uploads(disk, executor),
                 reading,
                 clients,

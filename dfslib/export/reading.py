@@ -12,7 +12,7 @@ from typing import Final, NamedTuple
 from dfslib.datanode.web.whole_files import in_thread
 from dfslib.errors import InvalidArgument
 from dfslib.export.folder import Folder, OpenFile
-from dfslib.export.neighbours import Neighbours
+from dfslib.export.prefetch import Prefetcher
 from dfslib.export.quick_reads import QuickReads
 from dfslib.model import User
 from dfslib.runtime.disk import Disk
@@ -37,39 +37,41 @@ class _Kept:
         """Whether it was read since the last sweep."""
 
 
-class Reading:
+class FileReader:
     """Serves reads from a cache of open files. Event loop only."""
 
     def __init__(self, pool: ThreadPoolExecutor, monotonic_s: Callable[[], float], disk: Disk) -> None:
         self._pool = pool
         self._files: dict[_Key, _Kept] = {}
         self._sweep_scheduled = False
-        self._prefetcher = Neighbours(pool, monotonic_s)
+        self._prefetcher = Prefetcher(pool, monotonic_s)
         self._quick: defaultdict[Folder, QuickReads] = defaultdict(partial(QuickReads, monotonic_s, disk))
 
-    def content_from_memory(self, folder: Folder, asked: wire.Open) -> wire.ExportContent | None:
+    def content_from_memory(self, folder: Folder, operation: wire.Open) -> wire.ExportContent | None:
         """Call `Folder.content_from_memory`, and count a miss towards prefetching."""
-        content = folder.content_from_memory(asked.path, min(asked.most, wire.SHORT_MAX), self._quick[folder])
+        content = folder.content_from_memory(operation.path, min(operation.most, wire.SHORT_MAX), self._quick[folder])
         if content is None:
-            self._prefetcher.missed(folder, asked.path)
+            self._prefetcher.missed(folder, operation.path)
             return None
         return wire.ExportContent(*content)
 
-    def from_memory(self, folder: Folder, asked: wire.Read | wire.ReadShort, user: User | None) -> list[bytes] | None:
+    def from_memory(
+        self, folder: Folder, operation: wire.Read | wire.ReadShort, user: User | None
+    ) -> list[bytes] | None:
         """Like `read`, but return None unless the file is already open and the data is cached."""
-        kept = self._files.get(_Key(folder, asked.path, asked.version, user))
+        kept = self._files.get(_Key(folder, operation.path, operation.version, user))
         if kept is None:
             return None
         kept.was_read = True
-        return kept.file.read_from_memory(_ranges(asked), self._quick[folder])
+        return kept.file.read_from_memory(_ranges(operation), self._quick[folder])
 
-    async def read(self, folder: Folder, asked: wire.Read | wire.ReadShort, user: User | None) -> list[bytes]:
+    async def read(self, folder: Folder, operation: wire.Read | wire.ReadShort, user: User | None) -> list[bytes]:
         """Read the requested ranges in a thread. Raises Stale and the errors of opening the file."""
-        ranges = _ranges(asked)
-        key = _Key(folder, asked.path, asked.version, user)
+        ranges = _ranges(operation)
+        key = _Key(folder, operation.path, operation.version, user)
         kept = self._files.get(key)
         if kept is None:
-            opened = await in_thread(self._pool, partial(folder.open_version, asked.path, asked.version, user))
+            opened = await in_thread(self._pool, partial(folder.open_version, operation.path, operation.version, user))
             kept = self._keep(key, opened)
         kept.readers += 1
         kept.was_read = True
@@ -109,12 +111,12 @@ class Reading:
                 kept.file.close()
 
 
-def _ranges(asked: wire.Read | wire.ReadShort) -> Sequence[tuple[int, int]]:
+def _ranges(operation: wire.Read | wire.ReadShort) -> Sequence[tuple[int, int]]:
     """Return the validated ranges of a read. Raises InvalidArgument."""
-    if isinstance(asked, wire.Read):
-        ranges, most = [(asked.start, min(asked.end, asked.start + wire.READ_MAX))], wire.READ_MAX
+    if isinstance(operation, wire.Read):
+        ranges, most = [(operation.start, min(operation.end, operation.start + wire.READ_MAX))], wire.READ_MAX
     else:
-        ranges, most = asked.ranges, wire.SHORT_MAX
+        ranges, most = operation.ranges, wire.SHORT_MAX
     if not all(0 <= end - start <= most for start, end in ranges):
         raise InvalidArgument(f"invalid range: its length must be between 0 and {most} bytes")
     return ranges

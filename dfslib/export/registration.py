@@ -109,7 +109,7 @@ class Registration:
     async def _offer(self) -> bool:
         """Send one heartbeat and apply the response. Return whether the namenode requested tunnels."""
         for export in self._exports:
-            if await asyncio.to_thread(export.folder.look_again):
+            if await asyncio.to_thread(export.folder.refresh):
                 self._folder_changed()
         answer = await self._held.answer(self._namenode.offer(await self._request()))
         if not self.offered.is_set() or (answer.cluster_id, answer.epoch) != self._bound_to:

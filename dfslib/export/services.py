@@ -12,10 +12,10 @@ from aiohttp import web
 from dfslib.datanode.trust import Trust
 from dfslib.errors import ExporterAway, NotFound, ReadOnly
 from dfslib.export.changes import Changes
+from dfslib.export.deduplication import Deduplicator
 from dfslib.export.folder import Folder
 from dfslib.export.locks import Clients
-from dfslib.export.once import Once
-from dfslib.export.reading import Reading
+from dfslib.export.reading import FileReader
 from dfslib.export.watches import Watches
 from dfslib.model import User
 from dfslib.runtime.disk import Disk
@@ -59,9 +59,9 @@ class Services:
     disk: Disk
     pool: ThreadPoolExecutor
     """Runs blocking disk I/O."""
-    once: Once
+    deduplicator: Deduplicator
     uploads: Uploads
-    reading: Reading
+    reading: FileReader
     clients: Clients
     watches: Watches
     new_name: Callable[[], str]

@@ -32,7 +32,7 @@ _COPIED_BYTES: Final = 1 << 20
 _MODE: Final = 0o644
 
 
-class Wanted(NamedTuple):
+class UploadOptions(NamedTuple):
     """Options of an upload. None keeps the existing file's value, or uses the default for a new file."""
 
     append: bool = False
@@ -42,17 +42,23 @@ class Wanted(NamedTuple):
     mtime_ns: int | None = None
 
 
-def wanted_of(query: dict[str, bytes]) -> Wanted:
+def parse_options(query: dict[str, bytes]) -> UploadOptions:
     """Parse the upload options from a query. Raises InvalidArgument."""
     try:
         numbers = {name: int(query[name]) for name in ("mode", "uid", "gid", "mtime_ns") if name in query}
     except ValueError:
         raise InvalidArgument("invalid upload: mode, uid, gid and mtime_ns must be integers") from None
-    return Wanted("append" in query, **numbers)
+    return UploadOptions("append" in query, **numbers)
 
 
 async def receive(
-    request: web.Request, services: Services, export: Export, path: bytes, user: User | None, wanted: Wanted, name: str
+    request: web.Request,
+    services: Services,
+    export: Export,
+    path: bytes,
+    user: User | None,
+    options: UploadOptions,
+    name: str,
 ) -> web.Response:
     """Store the request body at `path`; respond with 201 if the file is new. `name` is the request ID for retries."""
     changes, conditions = export.require_changes(), parse_conditions(request.headers)
@@ -66,9 +72,9 @@ async def receive(
             await in_thread(services.pool, partial(upload.write, piece))
 
         async def end() -> tuple[Attr, bool]:
-            return await in_thread(services.pool, partial(upload.end, wanted, conditions))
+            return await in_thread(services.pool, partial(upload.end, options, conditions))
 
-        attr, created = await services.once.run(export.name_of(name and f"{name} {checksum}", user), end)
+        attr, created = await services.deduplicator.run(export.name_of(name and f"{name} {checksum}", user), end)
     finally:
         await in_thread(services.pool, upload.close)
     return web.Response(
@@ -110,12 +116,12 @@ class _Upload:
         with self._open(), disk_errors():
             _write_all(self._file, data)
 
-    def end(self, wanted: Wanted, conditions: Conditions) -> tuple[Attr, bool]:
+    def end(self, options: UploadOptions, conditions: Conditions) -> tuple[Attr, bool]:
         """Publish the upload. Return the file's attributes and whether it is new."""
         with self._open():
-            return self._end(wanted, conditions)
+            return self._end(options, conditions)
 
-    def _end(self, wanted: Wanted, conditions: Conditions) -> tuple[Attr, bool]:
+    def _end(self, options: UploadOptions, conditions: Conditions) -> tuple[Attr, bool]:
         present = self._present()
         if present is not None:
             if present.is_dir:
@@ -124,20 +130,20 @@ class _Upload:
                 raise InvalidArgument("not a regular file")
             require(self._user, present, WRITE)
         conditions.require(_selected(present))
-        if wanted.append and present is not None:
+        if options.append and present is not None:
             return self._append(conditions), False
         owner = (0, 0) if present is None else (present.uid, present.gid)
-        owner = (owner[0] if wanted.uid is None else wanted.uid, owner[1] if wanted.gid is None else wanted.gid)
+        owner = (owner[0] if options.uid is None else options.uid, owner[1] if options.gid is None else options.gid)
         # Replacing only the content keeps the file's owner and group.
-        is_content = present is not None and (wanted.mode, wanted.uid, wanted.gid) == (None, None, None)
-        mode = (_MODE if present is None else present.mode) if wanted.mode is None else wanted.mode
+        is_content = present is not None and (options.mode, options.uid, options.gid) == (None, None, None)
+        mode = (_MODE if present is None else present.mode) if options.mode is None else options.mode
         if is_content:
             self._changes.finish(None, self._file, mode, owner, None)
         else:
             self._changes.finish(self._directory, self._file, mode, owner, self._user)
         with disk_errors():
-            if wanted.mtime_ns is not None:
-                os.utime(self._file, ns=(wanted.mtime_ns, wanted.mtime_ns))
+            if options.mtime_ns is not None:
+                os.utime(self._file, ns=(options.mtime_ns, options.mtime_ns))
             self._uploads.disk.sync_file(self._file)
         with self._uploads.publishing, disk_errors():
             if conditions != NO_CONDITIONS:  # another upload may have finished meanwhile

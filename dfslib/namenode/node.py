@@ -194,7 +194,7 @@ class NameNode:
         async def end_what_waits(_: web.Application) -> None:
             blocks.orders.stop_waiting()
             control.exporters.stop_waiting()
-            peers.lines.cut_all()
+            peers.tunnels.cut_all()
             durability.feed.stop()
             await files.sessions.close_connections()
 
@@ -234,7 +234,7 @@ async def _open(
         else:  # what it commits waits for the log, which works in this loop
             stack.push_async_callback(asyncio.to_thread, store.engine.close)
             stack.push_async_callback(shared.resign)
-        connections = peers.session, peers.to_exporters, peers.lines
+        connections = peers.session, peers.to_exporters, peers.tunnels
         for part in (*connections, keeper, shipper, blocks.writer, blocks.unsynced, tasks):
             stack.push_async_callback(part.close)
         try:

@@ -125,7 +125,7 @@ class ClusterStatus:
             if path is None:  # it was removed
                 continue
             exporter = self._exporters.find(record.exporter)
-            state = "alive" if self._exporters.is_there(record.exporter, now) else "away"
+            state = "alive" if self._exporters.is_online(record.exporter, now) else "away"
             url, relayed = (exporter.own_url, bool(exporter.relayed)) if exporter is not None else ("", False)
             found.append(ExportBody(path.decode("utf-8", "replace"), record.exporter, state, url, relayed))
         return sorted(found, key=lambda one: one.path)

@@ -68,7 +68,7 @@ class Finding(enum.Enum):
     """The disk failed before the block was durable."""
 
 
-class SetAside(NamedTuple):
+class QuarantinedFile(NamedTuple):
     """A block file taken out of service. `path` is in quarantine/, or the original path if the move failed."""
 
     block: BlockId
@@ -131,11 +131,11 @@ class BlockStore:
         self._directory_syncs: Final = [DirectorySync(directory, disk, executor) for directory in self._directories]
         for number in range(DIRECTORIES):
             self._index.fill(number, self._scan(number, with_sizes=True))
-        self.set_aside: Final[deque[SetAside]] = deque()
+        self.quarantined: Final[deque[QuarantinedFile]] = deque()
         """Newly quarantined files. `QuarantineRecheck` consumes this queue."""
         for path in sorted(self._quarantine.iterdir()):
             with suppress(ValueError):  # a metadata archive file, or one put there by hand
-                self.set_aside.append(SetAside(parse_block(path.stem), path))
+                self.quarantined.append(QuarantinedFile(parse_block(path.stem), path))
 
     # Opening
 
@@ -330,7 +330,7 @@ class BlockStore:
                 self.unsynced.gone(block)
             log.error(event(f"{finding.value} block quarantined", block=format_block(block), reason=error, kept=path))
             self._on_finding(block, finding)
-        self.set_aside.append(SetAside(block, path))
+        self.quarantined.append(QuarantinedFile(block, path))
 
     def _report_if_missing(self, block: BlockId) -> None:
         """Report a block as missing if it is indexed but its file is gone."""

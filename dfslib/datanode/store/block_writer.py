@@ -215,7 +215,7 @@ class IncomingBlock:
         return True
 
 
-def write_anew(store: BlockStore, opened: OpenBlock, intent: WriteIntent) -> None:
+def rewrite_block(store: BlockStore, opened: OpenBlock, intent: WriteIntent) -> None:
     """Copy an open block to a new file and store that durably. Raises BadBlock and the errors of `IncomingBlock`."""
     footer = opened.footer
     writer = IncomingBlock(store, NewBlock(opened.block, footer.origins, footer.crc32c, intent=intent), footer.size)

@@ -128,10 +128,10 @@ class Unsynced:
             with self._lock:
                 self._being_lost -= Counter([block])
 
-    def count_lost(self, is_told: Callable[[BlockId], bool]) -> int:
+    def count_lost(self, is_reported: Callable[[BlockId], bool]) -> int:
         """Count the blocks that were lost before they were durable and are not yet reported to the namenode."""
         with self._lock:
-            self._lost = {block for block in self._lost if block in self._being_lost or not is_told(block)}
+            self._lost = {block for block in self._lost if block in self._being_lost or not is_reported(block)}
             return len(self._lost)
 
     def _is_synced(self, block: BlockId) -> bool:

@@ -28,7 +28,7 @@ from typing import Final, NamedTuple
 
 from dfslib.datanode.store.block_check import BlockCheck, new_buffer
 from dfslib.datanode.store.block_store import BlockStore
-from dfslib.datanode.store.block_writer import write_anew
+from dfslib.datanode.store.block_writer import rewrite_block
 from dfslib.errors import DfsError, InputOutput, NotFound, Unavailable
 from dfslib.model import BlockId, format_block
 from dfslib.runtime.clocks import Clock
@@ -70,15 +70,15 @@ class VolumeSync:
         clock: Clock,
         executor: Executor,
         *,
-        is_told: Callable[[BlockId], bool] = lambda block: True,
+        is_reported: Callable[[BlockId], bool] = lambda block: True,
     ) -> None:
-        """`root` is the volume's directory. `is_told` returns False while a block's loss is unreported.
+        """`root` is the volume's directory. `is_reported` returns False while a block's loss is unreported.
 
         Raises OSError.
         """
         self._store = store
         self._unsynced = store.unsynced
-        self._is_told = is_told
+        self._is_reported = is_reported
         self._monotonic = clock.monotonic_s
         self._lock = executor.lock()
         self._filesystem = FilesystemSync(store.tmp, store.disk)
@@ -112,7 +112,7 @@ class VolumeSync:
                 self._rewrite(doubtful)
             self._failing_since_s = None
             self._mark.unlink(missing_ok=True)
-            if count := self._unsynced.count_lost(self._is_told):
+            if count := self._unsynced.count_lost(self._is_reported):
                 raise InputOutput(f"{count} blocks were lost on this datanode before they were synced to disk")
         except OSError as error:
             raise InputOutput(f"the datanode's disk failed: {error}") from error
@@ -221,7 +221,7 @@ class VolumeSync:
         with self._store.writing(block) as intent:
             try:
                 with self._store.opened(block) as opened:
-                    write_anew(self._store, opened, intent)
+                    rewrite_block(self._store, opened, intent)
             except BadBlock as error:
                 raise NotFound(f"block {format_block(block)} is bad: {error}") from error
 

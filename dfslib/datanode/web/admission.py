@@ -48,7 +48,7 @@ def _has_key(trust: Trust, request: web.Request) -> bool:
     if text is None:
         return trust.has_key(request.headers.get(routes.HEADER_PASS, ""))
     about = routes.signed_headers(request.headers)
-    return trust.is_of_namenode(text, Message(request.method, request.raw_path, about=about))
+    return trust.is_signed_by_namenode(text, Message(request.method, request.raw_path, about=about))
 
 
 def _require_pass(trust: Trust, request: web.Request, path: str) -> None:

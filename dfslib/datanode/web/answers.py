@@ -10,7 +10,7 @@ from dataclasses import dataclass, field
 
 from aiohttp import web
 
-from dfslib.datanode.layouts import BodyPiece, listed
+from dfslib.datanode.layouts import BodyPiece, collect
 from dfslib.datanode.services import Services
 from dfslib.datanode.web.sending import SMALL_BYTES, Replan, Sender
 from dfslib.transfer.content_answer import Planned, plan
@@ -55,7 +55,7 @@ async def answer(request: web.Request, services: Services, content: Representati
         return web.Response(status=planned.status, headers=planned.headers, body=data)
     response = web.StreamResponse(status=planned.status, headers=planned.headers)
     response.content_length = planned.size
-    await sender.send(request, response, await listed(pieces), _replan(content, planned), content.meter)
+    await sender.send(request, response, await collect(pieces), _replan(content, planned), content.meter)
     return response
 
 

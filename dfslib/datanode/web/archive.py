@@ -15,7 +15,7 @@ from typing import Final
 
 from aiohttp import web
 
-from dfslib.datanode.layouts import BodyPiece, VersionLayout, listed, short_at_end
+from dfslib.datanode.layouts import BodyPiece, VersionLayout, collect, count_short_tail
 from dfslib.datanode.services import Services
 from dfslib.datanode.web.reads import read_together
 from dfslib.datanode.web.sending import SMALL_BYTES, Sender
@@ -65,7 +65,7 @@ class Archive:
         await self._send([tar.END])
         await self._response.write_eof()
 
-    async def break_off(self, request: web.Request, reason: Exception) -> None:
+    async def abort(self, request: web.Request, reason: Exception) -> None:
         """Abort the response inside a member, because tar would take a stop between members for a normal end."""
         if not isinstance(reason, ConnectionError):
             log.warning(event("archive download aborted", path=request.path, reason=repr(reason)))
@@ -102,9 +102,9 @@ class Archive:
         return await in_thread(self._services.pool, partial(read_together, self._services.store, wanted))
 
     async def _with_end_first(self, layout: VersionLayout, start: int, end: int) -> AsyncIterator[bytes]:
-        """Like `_contents`, but read a large file's short trailing pieces first (see `short_at_end`)."""
-        pieces = await listed(layout.pieces(start, end)) if end - start > _STEP else []
-        middle = end - sum(map(len, pieces[len(pieces) - short_at_end(pieces) :]))
+        """Like `_contents`, but read a large file's short trailing pieces first (see `count_short_tail`)."""
+        pieces = await collect(layout.pieces(start, end)) if end - start > _STEP else []
+        middle = end - sum(map(len, pieces[len(pieces) - count_short_tail(pieces) :]))
         last = [data async for data in self._contents(layout, middle, end)]
         async for data in self._contents(layout, start, middle):
             yield data

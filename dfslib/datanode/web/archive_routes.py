@@ -74,7 +74,7 @@ async def get_tree(request: web.Request) -> web.StreamResponse:
                 await archive.add(member)
         await archive.end()
     except Exception as error:  # noqa: BLE001 - after the headers, aborting is the only way to report it
-        await archive.break_off(request, error)
+        await archive.abort(request, error)
     return response
 
 
@@ -102,7 +102,7 @@ async def get_batch(request: web.Request) -> web.StreamResponse:
             await archive.add(Member(header, layout, start, end))
         await archive.end()
     except Exception as error:  # noqa: BLE001 - after the headers, aborting is the only way to report it
-        await archive.break_off(request, error)
+        await archive.abort(request, error)
     return response
 
 

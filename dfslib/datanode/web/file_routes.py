@@ -10,7 +10,7 @@ from typing import Final
 
 from aiohttp import web
 
-from dfslib.datanode.layouts import BodyPiece, VersionLayout, listed
+from dfslib.datanode.layouts import BodyPiece, VersionLayout, collect
 from dfslib.datanode.services import SERVICES, Services
 from dfslib.datanode.web.answers import Representation, answer
 from dfslib.datanode.web.sending import SMALL_BYTES, Replan
@@ -90,7 +90,7 @@ def _replan(services: Services, layout: VersionLayout, start: int, end: int) -> 
             return None
         if again.body.version != layout.body.version or again.body == layout.body:
             return None  # different content, or the same blocks: neither can complete this response
-        return await listed(again.pieces(start + sent, end))
+        return await collect(again.pieces(start + sent, end))
 
     return replan
 

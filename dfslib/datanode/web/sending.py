@@ -17,7 +17,7 @@ from typing import Any, Final
 
 from aiohttp import web
 
-from dfslib.datanode.layouts import BodyPiece, short_at_end
+from dfslib.datanode.layouts import BodyPiece, count_short_tail
 from dfslib.datanode.services import Services
 from dfslib.datanode.web.expiring_file import ExpiringFile
 from dfslib.errors import DfsError, NotEnoughDatanodes, NotFound
@@ -135,7 +135,7 @@ class Sender:
     async def _prefetch_tail(self, pieces: list[BodyPiece]) -> list[BodyPiece]:
         """Return `pieces` with the short trailing ones read into memory if they are on peers, where no pin holds."""
         found = list(pieces)
-        for at in range(len(pieces) - short_at_end(pieces), len(pieces)):
+        for at in range(len(pieces) - count_short_tail(pieces), len(pieces)):
             if (block := pieces[at].block) is not None and block not in self._store:
                 found[at] = BodyPiece(None, 0, len(pieces[at]), await self._read_piece(pieces[at]))
         return found

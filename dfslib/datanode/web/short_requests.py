@@ -232,7 +232,7 @@ class ShortRequests(asyncio.Protocol):
 
         Responses are written directly to `socket` if it is given, and otherwise by the event loop.
         """
-        stays = socket is not None and services.stays.acquire(blocking=False)
+        has_slot = socket is not None and services.connection_slots.acquire(blocking=False)
         following: _Get | None = wanted
         rest, received, failed = b"", b"", False
         try:
@@ -243,7 +243,7 @@ class ShortRequests(asyncio.Protocol):
                 services.metrics.sent_bytes.inc(sum(len(one.data) for one in found))
                 if socket is not None:
                     rest = rest[socket.send(rest) :]
-                if stays and socket is not None and not rest:
+                if has_slot and socket is not None and not rest:
                     received = socket.receive(_NEXT_READ_WAIT_S)
                     following = None if self._is_refused(received) else self._parse_get(received)
                     if following and len(following.request) != len(received):
@@ -254,8 +254,8 @@ class ShortRequests(asyncio.Protocol):
             log.exception(event("short request failed unexpectedly"))
             received, failed = wanted.request, True
         finally:
-            if stays:
-                services.stays.release()
+            if has_slot:
+                services.connection_slots.release()
             self._loop.call_soon_threadsafe(self._resume_after_thread, rest, received, failed)
 
     def _resume_after_thread(self, rest: bytes, received: bytes, failed: bool) -> None:

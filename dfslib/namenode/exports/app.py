@@ -13,7 +13,7 @@ from aiohttp import web
 from dfslib.errors import Exists, Exported, ForeignVolume, Unavailable
 from dfslib.model import InodeId
 from dfslib.namenode.exports.exporters import Exporter, Exporters
-from dfslib.namenode.exports.lines import Lines
+from dfslib.namenode.exports.tunnels import Tunnels
 from dfslib.namenode.membership.acceptance import Acceptance
 from dfslib.namenode.membership.registry import Registry
 from dfslib.namenode.membership.signed_requests import SignedRequest, signed_handler
@@ -51,21 +51,21 @@ class ExporterRoutes:
         cluster: Cluster,
         registry: Registry,
         exporters: Exporters,
-        lines: Lines,
-        why_unreached: Callable[[str, str], Awaitable[str]],
+        tunnels: Tunnels,
+        probe_exporter: Callable[[str, str], Awaitable[str]],
         monotonic: Callable[[], float],
         service: Service,
         delegations: Delegations,
     ) -> None:
-        """`why_unreached` probes an exporter's address (reach.py)."""
+        """`probe_exporter` probes an exporter's address (reach.py)."""
         self._engine = engine
         self._trust = trust
         self._acceptance = acceptance
         self._cluster = cluster
         self._registry = registry
         self._exporters = exporters
-        self._lines = lines
-        self._why_unreached = why_unreached
+        self._tunnels = tunnels
+        self._probe_exporter = probe_exporter
         self._monotonic = monotonic
         self._delegations = delegations
         self._service = service
@@ -73,8 +73,8 @@ class ExporterRoutes:
         self._stopping = asyncio.Event()
 
     def routes(self) -> list[web.RouteDef]:
-        heard = signed_handler(self._trust, self.offer, check_version=_check_version, exporters=True)
-        return [web.post(routes.CLUSTER_EXPORT, heard), web.get(routes.CLUSTER_EXPORT_LINE, self._lines.answer)]
+        handler = signed_handler(self._trust, self.offer, check_version=_check_version, exporters=True)
+        return [web.post(routes.CLUSTER_EXPORT, handler), web.get(routes.CLUSTER_EXPORT_LINE, self._tunnels.answer)]
 
     def stop_waiting(self) -> None:
         """Answer the held heartbeats now, because the namenode is stopping."""
@@ -88,16 +88,16 @@ class ExporterRoutes:
         self._acceptance.require(signed.by, signed.request.remote or "")
         url = (message.url or server_url(signed.request.remote or "localhost", message.port)).rstrip("/")
         node, exporter = signed.by.node, await self._located(message, signed.by, url)
-        self._registry.require_free(exporter.url, node, exporter.heard_s)
-        was_there = self._exporters.is_there(node, exporter.heard_s)
-        self._exporters.heard(exporter)
+        self._registry.require_free(exporter.url, node, exporter.last_contact_s)
+        was_online = self._exporters.is_online(node, exporter.last_contact_s)
+        self._exporters.record(exporter)
         self._trust.register_address(exporter.url, signed.by)
         if message.leaving:
             self._exporters.lost(exporter)
             log.info(event("exporter stopped", node=node, url=url))
         try:
             inodes = [] if message.leaving else await self._place(signed.request, signed.by, message)
-            if was_there and not message.leaving:
+            if was_online and not message.leaving:
                 await self._hold(exporter)
         except asyncio.CancelledError:
             signed.disconnected(partial(self._lost, exporter))
@@ -105,7 +105,7 @@ class ExporterRoutes:
         except BaseException:
             self._exporters.lost(exporter)
             raise
-        if not was_there:
+        if not was_online:
             log.info(event("exporter registered", node=node, url=url, relayed=exporter.relayed or "no"))
         cluster = self._cluster
         answer = ExporterAnswer(
@@ -117,14 +117,14 @@ class ExporterRoutes:
             self._trust.root.first.name,
             self._trust.key_for(signed.by),
             exporter.relayed,
-            self._lines.tickets(exporter.url),
+            self._tunnels.tickets(exporter.url),
         )
         return answer_json(answer)
 
     async def _located(self, message: ExporterRequest, by: Signed, own_url: str) -> Exporter:
         """Build the exporter's record. The decision to relay is kept while the same process has the same address."""
         node, life = by.node, by.signature.by
-        stays = message.leaving or self._exporters.is_there(node, self._monotonic())
+        stays = message.leaving or self._exporters.is_online(node, self._monotonic())
         before = self._exporters.find(node) if stays else None
         public_url = message.public_url.rstrip("/")
         if message.relay == "always":
@@ -134,9 +134,9 @@ class ExporterRoutes:
         elif before is not None and (before.life, before.own_url) == (life, own_url):
             relayed = before.relayed
         else:
-            relayed = await self._why_unreached(own_url, life)
+            relayed = await self._probe_exporter(own_url, life)
         if relayed:
-            return Exporter(node, self._lines.url_of(node), public_url, life, self._monotonic(), own_url, relayed)
+            return Exporter(node, self._tunnels.url_of(node), public_url, life, self._monotonic(), own_url, relayed)
         return Exporter(node, own_url, public_url or own_url, life, self._monotonic(), own_url, "")
 
     def _lost(self, exporter: Exporter) -> None:
@@ -146,7 +146,7 @@ class ExporterRoutes:
     async def _hold(self, exporter: Exporter) -> None:
         try:
             async with asyncio.timeout(_HOLD_S):
-                await (self._lines.wanted(exporter.url) if exporter.relayed else self._stopping.wait())
+                await (self._tunnels.wanted(exporter.url) if exporter.relayed else self._stopping.wait())
         except TimeoutError:
             pass
 

@@ -27,7 +27,7 @@ class Exporter:
     url: str
     public_url: str
     life: str
-    heard_s: float
+    last_contact_s: float
     own_url: str
     relayed: str
     beat: int = 0
@@ -42,16 +42,16 @@ class Exporters:
         self._silent_s = silent_s
         self._known: dict[NodeId, Exporter] = {}
 
-    def heard(self, exporter: Exporter) -> None:
+    def record(self, exporter: Exporter) -> None:
         """Record a heartbeat. Raises Unavailable if another live process has the same ID or address."""
-        now_s = exporter.heard_s
+        now_s = exporter.last_contact_s
         before = self._known.get(exporter.id)
         if before is not None and before.life != exporter.life and self._is_online(before, now_s):
             raise Unavailable(f"this exporter already runs at {before.own_url}: each process needs its own --data-dir")
         if any(one.url == exporter.url and self._is_online(one, now_s) for one in self.all() if one.id != exporter.id):
             raise Unavailable(f"another exporter is already registered at {exporter.url}")
         if before is None:
-            self._known = {node: one for node, one in self._known.items() if now_s - one.heard_s < _REMEMBERED_S}
+            self._known = {node: one for node, one in self._known.items() if now_s - one.last_contact_s < _REMEMBERED_S}
         exporter.beat = before.beat + 1 if before is not None else 1
         self._known[exporter.id] = exporter
 
@@ -69,7 +69,7 @@ class Exporters:
     def all(self) -> list[Exporter]:
         return list(self._known.values())
 
-    def is_there(self, node: NodeId, now_s: float) -> bool:
+    def is_online(self, node: NodeId, now_s: float) -> bool:
         exporter = self._known.get(node)
         return exporter is not None and self._is_online(exporter, now_s)
 
@@ -81,4 +81,4 @@ class Exporters:
         return exporter
 
     def _is_online(self, exporter: Exporter, now_s: float) -> bool:
-        return not exporter.has_ended and now_s - exporter.heard_s < self._silent_s
+        return not exporter.has_ended and now_s - exporter.last_contact_s < self._silent_s

@@ -13,7 +13,7 @@ _TIMEOUT: Final = aiohttp.ClientTimeout(total=5, sock_connect=2)
 """A firewall may drop packets silently, and the exporter waits only ten seconds for its response."""
 
 
-async def why_unreached(session: PeerSession, url: str, life: str) -> str:
+async def probe_exporter(session: PeerSession, url: str, life: str) -> str:
     """Return why the exporter process `life` cannot be reached at `url`, or "" if it can.
 
     The process ID is checked because an exporter behind NAT reports a private address, which may belong to another

@@ -17,7 +17,7 @@ from yarl import URL
 from dfslib.errors import AccessDenied, ExporterAway, from_code
 from dfslib.model import FIRST_EXPORT_INODE, InodeId
 from dfslib.namenode.access.admission import payer_of
-from dfslib.namenode.exports.asking import READING, ExportedFiles, Way, answering
+from dfslib.namenode.exports.client import READING, ExportedFiles, Route, exporter_errors
 from dfslib.namenode.membership.trust import Trust
 from dfslib.security import access_tokens
 from dfslib.transfer.websockets import carry_frames, hang_up
@@ -46,25 +46,25 @@ class RelayRoutes:
 
     def routes(self) -> list[web.RouteDef]:
         return [
-            web.get(f"{routes.EXPORTS}/{{ino}}", self.converse, allow_head=False),
+            web.get(f"{routes.EXPORTS}/{{ino}}", self.proxy_websocket, allow_head=False),
             web.get(f"{routes.EXPORTS}/{{ino}}/{{path:[\\s\\S]*}}", self.get_file),
         ]
 
-    async def converse(self, request: web.Request) -> web.StreamResponse:
+    async def proxy_websocket(self, request: web.Request) -> web.StreamResponse:
         """Proxy a mount's WebSocket. Pings pass through, so each end detects the loss of the other by itself."""
         ino, user = request.match_info["ino"], parse_query(request.rel_url.raw_query_string).get(routes.USER, b"")
-        way, shown = self._admit(
+        route, token = self._admit(
             request, access_tokens.of_export(ino, user, writes=True), access_tokens.of_export(ino, user)
         )
-        async with self._exported.turn(way, payer_of(request)):
-            return await self._carry_websocket(request, way, shown)
+        async with self._exported.reserve(route, payer_of(request)):
+            return await self._carry_websocket(request, route, token)
 
-    async def _carry_websocket(self, request: web.Request, way: Way, shown: dict[str, str]) -> web.StreamResponse:
-        with answering():
+    async def _carry_websocket(self, request: web.Request, route: Route, token: dict[str, str]) -> web.StreamResponse:
+        with exporter_errors():
             try:
                 async with asyncio.timeout(_HANDSHAKE_S):
-                    theirs = await way.session.ws_connect(
-                        _upstream_url(way, request), headers=shown, max_msg_size=FRAME_MAX, autoping=False
+                    theirs = await route.session.ws_connect(
+                        _upstream_url(route, request), headers=token, max_msg_size=FRAME_MAX, autoping=False
                     )
             except aiohttp.WSServerHandshakeError as error:
                 code = error.headers.get(routes.HEADER_ERROR) if error.headers else None
@@ -85,23 +85,23 @@ class RelayRoutes:
         path = decode_component(request.rel_url.raw_path.split("/", 3)[3])
         query = parse_query(request.rel_url.raw_query_string)
         what = access_tokens.of_exported(request.match_info["ino"], path, query.get(routes.USER, b""))
-        way, shown = self._admit(request, what)
+        route, token = self._admit(request, what)
         name = path.rstrip(b"/").rpartition(b"/")[2]
         if routes.ARCHIVE in query:
             name = (name or b"files") + b".tar"
         to_be_saved = routes.DOWNLOAD in query or routes.ARCHIVE in query
-        async with self._exported.turn(way, payer_of(request)):
-            return await self._carry_file(request, way, shown, name, to_be_saved=to_be_saved)
+        async with self._exported.reserve(route, payer_of(request)):
+            return await self._carry_file(request, route, token, name, to_be_saved=to_be_saved)
 
     async def _carry_file(
-        self, request: web.Request, way: Way, shown: dict[str, str], name: bytes, *, to_be_saved: bool
+        self, request: web.Request, route: Route, token: dict[str, str], name: bytes, *, to_be_saved: bool
     ) -> web.StreamResponse:
         asked = {one: request.headers[one] for one in _REQUEST_HEADERS if one in request.headers}
-        with answering():
-            answer = await way.session.request(
+        with exporter_errors():
+            answer = await route.session.request(
                 request.method,
-                _upstream_url(way, request),
-                headers=asked | shown,
+                _upstream_url(route, request),
+                headers=asked | token,
                 timeout=READING,
                 read_bufsize=_BUFFER_BYTES,
             )
@@ -118,25 +118,25 @@ class RelayRoutes:
         await response.write_eof()
         return response
 
-    def _admit(self, request: web.Request, *whats: access_tokens.Scope) -> tuple[Way, dict[str, str]]:
+    def _admit(self, request: web.Request, *whats: access_tokens.Scope) -> tuple[Route, dict[str, str]]:
         """Authorize a request; return the route to the exporter and the client's token as a header.
 
         With that header the namenode does not sign the request itself (Trust.headers). Raises AccessDenied unless the
         token is for one of `whats` and the exporter is relayed, or ExporterAway.
         """
-        ino, shown = request.match_info["ino"], request.query.get(routes.PASS, "")
+        ino, token = request.match_info["ino"], request.query.get(routes.PASS, "")
         is_number = ino.isascii() and ino.isdigit() and len(ino) < len(str(FIRST_EXPORT_INODE))
         place = self._exported.place(InodeId(int(ino))) if is_number else None
-        if place is None or not any(self._trust.has_given(place.exporter, what, shown) for what in whats):
+        if place is None or not any(self._trust.has_given(place.exporter, what, token) for what in whats):
             raise AccessDenied("the access token is missing, invalid or expired: request the file by its path")
-        way = self._exported.way(place)
-        if not way.is_line:
+        route = self._exported.route(place)
+        if not route.is_tunnel:
             raise AccessDenied("this export is not relayed by the namenode: request the file by its path")
-        return way, {routes.HEADER_PASS: shown}
+        return route, {routes.HEADER_PASS: token}
 
 
-def _upstream_url(way: Way, request: web.Request) -> URL:
-    return URL(way.url + request.rel_url.raw_path_qs, encoded=True)
+def _upstream_url(route: Route, request: web.Request) -> URL:
+    return URL(route.url + request.rel_url.raw_path_qs, encoded=True)
 
 
 def _headers(answer: aiohttp.ClientResponse, name: bytes, *, to_be_saved: bool) -> dict[str, str]:

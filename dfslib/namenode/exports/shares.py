@@ -15,11 +15,11 @@ from typing import Final
 from dfslib.errors import ExporterAway
 from dfslib.wire.exporters import LINES_MAX
 
-TURN_S: Final = 10.0
+TUNNEL_WAIT_S: Final = 10.0
 """How long a request waits for a tunnel; shorter than the response timeout of DFS clients."""
 
 
-class Shares:
+class TunnelShares:
     def __init__(self) -> None:
         self._held: dict[str, Counter[str]] = {}
         """Tunnels in use, by exporter and client."""
@@ -27,10 +27,10 @@ class Shares:
         """Set and replaced whenever a tunnel is released."""
 
     @asynccontextmanager
-    async def line(self, exporter: str, client: str) -> AsyncIterator[None]:
+    async def tunnel(self, exporter: str, client: str) -> AsyncIterator[None]:
         """Reserve a tunnel for the client during the body. Raises ExporterAway if none is available in time."""
         try:
-            async with asyncio.timeout(TURN_S):
+            async with asyncio.timeout(TUNNEL_WAIT_S):
                 while self._is_at_limit(exporter, client):
                     await self._freed.wait()
         except TimeoutError:

@@ -16,7 +16,7 @@ from dfslib.namenode.access.admission import payer_of, principal_of
 from dfslib.namenode.access.limits import Limits
 from dfslib.namenode.access.permissions import READ, require
 from dfslib.namenode.blocks.write import BlockWriter
-from dfslib.namenode.exports.asking import Elsewhere, ExportedFiles
+from dfslib.namenode.exports.client import ExportedFiles, ExportPath
 from dfslib.namenode.files.changes import ChangeRoutes
 from dfslib.namenode.files.conditions import selected
 from dfslib.namenode.files.deferred import DeferredFiles
@@ -147,7 +147,7 @@ class FileRoutes:
         return await self._redirect(request, target, attr, elsewhere, params)
 
     async def _browse_directory(
-        self, request: web.Request, target: RequestPath, attr: Attr, elsewhere: Elsewhere | None
+        self, request: web.Request, target: RequestPath, attr: Attr, elsewhere: ExportPath | None
     ) -> web.StreamResponse:
         if not request.rel_url.raw_path.endswith("/"):  # the listing's links are relative
             return web.Response(status=308, headers={"Location": f"{request.rel_url.raw_path.rpartition('/')[2]}/"})
@@ -155,7 +155,7 @@ class FileRoutes:
             return await answer_listing(request, target.path.names, self._pages(request, attr, elsewhere))
 
     def _redirect_to_archive(
-        self, request: web.Request, target: RequestPath, elsewhere: Elsewhere | None, params: Params
+        self, request: web.Request, target: RequestPath, elsewhere: ExportPath | None, params: Params
     ) -> web.Response:
         if params.raw("archive") != b"tar":
             raise InvalidArgument("the only supported archive format is archive=tar", target.text)
@@ -176,7 +176,7 @@ class FileRoutes:
         return answer_json(LocationBody(location), 307, {"Location": location})
 
     async def _redirect(
-        self, request: web.Request, target: RequestPath, attr: Attr, elsewhere: Elsewhere | None, params: Params
+        self, request: web.Request, target: RequestPath, attr: Attr, elsewhere: ExportPath | None, params: Params
     ) -> web.Response:
         with naming(target.text):
             require(principal_of(request).user, attr, READ)
@@ -211,7 +211,7 @@ class FileRoutes:
         return source.public_url.rstrip("/") + self._trust.file(attr, _name(target), target.raw) + _client(request)
 
     async def _get_xattrs(
-        self, request: web.Request, target: RequestPath, attr: Attr, elsewhere: Elsewhere | None, params: Params
+        self, request: web.Request, target: RequestPath, attr: Attr, elsewhere: ExportPath | None, params: Params
     ) -> web.Response:
         if params.raw("op") != b"xattrs":
             raise InvalidArgument("GET supports only op=xattrs", target.text)
@@ -229,7 +229,7 @@ class FileRoutes:
         self,
         request: web.Request,
         attr: Attr,
-        elsewhere: Elsewhere | None,
+        elsewhere: ExportPath | None,
         after: bytes = b"",
         limit: int | None = None,
     ) -> AsyncIterator[list[Entry]]:
@@ -239,7 +239,7 @@ class FileRoutes:
         return self._exported.entries(elsewhere, principal_of(request), after, limit)
 
     async def _list(
-        self, request: web.Request, target: RequestPath, attr: Attr, elsewhere: Elsewhere | None, params: Params
+        self, request: web.Request, target: RequestPath, attr: Attr, elsewhere: ExportPath | None, params: Params
     ) -> web.StreamResponse:
         after = params.entry_name("after")
         limit = params.number("limit", 1, _LIMIT_MAX)

@@ -13,7 +13,7 @@ from dfslib.model import FILE_SIZE_MAX, Attr, FileType, InodeId, Origin
 from dfslib.namenode.access.admission import payer_of, principal_of
 from dfslib.namenode.access.limits import Limits
 from dfslib.namenode.blocks.write import BlockWriter
-from dfslib.namenode.exports.asking import ExportedFiles
+from dfslib.namenode.exports.client import ExportedFiles
 from dfslib.namenode.files.conditions import holding, selected
 from dfslib.namenode.files.exported import BODY_TAKEN, ExportedChanges
 from dfslib.namenode.files.fetching import Fetcher

@@ -12,7 +12,7 @@ from crc32c import crc32c
 from dfslib.errors import Exists, Exported, InvalidArgument, IsADirectory, NotADirectory, NotFound, Unavailable
 from dfslib.model import FILE_SIZE_MAX, FileType, InodeId
 from dfslib.namenode.access.admission import payer_of, principal_of
-from dfslib.namenode.exports.asking import Elsewhere, ExportedFiles
+from dfslib.namenode.exports.client import ExportedFiles, ExportPath
 from dfslib.namenode.files.conditions import selected
 from dfslib.namenode.files.parsing import answer_change, change_of, split_url, to_of
 from dfslib.namenode.operations.context import Context
@@ -39,7 +39,7 @@ _XATTR_MAX: Final = 32 << 10
 """Small, because the value is sent in a URL."""
 
 Body = Callable[[web.Request], AsyncIterator[bytes]]
-Change = Callable[[web.Request, Elsewhere, Params], Awaitable[Done]]
+Change = Callable[[web.Request, ExportPath, Params], Awaitable[Done]]
 
 
 class ExportedChanges:
@@ -82,7 +82,7 @@ class ExportedChanges:
 
         return change
 
-    def _find(self, request: web.Request, target: RequestPath) -> Elsewhere | None:
+    def _find(self, request: web.Request, target: RequestPath) -> ExportPath | None:
         """Return the location of a path in an export, or None if it is in the tree."""
         try:
             with suppress(NotFound):
@@ -92,7 +92,7 @@ class ExportedChanges:
             return self._exported.place(InodeId(found.export), names)
         return None
 
-    async def _change(self, request: web.Request, target: RequestPath, place: Elsewhere, query: str) -> web.Response:
+    async def _change(self, request: web.Request, target: RequestPath, place: ExportPath, query: str) -> web.Response:
         name = request.query.get("op", "")
         if target.path.must_be_dir and name != "mkdir":
             await self._require_directory(request, place, follow=request.method != "DELETE" and name != "rename")
@@ -114,13 +114,13 @@ class ExportedChanges:
         path = to_of(params).raw if name in ("rename", "link") else target.raw
         return answer_change(await post(request, place, params), path)
 
-    async def _require_directory(self, request: web.Request, place: Elsewhere, *, follow: bool = False) -> None:
+    async def _require_directory(self, request: web.Request, place: ExportPath, *, follow: bool = False) -> None:
         """Raise NotADirectory unless the path, which ends in a slash, is a directory or does not exist."""
         with suppress(NotFound):  # the exporter reports that, unless this is a retry of a completed request
             if not (await self._exported.attr(place, principal_of(request), follow=follow)).is_dir:
                 raise NotADirectory
 
-    async def _require_conditions(self, request: web.Request, place: Elsewhere) -> None:
+    async def _require_conditions(self, request: web.Request, place: ExportPath) -> None:
         """Raise ConditionFailed unless the request's preconditions hold for the exported file."""
         conditions = parse_conditions(request.headers)
         if conditions != NO_CONDITIONS:
@@ -130,14 +130,14 @@ class ExportedChanges:
             conditions.require(now)
 
     async def _forward(
-        self, request: web.Request, place: Elsewhere, asked: wire.Change, *, created: bool = False
+        self, request: web.Request, place: ExportPath, asked: wire.Change, *, created: bool = False
     ) -> Done:
         name = _retry_key(request)
         if name and isinstance(asked, wire.SetXattr):  # the only one of these changes that has a body
             name += f" {crc32c(asked.value or b'')}"
         return Done(await self._exported.change(place, asked, principal_of(request), name), created)
 
-    async def _put(self, request: web.Request, place: Elsewhere, params: Params, *, append: bool = False) -> Done:
+    async def _put(self, request: web.Request, place: ExportPath, params: Params, *, append: bool = False) -> Done:
         """Stream the request's body to the exporter."""
         change = change_of(params)
         if params.flag("parents"):
@@ -150,14 +150,14 @@ class ExportedChanges:
         headers = {name: request.headers[name] for name in _CONDITIONS if name in request.headers}
         if request.content_length is not None:
             headers["Content-Length"] = str(request.content_length)
-        async with self._exported.turn(self._exported.way(place), payer_of(request)):
+        async with self._exported.reserve(self._exported.route(place), payer_of(request)):
             return await self._exported.put(place, principal_of(request), self._body(request), headers, "&".join(query))
 
-    async def _append(self, request: web.Request, place: Elsewhere, params: Params) -> Done:
+    async def _append(self, request: web.Request, place: ExportPath, params: Params) -> Done:
         await self._exported.attr(place, principal_of(request), follow=True)  # the file must exist
         return await self._put(request, place, params, append=True)
 
-    async def _mkdir(self, request: web.Request, place: Elsewhere, params: Params) -> Done:
+    async def _mkdir(self, request: web.Request, place: ExportPath, params: Params) -> Done:
         mode = params.mode("mode")
         asked = wire.Create(place.path, FileType.DIRECTORY, 0o755 if mode is None else mode)
         if not params.flag("parents"):
@@ -171,7 +171,7 @@ class ExportedChanges:
                 raise
             return Done(found)
 
-    async def _make_directories(self, request: web.Request, place: Elsewhere) -> None:
+    async def _make_directories(self, request: web.Request, place: ExportPath) -> None:
         for depth in range(1, len(place.names) + 1):
             above = place._replace(names=place.names[:depth])
             with suppress(Exists):
@@ -179,7 +179,7 @@ class ExportedChanges:
                     above, wire.Create(above.path, FileType.DIRECTORY, 0o755), principal_of(request), ""
                 )
 
-    async def _other(self, request: web.Request, place: Elsewhere, params: Params) -> Elsewhere:
+    async def _other(self, request: web.Request, place: ExportPath, params: Params) -> ExportPath:
         """Return the location of the parameter `to`. Raises Exported unless it is in the same export."""
         to = to_of(params)
         with naming(to.text):
@@ -190,25 +190,25 @@ class ExportedChanges:
             await self._require_directory(request, place)
         return other
 
-    async def _rename(self, request: web.Request, place: Elsewhere, params: Params) -> Done:
+    async def _rename(self, request: web.Request, place: ExportPath, params: Params) -> Done:
         other = await self._other(request, place, params)
         return await self._forward(request, place, wire.Rename(place.path, other.path, params.flag("noreplace")))
 
-    async def _link(self, request: web.Request, place: Elsewhere, params: Params) -> Done:
+    async def _link(self, request: web.Request, place: ExportPath, params: Params) -> Done:
         other = await self._other(request, place, params)
         return await self._forward(request, place, wire.Link(place.path, other.path), created=True)
 
-    async def _symlink(self, request: web.Request, place: Elsewhere, params: Params) -> Done:
+    async def _symlink(self, request: web.Request, place: ExportPath, params: Params) -> Done:
         asked = wire.Create(place.path, FileType.SYMLINK, 0o777, target=params.required("to"))
         return await self._forward(request, place, asked, created=True)
 
-    async def _truncate(self, request: web.Request, place: Elsewhere, params: Params) -> Done:
+    async def _truncate(self, request: web.Request, place: ExportPath, params: Params) -> Done:
         size = params.number("size", 0, FILE_SIZE_MAX)
         if size is None:
             raise InvalidArgument("parameter 'size' is missing")
         return await self._forward(request, place, wire.SetAttr(place.path, size=size))
 
-    async def _set_attributes(self, request: web.Request, place: Elsewhere, params: Params) -> Done:
+    async def _set_attributes(self, request: web.Request, place: ExportPath, params: Params) -> Done:
         change = change_of(params)
         asked = wire.SetAttr(
             place.path,
@@ -221,16 +221,16 @@ class ExportedChanges:
         )
         return await self._forward(request, place, asked)
 
-    async def _set_xattr(self, request: web.Request, place: Elsewhere, params: Params) -> Done:
+    async def _set_xattr(self, request: web.Request, place: ExportPath, params: Params) -> Done:
         value = await whole_body(request, _XATTR_MAX)
         name = params.required("name")
         asked = wire.SetXattr(place.path, name, value, params.flag("create"), params.flag("replace"))
         return await self._forward(request, place, asked)
 
-    async def _remove_xattr(self, request: web.Request, place: Elsewhere, params: Params) -> Done:
+    async def _remove_xattr(self, request: web.Request, place: ExportPath, params: Params) -> Done:
         return await self._forward(request, place, wire.SetXattr(place.path, params.required("name"), None))
 
-    async def _touch(self, request: web.Request, place: Elsewhere, params: Params) -> Done:
+    async def _touch(self, request: web.Request, place: ExportPath, params: Params) -> Done:
         who, now_ns = principal_of(request), self._now_ns()
         try:
             await self._exported.attr(place, who, follow=True)

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 
 from dfslib.model import Attr, FileType, InodeId, Origin, format_etag
 from dfslib.namenode.blocks.write import BlockWriter
-from dfslib.namenode.exports.asking import Elsewhere, ExportedFiles
+from dfslib.namenode.exports.client import ExportedFiles, ExportPath
 from dfslib.namenode.files.receive import Receiver
 from dfslib.namenode.namespace.attrs import AttrChange
 from dfslib.namenode.operations.contents import Put, not_a_file
@@ -25,7 +25,7 @@ class Fetcher:
         self._writer = writer
 
     async def copy(
-        self, source: Elsewhere, attr: Attr, target: ByPath, parents: Sequence[bytes], context: Context, payer: str
+        self, source: ExportPath, attr: Attr, target: ByPath, parents: Sequence[bytes], context: Context, payer: str
     ) -> Done:
         """Copy an exported file to `target`, like operations.contents.Copy.
 

@@ -10,7 +10,7 @@ from dfslib.errors import AccessDenied, Exported, NotFound
 from dfslib.model import Attr, InodeId
 from dfslib.namenode.access.admission import principal_of
 from dfslib.namenode.access.permissions import LIST, may
-from dfslib.namenode.exports.asking import Elsewhere, ExportedFiles
+from dfslib.namenode.exports.client import ExportedFiles, ExportPath
 from dfslib.namenode.operations.context import Context
 from dfslib.namenode.operations.operation import Query
 from dfslib.namenode.operations.places import ByPath, followed, unfollowed
@@ -28,7 +28,7 @@ class PathLookup:
 
     async def find(
         self, request: web.Request, target: RequestPath, *, follow: bool = True
-    ) -> tuple[Attr, Elsewhere | None]:
+    ) -> tuple[Attr, ExportPath | None]:
         """Return the attributes of a path, and its location if it is in an export.
 
         The attributes of an export's top directory come from the metadata, and its entries from the exporter.

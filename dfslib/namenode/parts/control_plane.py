@@ -17,7 +17,7 @@ from dfslib.namenode.activity import EVERY_S as ACTIVITY_EVERY_S
 from dfslib.namenode.activity import Activity
 from dfslib.namenode.events.app import EventRoutes
 from dfslib.namenode.exports.app import ExporterRoutes
-from dfslib.namenode.exports.reach import why_unreached
+from dfslib.namenode.exports.reach import probe_exporter
 from dfslib.namenode.group.app import NamenodeRoutes
 from dfslib.namenode.membership.acceptance import Acceptance
 from dfslib.namenode.membership.app import ClusterRoutes
@@ -111,8 +111,8 @@ class ControlPlane:
             keeper.cluster,
             registry,
             peers.exporters,
-            peers.lines,
-            partial(why_unreached, peers.to_exporters),
+            peers.tunnels,
+            partial(probe_exporter, peers.to_exporters),
             monotonic_s,
             files.service,
             files.sessions.delegations,
@@ -142,6 +142,6 @@ class ControlPlane:
         self.periodic_tasks: Final = (
             PeriodicTask(finder.run_once, _FIND_EVERY_S, "finding"),
             PeriodicTask(activity.run_once, ACTIVITY_EVERY_S, "activity"),
-            PeriodicTask(peers.lines.run_once, _LINES_EVERY_S, "lines"),
+            PeriodicTask(peers.tunnels.run_once, _LINES_EVERY_S, "lines"),
             *monitor.periodic_tasks,
         )

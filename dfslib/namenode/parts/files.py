@@ -10,7 +10,7 @@ from dfslib.namenode.access.limits import Limits
 from dfslib.namenode.access.receipts import Receipts
 from dfslib.namenode.blocks.garbage import GarbageCollector
 from dfslib.namenode.blocks.reclaiming import ARRIVAL_S, ReclaimPolicy
-from dfslib.namenode.exports.asking import ExportedFiles
+from dfslib.namenode.exports.client import ExportedFiles
 from dfslib.namenode.exports.relaying import RelayRoutes
 from dfslib.namenode.files.app import FileRoutes
 from dfslib.namenode.files.deferred import DeferredFiles
@@ -95,7 +95,7 @@ class Files:
         audit = ChangeAudit() if settings["DFS_AUDIT"] == "changes" else None
         service = Service(engine, wall_ns, stamp, clients, self.sessions.leaves, self.sessions.sharing, audit)
         self.service = service
-        exported = ExportedFiles(engine, peers.to_exporters, peers.lines.session, peers.exporters, trust, monotonic_s)
+        exported = ExportedFiles(engine, peers.to_exporters, peers.tunnels.session, peers.exporters, trust, monotonic_s)
         packer, asking, entries = (
             Packer(writer, context.tasks),
             Asking(self.sessions.locks.check),

@@ -6,7 +6,7 @@ from typing import Final
 
 from dfslib.namenode.credentials import Credentials
 from dfslib.namenode.exports.exporters import Exporters
-from dfslib.namenode.exports.lines import Lines
+from dfslib.namenode.exports.tunnels import Tunnels
 from dfslib.namenode.membership.registry import Registry
 from dfslib.namenode.membership.trust import Trust
 from dfslib.namenode.parts.context import NodeContext
@@ -26,6 +26,6 @@ class Peers:
         self.tls: Final = credentials.tls
         self.session: Final = open_peer_session(self.trust.headers, self.tls)
         self.to_exporters: Final = open_peer_session(self.trust.headers_for_exporter, self.tls)
-        self.lines: Final = Lines(
-            self.trust.headers_for_exporter, chance, lambda node: self.exporters.is_there(node, clock.monotonic_s())
+        self.tunnels: Final = Tunnels(
+            self.trust.headers_for_exporter, chance, lambda node: self.exporters.is_online(node, clock.monotonic_s())
         )

@@ -179,7 +179,7 @@ async def listening(app: web.Application) -> AsyncIterator[str]:
 
 def give_reading_key(node: DataNode) -> None:
     """As a join does, for tests that register no datanode."""
-    node._running_services().trust.readings.told([READING], 0.0)
+    node._running_services().trust.readings.update([READING], 0.0)
 
 
 def datanode_env(root: Path, namenode_url: str, **more: str) -> dict[str, str]:

@@ -148,12 +148,12 @@ def test_losses_that_happen_again_while_they_are_told() -> None:
     losses = Losses(EXECUTOR)
     losses.add(BlockId(1))
     losses.add(BlockId(2))
-    telling = losses.untold()
+    telling = losses.unreported()
     losses.add(BlockId(2))
-    losses.told(telling)
-    assert losses.untold().keys() == {2}
-    losses.told(losses.untold())
-    assert losses.untold() == {}
+    losses.acknowledge(telling)
+    assert losses.unreported().keys() == {2}
+    losses.acknowledge(losses.unreported())
+    assert losses.unreported() == {}
 
 
 @pytest.mark.parametrize("size", [SIZE // 2, 9_000_000])

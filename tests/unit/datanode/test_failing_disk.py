@@ -52,7 +52,7 @@ class Datanode:
         self.losses = Losses(EXECUTOR)
         self.store = BlockStore(self.root, 0, CLOCK.wall_ns, DISK, EXECUTOR, on_finding=self._found)
         clock = CLOCK._replace(monotonic_s=lambda: self.now_s)
-        self.sync = VolumeSync(self.store, self.root, clock, EXECUTOR, is_told=self.losses.is_told)
+        self.sync = VolumeSync(self.store, self.root, clock, EXECUTOR, is_reported=self.losses.is_reported)
 
     def end(self) -> None:
         self.sync.close()
@@ -74,8 +74,8 @@ class Datanode:
 
     def tell(self) -> set[BlockId]:
         """The namenode hears of what is lost."""
-        losses = self.losses.untold()
-        self.losses.told(losses)
+        losses = self.losses.unreported()
+        self.losses.acknowledge(losses)
         return {block for block in losses if block not in self.store}
 
 
@@ -99,7 +99,7 @@ def test_a_sync_that_failed_does_not_succeed_the_next_time_for_nothing(datanode:
     datanode.disk.fails = False
     datanode.sync.sync()
     assert datanode.has(ONE)
-    assert not datanode.losses.untold()
+    assert not datanode.losses.unreported()
 
 
 @pytest.mark.parametrize("restarts", [False, True])
@@ -123,7 +123,7 @@ def test_blocks_are_synced_on_a_fuse_volume_which_ignores_syncfs(datanode, monke
     datanode.sync.sync()
     assert datanode.has(ONE)
     assert datanode.has(FAR)
-    assert not datanode.losses.untold()
+    assert not datanode.losses.unreported()
 
 
 def test_what_the_kernel_failed_to_write_by_itself_is_noticed(datanode: Datanode) -> None:
@@ -445,8 +445,8 @@ class Failures(RuleBasedStateMachine):
         if hasattr(self, "datanode"):
             missing = [block for block in self.durable if not self.datanode.has(block)]
             assert not missing
-            untold = self.datanode.losses.untold()
-            assert all(block in self.datanode.store or block in untold for block in self.known)
+            unreported = self.datanode.losses.unreported()
+            assert all(block in self.datanode.store or block in unreported for block in self.known)
 
 
 Failures.TestCase.settings = settings(max_examples=150, stateful_step_count=30, deadline=None)

@@ -39,9 +39,9 @@ def test_passes_of_before_are_good_for_a_while(tmp_path: Path) -> None:
     trust = approved(tmp_path)
     signed = trust.sign(Message("POST", "/"))
     assert signed is not None
-    trust.is_root(NEW.name)
+    trust.set_root(NEW.name)
     key = mask_key(NEW.of_datanode(NODE, SALT), signed.key, f"{signed.signature.mac} own".encode())
-    trust.take_key(OwnKeyBody(NEW.name, SALT, key.hex()), signed)
+    trust.install_key(OwnKeyBody(NEW.name, SALT, key.hex()), signed)
     assert trust.may_write(
         BlockId(5), access_tokens.sign_access_token(OLD_KEY, access_tokens.of_write(BlockId(5)), NOW_S)
     )
@@ -51,6 +51,6 @@ def test_who_has_the_old_secret_is_a_stranger_once_it_is_removed(tmp_path: Path)
     approved(tmp_path)
     trust = started(tmp_path, NEW)
     trust.challenged(f"impostor {OLD.name}")
-    assert trust.is_stranger
+    assert trust.is_untrusted_namenode
     assert trust.sign(Message("POST", "/")) is None
     assert not trust.has_key(access_tokens.sign_access_token(OLD_KEY, access_tokens.EVERYTHING, NOW_S))

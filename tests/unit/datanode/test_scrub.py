@@ -14,7 +14,7 @@ from crc32c import crc32c
 
 from dfslib.datanode.metrics import Metrics
 from dfslib.datanode.pacing import Pace
-from dfslib.datanode.scrub import CURSOR_FILE, Scrubbed, Scrubber
+from dfslib.datanode.scrub import CURSOR_FILE, Scrubber, ScrubTarget
 from dfslib.datanode.store.block_check import PIECE_BYTES
 from dfslib.datanode.store.block_store import BlockStore, Finding
 from dfslib.datanode.store.block_writer import IncomingBlock, NewBlock
@@ -45,7 +45,7 @@ class Disk:
         self.now = 1000.0
 
     def scrubber(self, every_s: float = 1e-3) -> Scrubber:
-        volume = Scrubbed(self.store, self.metadata, self.root / CURSOR_FILE)
+        volume = ScrubTarget(self.store, self.metadata, self.root / CURSOR_FILE)
         clock = CLOCK._replace(wall_ns=lambda: int(self.now * 1e9))
         return Scrubber(volume, every_s, self.metrics, clock, DISK, EXECUTOR, on_finished=self.finished.set)
 

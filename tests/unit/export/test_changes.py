@@ -26,7 +26,7 @@ from dfslib.errors import (
 from dfslib.export.changes import Changes, _make
 from dfslib.export.folder import Folder
 from dfslib.export.services import Uploads
-from dfslib.export.uploads import Wanted, _Upload
+from dfslib.export.uploads import UploadOptions, _Upload
 from dfslib.model import FileType, User
 from dfslib.runtime.beneath import open_beneath
 from dfslib.runtime.system import DISK, EXECUTOR
@@ -167,7 +167,7 @@ def test_appends_of_all_are_whole(root: Path, changes: Changes) -> None:
 def upload(changes: Changes, path: bytes, *, append: bool, user: User | None = None) -> None:
     with closing(_Upload(changes.folder, changes, path, user, "part", Uploads(DISK, EXECUTOR))) as made:
         made.write(b"theirs")
-        made.end(Wanted(append), NO_CONDITIONS)
+        made.end(UploadOptions(append), NO_CONDITIONS)
 
 
 @pytest.mark.parametrize("how", ["write", "O_APPEND", "truncate", "append"])

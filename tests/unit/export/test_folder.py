@@ -235,19 +235,19 @@ def test_extended_attributes(root: Path, folder: Folder) -> None:
 def test_a_folder_that_is_made_anew(root: Path, folder: Folder) -> None:
     (root / "old").touch()
     root.rename(root.with_name("moved"))
-    folder.look_again()
+    folder.refresh()
     with pytest.raises(InputOutput):
         names(folder)
     root.mkdir()
     (root / "new").touch()
-    folder.look_again()
+    folder.refresh()
     assert names(folder) == [b"new"]
 
 
 def test_a_link_in_place_of_the_folder_is_not_followed(root: Path, folder: Folder) -> None:
     root.rename(root.with_name("moved"))
     root.symlink_to("/")
-    folder.look_again()
+    folder.refresh()
     with pytest.raises(InputOutput):
         names(folder)
 

@@ -46,7 +46,7 @@ _CONNECTIONS_PER_USER: Final = _CONNECTIONS_MAX // 2
 _PIECE_BYTES: Final = 1 << 20
 
 
-class LocalDoor:
+class LocalSocket:
     """Serves the local socket. Use it from the datanode's event loop."""
 
     def __init__(self, services: Services, executor: Executor) -> None:
@@ -97,7 +97,7 @@ class LocalDoor:
         self._connections[peer] = user
         peer.begin()
 
-    def left(self, peer: MountConnection) -> None:
+    def remove(self, peer: MountConnection) -> None:
         self._connections.pop(peer, None)
 
     def withdraw(self, block: BlockId) -> None:
@@ -177,8 +177,8 @@ async def _pieces(descriptor: int, size: int) -> AsyncIterator[bytes]:
 class MountConnection:
     """One mount's connection. Reading pauses while it has UNDER_WAY_MAX requests in progress."""
 
-    def __init__(self, door: LocalDoor, connection: socket.socket, user: int) -> None:
-        self._door = door
+    def __init__(self, server: LocalSocket, connection: socket.socket, user: int) -> None:
+        self._server = server
         self._user = user
         self._connection = connection
         self._loop = asyncio.get_running_loop()
@@ -188,14 +188,14 @@ class MountConnection:
 
     def begin(self) -> None:
         self._connection.setblocking(False)
-        self._send(local.encode(local.Here(self._door.services.node_id)))
+        self._send(local.encode(local.Here(self._server.services.node_id)))
         self._listen()
 
     def close(self) -> None:
         if self._is_open():
             self._loop.remove_reader(self._connection)
             self._connection.close()
-            self._door.left(self)
+            self._server.remove(self)
 
     def withdraw(self, block: BlockId) -> None:
         if self._has_asked:
@@ -219,7 +219,7 @@ class MountConnection:
             request = local.decode_from_mount(packet)
             if isinstance(request, local.Put):
                 self._begin()
-                self._door.tasks.spawn(self._store(request, descriptors.pop()), "local write")
+                self._server.tasks.spawn(self._store(request, descriptors.pop()), "local write")
             else:
                 self._look_up(request)
         except BlockingIOError:
@@ -242,7 +242,7 @@ class MountConnection:
 
     async def _store(self, request: local.Put, descriptor: int) -> None:
         try:
-            granted = await self._door.store(request, descriptor)
+            granted = await self._server.store(request, descriptor)
             self._send(local.encode(local.Stored(request.number, granted)))
         except DfsError as error:
             self._audit_refusal(error)
@@ -256,13 +256,13 @@ class MountConnection:
 
     def _look_up(self, request: local.Get | local.Suspect) -> None:
         try:
-            self._door.require_access_token(request.reading)
+            self._server.require_access_token(request.reading)
         except AccessDenied as error:
             self._refuse(request, error)
             return
         self._has_asked |= isinstance(request, local.Get)
         self._begin()
-        self._door.begin(request, self._is_open).add_done_callback(partial(self._answer, request))
+        self._server.begin(request, self._is_open).add_done_callback(partial(self._answer, request))
 
     def _answer(self, request: local.Get | local.Suspect, done: asyncio.Future[int | None]) -> None:
         self._end()

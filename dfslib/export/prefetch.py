@@ -27,7 +27,7 @@ _RESET_AFTER_S: Final = 1.0
 """A pause this long resets the count of consecutive misses."""
 
 
-class Neighbours:
+class Prefetcher:
     """Detects runs of cache misses and prefetches, in at most one thread. Event loop only."""
 
     def __init__(self, pool: ThreadPoolExecutor, monotonic_s: Callable[[], float]) -> None:

@@ -13,7 +13,7 @@ from yarl import URL
 from dfslib.errors import DfsError, ExporterAway, InvalidArgument, Stale
 from dfslib.model import Attr, Entry, InodeId, NodeId
 from dfslib.namenode.exports.exporters import Exporter, Exporters
-from dfslib.namenode.exports.shares import TURN_S, Shares
+from dfslib.namenode.exports.shares import TUNNEL_WAIT_S, TunnelShares
 from dfslib.namenode.membership.trust import Trust
 from dfslib.namenode.metadata.engine import MetadataEngine
 from dfslib.namenode.namespace.exports import find_export
@@ -29,11 +29,11 @@ T = TypeVar("T", bound=msgspec.Struct)
 
 _TIMEOUT: Final = aiohttp.ClientTimeout(total=10, sock_connect=2)
 """Allows for a disk that has to spin up."""
-READING: Final = aiohttp.ClientTimeout(connect=TURN_S, sock_connect=2, sock_read=60)
+READING: Final = aiohttp.ClientTimeout(connect=TUNNEL_WAIT_S, sock_connect=2, sock_read=60)
 """For file transfers. `connect` covers the wait for a free tunnel to a relayed exporter."""
 
 
-class Elsewhere(NamedTuple):
+class ExportPath(NamedTuple):
     """A path inside an export, as the `names` below the export's directory.
 
     A last name of b"" means that the path must be a directory.
@@ -48,12 +48,12 @@ class Elsewhere(NamedTuple):
         return b"/".join(self.names)
 
 
-class Way(NamedTuple):
+class Route(NamedTuple):
     """How to reach an exporter. With `is_tunnel` it makes the connections; otherwise `url` is an address it chose."""
 
     session: PeerSession
     url: str
-    is_line: bool
+    is_tunnel: bool
 
 
 class ExportedFiles:
@@ -61,7 +61,7 @@ class ExportedFiles:
         self,
         engine: MetadataEngine,
         session: PeerSession,
-        lines: PeerSession,
+        tunnels: PeerSession,
         exporters: Exporters,
         trust: Trust,
         monotonic: Callable[[], float],
@@ -69,26 +69,26 @@ class ExportedFiles:
         """`tunnels` is the session for relayed exporters."""
         self._engine = engine
         self._session = session
-        self._lines = lines
-        self._shares = Shares()
+        self._tunnels = tunnels
+        self._shares = TunnelShares()
         self._exporters = exporters
         self._trust = trust
         self._monotonic = monotonic
 
-    def place(self, directory: InodeId, names: Sequence[bytes] = ()) -> Elsewhere | None:
+    def place(self, directory: InodeId, names: Sequence[bytes] = ()) -> ExportPath | None:
         """Return the path `names` inside the export at `directory`, or None if the directory is not an export."""
         found = self._engine.read(lambda txn: find_export(txn, directory))
-        return None if found is None else Elsewhere(directory, names, found.exporter)
+        return None if found is None else ExportPath(directory, names, found.exporter)
 
-    async def attr(self, place: Elsewhere, who: Principal, *, follow: bool) -> Attr:
+    async def attr(self, place: ExportPath, who: Principal, *, follow: bool) -> Attr:
         """Stat an exported path. Raises the exporter's error, or ExporterAway."""
         return (await self._ask(place, wire.Stat(place.path, follow), who, wire.Found)).attr
 
-    async def xattrs(self, place: Elsewhere, who: Principal) -> dict[bytes, bytes]:
+    async def xattrs(self, place: ExportPath, who: Principal) -> dict[bytes, bytes]:
         return (await self._ask(place, wire.GetXattrs(place.path, follow=True), who, wire.Xattrs)).values
 
     async def entries(
-        self, place: Elsewhere, who: Principal, after: bytes = b"", limit: int | None = None
+        self, place: ExportPath, who: Principal, after: bytes = b"", limit: int | None = None
     ) -> AsyncIterator[list[Entry]]:
         """Yield pages with up to `limit` entries in total, following the name `after`."""
         more = True
@@ -113,81 +113,85 @@ class ExportedFiles:
         exporter = self._require(place)
         return exporter.public_url + self._trust.export(place.exporter, directory, who.numbers, writes=who.may_write)
 
-    def location(self, place: Elsewhere, who: Principal) -> str:
+    def location(self, place: ExportPath, who: Principal) -> str:
         """Return a signed URL for reading the file. A bare path refers to the namenode."""
         exporter = self._require(place)
         return exporter.public_url + self._trust.exported(place.exporter, place.export, place.path, who.numbers)
 
-    def archive(self, place: Elsewhere, who: Principal) -> str:
+    def archive(self, place: ExportPath, who: Principal) -> str:
         """Return a signed URL for downloading a directory as a tar archive, like `location`."""
         below = place._replace(names=[*(name for name in place.names if name), b""] if place.names else [])
         return f"{self.location(below, who)}&{routes.ARCHIVE}=tar"
 
     @asynccontextmanager
     async def content(
-        self, place: Elsewhere, who: Principal, client: str, etag: str
+        self, place: ExportPath, who: Principal, client: str, etag: str
     ) -> AsyncIterator[AsyncIterator[bytes]]:
         """Stream the content of the file version `etag`, counting the connection against `client`.
 
         Raises ConditionFailed if the version differs. ExporterAway and Stale may also be raised while reading.
         """
-        way = self.way(place)
+        route = self.route(place)
         address = self._trust.exported(place.exporter, place.export, place.path, who.numbers)
-        async with self.turn(way, client):
-            with answering():
-                url = URL(way.url + address, encoded=True)
-                response = await way.session.get(url, headers={"If-Match": etag}, timeout=READING)
+        async with self.reserve(route, client):
+            with exporter_errors():
+                url = URL(route.url + address, encoded=True)
+                response = await route.session.get(url, headers={"If-Match": etag}, timeout=READING)
             async with response:
                 if response.status != 200:
-                    with answering():
+                    with exporter_errors():
                         raise decode_error(await read_limited(response, wire.FRAME_MAX), response.status)
                 yield _pieces(response)
 
-    async def change(self, place: Elsewhere, asked: wire.Change, who: Principal, request: str) -> Attr | None:
+    async def change(self, place: ExportPath, operation: wire.Change, who: Principal, request: str) -> Attr | None:
         """Apply a change and return the resulting attributes, if any. `request` is the ID that makes retries safe.
 
         Raises the exporter's error, such as ReadOnly, or ExporterAway.
         """
-        done = await self._answer(place, asked, who, request)
+        done = await self._answer(place, operation, who, request)
         return done.attr if isinstance(done, wire.Found) else None
 
     async def put(
-        self, place: Elsewhere, who: Principal, body: AsyncIterator[bytes], headers: Mapping[str, str], query: str
+        self, place: ExportPath, who: Principal, body: AsyncIterator[bytes], headers: Mapping[str, str], query: str
     ) -> Done:
         """Upload `body` as a file or append it. export/uploads.py defines the options in `query`."""
-        way, address = self.way(place), routes.exported(place.export, place.path, who.numbers)
-        url = URL(f"{way.url}{address}{'&' if '?' in address else '?'}{query}", encoded=True)
-        with answering():
-            async with way.session.put(url, data=body, headers=headers, timeout=READING) as response:
+        route, address = self.route(place), routes.exported(place.export, place.path, who.numbers)
+        url = URL(f"{route.url}{address}{'&' if '?' in address else '?'}{query}", encoded=True)
+        with exporter_errors():
+            async with route.session.put(url, data=body, headers=headers, timeout=READING) as response:
                 data = await read_limited(response, wire.FRAME_MAX)
         if response.status not in (200, 201):
             raise decode_error(data, response.status)
         return Done(_expected(wire.Found, _decoded(data)).attr, created=response.status == 201)
 
-    def way(self, place: Elsewhere) -> Way:
+    def route(self, place: ExportPath) -> Route:
         """Return the route to the exporter of `place`. Raises ExporterAway."""
         exporter = self._require(place)
-        return Way(self._lines if exporter.relayed else self._session, exporter.url, bool(exporter.relayed))
+        return Route(self._tunnels if exporter.relayed else self._session, exporter.url, bool(exporter.relayed))
 
-    def turn(self, way: Way, client: str) -> AbstractAsyncContextManager[None]:
+    def reserve(self, route: Route, client: str) -> AbstractAsyncContextManager[None]:
         """Reserve a tunnel, if the route needs one, around any request that a client can keep open.
 
         Raises ExporterAway if the client stays at its limit for too long.
         """
-        return self._shares.line(way.url, client) if way.is_line else nullcontext()
+        return self._shares.tunnel(route.url, client) if route.is_tunnel else nullcontext()
 
-    def _require(self, place: Elsewhere) -> Exporter:
+    def _require(self, place: ExportPath) -> Exporter:
         return self._exporters.require(place.exporter, self._monotonic())
 
-    async def _ask(self, place: Elsewhere, asked: wire.Operation, who: Principal, kind: type[T]) -> T:
-        return _expected(kind, await self._answer(place, asked, who))
+    async def _ask(self, place: ExportPath, operation: wire.Operation, who: Principal, kind: type[T]) -> T:
+        return _expected(kind, await self._answer(place, operation, who))
 
-    async def _answer(self, place: Elsewhere, asked: wire.Operation, who: Principal, request: str = "") -> wire.Result:
-        method = "POST" if isinstance(asked, wire.Change) else "GET"
-        address = routes.export(place.export, who.numbers, wire.encode(asked), request)
-        way = self.way(place)
-        with answering():
-            async with way.session.request(method, URL(way.url + address, encoded=True), timeout=_TIMEOUT) as response:
+    async def _answer(
+        self, place: ExportPath, operation: wire.Operation, who: Principal, request: str = ""
+    ) -> wire.Result:
+        method = "POST" if isinstance(operation, wire.Change) else "GET"
+        address = routes.export(place.export, who.numbers, wire.encode(operation), request)
+        route = self.route(place)
+        with exporter_errors():
+            async with route.session.request(
+                method, URL(route.url + address, encoded=True), timeout=_TIMEOUT
+            ) as response:
                 data = await read_limited(response, wire.FRAME_MAX)
         if response.status != 200:
             raise decode_error(data, response.status)
@@ -211,7 +215,7 @@ def _expected(kind: type[T], found: wire.Result) -> T:
 
 
 @contextmanager
-def answering() -> Iterator[None]:
+def exporter_errors() -> Iterator[None]:
     """Convert connection errors and timeouts in the body to ExporterAway."""
     try:
         yield
@@ -222,7 +226,7 @@ def answering() -> Iterator[None]:
 
 
 async def _pieces(response: aiohttp.ClientResponse) -> AsyncIterator[bytes]:
-    with answering():
+    with exporter_errors():
         try:
             async for piece in response.content.iter_any():
                 yield piece

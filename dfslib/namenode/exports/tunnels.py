@@ -36,7 +36,7 @@ class _Relayed:
     node: NodeId
     unsent: list[str] = field(default_factory=list)
     is_wanted: asyncio.Event = field(default_factory=asyncio.Event)
-    lines: set[asyncio.Transport] = field(default_factory=set)
+    tunnels: set[asyncio.Transport] = field(default_factory=set)
 
 
 class _Call(NamedTuple):
@@ -46,12 +46,12 @@ class _Call(NamedTuple):
     answered: asyncio.Future[socket.socket]
 
 
-class Lines:
+class Tunnels:
     """The tunnels to all relayed exporters. Create and close it on the event loop."""
 
-    def __init__(self, credentials: Credentials, chance: Random, is_there: Callable[[NodeId], bool]) -> None:
+    def __init__(self, credentials: Credentials, chance: Random, is_online: Callable[[NodeId], bool]) -> None:
         self._chance = chance
-        self._is_there = is_there
+        self._is_online = is_online
         self._key = b""
         self._exporters: dict[str, _Relayed] = {}
         """By URL."""
@@ -98,15 +98,15 @@ class Lines:
             near, asking = socket.socketpair()
             stack.enter_context(near)
             answered.set_result(asking)
-            relayed.lines.add(transport)
-            stack.callback(relayed.lines.discard, transport)
+            relayed.tunnels.add(transport)
+            stack.callback(relayed.tunnels.discard, transport)
             await far.prepare(request)
             await carry_stream(far, near)
         return far
 
     async def run_once(self) -> None:
         """Close the tunnels of offline exporters, since a silent connection raises no error."""
-        for url in [url for url, relayed in self._exporters.items() if not self._is_there(relayed.node)]:
+        for url in [url for url, relayed in self._exporters.items() if not self._is_online(relayed.node)]:
             self._cut(url)
 
     def cut_all(self) -> None:
@@ -123,8 +123,8 @@ class Lines:
         for call in self._calls.values():
             if call.relayed is relayed and not call.answered.done():
                 call.answered.set_exception(ExporterAway("the machine that exports these files is offline"))
-        for line in list(relayed.lines):
-            line.abort()
+        for tunnel in list(relayed.tunnels):
+            tunnel.abort()
 
     async def _connect(self, url: str) -> socket.socket:
         """Request a tunnel and return its socket. Raises ExporterAway."""

@@ -13,8 +13,8 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from typing import Final, NamedTuple
 
-from dfslib.datanode.store.block_store import BlockStore, SetAside
-from dfslib.datanode.store.block_writer import write_anew
+from dfslib.datanode.store.block_store import BlockStore, QuarantinedFile
+from dfslib.datanode.store.block_writer import rewrite_block
 from dfslib.errors import DfsError
 from dfslib.model import format_block
 from dfslib.runtime.logs import event
@@ -23,7 +23,7 @@ from dfslib.transfer.open_block import OpenBlock
 
 log = logging.getLogger("dfs.store")
 
-LOOK_EVERY_S: Final = 10.0
+RECHECK_EVERY_S: Final = 10.0
 """How often `run_once` is called."""
 
 
@@ -32,7 +32,7 @@ class _Schedule(NamedTuple):
     due_s: float
 
 
-class SecondLook:
+class QuarantineRecheck:
     """Rechecks quarantined files at doubling intervals, so that real damage costs a failing disk few reads."""
 
     def __init__(
@@ -47,13 +47,13 @@ class SecondLook:
         self._pool = pool
         self._monotonic = monotonic
         self._on_restored = on_restored
-        self._schedules: dict[SetAside, _Schedule] = {}
+        self._schedules: dict[QuarantinedFile, _Schedule] = {}
 
     async def run_once(self) -> None:
         """Recheck the files that are due, one at a time."""
         now_s = self._monotonic()
-        while self._store.set_aside:
-            self._schedules[self._store.set_aside.popleft()] = _Schedule(now_s, now_s + LOOK_EVERY_S)
+        while self._store.quarantined:
+            self._schedules[self._store.quarantined.popleft()] = _Schedule(now_s, now_s + RECHECK_EVERY_S)
         for file, schedule in list(self._schedules.items()):
             if schedule.due_s > now_s:
                 continue
@@ -62,7 +62,7 @@ class SecondLook:
             else:
                 self._schedules[file] = schedule._replace(due_s=now_s + (now_s - schedule.since_s))
 
-    def _recheck(self, file: SetAside) -> bool:
+    def _recheck(self, file: QuarantinedFile) -> bool:
         """Restore the block if its quarantined file is intact. Return False if it should be rechecked later."""
         store, block = self._store, file.block
         if block in store:  # already repaired from another datanode
@@ -70,7 +70,7 @@ class SecondLook:
         try:
             with store.writing(block) as intent, closing(OpenBlock(block, file.path, store.disk)) as opened:
                 opened.check(0, opened.size)
-                write_anew(store, opened, intent)
+                rewrite_block(store, opened, intent)
             log.warning(event("quarantined block is intact", block=format_block(block), action="restored"))
             self._on_restored()
             if file.path != store.path(block):

@@ -14,7 +14,7 @@ _REMEMBERED: Final = 10_000
 """Results kept, in memory only. Clients retry within minutes or not at all."""
 
 
-class Once:
+class Deduplicator:
     def __init__(self) -> None:
         self._known: OrderedDict[str, asyncio.Future[Any]] = OrderedDict()
 

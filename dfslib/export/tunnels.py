@@ -23,7 +23,7 @@ from dfslib.wire.exporters import CALL_S
 log = logging.getLogger("dfs.export")
 
 
-class Calls:
+class Tunnels:
     """The exporter's open tunnels. Close this before `session`."""
 
     def __init__(self, session: PeerSession, protocol: Callable[[], asyncio.Protocol]) -> None:

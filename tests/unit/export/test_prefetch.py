@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from dfslib.export.folder import Folder
-from dfslib.export.neighbours import Neighbours
+from dfslib.export.prefetch import Prefetcher
 from dfslib.runtime.system import DISK, EXECUTOR
 
 
@@ -29,7 +29,7 @@ def test_short_files_are_fetched_once_for_who_reads_many(
     )
     with closing(Folder(os.fsencode(root), DISK, EXECUTOR)) as folder, ThreadPoolExecutor(1) as pool:
         folder.is_local = True
-        neighbours = Neighbours(pool, lambda: 0.0)
+        neighbours = Prefetcher(pool, lambda: 0.0)
         for number in range(opens):
             neighbours.missed(folder, b"%d" % number)
     assert fetched == expected
