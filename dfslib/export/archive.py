@@ -6,6 +6,7 @@ import asyncio
 import tarfile
 from collections.abc import AsyncIterator
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 from functools import partial
 from typing import Final
 
@@ -47,9 +48,12 @@ async def answer_archive(
             else:
                 await _write(response, tar_header(about))
         await _write(response, tar.END)
-    except (DfsError, TimeoutError) as error:
-        reason = str(error) or "the client stopped reading"
-        raise ConnectionAbortedError(f"the archive of {path!r} was aborted: {reason}") from error
+    except DfsError as error:
+        with suppress(TimeoutError):
+            await _write(response, tar.UNFINISHED)  # tar would take a stop between members for a normal end
+        raise ConnectionAbortedError(f"the archive of {path!r} was aborted: {error}") from error
+    except TimeoutError as error:
+        raise ConnectionAbortedError(f"the archive of {path!r} was aborted: the client stopped reading") from error
     await response.write_eof()
     return response
 
@@ -84,7 +88,10 @@ async def _send_file(
     user: User | None,
     about: tarfile.TarInfo,
 ) -> None:
-    """Send a file as a member, or nothing if it was removed. Raises Stale if it changes while being read."""
+    """Send a file as a member, or nothing if it was removed.
+
+    Raises a DfsError if it cannot be opened, and ConnectionAbortedError if reading fails once its header is sent.
+    """
     try:
         file = await in_thread(pool, partial(folder.open, path, user))
     except NotFound:
@@ -96,6 +103,8 @@ async def _send_file(
             data = await in_thread(pool, partial(file.read, at, min(about.size, at + _PIECE_BYTES)))
             await _write(response, data)
         await _write(response, bytes(-about.size % tar.BLOCK))
+    except DfsError as error:  # nothing more may be written: it would become the file's content
+        raise ConnectionAbortedError(f"the archive was aborted at {path!r}: {error}") from error
     finally:
         file.close()
 
