@@ -10,7 +10,7 @@ from aiohttp import web
 from dfslib.datanode.services import SERVICES
 from dfslib.datanode.trust import Trust
 from dfslib.errors import AccessDenied
-from dfslib.model import BlockId
+from dfslib.model import BlockId, parse_block
 from dfslib.security import access_tokens
 from dfslib.security.signatures import Message
 from dfslib.transfer.http_errors import Handler, error_response
@@ -81,5 +81,7 @@ def _scope(request: web.Request, path: str) -> access_tokens.Scope:
 
 def _block(request: web.Request) -> BlockId:
     """Return the block ID in the path, or -1, for which no token exists, if it is malformed."""
-    text = request.match_info["block"]
-    return BlockId(int(text, 16) if len(text) == 16 and text.isalnum() and text.isascii() else -1)
+    try:
+        return parse_block(request.match_info["block"])
+    except ValueError:
+        return BlockId(-1)

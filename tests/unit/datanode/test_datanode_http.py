@@ -113,6 +113,13 @@ async def test_origins_are_kept_with_the_block(c: Cluster) -> None:
 
 
 @on_cluster()
+async def test_a_put_without_a_token_is_refused_whatever_the_block_id(c: Cluster) -> None:
+    for block in ("0000000000000001", "000000000000000g", "1"):
+        async with c.http.put(f"{c.urls[0]}/blocks/{block}", data=b"x", headers={"X-DFS-Pass": ""}) as response:
+            assert response.status == 403
+
+
+@on_cluster()
 async def test_bad_puts_store_nothing(c: Cluster) -> None:
     large = b"x" * 1_000_000
 
