@@ -92,7 +92,7 @@ def test_a_mount_says_who_answers(wrong: tuple[str, str], tmp_path: Path) -> Non
 
 
 def test_a_python_program_is_not_told_that_a_file_is_missing(cluster: Cluster) -> None:
-    with serving(Quiet) as url, pytest.raises(ConnectionError, match="no namenode"):
+    with serving(Quiet) as url, pytest.raises(ConnectionError, match="not a DFS namenode"):
         HttpNameNode(url, LONG_S).exists("/f")
     with pytest.raises(ConnectionError, match="is a namenode"):
         HttpDataNode(cluster.url, LONG_S).metrics()
