@@ -44,4 +44,4 @@ def test_a_datanode_without_a_free_descriptor_says_so_in_a_line_and_gets_over_it
         wait_until(lambda: re.search("accept", datanode.log.read_text()), "it says so")
         resource.prlimit(datanode.pid, resource.RLIMIT_NOFILE, limits)
         assert waiting.recv(5) == b"HTTP/"
-    assert "accept" not in datanode.log.read_text()
+    assert "socket.accept()" not in datanode.log.read_text()
