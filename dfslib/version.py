@@ -2,7 +2,7 @@
 
 VERSION = "0.3.0"
 """The release, as in pyproject.toml."""
-FORMAT_VERSION = 7
+FORMAT_VERSION = 8
 """The version of all stored data. Older data is migrated when it is opened (migrations/); newer data is refused."""
 PROTOCOL_VERSION = 7
 """The version of the protocol between namenodes, datanodes, exporters and mounts. Peers with another are refused.

@@ -126,8 +126,7 @@ class NameNode:
             None if leadership is None else leadership.disk_watch,
             cannot_commit=lambda reason: durability.keeper.ending.cannot_commit(reason),
             may_read=may_read,
-            when_copied=lambda number, answer: durability.second_log.when_copied(number, answer),
-            on_stored=lambda: durability.sync_recent(),
+            when_copied=lambda number, answer: durability.standby.when_copied(number, answer),
         )
         if shared is None:  # now that the folder is this process's
             remove_id(context.folder, ports.disk)
@@ -185,7 +184,7 @@ class NameNode:
                 control.authenticator,
                 durability.keeper.cluster,
                 limits,
-                durability.second_log.before_change,
+                durability.standby.before_change,
                 partial(recall_for_request, store.engine, files.sessions.delegations),
             ),
             audit_refusals(ports.clock.monotonic_s, name_of),
@@ -250,7 +249,7 @@ async def _open(
         durability.backups.begin()
         tasks.spawn(keeper.run_until_open(), "opening")
         tasks.spawn(store.guard.watch(), "verification")
-        tasks.spawn(durability.second_log.run(), "second log")
+        tasks.spawn(durability.standby.run(), "second log")
         yield
 
 

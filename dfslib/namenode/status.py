@@ -24,7 +24,7 @@ from dfslib.namenode.namespace.records import Totals
 from dfslib.namenode.recovery.cluster import State
 from dfslib.namenode.recovery.guard import Guard
 from dfslib.namenode.recovery.keeper import Keeper
-from dfslib.namenode.recovery.standby import SecondLog
+from dfslib.namenode.recovery.standby import Standby
 from dfslib.namenode.repair.worker import Repair
 from dfslib.version import VERSION
 from dfslib.wire import routes
@@ -43,7 +43,7 @@ class ClusterStatus:
         self,
         engine: MetadataEngine,
         keeper: Keeper,
-        second_log: SecondLog,
+        standby: Standby,
         guard: Guard,
         registry: Registry,
         required: Callable[[int], int],
@@ -68,7 +68,7 @@ class ClusterStatus:
         self._group = group
         self._engine = engine
         self._keeper = keeper
-        self._second_log = second_log
+        self._second_log = standby
         self._guard = guard
         self._registry = registry
         self._required = required

@@ -16,9 +16,9 @@ from typing import Final
 
 import msgspec
 
+from dfslib.namenode.log.local import FOLDER as LOG
 from dfslib.namenode.store import check_process as child
 from dfslib.namenode.store.environment import DATA
-from dfslib.namenode.store.local_log import LOG
 from tests.simulation import threads
 from tests.simulation.ports import DiskPort
 from tests.simulation.processes import CURRENT, Process
@@ -94,9 +94,10 @@ class Child(asyncio.SubprocessTransport):
     def _check(self, order: child.Order, say: Callable[[bytes], object]) -> None:
         """On a copy: LMDB opens a store once in a process."""
         with tempfile.TemporaryDirectory(dir=Path(order.folder).parent) as copy:
-            for name in (DATA, LOG):
-                if (file := Path(order.folder) / name).exists():
-                    shutil.copyfile(file, Path(copy) / name)
+            if (store := Path(order.folder) / DATA).exists():
+                shutil.copyfile(store, Path(copy) / DATA)
+            if (order.at_rest or not order.whole) and (log := Path(order.folder) / LOG).exists():
+                shutil.copytree(log, Path(copy) / LOG)
             child.answer(msgspec.structs.replace(order, folder=copy), say, self._disk)
 
     def _check_apart(self, order: child.Order) -> int:

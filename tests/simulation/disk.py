@@ -2,7 +2,7 @@
 
 The files are real ones, in memory. Each sync notes what is durable from then on; what a host finds after its power was
 lost is made of that, and of chance. LMDB's store is taken for durable as it is: it is written and synced within one
-step of a commit, in which no process ends here. One that has a fixed commit is synced with that only.
+step of a commit, in which no process ends here.
 """
 
 from __future__ import annotations
@@ -17,7 +17,6 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from dfslib.namenode.store.environment import DATA
-from dfslib.namenode.store.fixed_commit import FIXED
 
 _PAGE: Final = 4096
 _BLOCKS: Final = "blocks/*/*"
@@ -68,8 +67,6 @@ class Disk:
         self._contents: dict[int, bytes] = {}
         self._names: dict[int, Names] = {}
         """What is durable: of files and of directories, by their inodes."""
-        self._stores: dict[int, bytes] = {}
-        """What LMDB has synced where it does not with each commit, by the inodes of the directories."""
         self._given_up: dict[int, set[Piece]] = {}
         """What syncs that failed were to write."""
         self._marks: dict[int, Mark] = {}
@@ -152,10 +149,6 @@ class Disk:
         lost = self._given_up.get(os.fstat(fd).st_ino, set())
         lost -= {piece for piece in lost if piece[0] in pages}
 
-    def synced_store(self, store: Path) -> None:
-        """LMDB has synced all of it."""
-        self._stores[store.parent.stat().st_ino] = store.read_bytes()
-
     def durable(self, file: Path) -> bytes:
         """What the disk surely has of it."""
         return self._contents.get(file.stat().st_ino, b"")
@@ -208,7 +201,7 @@ class Disk:
     def lose_power(self, folder: Path) -> None:
         """What the disk has, in another folder. All of that is durable."""
         if self.folder.exists():
-            _Ruins(self.folder, self._contents, self._names, self._stores, self._chance).build(folder)
+            _Ruins(self.folder, self._contents, self._names, self._chance).build(folder)
         self.folder = folder
         self.boots += 1
         self._all_is_durable()
@@ -221,7 +214,7 @@ class Disk:
 
     def _all_is_durable(self) -> None:
         self.is_failing = False
-        for known in (self._contents, self._names, self._stores, self._given_up, self._marks):
+        for known in (self._contents, self._names, self._given_up, self._marks):
             known.clear()
         self._synced_by.clear()
         self._failed_at.clear()
@@ -237,13 +230,11 @@ class _Ruins:
         folder: Path,
         contents: dict[int, bytes],
         names: dict[int, Names],
-        stores: dict[int, bytes],
         chance: random.Random,
     ) -> None:
         self._top = folder.stat().st_ino
         self._contents = contents
         self._durable = names
-        self._stores = stores
         self._chance = chance
         self._files: dict[int, Path] = {}
         self._names: dict[int, Names] = {}
@@ -266,8 +257,6 @@ class _Ruins:
                 self._directory(found, target / name)
             elif name == DATA and found in self._files:
                 shutil.copy2(self._files[found], target / name)
-                if inode in self._stores and (FIXED in old or FIXED in new):
-                    (target / name).write_bytes(self._pages(self._stores[inode], self._files[found].read_bytes()))
             else:
                 (target / name).write_bytes(self._content(found))
 
@@ -280,12 +269,6 @@ class _Ruins:
         if changed not in self._moved:
             self._moved[changed] = self._chance.random() < 0.5
         return new if self._moved[changed] else old
-
-    def _pages(self, synced: bytes, now: bytes) -> bytes:
-        """Each as it was synced, or as it is."""
-        size = max(len(synced), self._chance.randrange(len(now) // _PAGE + 1) * _PAGE)
-        synced = synced.ljust(size, b"\0")
-        return b"".join(self._chance.choice((synced, now))[at : at + _PAGE] for at in range(0, size, _PAGE))
 
     def _content(self, inode: int) -> bytes:
         durable = self._contents.get(inode, b"")

@@ -23,10 +23,10 @@ from unittest.mock import patch
 
 from dfslib.errors import InvalidArgument
 from dfslib.namenode.group import replica
+from dfslib.namenode.log import segments
 from dfslib.namenode.log.raft import driver, log
 from dfslib.namenode.log.raft.core import Core
 from dfslib.namenode.recovery.guard import SMALL_BYTES
-from dfslib.namenode.store import fixed_commit
 from dfslib.wire.frames import read_frames
 from tests.simulation.clients import HttpFiles, Missing, MountFiles, Unknown
 from tests.simulation.cluster import Cluster, Mount, Server
@@ -259,7 +259,7 @@ class _Harms:
         """A bit or bytes of one file change: the log, the store, or what tells how far they are synced."""
         store = member.folder / "db"
         logs = sorted(store.glob("group/*.log"))
-        kinds = [logs, logs, *(list(store.glob(name)) for name in ("commit.fixed", "group/synced"))]
+        kinds = [logs, logs, list(store.glob("group/synced"))]
         kinds.append([] if self._rotting else list(store.glob("data.mdb")))
         if not any(kinds):
             return
@@ -318,10 +318,8 @@ async def harm_members(simulation: Simulation) -> None:
     is_large = chance.random() < 0.4
     with (
         patch.object(driver, "KEPT_BYTES", chance.choice((2000, 30_000, driver.KEPT_BYTES))),
-        patch.object(log, "_FILE_BYTES", chance.choice((20_000, log._FILE_BYTES))),
-        patch.object(log, "_AHEAD_BYTES", 16 << 10),
+        patch.object(segments, "_SEGMENT_BYTES", chance.choice((20_000, segments._SEGMENT_BYTES))),
         patch.object(replica, "SMALL_BYTES", 0 if is_large else SMALL_BYTES),
-        patch.object(fixed_commit, "_COMMITS", chance.choice((3, 20, fixed_commit._COMMITS))),
     ):
         await _work_under_harms(simulation, chance, is_large=is_large)
 

@@ -9,6 +9,7 @@ import asyncio
 import inspect
 import os
 import random
+import sys
 from typing import Any, Final
 
 import aiohappyeyeballs
@@ -28,8 +29,6 @@ _AHEAD_BYTES: Final = 1 << 14
 """Of zeros in the log of a group: each sync of it reads them."""
 _LOG_BYTES: Final = 1 << 16
 """In a file of a log: each sync of it reads all of the file, and it is full several times in a run."""
-_COMMITS: Final = 20
-"""Synced together: a run has some hundred."""
 _TAILS_EVERY_S: Final = 4.0
 _TAIL_PIECES: Final = 4
 """Worth being made one: the files of a run get some dozen."""
@@ -71,12 +70,11 @@ def _patch_parts(chance: random.Random) -> None:
     from dfslib.datanode.web import sending
     from dfslib.namenode.blocks import tails
     from dfslib.namenode.events import feed
-    from dfslib.namenode.log.raft import log
+    from dfslib.namenode.log import segments
     from dfslib.namenode.parts import blocks
     from dfslib.namenode.repair import worker
-    from dfslib.namenode.store import fixed_commit, local_log
-    from dfslib.namenode.store.listeners import Listeners
-    from dfslib.namenode.store.lmdb_engine import LmdbEngine
+    from dfslib.namenode.store.applier import Applier
+    from dfslib.namenode.store.watchers import Watchers
 
     vars(sending)["_CHECK_HOLDS_S"] = _CHECK_HOLDS_S
     for module in (block_index, block_store, scrub):
@@ -85,21 +83,20 @@ def _patch_parts(chance: random.Random) -> None:
     vars(blocks)["_TAILS_EVERY_S"] = _TAILS_EVERY_S
     vars(tails).update(_PIECES_MIN=_TAIL_PIECES, _GROWTH=2)
     vars(feed)["boot_id"] = vars(location)["boot_id"] = _boot_id
-    vars(fixed_commit)["_COMMITS"] = _COMMITS
-    vars(log).update(_AHEAD_BYTES=_AHEAD_BYTES, _FILE_BYTES=_LOG_BYTES)
-    vars(local_log)["_FILE_BYTES"] = _LOG_BYTES
-    store, tell = LmdbEngine._store, Listeners.tell
+    vars(segments).update(_AHEAD_BYTES=_AHEAD_BYTES, _SEGMENT_BYTES=_LOG_BYTES)
+    flush, notify = Applier.flush, Watchers.notify
 
-    def slow_store(engine: LmdbEngine, memtable: Any, chain: bytes) -> None:
-        """The thread waits for LMDB's syncs, and is stopped behind them, too: committed, and nobody was told."""
+    def slow_flush(applier: Applier, commit: Any = None) -> None:
+        """The thread waits for LMDB's syncs, and may be paused after them, before anyone has been answered."""
         threads.sleep(SYNC_S * chance.random())
-        store(engine, memtable, chain)
+        flush(applier, commit)
         threads.sleep(SYNC_S / 8 * chance.random())
 
-    def tell_late(listeners: Listeners, number: int, writes: Any) -> None:
-        """Readers see a commit while its thread writes the journal."""
-        threads.sleep(SYNC_S / 2 * chance.random())
-        tell(listeners, number, writes)
+    def notify_late(watchers: Watchers, number: int) -> None:
+        """Readers may see a commit before the commit thread runs again."""
+        if sys._getframe(1).f_code.co_name != "before_reading":
+            threads.sleep(SYNC_S / 2 * chance.random())
+        notify(watchers, number)
 
-    Listeners.tell = tell_late  # type: ignore[method-assign,assignment]
-    LmdbEngine._store = slow_store  # type: ignore[method-assign,assignment]
+    Watchers.notify = notify_late  # type: ignore[method-assign,assignment]
+    Applier.flush = slow_flush  # type: ignore[method-assign,assignment]

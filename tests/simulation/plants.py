@@ -8,6 +8,8 @@ from collections.abc import Callable, Collection
 from contextlib import suppress
 from typing import Any, Final
 
+from msgspec.structs import replace
+
 from dfslib.datanode.store.block_writer import IncomingBlock
 from dfslib.errors import DfsError
 from dfslib.model import BlockId, InodeId
@@ -22,22 +24,22 @@ from dfslib.mount.session import SessionClient
 from dfslib.mount.writer import Writer
 from dfslib.namenode.blocks.deferral import Deferral, _count_bytes, _Counted
 from dfslib.namenode.blocks.in_flight import InFlight
-from dfslib.namenode.events.changes import Changes
+from dfslib.namenode.events.feed import Feed
+from dfslib.namenode.events.kept import Kept
 from dfslib.namenode.log.raft import leading
 from dfslib.namenode.log.raft.driver import RaftLog
-from dfslib.namenode.log.raft.log import LogFiles
+from dfslib.namenode.log.segments import SegmentWriter
 from dfslib.namenode.membership import joining
 from dfslib.namenode.membership.incarnations import Admitted, Decision, Verdict
 from dfslib.namenode.metadata.engine import Txn
-from dfslib.namenode.metadata.history import Kinship, Lineage
+from dfslib.namenode.metadata.history import Kinship
 from dfslib.namenode.operations.mount_requests import Follow
 from dfslib.namenode.operations.operation import Done
 from dfslib.namenode.recovery import admission
 from dfslib.namenode.recovery.comparing import Comparing
-from dfslib.namenode.recovery.standby import SecondLog
+from dfslib.namenode.recovery.standby import Standby
 from dfslib.namenode.sessions.delegations import Delegations
 from dfslib.namenode.sessions.session import WAITED_S, Session
-from dfslib.namenode.store.local_log import LocalLog
 from dfslib.runtime.shared_syncs import FilesystemSync
 from dfslib.transfer import open_block
 from dfslib.wire.messages import JoinRequest
@@ -93,7 +95,7 @@ def false_sync() -> None:
 
 def unfollowed_log() -> None:
     """Changes are acknowledged before the datanode that follows has them."""
-    SecondLog.when_copied = lambda self, number, answer: answer()  # type: ignore[method-assign,assignment]
+    Standby.when_copied = lambda self, number, answer: answer()  # type: ignore[method-assign,assignment]
 
 
 def stale_backup() -> None:
@@ -219,33 +221,29 @@ def overtaken_commit() -> None:
 
 def second_sync() -> None:
     """A namenode whose log cannot be synced tries again, and believes the sync that succeeds."""
-    append = LocalLog.append
+    sync = SegmentWriter.sync
 
-    def insisting(log: LocalLog, record: bytes) -> None:
+    def insisting(writer: SegmentWriter, number: int) -> None:
         while True:
             with suppress(OSError):
-                return append(log, record)
-            record = b""
+                return sync(writer, number)
 
-    LocalLog.append = insisting  # type: ignore[method-assign,assignment]
+    SegmentWriter.sync = insisting  # type: ignore[method-assign,assignment]
 
 
 def cached_record() -> None:
     """A member of a group that starts takes its last record for durable, though only the kernel may have it."""
-    go_on = LogFiles._go_on
-    LogFiles._go_on = lambda files, _: go_on(files, files._end)  # type: ignore[method-assign,assignment]
+    resume = SegmentWriter.resume
+    SegmentWriter.resume = lambda writer, path, last, is_synced: resume(writer, path, last, is_synced=True)
 
 
 def untold_commits() -> None:
     """A namenode that starts makes no events of the commits that the process before has not come to."""
-    settle = Changes._settle
 
-    def settled(changes: Changes, head: Lineage) -> None:
-        if changes._resumed is not None:
-            settle(changes, head)
-            changes._waiting.clear()
+    def skip_to_head(feed: Feed, kept: Kept) -> None:
+        kept._about = replace(kept._about, done=feed._engine.history.head.number)
 
-    Changes._settle = settled  # type: ignore[method-assign,assignment]
+    Feed._require_next_commit = skip_to_head  # type: ignore[method-assign,assignment]
 
 
 PLANTS: Final[dict[str, Callable[[], None]]] = {

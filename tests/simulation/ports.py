@@ -9,7 +9,6 @@ from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
-from dfslib.namenode.store.environment import DATA
 from dfslib.runtime import disk as port
 from dfslib.runtime.clocks import Clock
 from dfslib.runtime.executor import Executor
@@ -87,8 +86,7 @@ class DiskPort(port.Disk):
             raise
 
     def sync_store(self, env: Any) -> None:
-        if self._disk is not None and (store := Path(env.path()) / DATA).exists():
-            self._disk.synced_store(store)
+        """LMDB's file counts as durable as it is (disk.py)."""
 
     def space(self, file: Path | str | int) -> os.statvfs_result:
         os.statvfs(file)  # which raises where it is gone

@@ -173,9 +173,9 @@ class _Harms:
         return self._namenode.disk.replace(old)
 
     def _damage(self) -> None:
-        """Bits of one file change: the store, its log, or a commit beside it."""
+        """Bits of one file change: the store, or its log."""
         store = self._namenode.folder / "db"
-        found = sorted((*store.glob("data.mdb"), *store.glob("commits.wal"), *store.glob("recent/*")))
+        found = sorted((*store.glob("data.mdb"), *store.glob("log/*")))
         self._namenode.disk.may_end_readers = True
         self._flip_bits(found)
 

@@ -21,7 +21,7 @@ from dfslib.mount.vfs import VFS
 from dfslib.namenode.membership.reporting import ReportHandler
 from dfslib.namenode.membership.signed_requests import SignedRequest
 from dfslib.namenode.recovery import batches, fetching, journal, log_files, sender
-from dfslib.namenode.recovery import standby as second_log
+from dfslib.namenode.recovery import standby as standby
 from dfslib.namenode.recovery.guard import Guard
 from dfslib.namenode.recovery.recent import Recent
 from dfslib.transfer.log_connection import LogConnection
@@ -191,7 +191,7 @@ async def test_a_part_of_what_has_filled_a_store_is_not_restored(scene: Scene) -
     with (
         patch.object(batches, "_BATCH_KEYS", 20),
         patch.object(batches, "_TIMES_ALONE", 1),
-        patch.object(second_log, "BATCH_BYTES", 1),
+        patch.object(standby, "BATCH_BYTES", 1),
         patch.object(LogConnection, "send", send_slowly),
     ):
         scene.restart_on()

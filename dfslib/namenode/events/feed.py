@@ -1,9 +1,9 @@
-"""Makes events of commits while anybody watches, and for a day after that, in a thread of its own.
+"""Turns commits into events, in its own thread, while anyone watches and for a day afterwards.
 
-    commit ─► Changes (in the committing thread) ─► Kept: the index of names, the events ─► who watches reads on
+    log ─► cursor ─► Kept: the index of names, and the events ─► each watcher reads on from its position
 
-Nothing is kept, and nothing done, before somebody has watched. The first one has all names of the tree indexed. What is
-kept outlives the process: by the same boot of the machine, or after an orderly end; else it is begun anew.
+Nothing is stored or done before the first watcher arrives; all names of the tree are indexed then. The events survive a
+restart on the same boot of the machine, or after a clean stop. Otherwise they start over.
 """
 
 from __future__ import annotations
@@ -20,8 +20,9 @@ from typing import Final
 
 from dfslib.errors import DfsError, Unavailable
 from dfslib.model import InodeId
-from dfslib.namenode.events.changes import Changes, Lost
+from dfslib.namenode.events.changes import decode_changes, encode_changes
 from dfslib.namenode.events.kept import KEEP_S, LAST, EventCursor, Kept, Page
+from dfslib.namenode.log.tail import Cursor, LogTail, Trimmed
 from dfslib.namenode.metadata.engine import MetadataEngine, ReadTxn
 from dfslib.namenode.metadata.lineage import lineage_of
 from dfslib.namenode.namespace import records
@@ -29,124 +30,133 @@ from dfslib.runtime.boot import boot_id
 from dfslib.runtime.disk import Disk
 from dfslib.runtime.executor import Executor
 from dfslib.runtime.logs import event
-from dfslib.wire.undecodable import UNDECODABLE
 
 log = logging.getLogger("dfs.events")
 
-_ROUND: Final = 500
-"""Commits in one transaction of the events' store: some 20 ms."""
-_AGAIN_S: Final = 10.0
-"""After a failure, as of a full disk, nobody has all names indexed again before this."""
-_REST_S: Final = 0.01
-"""Between two rounds: while one change follows the other they are taken together, or the thread that commits would wait
-for this one again and again."""
 FOLDER: Final = "events"
-"""Beside the metadata."""
-_ENDED: Final = "ended in order"
+"""In the metadata folder."""
+_ROUND_BYTES: Final = 512 << 10
+"""Of commits in one transaction of the event store: about 20 ms of work."""
+_RETRY_S: Final = 10.0
+"""After a failure, such as a full disk, the names are not indexed again sooner than this."""
+_PAUSE_S: Final = 0.01
+"""Between rounds, so that commits are taken in batches and the commit thread rarely waits for the GIL."""
+_STOPPED_CLEANLY: Final = "ended in order"
 
 
 class Feed:
     def __init__(
-        self, engine: MetadataEngine, folder: Path, monotonic_s: Callable[[], float], disk: Disk, executor: Executor
+        self,
+        engine: MetadataEngine,
+        tail: LogTail,
+        folder: Path,
+        monotonic_s: Callable[[], float],
+        disk: Disk,
+        executor: Executor,
     ) -> None:
-        """`folder` is this object's own."""
+        """`folder` belongs to this object."""
         self._engine = engine
+        self._tail = tail
         self._folder = folder
         self._disk = disk
         self._executor = executor
         self._mark = folder / "boot"
-        """By which boot of the machine the rest was written, or that it is all on the disk."""
+        """Holds the id of the boot that wrote the event store, or says that the store was synced."""
         self._monotonic_s = monotonic_s
-        self._changes = Changes(folder / "changes", disk, executor)
+        self._cursor: Cursor | None = None
         self._kept: Kept | None = None
         self._thread: threading.Thread | None = None
-        self._begins: asyncio.Task[None] | None = None
-        self._ends = executor.lock()
-        """Held while all is given up, or closed."""
-        self._resumed = False
+        self._starting: asyncio.Task[None] | None = None
+        self._ending = executor.lock()
+        """Held while the events are discarded or closed."""
+        self._is_resuming = False
         self._is_running = False
         self._stopping = False
-        self._rest = executor.event()
-        """Is set to cut a rest short."""
+        self._has_commits = executor.event()
+        self._interrupted = executor.event()
+        """Set to end the thread."""
         self._watchers = 0
         self._watched_s = monotonic_s()
-        """When the last one left."""
-        self._failed_s = -_AGAIN_S
+        """When the last watcher left."""
+        self._failed_s = -_RETRY_S
         self._told = asyncio.Event()
         self._loop: asyncio.AbstractEventLoop | None = None
 
-    # -------------------------------------------------------------------------------------- with the process
+    # ----------------------------------------------------------------------------------------- start and stop
 
     def resume(self) -> None:
-        """Before the metadata is opened: go on from what the process before has kept, if that is to be believed."""
+        """Prepare to continue the previous process's events, if they can be trusted. Call it before the store opens."""
         if not self._folder.exists():
             return
         try:
-            found = self._mark.read_text()
-            if found in (_ENDED, boot_id()):
+            if self._mark.read_text() in (_STOPPED_CLEANLY, boot_id()):
                 with self._mark.open("w") as file:
                     file.write(boot_id())
                     file.flush()
-                    self._disk.sync_file(file.fileno())  # else _ENDED could outlive files that are torn from now on
-                self._changes.resume()
-                self._resumed = True
-                self._engine.follow(self._changes)
+                    self._disk.sync_file(file.fileno())  # or the clean mark could outlive pages torn from now on
+                self._follow_log(0)
+                self._is_resuming = True
                 return
-            log.info(event("events are begun anew", reason="the machine has started since"))
-        except (OSError, ValueError, *UNDECODABLE) as error:
-            log.warning(event("events are begun anew", reason=error))
+            log.info(event("events start over", reason="the machine has rebooted"))
+        except (OSError, ValueError) as error:
+            log.warning(event("events start over", reason=error))
         shutil.rmtree(self._folder, ignore_errors=True)
 
     def opened(self) -> None:
-        """The metadata is open."""
-        if self._resumed and not self._is_running:
-            self._resumed = False
-            try:
-                kept = Kept(self._folder / "kept", self._disk, self._executor)
-                self._kept = kept
-                if kept.done is None or kept.done > self._changes.settle(self._engine.history.head):
-                    raise Lost("the index of names was not ready, or the metadata is older")
-            except Exception as error:  # noqa: BLE001 - whatever it is, the tree is served
-                log.warning(event("events are begun anew", reason=repr(error)))
-                self._give_up()
-            else:
-                self._start(kept, None)
+        """Call this when the metadata is about to be served."""
+        if not self._is_resuming:
+            return
+        self._is_resuming = False
+        try:
+            self._kept = kept = Kept(self._folder / "kept", self._disk, self._executor)
+            self._require_next_commit(kept)
+        except Exception as error:  # noqa: BLE001 - the tree is served whatever is wrong with the events
+            log.warning(event("events start over", reason=repr(error)))
+            self._discard()
+        else:
+            self._start(kept, None)
+
+    def _require_next_commit(self, kept: Kept) -> None:
+        """Raise Trimmed unless the log continues from the last commit that became events."""
+        assert self._cursor is not None
+        head = self._engine.history.head
+        if kept.done is None or kept.done > head.number:
+            raise Trimmed("the index of names was not finished, or the metadata is older")
+        following = self._cursor.read(0, after=kept.done)
+        if kept.chain != (following[0].before if following else head.chain):
+            raise Trimmed("the events belong to another history of the metadata")
 
     def stop(self) -> None:
-        """The process is going to end: those who watch are told to come again."""
+        """Make the watchers reconnect, because the process is about to end."""
         self._stopping = True
-        self._rest.set()
-        self._changes.interrupt()
-        self._ring()
+        self._interrupt()
+        self._notify()
 
     def close(self) -> None:
-        """After the metadata: what it committed last is kept, too."""
+        """Sync and close the event store. Commits that have not become events yet remain in the log."""
         self.stop()
-        with self._ends:
+        with self._ending:
             if self._thread is not None:
                 self._thread.join()
+            if self._kept is None:
+                return
             try:
-                is_whole = self._changes.close()
-                if self._kept is not None and is_whole:
-                    self._mark.unlink(missing_ok=True)  # first: after a sync that fails, the next one proves nothing
-                    self._kept.close(sync=True)
-                    self._changes.sync()
-                    self._disk.replace_file(self._mark, _ENDED.encode())
-                elif self._kept is not None:
-                    self._kept.close(sync=False)
-            except Exception as error:  # noqa: BLE001 - of the disk; the process ends well all the same
-                log.warning(event("events are not kept", reason=error))
-                with contextlib.suppress(OSError):  # a file system that has given up takes no change
+                self._mark.unlink(missing_ok=True)  # first: after a failed sync, a later one proves nothing
+                self._kept.close(sync=True)
+                self._disk.replace_file(self._mark, _STOPPED_CLEANLY.encode())
+            except Exception as error:  # noqa: BLE001 - a disk error; the process still stops cleanly
+                log.warning(event("cannot save the events", reason=error))
+                with contextlib.suppress(OSError):  # the file system may be read-only by now
                     self._mark.unlink()
 
     async def run_once(self) -> None:
-        """Give all of it up where nobody has watched for a day."""
+        """Discard the events if nobody has watched for a day."""
         is_idle = not self._watchers and self._monotonic_s() - self._watched_s > KEEP_S
         if is_idle and self._is_running and not self._stopping:
             self._is_running = False
-            await asyncio.to_thread(self._give_up)
+            await asyncio.to_thread(self._discard)
 
-    # ---------------------------------------------------------------------------------------- for who watches
+    # -------------------------------------------------------------------------------------------- for watchers
 
     @property
     def stopping(self) -> bool:
@@ -154,7 +164,7 @@ class Feed:
 
     @contextlib.contextmanager
     def watching(self) -> Iterator[int]:
-        """Somebody watches; how many do."""
+        """Count a watcher. Yields the number of watchers."""
         self._watchers += 1
         try:
             yield self._watchers
@@ -163,85 +173,108 @@ class Feed:
             self._watched_s = self._monotonic_s()
 
     def now(self) -> EventCursor:
-        """Behind all that is committed."""
+        """Return the position after everything that is committed."""
         return EventCursor(self._engine.history.head.number, LAST)
 
     async def begin(self) -> None:
-        """Have all that is committed from now on become events. Raises Unavailable."""
+        """Make sure that every commit from now on becomes events. Raises Unavailable."""
         if self._is_running:
             return
-        if self._begins is None or self._begins.done():
-            self._begins = asyncio.create_task(self._begin(), name="events")
-            self._begins.add_done_callback(lambda task: task.cancelled() or task.exception())
-        await asyncio.shield(self._begins)  # whoever asked may leave: others wait, too
+        if self._starting is None or self._starting.done():
+            self._starting = asyncio.create_task(self._begin(), name="events")
+            self._starting.add_done_callback(lambda task: task.cancelled() or task.exception())
+        await asyncio.shield(self._starting)  # other watchers may be waiting for it too
 
     async def _begin(self) -> None:
         if self._stopping:
             raise Unavailable("the namenode is stopping")
-        if self._monotonic_s() - self._failed_s < _AGAIN_S:
-            raise Unavailable("events cannot be kept at the moment; the namenode's log tells why")
+        if self._monotonic_s() - self._failed_s < _RETRY_S:
+            raise Unavailable("events cannot be stored at the moment: see the namenode's log")
         try:
-            kept = await asyncio.to_thread(self._anew)
+            kept = await asyncio.to_thread(self._start_over)
         except Exception as error:
             self._failed(error)
-            raise Unavailable(f"events cannot be kept: {error}") from error
+            raise Unavailable(f"events cannot be stored: {error}") from error
         self._kept = kept
-        self._engine.follow(self._changes)
+        self._follow_log(self._tail.committed)
         try:
-            await self._engine.transact(lambda _: None)  # behind it, every commit was seen
-        except DfsError as error:  # of the commit that it has shared with others, as on a full disk
-            raise Unavailable(f"events cannot be begun: {error}") from error
+            await self._engine.transact(lambda _: None)  # every later commit is logged with its changes
+        except DfsError as error:  # of another transaction in the same commit, as on a full disk
+            self._leave_log()
+            raise Unavailable(f"events cannot be started: {error}") from error
         began: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         self._start(kept, began)
         await began
 
     def read(self, after: EventCursor, most: int) -> Page | None:
-        """Events behind a place; None where they are not kept any more. Behind one of the future there are none."""
+        """Return the events after a position, or None if they are no longer stored."""
         kept = self._kept
-        if kept is None or kept.done is None:  # the names are being indexed: it began before `after`
+        if kept is None or kept.done is None:  # the names are being indexed, from a commit before `after`
             return Page([], after)
         return kept.read(after, most)
 
     @property
     def told(self) -> asyncio.Event:
-        """Is set when there are new events. To be had before they are read."""
+        """Is set when there are new events. Get it before reading them."""
         return self._told
 
-    # ------------------------------------------------------------------------------------------- in the thread
+    # ---------------------------------------------------------------------------------------------- the thread
+
+    def _follow_log(self, position: int) -> None:
+        self._cursor = self._tail.cursor(position, self._has_commits.set)
+        self._tail.annotate = encode_changes
+
+    def _leave_log(self) -> None:
+        self._tail.annotate = None
+        if self._cursor is not None:
+            self._cursor.close()
 
     def _start(self, kept: Kept, began: asyncio.Future[None] | None) -> None:
-        """`began` is done when the names are being indexed; None: they are."""
+        """With `began`, index the names first, and resolve it once the snapshot for that is taken."""
+        assert self._cursor is not None
         self._loop = asyncio.get_running_loop()
         self._is_running = True
-        self._thread = self._executor.thread(partial(self._run, kept, began), "events", daemon=True)
+        if not self._stopping:
+            self._interrupted.clear()
+        self._thread = self._executor.thread(partial(self._run, kept, self._cursor, began), "events", daemon=True)
         self._thread.start()
 
-    def _run(self, kept: Kept, began: asyncio.Future[None] | None) -> None:
+    def _run(self, kept: Kept, cursor: Cursor, began: asyncio.Future[None] | None) -> None:
         try:
             if began is not None:
                 self._engine.read_long(lambda txn: self._index(txn, kept, began))
                 self._wake()
-            while commits := self._changes.take(_ROUND):
-                if kept.add(commits):
-                    self._wake()
-                self._changes.forget(commits[-1].number)
-                self._rest.wait(_REST_S)
-        except Lost:
-            log.warning(event("events are begun anew", reason="too many changes at once, or metadata is restored"))
-        except Exception as error:  # noqa: BLE001 - of the disk, or of the store that is closed
+            while not self._interrupted.is_set():
+                self._run_round(kept, cursor)
+        except Trimmed as error:
+            log.warning(event("events start over", reason=error))
+        except Exception as error:  # noqa: BLE001 - of the disk, or of a store that has been closed
             self._failed(error)
         else:
             return
+        self._leave_log()
         self._is_running = False
         self._wake(began)
 
+    def _run_round(self, kept: Kept, cursor: Cursor) -> None:
+        assert kept.done is not None
+        cursor.advance(kept.done)
+        self._has_commits.clear()
+        if commits := cursor.read(_ROUND_BYTES):
+            if kept.add([decode_changes(record) for record in commits]):
+                self._wake()
+            self._interrupted.wait(_PAUSE_S)
+        elif not self._interrupted.is_set():
+            self._has_commits.wait()
+
+    def _interrupt(self) -> None:
+        self._interrupted.set()
+        self._has_commits.set()
+
     def _index(self, txn: ReadTxn, kept: Kept, began: asyncio.Future[None]) -> None:
-        """Begin with the names of this snapshot; all later commits are in `_changes`."""
         head = lineage_of(txn)
-        if head is not None:
-            self._changes.known(head)
         self._wake(began)
-        kept.fill(self._names(txn), txn.number)
+        kept.fill(self._names(txn), txn.number, b"" if head is None else head.chain)
 
     def _names(self, txn: ReadTxn) -> Iterator[tuple[InodeId, tuple[InodeId, bytes]]]:
         for parent, name, dentry in records.scan_all_dentries(txn):
@@ -252,9 +285,9 @@ class Feed:
     def _wake(self, began: asyncio.Future[None] | None = None) -> None:
         assert self._loop is not None
         with contextlib.suppress(RuntimeError):  # the loop has ended
-            self._loop.call_soon_threadsafe(self._ring, began)
+            self._loop.call_soon_threadsafe(self._notify, began)
 
-    def _ring(self, began: asyncio.Future[None] | None = None) -> None:
+    def _notify(self, began: asyncio.Future[None] | None = None) -> None:
         if began is not None and not began.done():
             began.set_result(None)
         told, self._told = self._told, asyncio.Event()
@@ -263,23 +296,22 @@ class Feed:
     def _failed(self, error: Exception) -> None:
         self._failed_s = self._monotonic_s()
         if not self._stopping:
-            log.error(event("events cannot be kept", reason=repr(error), again_in_s=_AGAIN_S), exc_info=error)
+            log.error(event("events cannot be kept", reason=repr(error), again_in_s=_RETRY_S), exc_info=error)
 
-    def _anew(self) -> Kept:
-        """Begin with nothing; from now on changes are kept."""
-        self._give_up()
+    def _start_over(self) -> Kept:
+        self._discard()
         self._folder.mkdir(parents=True, exist_ok=True)
         self._mark.write_text(boot_id())
-        self._changes.begin()
         return Kept(self._folder / "kept", self._disk, self._executor)
 
-    def _give_up(self) -> None:
-        """End the thread, and delete what was kept."""
-        with self._ends:
-            self._changes.end()
+    def _discard(self) -> None:
+        """End the thread and delete the events."""
+        with self._ending:
+            self._interrupt()
             if self._thread is not None:
                 self._thread.join()
                 self._thread = None
+            self._leave_log()
             kept, self._kept = self._kept, None
             if kept is not None:
                 kept.close(sync=False)

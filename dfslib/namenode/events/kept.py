@@ -60,6 +60,7 @@ class _About(msgspec.Struct, frozen=True, array_like=True):
     since_number: int
     since_index: int
     size: int
+    chain: bytes = b""
 
 
 class Page(NamedTuple):
@@ -111,9 +112,14 @@ class Kept:
         """All commits up to this one have become events; None before the index is made."""
         return None if self._about is None else self._about.done
 
-    def fill(self, names: Iterable[tuple[InodeId, tuple[InodeId, bytes]]], number: int) -> None:
+    @property
+    def chain(self) -> bytes:
+        """The hash chain of commit `done`."""
+        return b"" if self._about is None else self._about.chain
+
+    def fill(self, names: Iterable[tuple[InodeId, tuple[InodeId, bytes]]], number: int, chain: bytes) -> None:
         """Index the names that the tree has at this commit. If `names` raises, `done` stays None."""
-        about = _About(number, number, LAST, 0)
+        about = _About(number, number, LAST, 0, chain)
         with self._write() as txn:
             txn.drop(self._env.open_db(txn=txn), delete=False)  # what an interrupted attempt has left
         entries = ((key_of(ino, place), b"") for ino, place in names)
@@ -142,7 +148,7 @@ class Kept:
                     txn.put(_EVENT.pack(_EVENTS, commit.number, index), data)
                     size += len(data)
                 any_told |= bool(events)
-            about = msgspec.structs.replace(about, done=commits[-1].number, size=size)
+            about = msgspec.structs.replace(about, done=commits[-1].number, size=size, chain=commits[-1].chain)
             about = _without_old(txn, about, commits[-1].time_ns - int(KEEP_S * 1e9))
             txn.put(_ABOUT, _encode(about))
         self._about = about
@@ -192,6 +198,6 @@ def _without_old(txn: Any, about: _About, until_ns: int) -> _About:
             if about.size <= KEEP_BYTES and _decode(data).time_ns >= until_ns:
                 break
             _, number, index = _EVENT.unpack(cursor.key())
-            about = _About(about.done, number, index, about.size - len(data))
+            about = _About(about.done, number, index, about.size - len(data), about.chain)
             found = cursor.delete()
     return about

@@ -46,7 +46,7 @@ async def go_on_alone(directory: Directory, own: PeerBody, ports: Ports) -> Dire
 
 
 async def _begin_epoch(folder: Path, ports: Ports) -> None:
-    engine = LmdbEngine(folder, ports, may_lag=lambda _: False)
+    engine = LmdbEngine(folder, ports)
     try:
         cluster = engine.read(records.get_cluster)
         if cluster is None:

@@ -7,14 +7,11 @@ import shutil
 from collections.abc import Callable
 from pathlib import Path
 from queue import SimpleQueue
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 from dfslib.namenode.events.feed import FOLDER as EVENTS
 from dfslib.namenode.group.disk_watch import DiskWatch
-from dfslib.namenode.log.encoding import encode_writes
-from dfslib.namenode.log.port import Commit, Deposed, Members, SharedLog
-from dfslib.namenode.metadata.engine import Writes
-from dfslib.namenode.recovery.recent import FOLDER as RECENT
+from dfslib.namenode.log.port import Commit, Deposed, Members, Record, SharedLog
 from dfslib.runtime.executor import Executor
 
 
@@ -26,28 +23,42 @@ class Leadership(NamedTuple):
     disk_watch: DiskWatch
 
 
-def agreeing(shared: SharedLog, executor: Executor) -> Callable[[int, Writes], None]:
-    """For LmdbEngine's `agree`. To be called in the event loop in which the log works; what it returns, in another
-    thread."""
-    loop = asyncio.get_running_loop()
-    outcomes: SimpleQueue[asyncio.Future[None]] = executor.queue()
-    """Of one commit: it takes half as long as `asyncio.run_coroutine_threadsafe`, and each one waits for that."""
+class GroupCommitLog:
+    """The `CommitLog` of a leader. Create it on the event loop that runs the shared log."""
 
-    def append(commit: Commit) -> None:
-        asyncio.ensure_future(shared.append(commit)).add_done_callback(outcomes.put)
+    is_shared = True
 
-    def agree(number: int, writes: Writes) -> None:
-        loop.call_soon_threadsafe(append, Commit(number, encode_writes(writes)))
-        outcome = outcomes.get()
+    def __init__(self, shared: SharedLog, executor: Executor) -> None:
+        self._shared = shared
+        self._loop = asyncio.get_running_loop()
+        # A queue takes half as long as `asyncio.run_coroutine_threadsafe`, and every commit waits for it.
+        self._outcomes: SimpleQueue[asyncio.Future[None]] = executor.queue()
+        self._on_fixed = shared.on_fixed
+        self.is_replayed: Final = self._on_fixed is not None
+
+    def continues(self, record: Record) -> bool:
+        return True
+
+    def reserve(self, record: Record, header: Callable[[], bytes]) -> bool:
+        return True
+
+    def append(self, record: Record, written: Callable[[], None]) -> None:
+        self._loop.call_soon_threadsafe(self._propose, Commit(record.head.number, record.data))
+        outcome = self._outcomes.get()
         if outcome.cancelled():
-            raise Deposed("this namenode takes part in its group no more")
+            raise Deposed("this namenode has left its group")
         outcome.result()
 
-    return agree
+    def _propose(self, commit: Commit) -> None:
+        asyncio.ensure_future(self._shared.append(commit)).add_done_callback(self._outcomes.put)
+
+    def trim(self, number: int) -> None:
+        if self._on_fixed is not None:
+            self._on_fixed(number)
 
 
 def giving_way(disk_watch: DiskWatch, executor: Executor) -> Callable[[], Deposed | None]:
-    """For LmdbEngine's `give_way`. To be called as `agreeing`."""
+    """Return the function for `Leader.give_way`. Call this on the event loop."""
     loop = asyncio.get_running_loop()
     answers: SimpleQueue[bool] = executor.queue()
 
@@ -59,6 +70,5 @@ def giving_way(disk_watch: DiskWatch, executor: Executor) -> Callable[[], Depose
 
 
 def forget_other_leaders(folder: Path) -> None:
-    """Give up what this directory kept beside the store when it led before: others have gone on since."""
-    for name in (RECENT, EVENTS):
-        shutil.rmtree(folder / name, ignore_errors=True)
+    """Delete the events from this member's last term as leader: other leaders have committed since."""
+    shutil.rmtree(folder / EVENTS, ignore_errors=True)

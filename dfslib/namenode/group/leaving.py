@@ -19,8 +19,7 @@ from dfslib.namenode.log.encoding import decode_writes
 from dfslib.namenode.log.raft.entries import Entries
 from dfslib.namenode.log.raft.log import WITHOUT_LOG, LogFiles, is_begun
 from dfslib.namenode.log.raft.members import present
-from dfslib.namenode.store.environment import Syncs
-from dfslib.namenode.store.repeated_store import RepeatedStore
+from dfslib.namenode.store.follower import FollowerStore
 from dfslib.runtime.logs import event
 from dfslib.runtime.ports import Ports
 
@@ -88,10 +87,10 @@ def _read(path: Path, directory: Directory) -> LogFiles:
 
 def _complete_store(folder: Path, entries: Entries, ports: Ports) -> None:
     """Also with what nobody has said to be there for ever: it may have been acknowledged."""
-    store = RepeatedStore(folder, ports.disk, ports.executor, Syncs.FIXED)
+    store = FollowerStore(folder, ports.disk, ports.executor)
     try:
         store.open()
         for entry in entries.commits_behind(store.history.head.number):
-            store.repeat(entry.number, decode_writes(entry.data))
+            store.apply(entry.number, decode_writes(entry.data))
     finally:
         store.close()

@@ -1,6 +1,6 @@
 """The store of a namenode that does not lead, in the folder in which it will once it does.
 
-commits of the log     ─► metadata/repeated_store.py, in a thread ─► LMDB
+commits of the log     ─► metadata/follower.py, in a thread ─► LMDB
 a snapshot for others  ◄─ a process of its own reads the store, and checks what it has written
 a snapshot of others   ─► `incoming/`, checked there by such a process ─► a rename puts it in the store's place
 """
@@ -25,11 +25,11 @@ from dfslib.namenode.metadata.history import History
 from dfslib.namenode.recovery.guard import SMALL_BYTES
 from dfslib.namenode.store.checker import Checker, CheckFailed
 from dfslib.namenode.store.crashes import Crashes
-from dfslib.namenode.store.environment import DATA, Syncs
-from dfslib.namenode.store.fixed_commit import go_back
+from dfslib.namenode.store.environment import DATA, LOCKS, Syncs
+from dfslib.namenode.store.follower import FollowerStore
+from dfslib.namenode.store.format_7 import roll_back_unsynced
 from dfslib.namenode.store.marker import Marker, read_marker, write_marker
 from dfslib.namenode.store.quarantine import set_aside
-from dfslib.namenode.store.repeated_store import RepeatedStore
 from dfslib.namenode.store.store_check import Verdict, check_store
 from dfslib.runtime.disk import NO_SPACE, Disk
 from dfslib.runtime.executor import Executor
@@ -57,7 +57,7 @@ class StoreReplica:
         self._disk = disk
         self._executor = executor
         self._incoming = folder / _INCOMING
-        self._store = RepeatedStore(folder, disk, executor, Syncs.FIXED if has_log else Syncs.ALL_BUT_LAST)
+        self._store = FollowerStore(folder, disk, executor, Syncs.ALL if has_log else Syncs.ALL_BUT_LAST)
         self._checker = Checker(folder, self._store.forget_dead_readers)
         self._is_doubted = asyncio.Event()
         self._ending: RestartProcess | None = None
@@ -69,7 +69,7 @@ class StoreReplica:
         """Open the store, or begin it; one that is damaged is set aside, since others have all of it. Raises
         InputOutput, OSError; Unavailable for a store of a newer format."""
         await self._clear_incoming()
-        damage = await asyncio.to_thread(go_back, self._folder / DATA, self._disk)
+        damage = await asyncio.to_thread(roll_back_unsynced, self._folder / DATA, self._folder / LOCKS, self._disk)
         marker, crashes = read_marker(self._folder) or Marker(begun=True), Crashes(self._folder)
         suspicion = crashes.told() or ("" if marker.absolved else marker.suspect)
         if not damage and (self._folder / DATA).exists():
@@ -110,7 +110,7 @@ class StoreReplica:
 
     @property
     def fixed(self) -> int:
-        return self._store.fixed
+        return self._store.durable
 
     def read(self, fn: Callable[[ReadTxn], T]) -> T:
         """See MetadataReader. Not while there are commits to apply: it waits for them."""
@@ -202,7 +202,7 @@ class StoreReplica:
         await asyncio.to_thread(shutil.rmtree, self._incoming, ignore_errors=True)
 
     async def _go_on(self, read: ReadCommits) -> None:
-        store = RepeatedStore(self._incoming, self._disk, self._executor, Syncs.NONE)
+        store = FollowerStore(self._incoming, self._disk, self._executor, Syncs.NONE)
         try:
             await asyncio.to_thread(store.open)
             while commits := await read(store.history.head.number):
@@ -226,10 +226,11 @@ class StoreReplica:
         self._store.close()
 
 
-def _repeat(store: RepeatedStore, commits: Sequence[Commit]) -> None:
+def _repeat(store: FollowerStore, commits: Sequence[Commit]) -> None:
     for number, data in commits:
         if number > store.history.head.number:
-            store.repeat(number, decode_writes(data))
+            store.apply(number, decode_writes(data))
+    store.flush()
 
 
 async def _no_commits(_: int) -> Sequence[Commit]:

@@ -14,6 +14,9 @@ from collections.abc import Awaitable, Callable, Sequence
 from pathlib import Path
 from typing import NamedTuple, Protocol
 
+import msgspec
+
+from dfslib.namenode.metadata.history import Lineage
 from dfslib.wire.group import GroupBody, NamenodeBody
 from dfslib.wire.namenodes import PeerBody
 
@@ -27,6 +30,53 @@ class Commit(NamedTuple):
 
     number: int
     data: bytes
+
+
+class Record(msgspec.Struct, frozen=True, array_like=True, gc=False):
+    """A commit as its own namenode logs it.
+
+    `before` is the hash chain of the previous commit, and `data` its encoded writes (encoding.py). `changes` is what
+    the event feed needs in addition; it is None while nobody watches, and is never sent to another machine.
+    """
+
+    head: Lineage
+    before: bytes
+    data: bytes
+    changes: bytes | None = None
+
+
+class CommitLog(Protocol):
+    """The log as the commit thread sees it. The back ends differ only in when `append` returns."""
+
+    @property
+    def is_shared(self) -> bool:
+        """Whether other namenodes apply the same commits."""
+        ...
+
+    @property
+    def is_replayed(self) -> bool:
+        """Whether the log is in the store's folder and is replayed after a crash, so that LMDB may lag behind it."""
+        ...
+
+    def continues(self, record: Record) -> bool:
+        """Return whether the record follows the last one in the log."""
+        ...
+
+    def reserve(self, record: Record, header: Callable[[], bytes]) -> bool:
+        """Prepare to append the record. Return False if there is no space. `header` supplies a segment's header."""
+        ...
+
+    def append(self, record: Record, written: Callable[[], None]) -> None:
+        """Append the reserved record, and return when it is durable.
+
+        `written` may be called earlier, once only a power cut can lose the record. After an error the record may or
+        may not be in the log, and nothing more may be appended.
+        """
+        ...
+
+    def trim(self, number: int) -> None:
+        """Allow the log to drop the commits up to this one."""
+        ...
 
 
 class Replica(Protocol):

@@ -10,10 +10,10 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from itertools import chain
-from typing import Final, NamedTuple, Protocol, TypeVar
+from typing import Final, Protocol, TypeVar
 
 from dfslib.errors import Unavailable
-from dfslib.namenode.metadata.history import History, Lineage
+from dfslib.namenode.metadata.history import History
 
 T = TypeVar("T")
 
@@ -30,35 +30,8 @@ in no sum and in no copy."""
 
 Writes = Mapping[bytes, bytes | None]
 """What a commit changed: new values by key, None for a key that was deleted."""
-Journal = Callable[[int, Writes], None]
-"""Is told a commit's number and what it changed, the records of its lineage (lineage.py) among it."""
 Watch = Callable[[Sequence[tuple[object, Writes]]], None]
 """Is told who made the transactions of a commit, and what each of them wrote, in their order."""
-
-
-class Upcoming(NamedTuple):
-    """A commit that is about to be made durable, and that may still fail: then another one has its number.
-
-    `before`: the last commit until now; `head`: this one. `transactions`: what each of its transactions wrote, or each
-    step of one, in their order; `was`: what those keys had before the commit, None where there was nothing.
-    """
-
-    before: Lineage
-    head: Lineage
-    transactions: Sequence[Writes]
-    was: Writes
-
-
-class Follower(Protocol):
-    """Keeps what commits changed, and misses none, however the process ends."""
-
-    def upcoming(self, commit: Upcoming) -> None:
-        """Called before the commit is durable, so that nothing durable is unknown; nobody has been told of it."""
-        ...
-
-    def committed(self, number: int) -> None:
-        """The commit that was upcoming last is durable; those who wait for it are answered next."""
-        ...
 
 
 class Undecided(Unavailable):
@@ -157,27 +130,19 @@ class MetadataEngine(MetadataReader, Protocol):
         """
         ...
 
-    def journal(self, listener: Journal | None) -> None:
-        """Tell `listener` of every commit that changes something, from now on.
+    async def adopt(self, number: int, writes: Writes) -> None:
+        """Make a commit that only the standby datanode has received before a power cut.
 
-        Commits are numbered one by one, over restarts too; one that changes nothing has no number. The listener
-        is called in their order, after the commit is durable and before those who wait for it are answered, in
-        whatever thread commits: it must be quick. What it raises is logged; the commit stands, others are told of
-        it, and it is for the listener to know, by the numbers, that it has missed one.
+        Raises InputOutput or Unavailable unless it follows the last commit, and otherwise as `transact`.
         """
         ...
 
     def watch(self, listener: Watch) -> None:
-        """Tell `listener` of every transaction that wrote something, from now on, behind those who watch already.
+        """Call `listener` with the transactions of every commit from now on, in order.
 
-        As with `journal`, and also before `read` shows the commit to anybody: so the listener may be called in a
-        reader's thread, and must not use the engine.
+        It is called once the commit is durable and before anyone can read it, possibly in a reader's thread. It must be
+        quick and must not use the engine. What it raises is logged, and the commit stands.
         """
-        ...
-
-    def follow(self, follower: Follower) -> None:
-        """Tell `follower` of every commit that changes something, from now on, in the thread that commits: it must be
-        quick. What it raises is logged, and the commit stands."""
         ...
 
     @property

@@ -8,6 +8,7 @@ that has commit 7 of a run has all that came before it, and only one store can h
 from __future__ import annotations
 
 import enum
+from itertools import pairwise
 from typing import Final, NamedTuple
 
 import msgspec
@@ -96,3 +97,12 @@ def place_of_unknown(number: int, history: History) -> Kinship:
     run = next((one for one in reversed(runs) if one.first <= number), None)
     is_past = run is None or any(one.id == UNKNOWN_RUN and one.first >= run.first for one in runs)
     return Kinship.PAST if is_past else Kinship.APART
+
+
+def was_dropped(run: bytes, number: int, history: History) -> bool:
+    """Return whether a commit directly follows the last one of its run, and the next run has reused its number.
+
+    The standby datanode gets each commit while the namenode syncs it. After a power cut it may therefore have one that
+    was never acknowledged, and the namenode may have continued without it.
+    """
+    return any(one.id == run and after.first == number for one, after in pairwise(history.runs))

@@ -219,10 +219,11 @@ class Recorder:
         records[LINEAGE] = _encode(after.head)
         return Step(after, records)
 
-    def repeat(self, txn: ReadTxn, writes: Writes, before: Writes) -> Step:
-        """As `step`, of a commit that another engine has made on the same history: `writes` has the records, too,
-        and `txn` has `writes`. Raises InputOutput where it was another history, or what it wrote has changed since."""
-        number = txn.number
+    def repeat(self, number: int, writes: Writes, before: Writes) -> Step:
+        """Like `step`, for a commit made elsewhere; `writes` includes its lineage records.
+
+        Raises InputOutput if it belongs to another history or its writes have changed since.
+        """
         records = {key: value for key in (RUNS, LINEAGE) if (value := writes.get(key)) is not None}
         if LINEAGE not in records:
             raise InputOutput(f"commit {number} does not tell what it goes on from")

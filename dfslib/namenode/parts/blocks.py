@@ -140,7 +140,7 @@ class Blocks:
         self.status: Final = ClusterStatus(
             engine,
             keeper,
-            durability.second_log,
+            durability.standby,
             store.guard,
             registry,
             self.writer.required,

@@ -99,7 +99,7 @@ class ControlPlane:
             monotonic_s,
             wall_ns,
             joined,
-            durability.second_log.await_first_follower,
+            durability.standby.await_first_follower,
             files.sessions.tell_nodes,
             blocks.writer.lost_at,
             files.traffic.count_downloads,

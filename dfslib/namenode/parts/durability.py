@@ -7,25 +7,25 @@ from typing import Final
 
 from dfslib.namenode.events.feed import FOLDER as EVENTS
 from dfslib.namenode.events.feed import Feed
+from dfslib.namenode.log.local import FOLDER as LOG
 from dfslib.namenode.namespace import records
 from dfslib.namenode.namespace.standing import get_generation
 from dfslib.namenode.operations.once import last_stamp
 from dfslib.namenode.parts.context import NodeContext, PeriodicTask
 from dfslib.namenode.parts.peers import Peers
 from dfslib.namenode.parts.store import Store
+from dfslib.namenode.recovery.archive_cursor import FILE as ARCHIVED
+from dfslib.namenode.recovery.archive_cursor import ArchiveCursor
 from dfslib.namenode.recovery.backup_files import FOLDER as BACKUPS
 from dfslib.namenode.recovery.backup_files import BackupFiles
 from dfslib.namenode.recovery.guard import COPIES
-from dfslib.namenode.recovery.journal import Journal
 from dfslib.namenode.recovery.keeper import Keeper
 from dfslib.namenode.recovery.migration import Migration
-from dfslib.namenode.recovery.recent import FOLDER as RECENT
-from dfslib.namenode.recovery.recent import Recent
 from dfslib.namenode.recovery.safe_mode import COUNT_EVERY_S
 from dfslib.namenode.recovery.shipper import Shipper
-from dfslib.namenode.recovery.standby import SecondLog
-from dfslib.namenode.store.checkpoint_format import commit_of
-from dfslib.namenode.store.local_log import find_logged
+from dfslib.namenode.recovery.standby import Standby
+from dfslib.namenode.recovery.standby_stream import StandbyStream
+from dfslib.namenode.store.format_7 import remove_old_log
 
 _EVENTS_EVERY_S: Final = 60
 
@@ -36,26 +36,23 @@ class Durability:
         settings, folder, clock, shared = context.settings, context.folder, context.ports.clock, context.shared
         disk, executor = context.ports.disk, context.ports.executor
         engine, registry = store.engine, peers.registry
-        recent = Recent(folder / RECENT, disk, executor)
         has_log_copy = context.log_copies != 0
-        self.sync_recent: Final[Callable[[], None]] = recent.sync if has_log_copy else lambda: None
-        journal = Journal(clock.wall_ns, recent, executor)
-        engine.journal(journal.committed)
-        self.feed: Final = Feed(engine, folder / EVENTS, clock.monotonic_s, disk, executor)
+        archive = ArchiveCursor(engine.tail, folder / LOG / ARCHIVED if shared is None else None, disk)
+        self.feed: Final = Feed(engine, engine.tail, folder / EVENTS, clock.monotonic_s, disk, executor)
         self.feed.resume()
 
         def after_open() -> None:
             context.stamps.advance_past(engine.read(lambda txn: last_stamp(txn, clock.wall_ns())))
             record = engine.read(records.get_cluster)
             assert record is not None
-            journal.keep(record.cluster_id, record.epoch, record.format, engine.history)
-            recent.make_good([commit_of(*logged) for logged in find_logged(folder, engine.history.head)])
-            self.sync_recent()
+            remove_old_log(folder, disk)
+            archive.opened(record.epoch)
+            self.shipper.opened()
             peers.trust.readings.opened(engine.read(get_generation))
             self.feed.opened()
-            self.second_log.opened()
-            if has_log_copy and recent.begins_with_gap():
-                self.second_log.await_checkpoint(self.shipper.run_once)
+            self.standby.opened()
+            if has_log_copy and archive.needed_after is None:
+                self.standby.await_checkpoint(self.shipper.run_once)
             on_open()
 
         def is_newest() -> bool:
@@ -88,21 +85,19 @@ class Durability:
             engine,
             registry,
             self.keeper.cluster,
-            journal,
+            archive,
             store.guard.write_checkpoint,
             folder / COPIES,
             clock.wall_ns,
             clock.monotonic_s,
         )
         self.backups: Final = BackupFiles(folder / BACKUPS, self.shipper.about, store.guard.write_counted)
-        self.second_log: Final = SecondLog(
+        self.standby: Final = Standby(
             peers.session,
-            recent,
+            lambda name, wake: StandbyStream(engine, engine.tail, archive, self.keeper.cluster.id, name, wake),
             registry,
-            lambda: self.keeper.cluster.epoch,
             clock.monotonic_s,
             context.ports.chance,
-            executor,
             copies=context.log_copies,
         )
         self.periodic_tasks: Final = (

@@ -124,7 +124,7 @@ class Files:
 
         def is_log_enough() -> bool:
             is_one_disk_enough = context.relies_on_own_disk and context.settings["DFS_MIN_REPLICAS"] is None
-            return context.works_without_datanodes or is_one_disk_enough or durability.second_log.node is not None
+            return context.works_without_datanodes or is_one_disk_enough or durability.standby.node is not None
 
         file_routes = FileRoutes(
             engine,

@@ -6,14 +6,16 @@ from collections.abc import Callable
 from typing import Final
 
 from dfslib.namenode.group.disk_watch import DiskWatch
-from dfslib.namenode.group.leading import agreeing, giving_way
+from dfslib.namenode.group.leading import GroupCommitLog, giving_way
 from dfslib.namenode.log.port import Deposed
 from dfslib.namenode.namespace import records
 from dfslib.namenode.parts.context import NodeContext
 from dfslib.namenode.recovery.guard import Guard
+from dfslib.namenode.recovery.stretches import describe
 from dfslib.namenode.store.checker import Checker
+from dfslib.namenode.store.committer import Schema
 from dfslib.namenode.store.crashes import Crashes
-from dfslib.namenode.store.lmdb_engine import LmdbEngine
+from dfslib.namenode.store.lmdb_engine import Leader, LmdbEngine
 from dfslib.version import FORMAT_VERSION
 
 
@@ -25,10 +27,9 @@ class Store:
         cannot_commit: Callable[[str], None],
         may_read: Callable[[], bool],
         when_copied: Callable[[int, Callable[[], object]], object],
-        on_stored: Callable[[], None],
     ) -> None:
         """`cannot_commit` is called with the reason when the disk fails. `disk_watch` and `may_read` apply only in a
-        group. `when_copied` and `on_stored` are passed to the engine.
+        group. `when_copied` is passed to the engine.
 
         Raises Unavailable if another namenode has locked the metadata, and InputOutput or OSError on disk errors.
         """
@@ -39,6 +40,9 @@ class Store:
             if not isinstance(error, Deposed):  # a deposed leader restarts by itself (group/member.py)
                 cannot_commit(str(error))
 
+        leader = None
+        if shared is not None and disk_watch is not None:
+            leader = Leader(GroupCommitLog(shared, ports.executor), may_read, giving_way(disk_watch, ports.executor))
         # The dependency is mutual: the verifier opens the engine, and the engine reports damage to the verifier.
         self.guard: Final = Guard(
             folder,
@@ -54,11 +58,7 @@ class Store:
             opened=False,
             on_damage=self.guard.met,
             on_failed=failed,
-            agree=None if shared is None else agreeing(shared, ports.executor),
-            on_fixed=None if shared is None else shared.on_fixed,
-            may_read=None if shared is None else may_read,
-            give_way=None if disk_watch is None else giving_way(disk_watch, ports.executor),
+            leader=leader,
+            schema=Schema(lambda txn: records.get_format(txn) == FORMAT_VERSION, describe),
             when_copied=when_copied,
-            may_lag=lambda txn: records.get_format(txn) == FORMAT_VERSION,
-            on_stored=on_stored,
         )

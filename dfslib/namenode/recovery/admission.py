@@ -6,6 +6,7 @@ import logging
 from collections import deque
 from collections.abc import Callable
 from itertools import chain
+from pathlib import Path
 from typing import Final, NamedTuple
 
 from dfslib.errors import Unavailable
@@ -41,11 +42,16 @@ class _Refused(NamedTuple):
 
 class Admission:
     def __init__(
-        self, session: PeerSession, engine: MetadataEngine, cluster: Cluster, monotonic: Callable[[], float]
+        self,
+        session: PeerSession,
+        engine: MetadataEngine,
+        cluster: Cluster,
+        folder: Path,
+        monotonic: Callable[[], float],
     ) -> None:
         self._engine = engine
         self._cluster = cluster
-        self._comparing = Comparing(session, engine, cluster)
+        self._comparing = Comparing(session, engine, cluster, folder)
         self._monotonic = monotonic
         self._quorum: Quorum | None = None
         self._others_s = 0.0
@@ -95,7 +101,7 @@ class Admission:
     async def judge(self, joiner: Joiner) -> Verdict:
         """What a datanode of this cluster makes of the store. Raises Unavailable where it is not to join, or cannot be
         compared now; InvalidArgument."""
-        return self._verdict(joiner, await self._comparing.compare(joiner))
+        return self._verdict(joiner, await self._comparing.compare(joiner, is_trusted=True))
 
     async def judge_doubted(self, joiner: Joiner) -> Verdict:
         """As `judge`, of one for whose word the store is not given up."""
@@ -103,7 +109,7 @@ class Admission:
             met = f"has met epoch {joiner.epoch}, which the metadata here has not"
             heard = Heard(Kinship.LATER, f"datanode {joiner.node[:8]} at {joiner.url} {met}")
         else:
-            heard = await self._comparing.compare(joiner)
+            heard = await self._comparing.compare(joiner, is_trusted=False)
         detail = f"{heard.detail} (so says {joiner.node}, and nobody has vouched for it: see docs/security.md)"
         return self._verdict(joiner, Heard(heard.place, detail, is_doubted=True))
 
@@ -130,7 +136,10 @@ class Admission:
     def agrees(self, position: str) -> bool:
         """Whether a datanode that has joined was brought nothing by another namenode since; it tells with each
         heartbeat. Raises InvalidArgument."""
-        return not position or self._comparing.place(parse_position(position)) is Kinship.PAST
+        if not position:
+            return True
+        parsed = parse_position(position)
+        return self._comparing.place(parsed) is Kinship.PAST or self._comparing.was_dropped(parsed)
 
 
 def _counted(txn: ReadTxn, *, writes_deaths: bool) -> list[Known]:

@@ -8,18 +8,19 @@ from __future__ import annotations
 
 import asyncio
 import logging
+from pathlib import Path
 from typing import Final, NamedTuple
 
 from dfslib.errors import DfsError, Unavailable
 from dfslib.model import NodeId
 from dfslib.namenode.metadata.engine import MetadataEngine
-from dfslib.namenode.metadata.history import Kinship, place_of, place_of_history, place_of_unknown
+from dfslib.namenode.metadata.history import Kinship, place_of, place_of_history, place_of_unknown, was_dropped
 from dfslib.namenode.recovery.branches import described, described_commit
-from dfslib.namenode.recovery.cluster import Cluster
+from dfslib.namenode.recovery.cluster import Cluster, State
 from dfslib.namenode.recovery.fetching import newest_header
-from dfslib.namenode.recovery.log_files import Logged, look_at_log
 from dfslib.namenode.recovery.opening import Joiner
 from dfslib.namenode.recovery.quorum import Heard
+from dfslib.namenode.recovery.standby_files import Logged, fetch_commit, look_at_log
 from dfslib.namenode.store.checkpoint_format import FileName, Header, parse_name
 from dfslib.runtime.logs import event
 from dfslib.transfer.metadata_files import list_files
@@ -53,20 +54,31 @@ class _Asked(NamedTuple):
 
 
 class Comparing:
-    def __init__(self, session: PeerSession, engine: MetadataEngine, cluster: Cluster) -> None:
+    def __init__(self, session: PeerSession, engine: MetadataEngine, cluster: Cluster, folder: Path) -> None:
+        """`folder` takes downloads."""
+        self._folder = folder
         self._session = session
         self._engine = engine
         self._cluster = cluster
         self._asked: dict[NodeId, _Asked] = {}
 
-    async def compare(self, joiner: Joiner) -> Heard:
+    async def compare(self, joiner: Joiner, *, is_trusted: bool) -> Heard:
         """Raises InvalidArgument for a position that is none, Unavailable where the datanode has to be asked and does
         not answer in time: it is to come again."""
         told = parse_position(joiner.position) if joiner.position else None
         brought = f"was brought commit {told.number} of epoch {told.epoch} by run {told.run.hex()}" if told else ""
-        if told is not None and (place := self.place(told)) is not Kinship.APART:
+        may_adopt = told is not None and is_trusted and self._is_next(told)
+        if told is not None and not may_adopt and (place := self.place(told)) is not Kinship.APART:
             return self._heard(joiner, place, brought)
         newest, logged = await self._held(joiner)
+        if told is not None and not _is_archived(told, newest):
+            if may_adopt:
+                await self._adopt(joiner, told)
+            if self.place(told) is Kinship.PAST:
+                return Heard(Kinship.PAST, "")
+            if self.was_dropped(told):
+                log.info(event("ignoring an unacknowledged commit on a datanode", node=joiner.node, commit=told.number))
+                return Heard(Kinship.PAST, "")
         if logged.header is not None and self._place_of_copy(logged.header) is Kinship.LATER:
             return self._heard(joiner, Kinship.LATER, f"has {described(logged.header)} in its log")
         if logged.position is not None and self.place(logged.position) is Kinship.LATER:
@@ -80,6 +92,29 @@ class Comparing:
             return self._heard(joiner, place, f"has commit {newest.last} of epoch {newest.epoch}")
         return Heard(Kinship.PAST, "")
 
+    def _is_next(self, position: Position) -> bool:
+        """Return whether this may be the commit that was in flight when the namenode lost power."""
+        head = self._engine.history.head
+        is_next = (position.epoch, position.run, position.number) == (self._cluster.epoch, head.run, head.number + 1)
+        return is_next and self._cluster.state is State.WAITING and not self._engine.is_shared
+
+    async def _adopt(self, joiner: Joiner, position: Position) -> None:
+        """Fetch that commit and append it, if the datanode still has it. Raises Unavailable."""
+        try:
+            async with asyncio.timeout(_ASK_S):
+                commit = await fetch_commit(self._session, joiner.url, position, self._folder)
+            if commit is not None and self._is_next(position):
+                await self._engine.adopt(commit[0], dict(commit[1]))
+                log.info(event("recovered the last commit from the standby", node=joiner.node, commit=commit[0]))
+        except (DfsError, OSError) as error:
+            raise Unavailable(f"cannot recover the last commit from datanode {joiner.node}: {error}") from error
+
+    def was_dropped(self, position: Position) -> bool:
+        """See `history.was_dropped`."""
+        return position.epoch == self._cluster.epoch and was_dropped(
+            position.run, position.number, self._engine.history
+        )
+
     def _heard(self, joiner: Joiner, place: Kinship, what: str) -> Heard:
         if place is Kinship.PAST:
             return Heard(place, "")
@@ -91,6 +126,8 @@ class Comparing:
         """Of a commit of which no more is known than a datanode remembers."""
         if position.epoch != self._cluster.epoch:
             return Kinship.LATER if position.epoch > self._cluster.epoch else Kinship.PAST
+        if position.run == self._engine.run:  # this process has sent it, perhaps just before its own sync
+            return Kinship.PAST
         return place_of(position.run, position.number, position.chain, self._engine.history)
 
     async def close(self) -> None:
@@ -155,3 +192,8 @@ class Comparing:
         except Unavailable as error:  # it reads and checks all of a file before it sends any of it
             log.warning(event("copies cannot be looked at", url=url, reason=error))
             return newest
+
+
+def _is_archived(position: Position, newest: Newest) -> bool:
+    """Return whether a datanode's archive reaches a commit. If so, that commit was durable on its namenode."""
+    return newest is not None and (newest.epoch, newest.last) >= (position.epoch, position.number)

@@ -19,6 +19,7 @@ from urllib.parse import unquote_to_bytes, urlsplit
 from dfslib.errors import DfsError, InputOutput, InvalidArgument, NotFound, Unavailable
 from dfslib.migrations import too_new
 from dfslib.model import NodeId
+from dfslib.namenode.metadata.history import was_dropped
 from dfslib.namenode.recovery.branches import Branch, branches, described, is_past, joins, parted
 from dfslib.namenode.recovery.chains import Chain, best_chain
 from dfslib.namenode.recovery.opening import Joiner
@@ -97,8 +98,10 @@ async def fetch(
         raise InvalidArgument(f"{parted(found)}: name one of these datanodes with 'from'")
     tip = found[0].newest if found else None
     where: dict[FileName, list[str]] = {}
-    for group in here:
-        ours = await asyncio.to_thread(_going_on, group, sources[0].cluster_id, tip)
+    described_here = [(group, await asyncio.to_thread(_headers, group, sources[0].cluster_id)) for group in here]
+    # The furthest first: a former standby may end with a commit that was in flight at a power cut and then dropped.
+    for group, known in sorted(described_here, key=lambda one: max(map(_reach, one[1].values()), default=()))[::-1]:
+        ours = _going_on(known, tip)
         if ours:
             tip = max([*ours.values(), *([tip] if tip else [])], key=lambda header: (header.epoch, header.last))
         for name in ours:
@@ -198,9 +201,12 @@ async def _bring(session: PeerSession, url: str, name: FileName, path: Path) -> 
         await asyncio.to_thread(shutil.copyfile, path_here(url), path)
 
 
-def _going_on(here: Mapping[FileName, Path], cluster_id: str, tip: Header | None) -> dict[FileName, Header]:
-    """Those of the files that lie here that belong together, and to what the datanodes have: `tip` is in their past, or
-    they are in its. They are whole or damaged; that shows later."""
+def _reach(header: Header) -> tuple[int, ...]:
+    """Of two commits with one number, that of the later run counts."""
+    return header.epoch, header.last, header.runs[-1].first if header.runs else 0
+
+
+def _headers(here: Mapping[FileName, Path], cluster_id: str) -> dict[FileName, Header]:
     headers: dict[FileName, Header] = {}
     for name, path in here.items():
         try:
@@ -211,9 +217,16 @@ def _going_on(here: Mapping[FileName, Path], cluster_id: str, tip: Header | None
             continue
         if header.cluster_id == cluster_id:
             headers[name] = header
+    return headers
+
+
+def _going_on(headers: Mapping[FileName, Header], tip: Header | None) -> dict[FileName, Header]:
+    """Return the local files that share one history with each other and with `tip`, the newest file so far."""
+    if tip is not None:
+        headers = {name: header for name, header in headers.items() if not _ends_with_dropped(header, tip)}
     if not headers:
         return {}
-    newest = max(headers.values(), key=lambda header: (header.epoch, header.last))
+    newest = max(headers.values(), key=_reach)
     if tip is not None and is_past(newest, tip):
         newest = tip
     elif tip is not None and not is_past(tip, newest):
@@ -227,3 +240,9 @@ def _going_on(here: Mapping[FileName, Path], cluster_id: str, tip: Header | None
         )
         return {}
     return {name: header for name, header in headers.items() if is_past(header, newest)}
+
+
+def _ends_with_dropped(header: Header, tip: Header) -> bool:
+    if header.head is None or tip.history is None or header.epoch != tip.epoch:
+        return False
+    return was_dropped(header.head.run, header.last, tip.history)

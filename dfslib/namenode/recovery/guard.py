@@ -22,13 +22,13 @@ from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
-from dfslib.namenode.recovery.recent import FOLDER as RECENT
-from dfslib.namenode.recovery.recent import as_journals, last_kept
+from dfslib.namenode.log.local import FOLDER as LOG
+from dfslib.namenode.log.local import read_log
+from dfslib.namenode.recovery.stretches import from_local, write_archived
 from dfslib.namenode.store.checker import Checker, CheckFailed
 from dfslib.namenode.store.checkpoint_format import Damaged, FileName, Header, parse_name, read_header
-from dfslib.namenode.store.environment import DATA
-from dfslib.namenode.store.fixed_commit import LOCKS
-from dfslib.namenode.store.local_log import LOG
+from dfslib.namenode.store.environment import DATA, LOCKS
+from dfslib.namenode.store.format_7 import read_recent
 from dfslib.namenode.store.marker import NO_COMMIT, Marker, SetAside, read_marker, write_marker
 from dfslib.namenode.store.quarantine import PREFIX, set_aside
 from dfslib.namenode.store.store_check import Verdict, check_store
@@ -194,8 +194,7 @@ class Guard:
         self._is_open.set()
 
     def closing(self, epoch: int, number: int) -> None:
-        """The store ends with this commit. Its log goes, and `recent` is gone: nothing else in the folder would tell
-        that it has gone back, and the datanodes that are heard first may not have been brought the commit."""
+        """Record the last commit at a clean stop, so that a rollback shows even if the log is lost too."""
         try:
             self._save(ended=(epoch, number))
         except OSError as error:
@@ -319,7 +318,8 @@ class Guard:
             for path in (folder / COPIES).iterdir() if (folder / COPIES).is_dir() else ():
                 if (name := parse_name(path.name)) is not None:
                     found[name] = path
-            found |= as_journals(folder / RECENT, target)
+            stretches = [*read_recent(folder), *read_log(folder).stretches]
+            found |= write_archived((part for stretch in stretches for part in from_local(stretch)), target)
         return found
 
     async def _check(self, *, at_rest: bool, in_turn: bool, checkpoint: tuple[Header, Path] | None = None) -> Verdict:
@@ -360,7 +360,7 @@ class Guard:
         if verdict.cluster_id:
             return (
                 f"it is the metadata of cluster {verdict.cluster_id}, and this folder is cluster {known}'s: to run "
-                f"that cluster, start a namenode with its {DATA}, and its {LOG} if there is one, in an empty folder"
+                f"that cluster, start a namenode with its {DATA}, and its {LOG}/ if there is one, in an empty folder"
             )
         return f"it holds no cluster, and this folder is cluster {known}'s"
 
@@ -370,22 +370,16 @@ class Guard:
 
     def _behind(self, verdict: Verdict) -> str:
         """Why a store that is right is not all of it; empty where it is."""
-        kept = self._last_made(verdict.cluster_id)
+        kept = self._marker.ended
         if verdict.epoch is None or kept <= (verdict.epoch, verdict.number):
             return ""
         return f"it ends with commit {verdict.number}, and commit {kept[1]} was made"
-
-    def _last_made(self, cluster_id: str) -> tuple[int, int]:
-        """Epoch and number of the last commit of which the folder knows, apart from the store."""
-        return max(self._marker.ended, last_kept(self._folder / RECENT, cluster_id))
 
     def _set_aside(self, reason: str) -> None:
         """What is here goes; what is left was something."""
         now_ns = self._wall_ns()
         cluster_id = self._marker.cluster_id or self._cluster_of_copies()
-        # `recent` goes first, and may be all that tells a later start that the store is behind.
-        self._save(ended=self._last_made(cluster_id))
-        aside = set_aside(self._folder, reason, now_ns, self._disk, (COPIES, RECENT))
+        aside = set_aside(self._folder, reason, now_ns, self._disk, (COPIES,))
         self._save(
             begun=True,
             cluster_id=cluster_id,

@@ -99,7 +99,7 @@ class Keeper:
         self._clock = clock
         self._chance = chance
         self._opening = Opening(new_cluster=new_cluster)
-        self._admission = Admission(session, engine, self.cluster, clock.monotonic_s)
+        self._admission = Admission(session, engine, self.cluster, folder, clock.monotonic_s)
         self._reason = ""
         """Why the last attempt to restore failed; told once."""
         self._doubted: set[FileName] = set()

@@ -15,9 +15,9 @@ from dfslib.errors import InputOutput
 from dfslib.namenode.metadata.engine import MetadataEngine
 from dfslib.namenode.recovery.batches import WrongCheckpoint
 from dfslib.namenode.recovery.fetching import Copy, Fetched, fetch
-from dfslib.namenode.recovery.log_files import bring_logs
 from dfslib.namenode.recovery.opening import Joiner
 from dfslib.namenode.recovery.restoring import NotAsWritten, apply, clear, mark
+from dfslib.namenode.recovery.standby_files import bring_logs
 from dfslib.namenode.store.checkpoint_format import FileName
 from dfslib.runtime.logs import event
 from dfslib.transfer.peer_session import PeerSession
@@ -115,7 +115,10 @@ def _latest_beyond(fetched: Fetched, joiners: Sequence[Joiner]) -> Position | No
     """The latest commit that one of these was brought, if the files do not lead to it."""
     position = fetched.headers[-1].position
     latest = max((parse_position(joiner.position) for joiner in joiners if joiner.position), default=None)
-    return latest if position is not None and latest is not None and latest > position else None
+    if position is None or latest is None:
+        return None
+    # Two commits share a number if one of them was in flight at a power cut.
+    return latest if (latest.epoch, latest.number) > (position.epoch, position.number) else None
 
 
 def _tell_of_what_is_missing(fetched: Fetched, members: Sequence[Joiner]) -> None:

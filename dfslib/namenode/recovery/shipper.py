@@ -18,15 +18,18 @@ from msgspec.structs import replace
 
 from dfslib.errors import Unavailable
 from dfslib.model import NodeId
+from dfslib.namenode.log.port import Record
 from dfslib.namenode.membership.registry import Datanode, Registry
-from dfslib.namenode.metadata.engine import MetadataEngine, ReadTxn
+from dfslib.namenode.metadata.engine import MetadataEngine
+from dfslib.namenode.namespace import keys
+from dfslib.namenode.recovery.archive_cursor import ArchiveCursor
 from dfslib.namenode.recovery.chains import Chain, best_chain
 from dfslib.namenode.recovery.cluster import Cluster, State
 from dfslib.namenode.recovery.folder import Folder
-from dfslib.namenode.recovery.journal import Journal, Pending, without_passing
 from dfslib.namenode.recovery.sender import Sender
+from dfslib.namenode.recovery.stretches import decode_commit
 from dfslib.namenode.store.checker import CheckFailed
-from dfslib.namenode.store.checkpoint_format import RUNS_KEPT, Header
+from dfslib.namenode.store.checkpoint_format import RUNS_KEPT, Commit, Header
 from dfslib.runtime.logs import event
 from dfslib.transfer.peer_session import PeerSession
 from dfslib.version import FORMAT_VERSION
@@ -56,7 +59,7 @@ class Shipper:
         engine: MetadataEngine,
         registry: Registry,
         cluster: Cluster,
-        journal: Journal,
+        cursor: ArchiveCursor,
         write_checkpoint: WriteCheckpoint,
         folder: Path,
         wall_ns: Callable[[], int],
@@ -66,7 +69,7 @@ class Shipper:
         self._engine = engine
         self._registry = registry
         self._cluster = cluster
-        self._journal = journal
+        self._cursor = cursor
         self._write_checkpoint = write_checkpoint
         self._wall_ns = wall_ns
         self._monotonic = monotonic
@@ -75,6 +78,8 @@ class Shipper:
         self._chain: Chain | None = None
         self._reached = 0
         """The last commit that was taken from the journal: a chain that ends before it has a gap."""
+        self._is_continued = False
+        """Whether the segments that this process ships continue those of the previous one."""
         self._copied = (0, 0)
         """The epoch and the number of the last commit that a datanode has, with all before it."""
         self._time_ns = 0
@@ -89,6 +94,12 @@ class Shipper:
         """Delete what an earlier process has left; of that the metadata may have been restored before. Raises
         OSError."""
         self._folder.begin()
+
+    def opened(self) -> None:
+        """Call this after `ArchiveCursor.opened`."""
+        cursor = self._cursor
+        self._reached = cursor.position if cursor.is_continued else cursor.opened_at
+        self._is_continued = cursor.is_continued
 
     def joined(self, node: NodeId) -> None:
         """What it has is not known any more."""
@@ -145,14 +156,13 @@ class Shipper:
         except (TimeoutError, OSError) as error:
             log.warning(event("the last changes are not copied", reason=str(error) or "it takes too long"))
         await self._sender.close()
-        self._journal.close()
 
     def _has_gap(self) -> bool:
         """Whether what is committed is not to be reached by the journals that datanodes are brought."""
         if self._folder.damaged:
             return True
         if self._chain is None:
-            return self._cluster.begins_epoch or self._journal.begins_uncopied
+            return self._cluster.begins_epoch or not self._is_continued
         return self._chain.reach[1] < self._reached
 
     async def _end_gap(self) -> None:
@@ -171,9 +181,10 @@ class Shipper:
     async def _deliver(self, nodes: Sequence[Datanode], patience_s: float, *, last: bool = False) -> None:
         await self._sender.deliver(nodes, self._chain, patience_s, last=last)
         try:
-            await asyncio.to_thread(self._journal.copied, *self._copied)
+            await asyncio.to_thread(self._cursor.save, *self._copied)
         except OSError as error:
-            log.warning(event("commits that are copied cannot be given up here", reason=error))
+            log.warning(event("cannot record how far the log is archived", reason=error))
+        self._cursor.advance(*self._copied)
 
     def _nodes(self) -> list[Datanode]:
         return self._registry.readable(self._monotonic())
@@ -190,25 +201,24 @@ class Shipper:
         """Make what was committed since the last time a file. It is made to its end, even if this is cancelled."""
         if self._writing is not None:
             await asyncio.wait({self._writing})
-        self._writing = asyncio.create_task(self._write(self._journal.take()), name="journal")
+        self._writing = asyncio.create_task(self._write(), name="journal")
         await asyncio.shield(self._writing)
 
-    async def _write(self, pending: Pending) -> None:
-        self._time_ns = pending.taken_ns
-        if pending.lost:
-            self._reached = self._engine.read(_number)
+    async def _write(self) -> None:
+        self._time_ns, after = self._wall_ns(), self._reached
+        records, self._reached = self._cursor.read(after)
+        if len(records) < self._reached - after:
+            self._is_continued = False
+        if not records:
             return
-        if not pending.commits:
-            return
-        first, self._reached = pending.commits[0][0], pending.commits[-1][0]
         header = replace(
-            self._header("journal", pending.taken_ns, first, self._reached),
-            head=pending.head,
+            self._header("journal", self._time_ns, records[0].head.number, self._reached),
+            head=records[-1].head,
             runs=tuple(run for run in self._engine.history.runs if run.first <= self._reached)[-RUNS_KEPT:],
-            before=pending.before,
+            before=records[0].before,
         )
         try:
-            made = await asyncio.to_thread(lambda: self._folder.write_journal(header, without_passing(pending.commits)))
+            made = await asyncio.to_thread(lambda: self._folder.write_journal(header, _without_moved_data(records)))
         except OSError as error:
             log.warning(event("changes could not be written", reason=error, action="making a whole checkpoint"))
             return
@@ -248,5 +258,16 @@ class Shipper:
             self._cluster.copied_until_ns = self._time_ns
 
 
-def _number(txn: ReadTxn) -> int:
-    return txn.number
+def _without_moved_data(records: Sequence[Record]) -> list[Commit]:
+    """Decode records, leaving out the small writes that a later one of them has moved to datanodes.
+
+    An archived segment is applied as a whole, and most small writes stay in the metadata for only a second.
+    """
+    commits = [decode_commit(record) for record in records]
+    gone = {key for _, changes in commits for key, value in changes if value is None and key[:1] == keys.DEFERRED}
+    if not gone:
+        return commits
+    return [
+        (number, [(key, value) for key, value in changes if value is None or key not in gone])
+        for number, changes in commits
+    ]

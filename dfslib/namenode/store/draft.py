@@ -30,7 +30,7 @@ class Draft:
         self.each: Final[list[tuple[object, Writes]]] = []
         """Who made each transaction, and what it wrote."""
         self.steps: Final[list[Writes]] = []
-        """See `Upcoming.transactions`."""
+        """What each transaction wrote, divided at each `end_step`."""
         self.size = 0
         """Bytes of all that."""
         self._store = store

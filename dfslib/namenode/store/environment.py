@@ -1,4 +1,4 @@
-"""LMDB's environment of a folder: who has it, and what it syncs."""
+"""Locks a metadata folder and opens its LMDB environment."""
 
 from __future__ import annotations
 
@@ -11,30 +11,32 @@ from typing import Any, Final
 import lmdb
 
 from dfslib.errors import InputOutput, Unavailable
-from dfslib.namenode.store.fixed_commit import METAS, forget, go_back
-from dfslib.namenode.store.lmdb_txn import LmdbTxn
-from dfslib.namenode.store.local_log import LOG, read_log, remove_log
+from dfslib.namenode.log.local import remove_log
+from dfslib.namenode.store.format_7 import remove_old_log, roll_back_unsynced
 from dfslib.namenode.store.map_size import initial_map_bytes
-from dfslib.namenode.store.reader import Reader
 from dfslib.runtime.disk import Disk, write_at
 
 DATA: Final = "data.mdb"
-"""LMDB's name for the store."""
+"""LMDB's data file."""
+LOCKS: Final = "lock.mdb"
+"""LMDB's table of readers. The first process that opens the store recreates it."""
+_META_PAGES: Final = 2
 
 
 class Syncs(Enum):
-    """Which commits no power cut takes back."""
+    """Which LMDB transactions survive a power cut."""
 
     ALL = "all"
-    ALL_BUT_LAST = "all but the last one"
-    """Which others have: that saves one of two waits for the disk."""
-    FIXED = "all up to one of the last"
-    """A log in the same folder has the others (fixed_commit.py): that saves both."""
-    NONE = "none, nor the store"
+    ALL_BUT_LAST = "all but the last"
+    """For a log in a database, which has the last one. It saves one of two syncs."""
+    NONE = "none"
 
 
 def own_folder(path: Path) -> int:
-    """Make the folder of a store, and have it alone for as long as what this returns is open. Raises as LmdbEngine."""
+    """Create and lock a metadata folder. Return the descriptor that holds the lock.
+
+    Raises Unavailable if another process holds it, and OSError.
+    """
     path.mkdir(parents=True, exist_ok=True)
     lock = os.open(path / "owner.lock", os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
     try:
@@ -45,29 +47,35 @@ def own_folder(path: Path) -> int:
     return lock
 
 
+def remove_any_log(path: Path, disk: Disk) -> None:
+    """Delete the local log of a folder of any format. Raises OSError."""
+    remove_log(path, disk)
+    remove_old_log(path, disk)
+
+
 def open_durably(path: Path, disk: Disk, syncs: Syncs = Syncs.ALL) -> Any:
-    """LMDB's environment of a folder, whose store is there for good. Where that is `FIXED`, a commit is to be fixed
-    before there is another one. Raises OSError, lmdb.Error; InputOutput where it cannot go back to a fixed commit."""
-    if damage := go_back(path / DATA, disk):
+    """Open or create the LMDB environment of a folder, and make its name durable.
+
+    Raises InputOutput, OSError or lmdb.Error.
+    """
+    if damage := roll_back_unsynced(path / DATA, path / LOCKS, disk):
         raise InputOutput(damage, str(path))
-    if syncs is not Syncs.FIXED:
-        forget(path / DATA, disk)
-    if not (path / DATA).exists():  # it was taken away, and another one is going to begin
-        remove_log(path, disk)
+    if not (path / DATA).exists():  # a log that is left belongs to a store that was removed
+        remove_any_log(path, disk)
     env = lmdb.open(
         str(path),
         map_size=initial_map_bytes(path / DATA),
         max_spare_txns=8,
-        # The event loop waits for each page that a lookup finds cold, and the kernel would read a hundred with it. The
-        # process that reads all of the store for a check or a checkpoint has a map of its own, and reads ahead.
+        # The event loop waits for each cold page, and readahead would make it wait for a hundred. The process that
+        # scans the store for a check or a checkpoint has its own map, with readahead.
         readahead=False,
         metasync=syncs is Syncs.ALL,
-        sync=syncs in (Syncs.ALL, Syncs.ALL_BUT_LAST),
+        sync=syncs is not Syncs.NONE,
     )
     try:
         if not env.info()["last_txnid"]:
             _rewrite_metas(path / DATA, env.stat()["psize"])
-        disk.sync_directory(path)  # LMDB syncs its file, never the entry that names it
+        disk.sync_directory(path)  # LMDB syncs its file, but not the directory entry
         disk.sync_directory(path.absolute().parent)
     except BaseException:
         env.close()
@@ -76,21 +84,9 @@ def open_durably(path: Path, disk: Disk, syncs: Syncs = Syncs.ALL) -> Any:
 
 
 def _rewrite_metas(store: Path, page_bytes: int) -> None:
-    """Of a store without a commit, so that the first one syncs them: LMDB writes them whole only into a new file, and
-    an earlier process may have ended since their sync has failed (runtime/disk.py)."""
+    """Dirty the meta pages of a store without commits, so that the first commit syncs them.
+
+    LMDB writes them whole only into a new file, and an earlier process may have failed to sync them (runtime/disk.py).
+    """
     with store.open("r+b") as file:
-        write_at(file.fileno(), file.read(METAS * page_bytes), 0)
-
-
-def absorb_log(path: Path, disk: Disk) -> None:
-    """Give a store that nobody has open what a single namenode has left in its log. Ends the same wherever it is broken
-    off. Raises as `open_durably` and `read_log`."""
-    if not (path / LOG).exists():
-        return
-    with open_durably(path, disk) as env:
-        with Reader(env) as txn:
-            commits = read_log(path, LmdbTxn(txn))
-        if commits.writes:
-            with env.begin(write=True) as txn:
-                LmdbTxn(txn).write_commits(commits)
-    remove_log(path, disk)
+        write_at(file.fileno(), file.read(_META_PAGES * page_bytes), 0)

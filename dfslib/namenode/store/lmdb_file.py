@@ -20,9 +20,9 @@ import lmdb.verify
 from dfslib.errors import InputOutput
 from dfslib.namenode.metadata.engine import KEY_MAX, DamagedMetadata, ReadTxn
 from dfslib.namenode.store.environment import DATA
-from dfslib.namenode.store.local_log import LOG, read_log
 from dfslib.namenode.store.map_size import initial_map_bytes
 from dfslib.namenode.store.memtable import Memtable
+from dfslib.namenode.store.replay import read_any_log, replay
 from dfslib.namenode.store.undo import past_commit
 from dfslib.runtime.disk import Disk
 
@@ -119,13 +119,13 @@ def _open_read_only(folder: Path) -> Any:
 
 def _logged(folder: Path, store: ReadTxn) -> Memtable:
     try:
-        return read_log(folder, store)
+        return replay(store, read_any_log(folder))
     except InputOutput as error:
         raise DamagedStore(str(error)) from error
     except OSError as error:
         if error.errno not in UNREADABLE:
             raise
-        raise DamagedStore(f"{LOG} cannot be read: {error.strerror}") from error
+        raise DamagedStore(f"its log cannot be read: {error.strerror}") from error
 
 
 def copy_pages(folder: Path, path: Path, disk: Disk) -> None:

@@ -10,9 +10,9 @@ import time
 from pathlib import Path
 from typing import Final
 
-from dfslib.namenode.store.environment import DATA
-from dfslib.namenode.store.fixed_commit import LOCKS, forget
-from dfslib.namenode.store.local_log import LOG
+from dfslib.namenode.log.local import FOLDER as LOG
+from dfslib.namenode.store.environment import DATA, LOCKS
+from dfslib.namenode.store.format_7 import OLD_FILES
 from dfslib.runtime.disk import Disk
 
 PREFIX: Final = "damaged-"
@@ -27,12 +27,11 @@ def set_aside(folder: Path, reason: str, time_ns: int, disk: Disk, others: tuple
     """
     aside = _make(folder, time.strftime("%Y%m%dT%H%M%SZ", time.gmtime(time_ns / 1e9)))
     disk.replace_file(aside / REASON, f"{reason}\n".encode())
-    for name in (*others, LOCKS, DATA, LOG):
+    for name in (*others, LOCKS, DATA, LOG, *OLD_FILES):
         if (folder / name).exists():
             (folder / name).rename(aside / name)
     disk.sync_directory(aside)
     disk.sync_directory(folder)
-    forget(folder / DATA, disk)
     return aside
 
 

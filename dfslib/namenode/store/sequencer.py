@@ -33,7 +33,7 @@ class Settlement(NamedTuple):
     error: BaseException | None
 
 
-class Committer(Protocol):
+class Target(Protocol):
     """Is called in that thread, and raises nothing."""
 
     def commit(self, group: Sequence[Queued]) -> list[Settlement]:
@@ -50,8 +50,8 @@ class Committer(Protocol):
 
 
 class Sequencer:
-    def __init__(self, committer: Committer, executor: Executor) -> None:
-        self._committer = committer
+    def __init__(self, target: Target, executor: Executor) -> None:
+        self._target = target
         self._queue: queue.SimpleQueue[Queued | None] = executor.queue()
         self._lock = executor.lock()
         self._asked: dict[asyncio.AbstractEventLoop, list[Queued]] = {}
@@ -96,17 +96,17 @@ class Sequencer:
                     request = self._queue.get_nowait()
                 is_over = request is None
             while group:
-                outcomes = self._committer.commit(group)
+                outcomes = self._target.commit(group)
                 self._deliver(group[: len(outcomes)], outcomes)
                 group = group[len(outcomes) :]
-        if self._committer.due_in_s() is not None:
-            self._committer.commit(())
+        if self._target.due_in_s() is not None:
+            self._target.commit(())
 
     def _next(self) -> Queued | None:
         """Raises Empty where it is time for what was put off."""
-        if (due_in_s := self._committer.due_in_s()) is not None and due_in_s <= 0:
-            self._committer.commit(())
-            due_in_s = self._committer.due_in_s()
+        if (due_in_s := self._target.due_in_s()) is not None and due_in_s <= 0:
+            self._target.commit(())
+            due_in_s = self._target.due_in_s()
         return self._queue.get(timeout=None if due_in_s is None else max(due_in_s, 0))
 
     def _deliver(self, group: Sequence[Queued], outcomes: Sequence[Settlement]) -> None:
@@ -115,7 +115,7 @@ class Sequencer:
             by_loop.setdefault(request.future.get_loop(), []).append((request.future, outcome))
         for loop, ready in by_loop.items():
             try:
-                loop.call_soon_threadsafe(self._committer.answering(partial(_settle_all, ready)))
+                loop.call_soon_threadsafe(self._target.answering(partial(_settle_all, ready)))
             except RuntimeError:  # the loop was closed: nobody waits for these any more
                 log.warning("answers to %d transactions have no receiver", len(ready))
 

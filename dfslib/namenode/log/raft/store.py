@@ -19,9 +19,9 @@ log = logging.getLogger("dfs.group")
 
 _APPLIED_BYTES: Final = 8 << 20
 """At a time."""
-_REST_S: Final = 0.05
-"""Commits come into the store of who follows this much later, several together: nobody reads them there, and the next
-entry for the log would have to wait for its turn."""
+_REST_S: Final = 0.25
+"""A follower applies commits this much later, many in one LMDB transaction. Nobody reads them there, and each flush
+competes with the log for the disk."""
 
 
 class Store:

@@ -1,0 +1,251 @@
+"""Applies commits to a store: first to a memtable, and from there to LMDB, many at a time.
+
+A single namenode, a leader and a follower all use it. One thread applies and flushes; any thread reads.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+from collections.abc import Callable, Iterator
+from pathlib import Path
+from typing import Final, NamedTuple, TypeVar
+
+import lmdb
+
+from dfslib.errors import InputOutput, NoSpace
+from dfslib.namenode.log.local import LogContents
+from dfslib.namenode.metadata.engine import CHECKSUMS, FORMAT, DamagedMetadata, ReadTxn, Summed, Writes
+from dfslib.namenode.metadata.lineage import LINEAGE, OWN_KEYS, RUNS, Recorder, Step
+from dfslib.namenode.store.draft import Draft
+from dfslib.namenode.store.environment import Syncs, open_durably
+from dfslib.namenode.store.failures import FULL_BYTES, free_bytes
+from dfslib.namenode.store.lmdb_txn import OTHER_STORE, LmdbTxn
+from dfslib.namenode.store.map_size import due_growth, grow
+from dfslib.namenode.store.memtable import EMPTY, Memtable
+from dfslib.namenode.store.read_cache import ReadCache
+from dfslib.namenode.store.reader import Reader
+from dfslib.namenode.store.replay import replay
+from dfslib.namenode.store.store_file import StoreFile
+from dfslib.namenode.store.undo import UndoLog, past_commit
+from dfslib.runtime.disk import Disk
+from dfslib.runtime.executor import Executor
+
+T = TypeVar("T")
+
+DISK_ERRORS: Final = (lmdb.Error, NoSpace, OSError)
+"""What a flush raises if the disk is full or fails."""
+
+_MEMTABLE_KEYS: Final = 2000
+"""Commits wait about 10 ms while LMDB takes this many, and each commit copies the memtable."""
+_MEMTABLE_BYTES: Final = 4 << 20
+_PAGES_BYTES: Final = 4 * 4096
+"""The pages on the path to a key, in a tree of a few million keys."""
+_FLUSHED_AT_ONCE: Final = (FORMAT, CHECKSUMS, RUNS)
+"""Keys that determine how the store is read. The first commit after each start writes RUNS."""
+_READERS_S: Final = 1.0
+"""How long a flush waits for readers to finish if the map must grow."""
+
+
+class Prepared(NamedTuple):
+    """A commit ready to be logged and applied. `writes` includes its lineage records, and `memtable` includes it."""
+
+    step: Step
+    writes: Writes
+    memtable: Memtable
+
+    @property
+    def is_ordinary(self) -> bool:
+        """False for the first commit after a start, and for one that changes the cluster record or the checksums."""
+        return self.writes.keys().isdisjoint(_FLUSHED_AT_ONCE)
+
+    @property
+    def can_stay_in_memory(self) -> bool:
+        return len(self.memtable.keys) <= _MEMTABLE_KEYS and self.memtable.size <= _MEMTABLE_BYTES and self.is_ordinary
+
+
+class Applier:
+    """An open store. Every method raises DamagedMetadata, InputOutput, OSError or lmdb.Error."""
+
+    def __init__(
+        self,
+        folder: Path,
+        syncs: Syncs,
+        disk: Disk,
+        executor: Executor,
+        read_log: Callable[[], LogContents],
+        run: bytes = b"",
+        wall_ns: Callable[[], int] = lambda: 0,
+    ) -> None:
+        """Open or create the store in a folder that the caller has locked, and replay its local log.
+
+        Replayed commits stay in the memtable, because the disk may be full. `run` and `wall_ns` are for new commits.
+        """
+        self._syncs = syncs
+        self._disk = disk
+        self._cache = ReadCache()
+        self._lock = executor.reentrant_lock()
+        self._reads_ended = executor.condition(self._lock)
+        self._readers = 0
+        self._awaits_readers = False
+        self.undo: Final = UndoLog(folder, executor)
+        self._env = open_durably(folder, disk, syncs)
+        try:
+            with Reader(self._env) as txn:
+                store = LmdbTxn(txn)
+                self.memtable = replay(store, read_log())
+                self.recorder: Final = Recorder.load(self.memtable.over(store), run, wall_ns)
+                self.durable = store.number - (syncs is not Syncs.ALL)
+                """The last commit that LMDB has even after a power cut."""
+            self.file: Final = StoreFile(folder)
+        except BaseException:
+            self._env.close()
+            raise
+
+    # ------------------------------------------------------------------------------------------------- in any thread
+
+    def read(
+        self, fn: Callable[[ReadTxn], T], undo: int | None = None, before: Callable[[ReadTxn], None] | None = None
+    ) -> T:
+        """Return `fn`'s result on the last applied commit. `undo` is for long reads; `before` precedes short ones."""
+        with self._lock:  # not the condition, which takes ten times as long
+            self._readers += 1
+        try:
+            self.file.require_untouched()
+            memtable = self.memtable
+            if undo is None:
+                with Reader(self._env) as txn:
+                    cached = self._cache.over(txn)
+                    snapshot = memtable.over(cached)
+                    if before is not None:
+                        before(snapshot)
+                    result = fn(snapshot)
+            else:
+                with past_commit(self._env, undo) as commit:
+                    result = fn(memtable.over(commit))
+            if undo is not None or cached.has_read_file:
+                self.file.require_untouched()  # another program may have written during the read
+            return result
+        finally:
+            with self._lock:
+                self._readers -= 1
+                if self._awaits_readers:
+                    self._reads_ended.notify_all()
+
+    def clear_cache(self) -> None:
+        self._cache.clear()
+
+    def forget_dead_readers(self) -> None:
+        """Release the snapshots of processes that died while reading, so that their pages can be reused."""
+        with self._lock:
+            self._env.reader_check()
+
+    # ----------------------------------------------------------------------------------- in the thread that applies
+
+    @contextlib.contextmanager
+    def draft(self) -> Iterator[Draft]:
+        """Begin the next commit."""
+        with Reader(self._env) as txn:
+            store = self._cache.over(txn)
+            if not self.recorder.has_head(self.memtable.over(store.store)):
+                raise DamagedMetadata(OTHER_STORE)
+            yield Draft(store, self.memtable, self.recorder.history.head.number + 1)
+
+    def prepare(self, draft: Draft) -> Prepared:
+        """Finish a commit of this namenode."""
+        step = self.recorder.step(draft.number, draft.written, draft.before)
+        return Prepared(step, draft.written | step.records, draft.finish(step.records))
+
+    def prepare_logged(self, number: int, writes: Writes) -> Prepared:
+        """Prepare a commit that was made elsewhere. Raises InputOutput unless it follows the last one here."""
+        with self.draft() as draft:
+            if number != draft.number:
+                raise InputOutput(f"commit {number} arrived, but commit {draft.number} is missing")
+            draft.run(lambda txn: txn.write_all({k: v for k, v in writes.items() if k not in OWN_KEYS}), None)
+        step = self.recorder.repeat(number, writes, draft.before)
+        return Prepared(step, draft.written | step.records, draft.finish(step.records))
+
+    def apply(self, commit: Prepared) -> None:
+        """Show a durable commit to readers."""
+        self.memtable = commit.memtable
+        self.recorder.adopted(commit.step)
+
+    def flush(self, commit: Prepared | None = None) -> None:
+        """Write the memtable to LMDB. With `commit`, that is written in the same transaction, and so applied."""
+        memtable = self.memtable if commit is None else commit.memtable
+        if not memtable.writes:
+            return
+        head = (self.recorder.history if commit is None else commit.step.history).head
+        self._grow_map(memtable.size)
+        with self.file.writing(), self._env.begin(write=True) as txn:
+            store = LmdbTxn(txn)
+            self.undo.note(memtable, head.chain, store)
+            store.write_commits(memtable)
+            store.finish()
+        self.memtable = EMPTY
+        self.durable = memtable.last if self._syncs is Syncs.ALL else memtable.first - 1
+        if commit is not None:
+            self.recorder.adopted(commit.step)
+
+    def load(self, summed: Summed) -> Step | None:
+        """Commit sorted new keys straight to LMDB, without hashing them. Return None if that is not possible now."""
+        number = self.recorder.history.head.number + 1
+        step = self.recorder.step_by_sum(number, summed.digest)
+        if self.undo.is_kept or self.memtable.writes or RUNS in step.records:
+            return None
+        self._grow_map(0)
+        with self.draft():  # checks that the store is still ours
+            pass
+        with self.file.writing(), self._env.begin(write=True) as txn:
+            store, is_loaded = LmdbTxn(txn), False
+            base = store.get(LINEAGE)
+            with contextlib.suppress(lmdb.BadValsizeError):  # an empty or long key, which a draft reports properly
+                is_loaded = store.load(part() for part in summed.parts)
+            if not is_loaded:
+                txn.abort()
+                return None
+            store.write_commits(Memtable(base, number, number, step.records, list(step.records), 0))
+        self.durable = number
+        self.recorder.adopted(step)
+        return step
+
+    def can_buffer(self) -> bool:
+        """Return whether the disk has space to flush a full memtable.
+
+        If not, commits are flushed one by one: LMDB often has enough free pages for a single one.
+        """
+        needed = FULL_BYTES + _MEMTABLE_KEYS * _PAGES_BYTES + 2 * _MEMTABLE_BYTES
+        return free_bytes(self.file.fd, self._disk) >= needed
+
+    def has_space(self, commit: Prepared, *, rewrites_all: bool) -> bool:
+        """Return whether the disk surely has space to flush a commit. LMDB copies each page on the path to a key."""
+        file_bytes = os.fstat(self.file.fd).st_size
+        pages = min(len(commit.memtable.keys) * _PAGES_BYTES, file_bytes)
+        size = commit.memtable.size + (file_bytes if rewrites_all else 0)
+        return free_bytes(self.file.fd, self._disk) >= FULL_BYTES + pages + 2 * size
+
+    def _grow_map(self, write_bytes: int) -> None:
+        """Grow the map if that is due and no thread is reading; otherwise a later flush tries again.
+
+        New readers are not held back meanwhile, because the event loop would then wait for the longest read.
+        """
+        growth = due_growth(self._env, write_bytes)
+        if growth is None or (self._readers and not growth.is_urgent):
+            return
+        with self._reads_ended:
+            self._awaits_readers = True
+            is_unread = self._reads_ended.wait_for(lambda: not self._readers, _READERS_S if growth.is_urgent else 0)
+            self._awaits_readers = False
+            if is_unread:
+                grow(self._env, growth)
+
+    def sync(self) -> None:
+        """Make the last flush durable, if LMDB has not."""
+        if self._syncs is Syncs.ALL_BUT_LAST:
+            self._disk.sync_store(self._env)
+
+    def close(self, *, sync: bool) -> None:
+        """Close the store without flushing it. No thread may be reading."""
+        with contextlib.closing(self._env), contextlib.closing(self.file):
+            if sync:
+                self.sync()

@@ -1,0 +1,39 @@
+"""Finds the commits that the local log has and LMDB lacks."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+from dfslib.namenode.log.encoding import decode_writes
+from dfslib.namenode.log.local import LogContents, read_log
+from dfslib.namenode.metadata.engine import DamagedMetadata, ReadTxn
+from dfslib.namenode.metadata.lineage import LINEAGE, lineage_of
+from dfslib.namenode.store.format_7 import has_old_log, read_old_log
+from dfslib.namenode.store.memtable import EMPTY, Memtable
+
+
+def read_any_log(folder: Path) -> LogContents:
+    """Read the local log of a folder of any format. Raises DamagedMetadata, InputOutput or OSError."""
+    return read_old_log(folder) if has_old_log(folder) else read_log(folder)
+
+
+def replay(store: ReadTxn, contents: LogContents) -> Memtable:
+    """Return the logged commits that follow the store's last one.
+
+    Raises DamagedMetadata if they do not lead from there to the last commit that was logged, and InputOutput if one
+    cannot be decoded.
+    """
+    stored = last = store.number
+    head = lineage_of(store)
+    chain = None if head is None else head.chain
+    pending = {record.head.number: record for record in contents.records() if record.head.number > stored}
+    writes: dict[bytes, bytes | None] = {}
+    while (record := pending.get(last + 1)) is not None:
+        if chain not in (None, record.before):
+            raise DamagedMetadata(f"commit {last + 1} in the log follows a different commit {last} than the store's")
+        writes |= decode_writes(record.data)
+        last, chain = last + 1, record.head.chain
+    if last < contents.last_number:
+        raise DamagedMetadata(f"it ends with commit {last}, and commit {contents.last_number} was made")
+    size = sum(len(key) + len(value or b"") for key, value in writes.items())
+    return Memtable(store.get(LINEAGE), stored + 1, last, writes, sorted(writes), size) if writes else EMPTY

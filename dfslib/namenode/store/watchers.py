@@ -1,0 +1,43 @@
+"""Calls the listeners of `MetadataEngine.watch`, once per commit and before any reader sees that commit."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Sequence
+
+from dfslib.namenode.metadata.engine import ReadTxn, Watch, Writes
+from dfslib.runtime.executor import Executor
+
+log = logging.getLogger("dfs.metadata")
+
+
+class Watchers:
+    def __init__(self, executor: Executor) -> None:
+        self._listeners: list[Watch] = []
+        self._lock = executor.lock()
+        self._pending: tuple[int, Sequence[tuple[object, Writes]]] | None = None
+
+    def add(self, listener: Watch) -> None:
+        self._listeners.append(listener)
+
+    def prepare(self, number: int, transactions: Sequence[tuple[object, Writes]]) -> None:
+        """Remember the transactions of a commit that is about to be applied."""
+        self._pending = number, transactions
+
+    def before_reading(self, snapshot: ReadTxn) -> None:
+        """Notify from a reader's thread, which may see a commit long before the commit thread runs again."""
+        if self._pending is not None:
+            self.notify(snapshot.number)
+
+    def notify(self, number: int) -> None:
+        """Call the listeners with this commit, unless that has been done. One that fails does not affect the others."""
+        with self._lock:
+            pending = self._pending
+            if pending is None or pending[0] != number:
+                return
+            for listener in self._listeners:
+                try:
+                    listener(pending[1])
+                except Exception:
+                    log.exception("a commit listener failed at commit %d", number)
+            self._pending = None
