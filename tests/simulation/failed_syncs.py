@@ -17,7 +17,7 @@ from random import Random
 from typing import Final
 from unittest.mock import patch
 
-from dfslib.namenode.log.raft import log
+from dfslib.namenode.log import segments
 from dfslib.runtime.disk import write_at
 from tests.simulation.clients import Broken, HttpFiles, Missing, Unknown
 from tests.simulation.cluster import World
@@ -87,7 +87,7 @@ def _rewrites_seen() -> AbstractContextManager[object]:
         assert disk is not None
         disk.dirtied(fd, offset, len(data))
 
-    return patch.object(log, "write_at", write)
+    return patch.object(segments, "write_at", write)
 
 
 async def _fail(scene: Scene, chance: Random) -> None:

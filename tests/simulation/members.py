@@ -57,7 +57,7 @@ def _mark(path: Path) -> bytes:
 
 def _outer_records(path: Path) -> list[tuple[int, int]]:
     """Where the first and the last one of a file of a log begin and end."""
-    ends = [0, *(end for _, end in log._records(path, _mark(path)))]
+    ends = [0, *(stored.end for stored in segments.read_segment(path, _mark(path)).records)]
     return [(0, ends[1]), (ends[-2], ends[-1])] if len(ends) > 1 else [(0, 0)]
 
 
@@ -67,7 +67,11 @@ def _between_spared_records(path: Path, logs: list[Path], chance: Random) -> tup
     left: with more than a bit wrong it would be taken for torn (raft/log.py)."""
     note = path.with_name("synced")
     synced = int.from_bytes(next(read_frames(BytesIO(note.read_bytes() if note.exists() else b""), 8), b""), "little")
-    records = [(one, record.number, end) for one in logs for record, end in log._records(one, _mark(one))]
+    records = [
+        (one, log._decode(stored.payload).number, stored.end)
+        for one in logs
+        for stored in segments.read_segment(one, _mark(one)).records
+    ]
     if not records:
         return 0, 0
     spares_last = records[-1][1] > synced or chance.random() < 0.5

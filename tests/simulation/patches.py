@@ -9,7 +9,6 @@ import asyncio
 import inspect
 import os
 import random
-import sys
 from typing import Any, Final
 
 import aiohappyeyeballs
@@ -94,8 +93,7 @@ def _patch_parts(chance: random.Random) -> None:
 
     def notify_late(watchers: Watchers, number: int) -> None:
         """Readers may see a commit before the commit thread runs again."""
-        if sys._getframe(1).f_code.co_name != "before_reading":
-            threads.sleep(SYNC_S / 2 * chance.random())
+        threads.sleep(SYNC_S / 2 * chance.random())
         notify(watchers, number)
 
     Watchers.notify = notify_late  # type: ignore[method-assign,assignment]

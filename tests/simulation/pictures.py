@@ -7,18 +7,19 @@ from __future__ import annotations
 
 from collections import defaultdict
 from itertools import pairwise
-from typing import Any, Final, NamedTuple
+from typing import Final, NamedTuple
 
 import msgspec
 
 from dfslib.model import ROOT, Attr, InodeId
 from dfslib.namenode.events.kept import LAST
 from dfslib.namenode.events.positions import Position, parse_position
-from dfslib.namenode.metadata.engine import Upcoming
+from dfslib.namenode.metadata.engine import Writes
+from dfslib.namenode.metadata.history import Lineage
 from dfslib.namenode.namespace import keys
 from dfslib.namenode.namespace.records import decode_dentry
-from dfslib.namenode.store.listeners import Listeners
-from dfslib.namenode.store.lmdb_engine import LmdbEngine
+from dfslib.namenode.store.applier import Applier, Prepared
+from dfslib.namenode.store.draft import Draft
 from dfslib.namenode.store.lmdb_txn import LmdbTxn
 from dfslib.namenode.store.reader import Reader
 from dfslib.wire import messages
@@ -60,30 +61,25 @@ class Past:
     def __init__(self) -> None:
         self._records: dict[tuple[bytes, int], list[dict[bytes, bytes]]] = {}
         self._trees: dict[tuple[bytes, int], list[Tree]] = {}
-        make_durable, prepare = LmdbEngine._make_durable, Listeners.prepare
-        found: list[dict[bytes, bytes]] = []
+        prepare = Applier.prepare
 
-        def read_first(engine: LmdbEngine, draft: Any, *, may_lag: bool) -> None:
-            with Reader(engine._env) as txn:
-                store = engine._memtable.over(LmdbTxn(txn))
-                found[:] = [{key: value for kind in _KINDS for key, value in store.scan(kind, bytes([kind[0] + 1]))}]
-            make_durable(engine, draft, may_lag=may_lag)
+        def prepare_and_note(applier: Applier, draft: Draft) -> Prepared:
+            with Reader(applier._env) as txn:
+                store = applier.memtable.over(LmdbTxn(txn))
+                before = {key: value for kind in _KINDS for key, value in store.scan(kind, bytes([kind[0] + 1]))}
+            commit = prepare(applier, draft)
+            self._note(applier.recorder.history.head, commit.step.history.head, draft.steps, before)
+            return commit
 
-        def prepared(listeners: Listeners, commit: Upcoming, each: Any) -> None:
-            if found:
-                self._note(commit, found.pop())
-            prepare(listeners, commit, each)
+        Applier.prepare = prepare_and_note  # type: ignore[method-assign,assignment]
 
-        LmdbEngine._make_durable = read_first  # type: ignore[method-assign,assignment]
-        Listeners.prepare = prepared  # type: ignore[method-assign,assignment]
-
-    def _note(self, commit: Upcoming, before: dict[bytes, bytes]) -> None:
+    def _note(self, previous: Lineage, head: Lineage, transactions: list[Writes], before: dict[bytes, bytes]) -> None:
         steps = [before]
-        for writes in commit.transactions:
+        for writes in transactions:
             after = {**steps[-1], **writes}
             steps.append({key: value for key, value in after.items() if value is not None and key[:1] in _KINDS})
-        self._records[commit.head.run, commit.head.number] = steps
-        self._records.setdefault((commit.before.run, commit.before.number), [before])
+        self._records[head.run, head.number] = steps
+        self._records.setdefault((previous.run, previous.number), [before])
 
     def trees(self, position: Position) -> list[Tree]:
         """Before its commit, and behind each transaction of that. Raises Broken."""

@@ -11,9 +11,8 @@ from dfslib.errors import InputOutput
 from dfslib.model import ROOT
 from dfslib.mount.filesystem import AttrUpdate, LockOwner
 from dfslib.mount.vfs import VFS
-from dfslib.namenode.metadata.engine import Writes
 from dfslib.namenode.sessions.session import Session
-from dfslib.namenode.store.listeners import Listeners
+from dfslib.namenode.store.watchers import Watchers
 from dfslib.wire import session as wire
 from tests.simulation import threads
 from tests.simulation.clients import Missing, MountFiles, close
@@ -107,11 +106,11 @@ async def test_a_file_that_others_make_shorter_under_a_reader_is_not_filled_up_w
 @scenario(2)
 async def test_a_mount_hears_of_a_change_before_an_answer_shows_it(scene: Scene) -> None:
     """Also where the thread that commits is held up behind the commit."""
-    tell = Listeners.tell
+    notify = Watchers.notify
 
-    def tell_late(listeners: Listeners, number: int, writes: Writes) -> None:
+    def notify_late(watchers: Watchers, number: int) -> None:
         threads.sleep(0.5)
-        tell(listeners, number, writes)
+        notify(watchers, number)
 
     async def ask_until_changed(vfs: VFS) -> None:
         while await vfs._session.call(wire.GetAttr(before.ino)) == wire.Attributes(before):
@@ -122,7 +121,7 @@ async def test_a_mount_hears_of_a_change_before_an_answer_shows_it(scene: Scene)
     await mount.start()
     before = await scene.world.run(mount.process, mount.vfs.lookup(caller(), ROOT, b"file"))
     with (
-        patch.object(Listeners, "tell", tell_late),
+        patch.object(Watchers, "notify", notify_late),
         patch.object(Session, "send", autospec=True, side_effect=Session.send) as send,
     ):
         changing = scene.call("POST", "/fs/file?op=setattr&mode=600")

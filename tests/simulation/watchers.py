@@ -25,9 +25,9 @@ import aiohttp
 from dfslib.errors import DfsError, InvalidArgument
 from dfslib.model import ROOT, InodeId
 from dfslib.mount.vfs import VFS
-from dfslib.namenode.events import app, changes, kept
-from dfslib.namenode.events.changes import Changes
+from dfslib.namenode.events import app, kept
 from dfslib.namenode.events.kept import Kept
+from dfslib.namenode.log import tail
 from dfslib.wire.events import RESET, Message, Parser, PositionBody
 from dfslib.wire.messages import ListingBody, decode
 from tests.simulation import threads
@@ -237,13 +237,12 @@ def _patch_events(chance: Random, *, may_forget: bool) -> None:
         return written
 
     slow_s = chance.choice((0.002, 0.05, 0.5))
-    for kind, method, longest_s in ((Changes, "_write", 0), (Kept, "fill", 2 * slow_s), (Kept, "add", slow_s)):
+    for kind, method, longest_s in ((Kept, "fill", 2 * slow_s), (Kept, "add", slow_s)):
         setattr(kind, method, on_disk(getattr(kind, method), longest_s))
-    vars(changes)["_FILE_BYTES"] = chance.choice((1, 2000, 1 << 20))
     vars(app)["_PAGE"] = chance.choice((1, 3, 200))
     if may_forget:
         vars(kept)["KEEP_BYTES"] = chance.choice((1000, 1 << 20, 1 << 20))
-        vars(changes)["WAITING_MAX_BYTES"] = chance.choice((5000, 1 << 20, 1 << 20))
+        vars(tail)["BYTES_MAX"] = chance.choice((20_000, 1 << 20, 1 << 20))
 
 
 async def _list(client: HttpFiles, top: str = "") -> Tree:

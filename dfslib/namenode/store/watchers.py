@@ -27,10 +27,13 @@ class Watchers:
     def before_reading(self, snapshot: ReadTxn) -> None:
         """Notify from a reader's thread, which may see a commit long before the commit thread runs again."""
         if self._pending is not None:
-            self.notify(snapshot.number)
+            self._call_listeners(snapshot.number)
 
     def notify(self, number: int) -> None:
         """Call the listeners with this commit, unless that has been done. One that fails does not affect the others."""
+        self._call_listeners(number)
+
+    def _call_listeners(self, number: int) -> None:
         with self._lock:
             pending = self._pending
             if pending is None or pending[0] != number:
