@@ -24,10 +24,10 @@ from dfslib.config import ConfigError, load_for
 from dfslib.errors import DfsError
 from dfslib.namenode.access.admission import admission, name_of
 from dfslib.namenode.access.clients import Clients
+from dfslib.namenode.access.credentials import Credentials
 from dfslib.namenode.access.limits import Limits
 from dfslib.namenode.access.policy import Policy
-from dfslib.namenode.app import make_app
-from dfslib.namenode.credentials import Credentials
+from dfslib.namenode.cluster import Cluster, State
 from dfslib.namenode.files.delegated import recall_for_request
 from dfslib.namenode.group.app import NamenodeRoutes
 from dfslib.namenode.group.arrivals import came_within_lease
@@ -37,6 +37,7 @@ from dfslib.namenode.group.directory import remove_id
 from dfslib.namenode.group.leading import Leadership, forget_other_leaders
 from dfslib.namenode.group.leaving import leave_group, require_no_database
 from dfslib.namenode.group.member import GroupMember
+from dfslib.namenode.http.app import make_app
 from dfslib.namenode.membership.trust import Trust
 from dfslib.namenode.operations.once import KEEP_S
 from dfslib.namenode.parts.blocks import Blocks
@@ -46,7 +47,6 @@ from dfslib.namenode.parts.durability import Durability
 from dfslib.namenode.parts.files import Files
 from dfslib.namenode.parts.peers import Peers
 from dfslib.namenode.parts.store import Store
-from dfslib.namenode.recovery.cluster import Cluster, State
 from dfslib.namenode.recovery.keeper import Keeper
 from dfslib.runtime.hangup import Rereads
 from dfslib.runtime.ports import Ports

@@ -34,6 +34,7 @@ from dfslib.namenode.membership.registry import Registry
 from dfslib.namenode.namespace import records
 from dfslib.namenode.namespace.create import make_root
 from dfslib.namenode.operations.service import Service
+from dfslib.namenode.operations.steps import Steps
 from dfslib.namenode.repair.survey import Survey
 from dfslib.namenode.sessions.asking import Asking
 from dfslib.namenode.sessions.delegated import Delegated
@@ -41,7 +42,6 @@ from dfslib.namenode.sessions.reading import Reading
 from dfslib.namenode.sessions.requests import Requests
 from dfslib.namenode.sessions.table import Sessions
 from dfslib.namenode.sessions.writing import Writing
-from dfslib.namenode.steps import Steps
 from dfslib.runtime.clocks import Clocks
 from dfslib.runtime.stamps import Stamps
 from dfslib.runtime.system import CHANCE, EXECUTOR

@@ -26,10 +26,10 @@ from dfslib.namenode.blocks.deferral import Deferral, _count_bytes, _Counted
 from dfslib.namenode.blocks.in_flight import InFlight
 from dfslib.namenode.events.feed import Feed
 from dfslib.namenode.events.kept import Kept
+from dfslib.namenode.heartbeats import joining
 from dfslib.namenode.log.raft import leading
 from dfslib.namenode.log.raft.driver import RaftLog
 from dfslib.namenode.log.segments import SegmentWriter
-from dfslib.namenode.membership import joining
 from dfslib.namenode.membership.incarnations import Admitted, Decision, Verdict
 from dfslib.namenode.metadata.engine import Txn
 from dfslib.namenode.metadata.history import Kinship

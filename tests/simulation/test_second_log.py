@@ -18,7 +18,7 @@ import pytest
 from dfslib.errors import Unavailable
 from dfslib.model import ROOT
 from dfslib.mount.vfs import VFS
-from dfslib.namenode.membership.reporting import ReportHandler
+from dfslib.namenode.heartbeats.reporting import ReportHandler
 from dfslib.namenode.membership.signed_requests import SignedRequest
 from dfslib.namenode.recovery import batches, fetching, journal, log_files, sender
 from dfslib.namenode.recovery import standby as standby

@@ -17,12 +17,11 @@ from dfslib.namenode.access.admission import not_open, shown_token
 from dfslib.namenode.access.clients import Clients
 from dfslib.namenode.access.cookies import answer_with_cookies, log_out, page_path
 from dfslib.namenode.access.setup import USED, SetupCode
+from dfslib.namenode.cluster import Cluster, State
 from dfslib.namenode.metadata.engine import MetadataEngine, ReadTxn, Txn
 from dfslib.namenode.namespace.create import make_directories
 from dfslib.namenode.namespace.lookup import TreePath, resolve
 from dfslib.namenode.namespace.tokens import TokenRecord, delete_token, find_token, had_admin, put_token, scan_tokens
-from dfslib.namenode.params import Params
-from dfslib.namenode.recovery.cluster import Cluster, State
 from dfslib.runtime.logs import event
 from dfslib.security.tokens import TOKEN_BYTES, is_token, new_token, read_token
 from dfslib.transfer.answers import answer_json
@@ -31,6 +30,7 @@ from dfslib.wire import routes
 from dfslib.wire.api import allowed
 from dfslib.wire.attributes import exact_text
 from dfslib.wire.messages import decode
+from dfslib.wire.params import Params
 from dfslib.wire.paths import encode_path, split_path
 from dfslib.wire.tokens import LoginBody, LoginRequest, NewTokenBody, TokenBody, TokensBody
 

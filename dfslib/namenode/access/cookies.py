@@ -13,11 +13,11 @@ from typing import Final
 from aiohttp import web
 
 from dfslib.errors import InvalidArgument, NoToken
-from dfslib.namenode.params import Params
 from dfslib.transfer.browsers import is_browser
 from dfslib.transfer.http_errors import Handler
 from dfslib.wire import routes
 from dfslib.wire.api import allowed
+from dfslib.wire.params import Params
 
 _NAME: Final = "dfs_token"
 _PATHS: Final = (routes.FS, routes.BROWSE, routes.EVENTS, routes.CLUSTER)

@@ -16,13 +16,12 @@ from msgspec.structs import replace
 from dfslib.errors import AccessDenied, InvalidArgument, NoToken, Unavailable
 from dfslib.namenode.access.admission import reauthenticate
 from dfslib.namenode.access.clients import Clients
+from dfslib.namenode.cluster import Cluster, State
 from dfslib.namenode.events.feed import Feed
 from dfslib.namenode.events.kept import EventCursor
 from dfslib.namenode.events.positions import Position, parse_position, position_of
 from dfslib.namenode.events.telling import Event, Kind
 from dfslib.namenode.metadata.engine import MetadataEngine
-from dfslib.namenode.params import Params
-from dfslib.namenode.recovery.cluster import Cluster, State
 from dfslib.wire import routes
 from dfslib.wire.api import allowed
 from dfslib.wire.attributes import exact_text, format_time
@@ -36,6 +35,7 @@ from dfslib.wire.events import (
     PositionBody,
     format_message,
 )
+from dfslib.wire.params import Params
 from dfslib.wire.paths import encode_path, split_path
 
 WATCHERS_MAX: Final = 1000

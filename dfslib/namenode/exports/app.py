@@ -12,6 +12,7 @@ from aiohttp import web
 
 from dfslib.errors import Exists, Exported, ForeignVolume, Unavailable
 from dfslib.model import InodeId
+from dfslib.namenode.cluster import Cluster
 from dfslib.namenode.exports.exporters import Exporter, Exporters
 from dfslib.namenode.exports.tunnels import Tunnels
 from dfslib.namenode.membership.acceptance import Acceptance
@@ -26,7 +27,6 @@ from dfslib.namenode.namespace.exports import ExportRecord
 from dfslib.namenode.namespace.standing import StandingRecord, put_standing
 from dfslib.namenode.operations.service import Service
 from dfslib.namenode.operations.targets import naming, parse_target
-from dfslib.namenode.recovery.cluster import Cluster
 from dfslib.namenode.sessions.delegations import Delegations
 from dfslib.runtime.audit import log_request
 from dfslib.runtime.logs import event

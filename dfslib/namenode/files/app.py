@@ -28,6 +28,7 @@ from dfslib.namenode.files.parsing import split_url
 from dfslib.namenode.files.redirect import Popularity, Readers, choose_source
 from dfslib.namenode.files.storing import BodyStore
 from dfslib.namenode.files.uploads import Uploads
+from dfslib.namenode.http.traffic import SENT_BYTES
 from dfslib.namenode.membership.registry import Registry
 from dfslib.namenode.membership.trust import Trust
 from dfslib.namenode.metadata.engine import MetadataEngine
@@ -37,8 +38,6 @@ from dfslib.namenode.operations.queries import ListXattrs
 from dfslib.namenode.operations.service import Service
 from dfslib.namenode.operations.targets import RequestPath, naming
 from dfslib.namenode.page.listing import answer_listing, wants_html
-from dfslib.namenode.params import Params
-from dfslib.namenode.traffic import SENT_BYTES
 from dfslib.transfer.answers import answer_json
 from dfslib.wire import routes
 from dfslib.wire.api import allowed
@@ -46,6 +45,7 @@ from dfslib.wire.attributes import attr_body, attr_headers
 from dfslib.wire.conditions import NO_CONDITIONS, Selected, http_date, parse_conditions
 from dfslib.wire.content_types import content_type
 from dfslib.wire.messages import LocationBody, XattrsBody
+from dfslib.wire.params import Params
 
 _LIMIT_MAX: Final = 10_000
 _JSON: Final = "application/json"

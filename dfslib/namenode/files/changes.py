@@ -45,13 +45,13 @@ from dfslib.namenode.operations.queries import FindWritable, Writable
 from dfslib.namenode.operations.service import Service
 from dfslib.namenode.operations.targets import RequestPath, naming
 from dfslib.namenode.operations.uploads import AbortUpload, BeginUpload, CommitUpload, FindUpload, WritePart
-from dfslib.namenode.params import Params
 from dfslib.transfer.answers import answer_json
 from dfslib.transfer.body import pieces
 from dfslib.wire import routes
 from dfslib.wire.api import allowed
 from dfslib.wire.conditions import NO_CONDITIONS, parse_conditions
 from dfslib.wire.messages import PartBody, UploadBody
+from dfslib.wire.params import Params
 from dfslib.wire.paths import parse_query
 
 _XATTR_BODY_MAX: Final = (64 << 10) + 1

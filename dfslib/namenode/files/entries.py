@@ -9,7 +9,7 @@ from dfslib.namenode.access.bounds import ancestor_entries
 from dfslib.namenode.access.permissions import LIST, require
 from dfslib.namenode.metadata.engine import MetadataEngine
 from dfslib.namenode.operations.principal import Principal
-from dfslib.namenode.steps import Steps
+from dfslib.namenode.operations.steps import Steps
 
 
 class Entries:

@@ -23,13 +23,13 @@ from dfslib.namenode.operations.places import ByPath, name_itself
 from dfslib.namenode.operations.queries import GetAttr
 from dfslib.namenode.operations.service import Service
 from dfslib.namenode.operations.targets import RequestPath, naming
-from dfslib.namenode.params import Params
 from dfslib.transfer.body import whole_body
 from dfslib.transfer.http_errors import Handler
 from dfslib.wire import exports as wire
 from dfslib.wire import routes
 from dfslib.wire.api import allowed
 from dfslib.wire.conditions import NO_CONDITIONS, parse_conditions
+from dfslib.wire.params import Params
 from dfslib.wire.paths import encode_name, parse_query
 
 BODY_TAKEN: Final = web.RequestKey("body taken", bool)

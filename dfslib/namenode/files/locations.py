@@ -20,6 +20,7 @@ from dfslib.namenode.access.views import ReadView
 from dfslib.namenode.blocks.deferral import Deferral
 from dfslib.namenode.files.delegated import recall_paths
 from dfslib.namenode.files.entries import Entries
+from dfslib.namenode.health.status import ClusterStatus
 from dfslib.namenode.membership.registry import Registry
 from dfslib.namenode.membership.signed_requests import SignedRequest, signed_handler
 from dfslib.namenode.membership.trust import Trust
@@ -34,17 +35,16 @@ from dfslib.namenode.operations.places import ByPath, followed
 from dfslib.namenode.operations.principal import Principal, on_behalf
 from dfslib.namenode.operations.queries import GetAttr
 from dfslib.namenode.operations.service import Service
+from dfslib.namenode.operations.steps import LIMITS, Steps
 from dfslib.namenode.operations.targets import naming, parse_target
-from dfslib.namenode.params import Params
 from dfslib.namenode.sessions.delegations import Delegations
-from dfslib.namenode.status import ClusterStatus
-from dfslib.namenode.steps import LIMITS, Steps
 from dfslib.transfer.answers import answer_json
 from dfslib.transfer.http_errors import Handler
 from dfslib.wire import messages, routes
 from dfslib.wire.attributes import attr_body
 from dfslib.wire.batch_layouts import LayoutsRequest
 from dfslib.wire.entries import EntriesBody
+from dfslib.wire.params import Params
 from dfslib.wire.paths import encode_path
 
 T = TypeVar("T")

@@ -9,9 +9,9 @@ from dfslib.model import ID_MAX
 from dfslib.namenode.namespace.attrs import AttrChange
 from dfslib.namenode.operations.operation import Done
 from dfslib.namenode.operations.targets import RequestPath, parse_target
-from dfslib.namenode.params import Params
 from dfslib.transfer.answers import answer_json
 from dfslib.wire.attributes import attr_body
+from dfslib.wire.params import Params
 from dfslib.wire.paths import encode_path
 
 

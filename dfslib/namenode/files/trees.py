@@ -26,11 +26,11 @@ from dfslib.namenode.operations.places import ByPath, followed
 from dfslib.namenode.operations.service import Service
 from dfslib.namenode.operations.targets import naming
 from dfslib.namenode.operations.trees import ApplyBatch, FindData, FindReplication, ScanTree, check_relative
-from dfslib.namenode.params import Params
 from dfslib.transfer.answers import answer_json
 from dfslib.transfer.body import pieces
 from dfslib.wire import routes, trees
 from dfslib.wire.api import allowed
+from dfslib.wire.params import Params
 from dfslib.wire.undecodable import UNDECODABLE
 
 

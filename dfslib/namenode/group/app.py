@@ -7,12 +7,12 @@ from aiohttp import web
 from dfslib.config import parse_peer
 from dfslib.errors import InvalidArgument
 from dfslib.namenode.log.port import Members
-from dfslib.namenode.params import Params
 from dfslib.transfer.answers import answer_json
 from dfslib.wire import routes
 from dfslib.wire.api import allowed
 from dfslib.wire.group import GroupBody
 from dfslib.wire.namenodes import PeerBody
+from dfslib.wire.params import Params
 
 
 class NamenodeRoutes:

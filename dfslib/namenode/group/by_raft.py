@@ -10,8 +10,9 @@ from typing import Any, Final
 
 from dfslib.config import ConfigError
 from dfslib.errors import InputOutput, InvalidArgument
+from dfslib.namenode.access.credentials import Credentials
 from dfslib.namenode.access.policy import Policy
-from dfslib.namenode.credentials import Credentials
+from dfslib.namenode.access.root_key import open_root
 from dfslib.namenode.group.alone import go_on_alone
 from dfslib.namenode.group.directory import Directory
 from dfslib.namenode.group.forming import Forming
@@ -24,7 +25,6 @@ from dfslib.namenode.log.raft.driver import RaftLog
 from dfslib.namenode.log.raft.log import begin
 from dfslib.namenode.log.raft.members import Peer
 from dfslib.namenode.log.raft.sockets import Identity
-from dfslib.namenode.root_key import open_root
 from dfslib.runtime.logs import event
 from dfslib.runtime.ports import Ports
 from dfslib.security.keys import ROOT_FILE

@@ -25,8 +25,10 @@ from dfslib.errors import NoSuchAddress, Unavailable
 from dfslib.namenode.access.admission import Authenticator, name_of, shown_token
 from dfslib.namenode.access.clients import Clients
 from dfslib.namenode.access.cookies import log_out
+from dfslib.namenode.access.credentials import Credentials
 from dfslib.namenode.access.policy import Policy
-from dfslib.namenode.credentials import Credentials
+from dfslib.namenode.access.root_key import open_root
+from dfslib.namenode.cluster import Cluster
 from dfslib.namenode.group.arrivals import within_lease
 from dfslib.namenode.group.disk_watch import DiskWatch
 from dfslib.namenode.group.handover import Handover
@@ -39,8 +41,6 @@ from dfslib.namenode.group.unled import Unled, answer_waiting
 from dfslib.namenode.log.port import Deposed, Members, SharedLog
 from dfslib.namenode.metadata.engine import DamagedMetadata
 from dfslib.namenode.page.app import static_handler
-from dfslib.namenode.recovery.cluster import Cluster
-from dfslib.namenode.root_key import open_root
 from dfslib.runtime.hangup import Rereads
 from dfslib.runtime.ports import Ports
 from dfslib.runtime.serving import RestartProcess

@@ -21,7 +21,6 @@ from dfslib.namenode.health.rules import assess
 from dfslib.namenode.log.port import Members
 from dfslib.namenode.metadata.lineage import lineage_of
 from dfslib.namenode.namespace import records
-from dfslib.namenode.params import Params
 from dfslib.runtime.audit import log_request
 from dfslib.runtime.clocks import Clock, format_utc
 from dfslib.transfer.answers import answer_json
@@ -30,6 +29,7 @@ from dfslib.wire import messages, routes
 from dfslib.wire.api import allowed, namenode_callers
 from dfslib.wire.attributes import format_replication
 from dfslib.wire.group import GroupBody
+from dfslib.wire.params import Params
 
 _ELECTION_S: Final = 3.0
 """So long a leader is waited for."""

@@ -22,6 +22,7 @@ from msgspec.structs import replace
 from dfslib.errors import InvalidArgument, NotFound, Unproven
 from dfslib.model import NodeId
 from dfslib.namenode.access.policy import Policy
+from dfslib.namenode.cluster import Cluster, State
 from dfslib.namenode.membership.orders import Orders
 from dfslib.namenode.membership.registry import Registry
 from dfslib.namenode.membership.standings import WAITING_MAX, WaitingList
@@ -35,7 +36,6 @@ from dfslib.namenode.namespace.standing import (
     end_generation,
     put_standing,
 )
-from dfslib.namenode.recovery.cluster import Cluster, State
 from dfslib.runtime.logs import event
 from dfslib.security.keys import OF_SECRET
 from dfslib.wire.members import MemberBody

@@ -15,6 +15,7 @@ from dfslib.namenode.blocks.in_flight import InFlight
 from dfslib.namenode.blocks.moving import Mover
 from dfslib.namenode.blocks.unsynced import Unsynced
 from dfslib.namenode.blocks.write import BlockWriter
+from dfslib.namenode.health.status import ClusterStatus
 from dfslib.namenode.membership.deaths import Deaths
 from dfslib.namenode.membership.orders import Orders
 from dfslib.namenode.namespace.copies import wanted_copies
@@ -28,7 +29,6 @@ from dfslib.namenode.repair.surplus import Surplus
 from dfslib.namenode.repair.survey import Survey
 from dfslib.namenode.repair.throttle import Throttle
 from dfslib.namenode.repair.worker import Repair
-from dfslib.namenode.status import ClusterStatus
 from dfslib.runtime.ids import BlockIds
 from dfslib.transfer import proofs
 from dfslib.wire.group import GroupBody

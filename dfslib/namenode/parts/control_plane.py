@@ -13,15 +13,16 @@ from dfslib.namenode.access.app import TokenRoutes
 from dfslib.namenode.access.clients import Clients
 from dfslib.namenode.access.policy import Policy
 from dfslib.namenode.access.setup import SetupCode
-from dfslib.namenode.activity import EVERY_S as ACTIVITY_EVERY_S
-from dfslib.namenode.activity import Activity
 from dfslib.namenode.events.app import EventRoutes
 from dfslib.namenode.exports.app import ExporterRoutes
 from dfslib.namenode.exports.reach import probe_exporter
 from dfslib.namenode.group.app import NamenodeRoutes
+from dfslib.namenode.health.activity import EVERY_S as ACTIVITY_EVERY_S
+from dfslib.namenode.health.activity import Activity
+from dfslib.namenode.http.cluster import ClusterRoutes
+from dfslib.namenode.http.metrics import Metrics
+from dfslib.namenode.http.upgrade import UpgradeRoutes
 from dfslib.namenode.membership.acceptance import Acceptance
-from dfslib.namenode.membership.app import ClusterRoutes
-from dfslib.namenode.metrics import Metrics
 from dfslib.namenode.page.app import PageRoutes
 from dfslib.namenode.parts.blocks import Blocks
 from dfslib.namenode.parts.context import NodeContext, PeriodicTask
@@ -33,7 +34,6 @@ from dfslib.namenode.parts.store import Store
 from dfslib.namenode.recovery.app import BackupRoutes
 from dfslib.namenode.recovery.finding import Finder
 from dfslib.namenode.repair.app import BalanceRoutes
-from dfslib.namenode.upgrade import UpgradeRoutes
 
 _FIND_EVERY_S: Final = 1
 _LINES_EVERY_S: Final = 1

@@ -10,6 +10,7 @@ from dfslib.namenode.access.limits import Limits
 from dfslib.namenode.access.receipts import Receipts
 from dfslib.namenode.blocks.garbage import GarbageCollector
 from dfslib.namenode.blocks.reclaiming import ARRIVAL_S, ReclaimPolicy
+from dfslib.namenode.cluster import State
 from dfslib.namenode.exports.client import ExportedFiles
 from dfslib.namenode.exports.relaying import RelayRoutes
 from dfslib.namenode.files.app import FileRoutes
@@ -23,13 +24,14 @@ from dfslib.namenode.files.redirect import Readers
 from dfslib.namenode.files.storing import BodyStore
 from dfslib.namenode.files.trees import TreeRoutes
 from dfslib.namenode.files.uploads import Uploads
+from dfslib.namenode.http.traffic import Traffic
 from dfslib.namenode.operations.service import Service
+from dfslib.namenode.operations.steps import Steps
 from dfslib.namenode.parts.blocks import Blocks
 from dfslib.namenode.parts.context import NodeContext, PeriodicTask
 from dfslib.namenode.parts.durability import Durability
 from dfslib.namenode.parts.peers import Peers
 from dfslib.namenode.parts.store import Store
-from dfslib.namenode.recovery.cluster import State
 from dfslib.namenode.sessions.app import SessionRoutes
 from dfslib.namenode.sessions.asking import Asking
 from dfslib.namenode.sessions.delegated import Delegated
@@ -37,8 +39,6 @@ from dfslib.namenode.sessions.reading import Reading
 from dfslib.namenode.sessions.requests import Requests
 from dfslib.namenode.sessions.table import Sessions
 from dfslib.namenode.sessions.writing import Writing
-from dfslib.namenode.steps import Steps
-from dfslib.namenode.traffic import Traffic
 from dfslib.runtime.clocks import Clocks
 
 _COLLECT_EVERY_S: Final = 2

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from typing import Final
 
-from dfslib.namenode.credentials import Credentials
+from dfslib.namenode.access.credentials import Credentials
+from dfslib.namenode.access.root_key import open_root
 from dfslib.namenode.exports.exporters import Exporters
 from dfslib.namenode.exports.tunnels import Tunnels
 from dfslib.namenode.membership.registry import Registry
 from dfslib.namenode.membership.trust import Trust
 from dfslib.namenode.parts.context import NodeContext
-from dfslib.namenode.root_key import open_root
 from dfslib.transfer.peer_session import open_peer_session
 
 

@@ -11,10 +11,10 @@ from typing import Final, NamedTuple
 
 from dfslib.errors import Unavailable
 from dfslib.model import NodeId
+from dfslib.namenode.cluster import Cluster
 from dfslib.namenode.metadata.engine import MetadataEngine, ReadTxn
 from dfslib.namenode.metadata.history import UNKNOWN_RUN, Kinship
 from dfslib.namenode.namespace import records
-from dfslib.namenode.recovery.cluster import Cluster
 from dfslib.namenode.recovery.comparing import Comparing
 from dfslib.namenode.recovery.opening import Joiner
 from dfslib.namenode.recovery.quorum import HOW_TO_OPEN, Heard, Known, Outdated, Quorum, Serve, Undecided, Verdict

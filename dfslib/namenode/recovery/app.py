@@ -11,7 +11,6 @@ from typing import BinaryIO
 from aiohttp import web
 
 from dfslib.errors import DfsError, InvalidArgument
-from dfslib.namenode.params import Params
 from dfslib.namenode.recovery.backup import Backup
 from dfslib.namenode.recovery.backup_files import PIECE_BYTES, PIECE_S, BackupFiles
 from dfslib.namenode.recovery.keeper import HOW_TO_GO_BACK, Keeper
@@ -22,6 +21,7 @@ from dfslib.transfer.body import pieces
 from dfslib.wire import messages, routes
 from dfslib.wire.api import allowed
 from dfslib.wire.messages import ClusterBody
+from dfslib.wire.params import Params
 
 
 class BackupRoutes:

@@ -13,10 +13,10 @@ from typing import Final, NamedTuple
 
 from dfslib.errors import DfsError, Unavailable
 from dfslib.model import NodeId
+from dfslib.namenode.cluster import Cluster, State
 from dfslib.namenode.metadata.engine import MetadataEngine
 from dfslib.namenode.metadata.history import Kinship, place_of, place_of_history, place_of_unknown, was_dropped
 from dfslib.namenode.recovery.branches import described, described_commit
-from dfslib.namenode.recovery.cluster import Cluster, State
 from dfslib.namenode.recovery.fetching import newest_header
 from dfslib.namenode.recovery.opening import Joiner
 from dfslib.namenode.recovery.quorum import Heard

@@ -7,8 +7,8 @@ import logging
 from pathlib import Path
 
 from dfslib.errors import InputOutput
+from dfslib.namenode.cluster import Cluster, State
 from dfslib.namenode.metadata.engine import MetadataEngine
-from dfslib.namenode.recovery.cluster import Cluster, State
 from dfslib.namenode.recovery.gate import Gate
 from dfslib.namenode.recovery.restoring import mark
 from dfslib.runtime.logs import event

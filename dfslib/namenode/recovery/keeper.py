@@ -21,6 +21,7 @@ from typing import Final
 
 from dfslib.errors import DfsError, InputOutput, InvalidArgument, Unavailable
 from dfslib.migrations import too_new
+from dfslib.namenode.cluster import Cluster, State
 from dfslib.namenode.membership.registry import Registry
 from dfslib.namenode.metadata.engine import MetadataEngine, Txn
 from dfslib.namenode.namespace import records
@@ -29,7 +30,6 @@ from dfslib.namenode.namespace.records import RestoringRecord
 from dfslib.namenode.namespace.standing import scan_standings
 from dfslib.namenode.recovery.admission import Admission
 from dfslib.namenode.recovery.backup import Backup, lacking, members_for, recover_from
-from dfslib.namenode.recovery.cluster import Cluster, State
 from dfslib.namenode.recovery.ending import Ending
 from dfslib.namenode.recovery.fetching import survey
 from dfslib.namenode.recovery.gate import Gate

@@ -18,13 +18,13 @@ from msgspec.structs import replace
 
 from dfslib.errors import Unavailable
 from dfslib.model import NodeId
+from dfslib.namenode.cluster import Cluster, State
 from dfslib.namenode.log.port import Record
 from dfslib.namenode.membership.registry import Datanode, Registry
 from dfslib.namenode.metadata.engine import MetadataEngine
 from dfslib.namenode.namespace import keys
 from dfslib.namenode.recovery.archive_cursor import ArchiveCursor
 from dfslib.namenode.recovery.chains import Chain, best_chain
-from dfslib.namenode.recovery.cluster import Cluster, State
 from dfslib.namenode.recovery.folder import Folder
 from dfslib.namenode.recovery.sender import Sender
 from dfslib.namenode.recovery.stretches import decode_commit

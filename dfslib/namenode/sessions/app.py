@@ -24,9 +24,8 @@ from dfslib.errors import (
 from dfslib.model import NAME_MAX, InodeId
 from dfslib.namenode.access.admission import payer_of, principal_of
 from dfslib.namenode.access.limits import Limits
+from dfslib.namenode.cluster import Cluster
 from dfslib.namenode.metadata.engine import Undecided
-from dfslib.namenode.params import Params
-from dfslib.namenode.recovery.cluster import Cluster
 from dfslib.namenode.sessions.connection import Connection
 from dfslib.namenode.sessions.lock_waits import UNLOCK
 from dfslib.namenode.sessions.mounts import mounts_of
@@ -41,6 +40,7 @@ from dfslib.transfer.answers import answer_json
 from dfslib.wire import routes
 from dfslib.wire.answers import attrs_in
 from dfslib.wire.api import allowed
+from dfslib.wire.params import Params
 from dfslib.wire.session import (
     FRAME_MAX,
     Allocate,

@@ -14,6 +14,7 @@ from dfslib.errors import AccessDenied, InputOutput, NoAttribute, NotFound
 from dfslib.model import Attr, BlockId, Entry, Extent, FileType, InodeId
 from dfslib.namenode.access.permissions import SEARCH, WRITE, may, may_read_open_file, require
 from dfslib.namenode.files.entries import Entries
+from dfslib.namenode.health.status import ClusterStatus
 from dfslib.namenode.metadata.engine import ReadTxn
 from dfslib.namenode.namespace import records
 from dfslib.namenode.namespace.deferred import mask_data
@@ -33,10 +34,9 @@ from dfslib.namenode.operations.queries import (
     locate_blocks,
 )
 from dfslib.namenode.operations.service import Service
+from dfslib.namenode.operations.steps import EXTENTS, LIMITS, Steps
 from dfslib.namenode.sessions.long_layouts import LayoutStep, LongLayout
 from dfslib.namenode.sessions.session import Session
-from dfslib.namenode.status import ClusterStatus
-from dfslib.namenode.steps import EXTENTS, LIMITS, Steps
 from dfslib.wire import session as wire
 
 T = TypeVar("T")

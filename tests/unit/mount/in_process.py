@@ -20,13 +20,15 @@ from dfslib.mount.vfs import VFS
 from dfslib.namenode.access.receipts import Receipts
 from dfslib.namenode.blocks.deferral import Admission
 from dfslib.namenode.blocks.write import BlockWriter
+from dfslib.namenode.cluster import Cluster
 from dfslib.namenode.files.entries import Entries
+from dfslib.namenode.health.status import ClusterStatus
 from dfslib.namenode.membership.registry import Registry
 from dfslib.namenode.namespace import content, records
 from dfslib.namenode.namespace.create import make_root
 from dfslib.namenode.namespace.deferred import find_deferred
 from dfslib.namenode.operations.service import Service
-from dfslib.namenode.recovery.cluster import Cluster
+from dfslib.namenode.operations.steps import Steps
 from dfslib.namenode.sessions.app import SessionRoutes
 from dfslib.namenode.sessions.asking import Asking
 from dfslib.namenode.sessions.delegated import Delegated
@@ -34,8 +36,6 @@ from dfslib.namenode.sessions.reading import Reading
 from dfslib.namenode.sessions.requests import Requests
 from dfslib.namenode.sessions.table import Sessions
 from dfslib.namenode.sessions.writing import Writing
-from dfslib.namenode.status import ClusterStatus
-from dfslib.namenode.steps import Steps
 from dfslib.runtime.system import CHANCE, EXECUTOR, SYSTEM
 from dfslib.runtime.tasks import Tasks
 from dfslib.security.keys import root_of

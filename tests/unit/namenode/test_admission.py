@@ -13,6 +13,7 @@ import pytest
 
 from dfslib.errors import InvalidArgument, Unavailable
 from dfslib.model import ROOT, BlockId, FileType, NodeId
+from dfslib.namenode.cluster import State
 from dfslib.namenode.membership.registry import Registry
 from dfslib.namenode.metadata.engine import Txn
 from dfslib.namenode.metadata.lineage import OWN_KEYS
@@ -20,7 +21,6 @@ from dfslib.namenode.namespace import holders, records
 from dfslib.namenode.namespace.create import NewInode, create, make_root
 from dfslib.namenode.namespace.records import BlockRecord, ClusterRecord, NodeRecord
 from dfslib.namenode.recovery import comparing
-from dfslib.namenode.recovery.cluster import State
 from dfslib.namenode.recovery.journal import Journal
 from dfslib.namenode.recovery.keeper import Keeper
 from dfslib.namenode.recovery.opening import Joiner

@@ -11,6 +11,7 @@ from msgspec.structs import replace
 
 from dfslib.errors import IncompleteBody, InputOutput, InvalidArgument, Unavailable
 from dfslib.model import NodeId
+from dfslib.namenode.cluster import State
 from dfslib.namenode.namespace import records
 from dfslib.namenode.namespace.records import AdmittedRecord
 from dfslib.namenode.recovery import backup_files as files_module
@@ -18,7 +19,6 @@ from dfslib.namenode.recovery import batches, restoring
 from dfslib.namenode.recovery.backup import Backup, examine, lacking
 from dfslib.namenode.recovery.backup_files import AT_ONCE, BackupFiles
 from dfslib.namenode.recovery.branches import Branch
-from dfslib.namenode.recovery.cluster import State
 from dfslib.namenode.recovery.guard import Written
 from dfslib.namenode.recovery.opening import Joiner
 from dfslib.namenode.store.checker import CheckFailed

@@ -12,6 +12,7 @@ import pytest
 
 from dfslib.errors import Unavailable
 from dfslib.model import ROOT, FileType, NodeId
+from dfslib.namenode.cluster import State
 from dfslib.namenode.membership.registry import Registry
 from dfslib.namenode.metadata.engine import CHECKSUMS, KEY_MAX, Follower, Journal, MetadataEngine, ReadTxn, Txn, Watch
 from dfslib.namenode.metadata.history import History
@@ -23,7 +24,6 @@ from dfslib.namenode.namespace.records import ClusterRecord
 from dfslib.namenode.recovery import batches, restoring
 from dfslib.namenode.recovery import recovery as recovery_module
 from dfslib.namenode.recovery.chains import Chain
-from dfslib.namenode.recovery.cluster import State
 from dfslib.namenode.recovery.fetching import Fetched
 from dfslib.namenode.recovery.keeper import Keeper
 from dfslib.namenode.recovery.opening import Joiner

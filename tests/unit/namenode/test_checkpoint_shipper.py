@@ -15,6 +15,7 @@ import pytest
 
 from dfslib.errors import Unavailable
 from dfslib.model import NodeId
+from dfslib.namenode.cluster import Cluster
 from dfslib.namenode.membership.registry import Registry
 from dfslib.namenode.metadata.engine import KEY_MAX, ReadTxn, Txn
 from dfslib.namenode.metadata.history import Lineage
@@ -24,7 +25,6 @@ from dfslib.namenode.recovery import journal as journal_module
 from dfslib.namenode.recovery import sender as sender_module
 from dfslib.namenode.recovery import shipper as shipper_module
 from dfslib.namenode.recovery.chains import best_chain
-from dfslib.namenode.recovery.cluster import Cluster
 from dfslib.namenode.recovery.generations import AGES_NS, HOUR_NS
 from dfslib.namenode.recovery.journal import Journal
 from dfslib.namenode.recovery.recent import Recent

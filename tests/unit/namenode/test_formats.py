@@ -12,6 +12,7 @@ import pytest
 from dfslib.errors import Unavailable
 from dfslib.migrations import FIRST_FORMAT
 from dfslib.model import NodeId
+from dfslib.namenode.cluster import State
 from dfslib.namenode.membership.registry import Registry
 from dfslib.namenode.metadata.engine import CHECKSUMS, Txn
 from dfslib.namenode.namespace import keys, records
@@ -20,7 +21,6 @@ from dfslib.namenode.namespace.create import make_root
 from dfslib.namenode.namespace.records import ClusterRecord
 from dfslib.namenode.recovery import keeper
 from dfslib.namenode.recovery.backup import examine
-from dfslib.namenode.recovery.cluster import State
 from dfslib.namenode.recovery.keeper import Keeper
 from dfslib.namenode.recovery.migration import Migration
 from dfslib.namenode.recovery.opening import Joiner

@@ -22,7 +22,7 @@ from dfslib.namenode.namespace.resolved_file import ResolvedFile
 from dfslib.namenode.namespace.unlink import closed_orphans, detach, free_orphans, reap, unlink
 from dfslib.namenode.namespace.xattr import set_xattr
 from dfslib.namenode.operations.queries import OpenFile, ReadLayout
-from dfslib.namenode.steps import Steps
+from dfslib.namenode.operations.steps import Steps
 from tests.interleaving import memory_engine
 
 T = TypeVar("T")

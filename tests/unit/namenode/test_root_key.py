@@ -9,7 +9,7 @@ from random import Random
 import pytest
 
 from dfslib.errors import InputOutput
-from dfslib.namenode.root_key import open_root
+from dfslib.namenode.access.root_key import open_root
 from dfslib.runtime.system import DISK
 from dfslib.security.keys import ROOT_FILE, root_of
 

@@ -11,15 +11,15 @@ import pytest
 
 from dfslib.model import ROOT, BlockId, BlockRef, Extent, FileType, InodeId, NodeId
 from dfslib.namenode.files.entries import Entries
+from dfslib.namenode.health.status import ClusterStatus
 from dfslib.namenode.metadata.engine import ReadTxn, Txn
 from dfslib.namenode.namespace import content, extents, records
 from dfslib.namenode.namespace.create import NewInode, create, make_root
 from dfslib.namenode.operations.principal import Principal
 from dfslib.namenode.operations.service import Service
+from dfslib.namenode.operations.steps import LIMITS, Steps
 from dfslib.namenode.sessions.reading import Reading
 from dfslib.namenode.sessions.session import Session
-from dfslib.namenode.status import ClusterStatus
-from dfslib.namenode.steps import LIMITS, Steps
 from dfslib.runtime.system import EXECUTOR
 from dfslib.wire import session as wire
 from tests.fixtures.memory_engine import MemoryEngine

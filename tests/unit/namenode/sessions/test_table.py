@@ -21,6 +21,7 @@ from dfslib.namenode.blocks.deferral import Deferral
 from dfslib.namenode.blocks.discarding import BlockDiscarder
 from dfslib.namenode.blocks.in_flight import InFlight
 from dfslib.namenode.blocks.write import BlockWriter
+from dfslib.namenode.cluster import Cluster
 from dfslib.namenode.files.entries import Entries
 from dfslib.namenode.membership.orders import Orders
 from dfslib.namenode.membership.registry import Registry
@@ -28,7 +29,7 @@ from dfslib.namenode.metadata.engine import T, Txn, prefix_end
 from dfslib.namenode.namespace import keys, records
 from dfslib.namenode.namespace.create import NewInode, create, make_root
 from dfslib.namenode.operations.service import Service
-from dfslib.namenode.recovery.cluster import Cluster
+from dfslib.namenode.operations.steps import Steps
 from dfslib.namenode.sessions.app import SessionRoutes
 from dfslib.namenode.sessions.asking import Asking
 from dfslib.namenode.sessions.connection import Connection
@@ -37,7 +38,6 @@ from dfslib.namenode.sessions.reading import Reading
 from dfslib.namenode.sessions.requests import Requests
 from dfslib.namenode.sessions.table import Sessions
 from dfslib.namenode.sessions.writing import Writing
-from dfslib.namenode.steps import Steps
 from dfslib.runtime.clocks import Clocks
 from dfslib.runtime.stamps import Stamps
 from dfslib.runtime.system import CHANCE, EXECUTOR

@@ -12,10 +12,10 @@ from dfslib.namenode.access.limits import BYTES, REQUESTS, SESSIONS
 from dfslib.namenode.group.metrics import GroupCollector
 from dfslib.namenode.health.facts import Facts
 from dfslib.namenode.health.metrics import health_metrics
+from dfslib.namenode.http.traffic import Traffic
 from dfslib.namenode.recovery.shipper import Shipper
 from dfslib.namenode.sessions.metrics import DelegationsCollector, MountsCollector
 from dfslib.namenode.sessions.table import Sessions
-from dfslib.namenode.traffic import Traffic
 from dfslib.wire.group import GroupBody
 from dfslib.wire.messages import DfBody, MetadataBody
 

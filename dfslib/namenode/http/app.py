@@ -11,9 +11,9 @@ from aiohttp.typedefs import Middleware
 from prometheus_client import CONTENT_TYPE_LATEST
 
 from dfslib.namenode.access.cookies import redirect_to_cookie
+from dfslib.namenode.cluster import Cluster, State
+from dfslib.namenode.http.metrics import Metrics
 from dfslib.namenode.metadata.engine import Undecided
-from dfslib.namenode.metrics import Metrics
-from dfslib.namenode.recovery.cluster import Cluster, State
 from dfslib.transfer.answers import answer_json
 from dfslib.transfer.browsers import HostNames, guard
 from dfslib.transfer.cors import Origins

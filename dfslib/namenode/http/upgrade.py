@@ -7,13 +7,13 @@ from collections.abc import Callable
 from aiohttp import web
 
 from dfslib.namenode.membership.registry import Registry
-from dfslib.namenode.params import Params
 from dfslib.namenode.sessions.table import Sessions
 from dfslib.transfer.answers import answer_json
 from dfslib.version import FORMAT_VERSION, VERSION
 from dfslib.wire import routes
 from dfslib.wire.api import allowed
 from dfslib.wire.messages import UpgradeBody, UpgradeMountBody, UpgradeNodeBody
+from dfslib.wire.params import Params
 
 
 class UpgradeRoutes:

@@ -11,6 +11,7 @@ from typing import Final
 from dfslib.model import ROOT, InodeId, NodeId, format_block
 from dfslib.namenode.blocks.capacity import Space, storable
 from dfslib.namenode.blocks.placement import is_misplaced
+from dfslib.namenode.cluster import State
 from dfslib.namenode.exports.exporters import Exporters
 from dfslib.namenode.health.census import Reach
 from dfslib.namenode.membership.registry import Registry
@@ -21,7 +22,6 @@ from dfslib.namenode.namespace.copies import wanted_copies
 from dfslib.namenode.namespace.export_places import path_of
 from dfslib.namenode.namespace.exports import scan_exports
 from dfslib.namenode.namespace.records import Totals
-from dfslib.namenode.recovery.cluster import State
 from dfslib.namenode.recovery.guard import Guard
 from dfslib.namenode.recovery.keeper import Keeper
 from dfslib.namenode.recovery.standby import Standby

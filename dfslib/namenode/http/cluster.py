@@ -14,21 +14,20 @@ from dfslib.errors import InvalidArgument, NotFound
 from dfslib.model import NodeId
 from dfslib.namenode.access.admission import Authenticator, principal_of
 from dfslib.namenode.blocks.in_flight import InFlight
+from dfslib.namenode.health.status import ClusterStatus
+from dfslib.namenode.heartbeats.joining import JoinHandler
+from dfslib.namenode.heartbeats.reporting import ReportHandler
 from dfslib.namenode.membership.acceptance import LETTERS_MIN, Acceptance
-from dfslib.namenode.membership.joining import JoinHandler
 from dfslib.namenode.membership.orders import Orders
 from dfslib.namenode.membership.registry import NodeState, Registry
-from dfslib.namenode.membership.reporting import ReportHandler
 from dfslib.namenode.membership.signed_requests import MESSAGE_MAX, SignedRequest, signed_handler
 from dfslib.namenode.membership.trust import Trust
 from dfslib.namenode.metadata.engine import MetadataEngine
 from dfslib.namenode.namespace import holders
-from dfslib.namenode.params import Params
 from dfslib.namenode.recovery.finding import Finder
 from dfslib.namenode.recovery.keeper import Keeper
 from dfslib.namenode.repair.survey import Survey
 from dfslib.namenode.repair.worker import Repair
-from dfslib.namenode.status import ClusterStatus
 from dfslib.runtime.logs import event
 from dfslib.transfer.answers import answer_json
 from dfslib.transfer.body import whole_body
@@ -36,6 +35,7 @@ from dfslib.wire import routes
 from dfslib.wire.api import allowed
 from dfslib.wire.members import MembersBody
 from dfslib.wire.messages import ClusterBody, EnrolRequest, decode
+from dfslib.wire.params import Params
 
 log = logging.getLogger("dfs.membership")
 

@@ -22,6 +22,7 @@ from dfslib.errors import (
     VersionMismatch,
 )
 from dfslib.model import NodeId
+from dfslib.namenode.cluster import State
 from dfslib.namenode.membership.acceptance import Acceptance
 from dfslib.namenode.membership.incarnations import Decision, Verdict, admit_new, decide
 from dfslib.namenode.membership.orders import Orders
@@ -31,7 +32,6 @@ from dfslib.namenode.membership.trust import Signed, Trust
 from dfslib.namenode.metadata.engine import MetadataEngine, ReadTxn, Txn
 from dfslib.namenode.namespace import records
 from dfslib.namenode.namespace.standing import StandingRecord, put_standing
-from dfslib.namenode.recovery.cluster import State
 from dfslib.namenode.recovery.keeper import Keeper
 from dfslib.namenode.recovery.opening import Joiner
 from dfslib.namenode.repair.worker import Repair

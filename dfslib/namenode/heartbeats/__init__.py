@@ -1,0 +1,1 @@
+"""Handles the joins, block reports and heartbeats of datanodes."""

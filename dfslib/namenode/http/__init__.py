@@ -1,0 +1,1 @@
+"""The HTTP API: the application, its middleware, and the routes for files and for the cluster."""
