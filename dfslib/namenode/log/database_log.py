@@ -28,10 +28,9 @@ from random import Random
 from typing import Final, TypeVar
 
 from dfslib.errors import DfsError, InputOutput
-from dfslib.namenode.group.replica import StoreReplica
 from dfslib.namenode.log.database import PART_BYTES, Away, Checkpoint, Database, Seat
 from dfslib.namenode.log.encoding import decode_writes
-from dfslib.namenode.log.port import Commit, Deposed
+from dfslib.namenode.log.port import Commit, DatabaseReplica, Deposed
 from dfslib.namenode.metadata.lineage import LINEAGE, decode_lineage
 from dfslib.runtime.clocks import Clock
 from dfslib.runtime.disk import Disk
@@ -81,7 +80,7 @@ class DatabaseLog:
     def __init__(
         self,
         database: Database,
-        replica: StoreReplica,
+        replica: DatabaseReplica,
         folder: Path,
         url: str,
         clock: Clock,

@@ -16,7 +16,7 @@ from typing import NamedTuple, Protocol
 
 import msgspec
 
-from dfslib.namenode.metadata.history import Lineage
+from dfslib.namenode.metadata.history import History, Lineage
 from dfslib.wire.group import GroupBody, NamenodeBody
 from dfslib.wire.namenodes import PeerBody
 
@@ -107,6 +107,22 @@ class Replica(Protocol):
         """Take a snapshot of another member in place of the store, once it is found whole: the file becomes the store,
         and so is on the same disk, and gone afterwards. Ends the same wherever it is broken off. Raises InputOutput
         where it is not whole, or lacks a commit that is here; OSError; RestartProcess where no store is open then."""
+        ...
+
+
+class DatabaseReplica(Replica, Protocol):
+    """The additional methods that a log in a database needs."""
+
+    @property
+    def history(self) -> History: ...
+
+    async def install_with(
+        self, snapshot: tuple[Path, int] | None, read: Callable[[int], Awaitable[Sequence[Commit]]]
+    ) -> None:
+        """Like `install`, or start from an empty store, and then apply all later commits.
+
+        `read` returns some of the commits after a number, and none at the end.
+        """
         ...
 
 
