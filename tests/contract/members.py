@@ -5,19 +5,17 @@ from __future__ import annotations
 import asyncio
 import sys
 from collections.abc import Callable
-from concurrent.futures import Future
 from pathlib import Path
 from types import TracebackType
 
+from dfslib.namenode.group.leading import GroupCommitLog
 from dfslib.namenode.group.replica import StoreReplica
 from dfslib.namenode.log.database import Database
 from dfslib.namenode.log.database_log import DatabaseLog
-from dfslib.namenode.log.encoding import encode_writes
-from dfslib.namenode.log.port import Commit
 from dfslib.namenode.log.postgres_log import PostgresDatabase
 from dfslib.namenode.log.redis_log import RedisDatabase
-from dfslib.namenode.metadata.engine import KEY_MAX, Writes
-from dfslib.namenode.store.lmdb_engine import LmdbEngine
+from dfslib.namenode.metadata.engine import KEY_MAX
+from dfslib.namenode.store.lmdb_engine import Leader, LmdbEngine
 from dfslib.runtime.system import CHANCE, CLOCK, DISK, EXECUTOR, SYSTEM
 from tests.cluster.real_cluster import wait_until
 
@@ -35,7 +33,6 @@ class Member:
         self._begin_anew = begin_anew
 
     async def __aenter__(self) -> Member:
-        self._loop = asyncio.get_running_loop()
         self.replica = StoreReplica(self.folder, CLOCK.wall_ns, DISK, EXECUTOR, has_log=False)
         await self.replica.open()
         self.log = DatabaseLog(
@@ -52,20 +49,9 @@ class Member:
             leading.cancel()
             await self.life
         self.replica.close()
-        self.engine = LmdbEngine(
-            self.folder,
-            SYSTEM,
-            on_failed=self.failures.append,
-            agree=self._agree,
-            may_read=lambda: self.log.may_answer,
-        )
+        leader = Leader(GroupCommitLog(self.log, EXECUTOR), lambda: self.log.may_answer)
+        self.engine = LmdbEngine(self.folder, SYSTEM, leader=leader, on_failed=self.failures.append)
         return self.engine
-
-    def _agree(self, number: int, writes: Writes) -> None:
-        answer: Future[None] = asyncio.run_coroutine_threadsafe(
-            self.log.append(Commit(number, encode_writes(writes))), self._loop
-        )
-        answer.result()
 
     async def __aexit__(self, kind: type[BaseException] | None, error: object, trace: TracebackType | None) -> None:
         await self.log.resign()

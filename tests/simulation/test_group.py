@@ -17,7 +17,7 @@ from dfslib.model import ROOT
 from dfslib.namenode.log.raft import driver
 from dfslib.namenode.log.raft.timing import ALONE_S, GRACE_S, LEASE_S, SILENCE_MAX_S, SILENCE_S
 from dfslib.namenode.store import fixed_commit
-from dfslib.namenode.store.repeated_store import RepeatedStore
+from dfslib.namenode.store.follower import FollowerStore
 from tests.simulation.cluster import PORT, Mount, Server
 from tests.simulation.kernel import caller
 from tests.simulation.scenario import scenario
@@ -395,9 +395,9 @@ async def test_who_was_alone_is_a_stranger_to_the_members_of_its_last_group(scen
 @scenario(namenodes=3)
 async def test_a_member_whose_disk_was_full_behind_a_snapshot_catches_up(scene: Scene) -> None:
     leader, _, behind = await members(scene)
-    replace, failures = RepeatedStore.replace, [OSError(errno.ENOSPC, "No space left on device")]
+    replace, failures = FollowerStore.replace, [OSError(errno.ENOSPC, "No space left on device")]
 
-    def replace_on_a_full_disk(store: RepeatedStore, folder: Path) -> None:
+    def replace_on_a_full_disk(store: FollowerStore, folder: Path) -> None:
         if not failures:
             return replace(store, folder)
         with patch.object(fixed_commit.FixedCommit, "__init__", side_effect=failures.pop()):
@@ -408,7 +408,7 @@ async def test_a_member_whose_disk_was_full_behind_a_snapshot_catches_up(scene: 
         for number in range(12):
             await scene.call("POST", f"/fs/d{number}?op=mkdir", server=leader)
             await sleep(1.1)
-    with patch.object(RepeatedStore, "replace", replace_on_a_full_disk):
+    with patch.object(FollowerStore, "replace", replace_on_a_full_disk):
         behind.start()
         await sleep(20)
     found = (await scene.call("GET", "/cluster/namenodes", server=leader)).json()["namenodes"]

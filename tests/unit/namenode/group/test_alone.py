@@ -13,14 +13,13 @@ import pytest
 from dfslib.namenode.group import alone
 from dfslib.namenode.group.alone import go_on_alone
 from dfslib.namenode.group.directory import Directory
-from dfslib.namenode.log.encoding import encode_writes
 from dfslib.namenode.log.raft.core import HardState, Write
 from dfslib.namenode.log.raft.entries import Entry
 from dfslib.namenode.log.raft.log import LogFiles, begin
 from dfslib.namenode.log.raft.members import Peer
-from dfslib.namenode.metadata.engine import Txn, Writes
+from dfslib.namenode.metadata.engine import Txn
 from dfslib.namenode.namespace import records
-from dfslib.namenode.store.lmdb_engine import LmdbEngine
+from dfslib.namenode.store.lmdb_engine import Leader, LmdbEngine
 from dfslib.runtime.system import CHANCE, DISK, SYSTEM
 from dfslib.wire.namenodes import PeerBody
 
@@ -28,27 +27,41 @@ OWN, *OTHERS = (PeerBody(number, f"http://127.0.0.1:{number}/", f"{number:032x}"
 KEY = b"zz only in the log"
 
 
-def commit(folder: Path, change: Callable[[Txn], None], agree: Callable[[int, Writes], None] | None = None) -> None:
-    engine = LmdbEngine(folder, SYSTEM, agree=agree)
+def commit(folder: Path, change: Callable[[Txn], None], leader: Leader | None = None) -> None:
+    engine = LmdbEngine(folder, SYSTEM, leader=leader)
     asyncio.run(engine.transact(change))
     engine.close()
+
+
+class EntryList(list):
+    """A `CommitLog` that collects Raft entries."""
+
+    is_shared = is_replayed = True
+
+    def continues(self, record):
+        return True
+
+    def reserve(self, record, header):
+        return True
+
+    def append(self, record, written):
+        super().append(Entry(len(self) + 2, 1, record.head.number, record.data))
+
+    def trim(self, number):
+        pass
 
 
 def a_member(folder: Path) -> Directory:
     """Whose store lacks the last commit of its log."""
     directory = Directory.open(folder, CHANCE, DISK)
     commit(folder, lambda txn: records.begin_cluster(txn, "c" * 32, 1))
-    entries: list[Entry] = []
+    entries = EntryList()
     shutil.copytree(folder, folder.with_name("leader"))
-    commit(
-        folder.with_name("leader"),
-        lambda txn: txn.put(KEY, b""),
-        lambda number, writes: entries.append(Entry(2, 1, number, encode_writes(writes))),
-    )
+    commit(folder.with_name("leader"), lambda txn: txn.put(KEY, b""), Leader(entries))
     own = Peer(OWN.id, OWN.url, directory.id)
     begin(directory.log, directory.id, [own, *(Peer(one.id, one.url, one.folder) for one in OTHERS)], DISK)
     files = LogFiles(directory.log, directory.id, DISK)
-    files.take(Write(HardState(1), files.entries.base, False, entries, ()))
+    files.take(Write(HardState(1), files.entries.base, False, list(entries), ()))
     files.close()
     directory.lose(OTHERS)
     return directory

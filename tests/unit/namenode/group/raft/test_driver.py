@@ -11,8 +11,9 @@ import pytest
 from aiohttp import web
 
 from dfslib.errors import InvalidArgument
+from dfslib.namenode.log import segments
 from dfslib.namenode.log.port import Commit, Deposed
-from dfslib.namenode.log.raft import driver, log
+from dfslib.namenode.log.raft import driver
 from dfslib.namenode.log.raft.core import Stage
 from dfslib.namenode.log.raft.driver import RaftLog
 from dfslib.namenode.log.raft.entries import Entry
@@ -306,7 +307,7 @@ async def test_who_died_over_a_snapshot_starts_again(tmp_path: Path) -> None:
 async def test_a_store_that_was_lost_comes_back(tmp_path: Path) -> None:
     with pytest.MonkeyPatch.context() as patched:
         patched.setattr(driver, "KEPT_BYTES", 5000)
-        patched.setattr(log, "_FILE_BYTES", 5000)
+        patched.setattr(segments, "_SEGMENT_BYTES", 5000)
         async with group(tmp_path, 3) as members:
             leader = await leader_of(members)
             texts = [str(number) for number in range(200)]

@@ -9,7 +9,7 @@ import msgspec
 import pytest
 
 from dfslib.errors import InputOutput
-from dfslib.namenode.log.raft import log as log_module
+from dfslib.namenode.log import segments
 from dfslib.namenode.log.raft.core import HardState, Write
 from dfslib.namenode.log.raft.entries import Base, Entry
 from dfslib.namenode.log.raft.log import LogFiles, begin, is_begun
@@ -108,7 +108,7 @@ def test_a_write_that_was_broken_off_is_passed_over(folder: Path) -> None:
 
 def test_any_bit_that_has_flipped_is_set_right(folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Also in a last record that was acknowledged, and of which `synced` does not tell behind a power cut."""
-    monkeypatch.setattr(log_module, "_AHEAD_BYTES", 100)
+    monkeypatch.setattr(segments, "_AHEAD_BYTES", 100)
     files = LogFiles(folder, OWN, DISK)
     add(files, 2, 2)
     add(files, 3, 3, term=3)
@@ -181,7 +181,7 @@ def test_damage_is_noticed_until_all_is_there_again(folder: Path, place: bytes) 
 
 
 def test_files_that_are_not_needed_go(folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(log_module, "_FILE_BYTES", 2000)
+    monkeypatch.setattr(segments, "_SEGMENT_BYTES", 2000)
     files = LogFiles(folder, OWN, DISK)
     for index in range(2, 100):
         add(files, index, index)
@@ -197,7 +197,7 @@ def test_files_that_are_not_needed_go(folder: Path, monkeypatch: pytest.MonkeyPa
 
 
 def test_a_file_that_is_missing_is_damage(folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(log_module, "_FILE_BYTES", 2000)
+    monkeypatch.setattr(segments, "_SEGMENT_BYTES", 2000)
     files = LogFiles(folder, OWN, DISK)
     for index in range(2, 100):
         add(files, index, index)
@@ -209,7 +209,7 @@ def test_a_file_that_is_missing_is_damage(folder: Path, monkeypatch: pytest.Monk
 
 
 def test_entries_that_are_replaced_may_be_in_an_earlier_file(folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(log_module, "_FILE_BYTES", 2000)
+    monkeypatch.setattr(segments, "_SEGMENT_BYTES", 2000)
     files = LogFiles(folder, OWN, DISK)
     for index in range(2, 60):
         add(files, index, index)
@@ -239,7 +239,7 @@ def test_a_log_begins_anew_behind_a_snapshot(folder: Path) -> None:
 def test_without_its_first_record_a_log_is_empty_and_keeps_its_vote(
     folder: Path, monkeypatch: pytest.MonkeyPatch, file_bytes: int
 ) -> None:
-    monkeypatch.setattr(log_module, "_FILE_BYTES", file_bytes)
+    monkeypatch.setattr(segments, "_SEGMENT_BYTES", file_bytes)
     files = LogFiles(folder, OWN, DISK)
     add(files, 2, 3)
     add(files, 4, 4, term=3)
@@ -298,7 +298,7 @@ def test_a_log_without_its_first_and_its_last_record_is_refused(folder: Path) ->
 
 
 def test_a_last_file_that_was_durable_is_kept_as_damaged(folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(log_module, "_FILE_BYTES", 1)
+    monkeypatch.setattr(segments, "_SEGMENT_BYTES", 1)
     files = LogFiles(folder, OWN, DISK)
     add(files, 2, 2)
     files.close()
