@@ -17,7 +17,9 @@ from dfslib.namenode.namespace.create import NewInode, create, make_root
 from dfslib.namenode.namespace.records import BlockRecord, ClusterRecord
 from dfslib.namenode.namespace.unlink import unlink
 from dfslib.namenode.namespace.xattr import set_xattr
+from dfslib.namenode.recovery.stretches import describe
 from dfslib.namenode.store.checkpoint_format import read_commits
+from dfslib.namenode.store.committer import Schema
 from dfslib.namenode.store.environment import DATA
 from dfslib.namenode.store.lmdb_engine import LmdbEngine
 from dfslib.runtime.system import SYSTEM
@@ -63,8 +65,8 @@ def remove_file(txn: Txn, number: int) -> None:
 
 
 def open_store(folder: Path) -> LmdbEngine:
-    """As a namenode does: LMDB is given several commits together only in the current format."""
-    return LmdbEngine(folder, SYSTEM, may_lag=lambda txn: records.get_format(txn) == FORMAT_VERSION)
+    """Open it as a namenode does: LMDB may lag behind the log only in the current format."""
+    return LmdbEngine(folder, SYSTEM, schema=Schema(lambda txn: records.get_format(txn) == FORMAT_VERSION, describe))
 
 
 def make_store(folder: Path, files: int, cluster_id: str = CLUSTER, format: int = FORMAT_VERSION) -> None:
