@@ -28,7 +28,6 @@ from dfslib.namenode.access.credentials import Credentials
 from dfslib.namenode.access.limits import Limits
 from dfslib.namenode.access.policy import Policy
 from dfslib.namenode.cluster import Cluster, State
-from dfslib.namenode.files.delegated import recall_for_request
 from dfslib.namenode.group.app import NamenodeRoutes
 from dfslib.namenode.group.arrivals import came_within_lease
 from dfslib.namenode.group.by_database import ByDatabase
@@ -38,6 +37,7 @@ from dfslib.namenode.group.leading import Leadership, forget_other_leaders
 from dfslib.namenode.group.leaving import leave_group, require_no_database
 from dfslib.namenode.group.member import GroupMember
 from dfslib.namenode.http.app import make_app
+from dfslib.namenode.http.files.delegated import recall_for_request
 from dfslib.namenode.membership.trust import Trust
 from dfslib.namenode.operations.once import KEEP_S
 from dfslib.namenode.parts.blocks import Blocks

@@ -6,7 +6,7 @@ import ast
 from pathlib import Path
 
 NAMENODE = Path(__file__).resolve().parents[2] / "dfslib/namenode"
-ITS_OWN = {"files/uploads.py", "sessions/delegated.py", "sessions/delegations.py", "sessions/table.py"}
+ITS_OWN = {"content/uploads.py", "sessions/delegated.py", "sessions/delegations.py", "sessions/table.py"}
 """They expire uploads, reserve inode numbers, clear returned leases, and begin and end sessions. None of these is part
 of the tree."""
 
@@ -19,7 +19,9 @@ def transacting(path: Path) -> bool:
 
 def test_only_the_door_leads_to_a_transaction() -> None:
     faces = [
-        path for folder in ("files", "sessions", "page", "operations") for path in (NAMENODE / folder).glob("*.py")
+        path
+        for folder in ("http/files", "content", "sessions", "page", "operations")
+        for path in (NAMENODE / folder).rglob("*.py")
     ]
     found = {path.relative_to(NAMENODE).as_posix() for path in faces if transacting(path)}
     assert found == {"operations/service.py"} | ITS_OWN

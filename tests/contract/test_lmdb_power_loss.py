@@ -18,8 +18,8 @@ import pytest
 from dfslib.model import ROOT, BlockId, BlockRef, Extent, FileType, NodeId
 from dfslib.namenode.metadata.engine import KEY_MAX, Txn
 from dfslib.namenode.namespace import content, extents
-from dfslib.namenode.namespace.check import check
 from dfslib.namenode.namespace.create import NewInode, create, make_root
+from dfslib.namenode.namespace.fsck.check import check
 from dfslib.namenode.namespace.unlink import unlink
 from dfslib.namenode.store.lmdb_engine import LmdbEngine
 from dfslib.runtime.system import SYSTEM

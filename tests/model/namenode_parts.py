@@ -13,6 +13,7 @@ from crc32c import crc32c
 
 from dfslib.errors import NotFound, Unavailable
 from dfslib.model import BlockId, NodeId, format_block
+from dfslib.namenode.access.entries import Entries
 from dfslib.namenode.access.receipts import Receipts
 from dfslib.namenode.blocks import compaction as compaction_module
 from dfslib.namenode.blocks import tails
@@ -25,10 +26,9 @@ from dfslib.namenode.blocks.moving import Mover
 from dfslib.namenode.blocks.reconcile import Page, deletable, reconcile
 from dfslib.namenode.blocks.unsynced import Unsynced
 from dfslib.namenode.blocks.write import BlockWriter
-from dfslib.namenode.files.entries import Entries
-from dfslib.namenode.files.pack import Packer
-from dfslib.namenode.files.receive import Receiver
-from dfslib.namenode.files.storing import BodyStore
+from dfslib.namenode.content.pack import Packer
+from dfslib.namenode.content.receive import Receiver
+from dfslib.namenode.content.storing import BodyStore
 from dfslib.namenode.membership.orders import Orders
 from dfslib.namenode.membership.registry import Registry
 from dfslib.namenode.namespace import records

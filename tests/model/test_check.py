@@ -15,11 +15,11 @@ from dfslib.model import BLOCK_SIZE, ROOT, Attr, BlockId, BlockRef, Extent, File
 from dfslib.namenode.metadata.engine import CHECKSUMS, KEY_MAX, Txn
 from dfslib.namenode.metadata.lineage import OWN_KEYS
 from dfslib.namenode.namespace import content, extents, holders, keys, records
-from dfslib.namenode.namespace.check import check
 from dfslib.namenode.namespace.create import NewInode, create, make_directories, make_root
 from dfslib.namenode.namespace.deferred import add_deferred
+from dfslib.namenode.namespace.fsck.check import check
+from dfslib.namenode.namespace.fsck.problem import Problem
 from dfslib.namenode.namespace.link import link
-from dfslib.namenode.namespace.problem import Problem
 from dfslib.namenode.namespace.records import IndexRecord
 from dfslib.namenode.namespace.unlink import detach, reap, unlink
 from dfslib.namenode.namespace.xattr import set_xattr

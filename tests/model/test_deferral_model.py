@@ -22,9 +22,9 @@ from dfslib.namenode.blocks.deferral import Deferral
 from dfslib.namenode.blocks.moving import Mover
 from dfslib.namenode.metadata.engine import ReadTxn, Txn
 from dfslib.namenode.namespace import content, extents, holders, keys, records
-from dfslib.namenode.namespace.check import check
 from dfslib.namenode.namespace.create import NewInode, create, make_root
 from dfslib.namenode.namespace.deferred import add_deferred, find_deferred, scan_deferred
+from dfslib.namenode.namespace.fsck.check import check
 from dfslib.runtime.system import EXECUTOR
 from tests.fixtures.memory_engine import MemoryEngine
 from tests.interleaving import chance, memory_engine, run

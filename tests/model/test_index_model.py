@@ -18,9 +18,9 @@ from dfslib.namenode.blocks.in_flight import InFlight
 from dfslib.namenode.blocks.reconcile import Page, reconcile
 from dfslib.namenode.metadata.engine import MetadataEngine, ReadTxn, Txn, prefix_end
 from dfslib.namenode.namespace import content, extents, holders, keys, records
-from dfslib.namenode.namespace.check import check
 from dfslib.namenode.namespace.copies import lacking, wanted_copies
 from dfslib.namenode.namespace.create import NewInode, create, make_root
+from dfslib.namenode.namespace.fsck.check import check
 from dfslib.namenode.namespace.records import NodeRecord
 from dfslib.namenode.namespace.unlink import unlink
 from dfslib.namenode.namespace.xattr import set_xattr

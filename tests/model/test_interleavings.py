@@ -14,11 +14,11 @@ from crc32c import crc32c
 from dfslib.errors import NotEnoughDatanodes
 from dfslib.model import ROOT, BlockRef, Extent, FileType, InodeId, Origin
 from dfslib.namenode.blocks import deferral as deferral_module
-from dfslib.namenode.files.receive import ReceivedBody
+from dfslib.namenode.content.receive import ReceivedBody
 from dfslib.namenode.metadata.engine import ReadTxn
 from dfslib.namenode.namespace import content, records
-from dfslib.namenode.namespace.check import check
 from dfslib.namenode.namespace.deferred import find_deferred, scan_deferred
+from dfslib.namenode.namespace.fsck.check import check
 from dfslib.namenode.operations.attributes import Touch
 from dfslib.namenode.operations.contents import Copy, Put, Write
 from dfslib.namenode.operations.context import Context

@@ -32,9 +32,9 @@ from dfslib.model import (
 from dfslib.namenode.metadata.engine import ReadTxn, Txn
 from dfslib.namenode.namespace import content, extents, holders, keys, lookup, records
 from dfslib.namenode.namespace.attrs import AttrChange, set_attrs
-from dfslib.namenode.namespace.check import check
 from dfslib.namenode.namespace.copy import copy
 from dfslib.namenode.namespace.create import NewInode, create, make_directories, make_root
+from dfslib.namenode.namespace.fsck.check import check
 from dfslib.namenode.namespace.link import link
 from dfslib.namenode.namespace.records import IndexRecord
 from dfslib.namenode.namespace.rename import Name, exchange, rename

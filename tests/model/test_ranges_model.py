@@ -14,8 +14,8 @@ from dfslib.errors import DfsError, InvalidArgument
 from dfslib.model import BLOCK_SIZE, ROOT, BlockId, BlockRef, Extent, FileType, InodeId, NodeId
 from dfslib.namenode.metadata.engine import ReadTxn, Txn
 from dfslib.namenode.namespace import content, extents, records
-from dfslib.namenode.namespace.check import check
 from dfslib.namenode.namespace.create import NewInode, create, make_root
+from dfslib.namenode.namespace.fsck.check import check
 from tests.interleaving import memory_engine
 
 T = TypeVar("T")

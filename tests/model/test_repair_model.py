@@ -20,9 +20,9 @@ from dfslib.namenode.membership.orders import Orders
 from dfslib.namenode.membership.registry import NodeState, Registry
 from dfslib.namenode.metadata.engine import ReadTxn, Txn, prefix_end
 from dfslib.namenode.namespace import content, extents, holders, keys, records
-from dfslib.namenode.namespace.check import check
 from dfslib.namenode.namespace.copies import wanted_copies
 from dfslib.namenode.namespace.create import NewInode, create, make_root
+from dfslib.namenode.namespace.fsck.check import check
 from dfslib.namenode.namespace.xattr import set_xattr
 from dfslib.namenode.repair import scanner
 from dfslib.namenode.repair.planner import Drop

@@ -16,7 +16,7 @@ from dfslib.mount.filesystem import Handle, LockOwner
 from dfslib.mount.vfs import VFS
 from dfslib.namenode.blocks.deferral import Deferral
 from dfslib.namenode.blocks.write import BlockWriter
-from dfslib.namenode.files.pack import Packed, Packer
+from dfslib.namenode.content.pack import Packed, Packer
 from dfslib.namenode.operations.contents import Write
 from dfslib.namenode.operations.context import Context
 from dfslib.namenode.operations.operation import Operation

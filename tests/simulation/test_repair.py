@@ -18,7 +18,7 @@ import pytest
 from dfslib.datanode.registration import Registration
 from dfslib.model import ROOT
 from dfslib.mount.filesystem import LockOwner
-from dfslib.namenode.files import receive
+from dfslib.namenode.content import receive
 from dfslib.namenode.repair.scanner import Scanner
 from dfslib.transfer.block_file import BadBlock
 from dfslib.transfer.open_block import OpenBlock

@@ -17,10 +17,10 @@ from dfslib.namenode.health.census import Reach
 from dfslib.namenode.membership.registry import Registry
 from dfslib.namenode.metadata.engine import MetadataEngine, ReadTxn
 from dfslib.namenode.namespace import keys, records
-from dfslib.namenode.namespace.check import check
 from dfslib.namenode.namespace.copies import wanted_copies
 from dfslib.namenode.namespace.export_places import path_of
 from dfslib.namenode.namespace.exports import scan_exports
+from dfslib.namenode.namespace.fsck.check import check
 from dfslib.namenode.namespace.records import Totals
 from dfslib.namenode.recovery.guard import Guard
 from dfslib.namenode.recovery.keeper import Keeper

@@ -14,12 +14,12 @@ from dfslib.namenode.access.clients import Clients
 from dfslib.namenode.access.policy import Policy
 from dfslib.namenode.access.setup import SetupCode
 from dfslib.namenode.events.app import EventRoutes
-from dfslib.namenode.exports.app import ExporterRoutes
 from dfslib.namenode.exports.reach import probe_exporter
 from dfslib.namenode.group.app import NamenodeRoutes
 from dfslib.namenode.health.activity import EVERY_S as ACTIVITY_EVERY_S
 from dfslib.namenode.health.activity import Activity
 from dfslib.namenode.http.cluster import ClusterRoutes
+from dfslib.namenode.http.exporters import ExporterRoutes
 from dfslib.namenode.http.metrics import Metrics
 from dfslib.namenode.http.upgrade import UpgradeRoutes
 from dfslib.namenode.membership.acceptance import Acceptance

@@ -6,24 +6,24 @@ from typing import Final
 
 from dfslib.namenode.access.change_audit import ChangeAudit
 from dfslib.namenode.access.clients import Clients
+from dfslib.namenode.access.entries import Entries
 from dfslib.namenode.access.limits import Limits
 from dfslib.namenode.access.receipts import Receipts
 from dfslib.namenode.blocks.garbage import GarbageCollector
 from dfslib.namenode.blocks.reclaiming import ARRIVAL_S, ReclaimPolicy
 from dfslib.namenode.cluster import State
+from dfslib.namenode.content.fetching import Fetcher
+from dfslib.namenode.content.pack import Packer
+from dfslib.namenode.content.receive import Receiver
+from dfslib.namenode.content.redirect import Readers
+from dfslib.namenode.content.storing import BodyStore
+from dfslib.namenode.content.uploads import Uploads
 from dfslib.namenode.exports.client import ExportedFiles
 from dfslib.namenode.exports.relaying import RelayRoutes
-from dfslib.namenode.files.app import FileRoutes
-from dfslib.namenode.files.deferred import DeferredFiles
-from dfslib.namenode.files.entries import Entries
-from dfslib.namenode.files.fetching import Fetcher
-from dfslib.namenode.files.locations import LocationRoutes
-from dfslib.namenode.files.pack import Packer
-from dfslib.namenode.files.receive import Receiver
-from dfslib.namenode.files.redirect import Readers
-from dfslib.namenode.files.storing import BodyStore
-from dfslib.namenode.files.trees import TreeRoutes
-from dfslib.namenode.files.uploads import Uploads
+from dfslib.namenode.http.files.app import FileRoutes
+from dfslib.namenode.http.files.deferred import DeferredFiles
+from dfslib.namenode.http.files.locations import LocationRoutes
+from dfslib.namenode.http.files.trees import TreeRoutes
 from dfslib.namenode.http.traffic import Traffic
 from dfslib.namenode.operations.service import Service
 from dfslib.namenode.operations.steps import Steps

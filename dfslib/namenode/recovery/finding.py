@@ -13,7 +13,7 @@ from typing import Final
 from dfslib.errors import InputOutput
 from dfslib.model import BlockId, BlockRef, NodeId, format_block
 from dfslib.namenode.metadata.engine import MetadataEngine, Txn
-from dfslib.namenode.namespace.lost_found import FoundBlock, adopt
+from dfslib.namenode.namespace.fsck.lost_found import FoundBlock, adopt
 from dfslib.runtime.logs import event
 from dfslib.transfer.block_source import describe_block
 from dfslib.transfer.peer_session import PeerSession

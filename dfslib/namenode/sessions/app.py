@@ -27,7 +27,7 @@ from dfslib.namenode.access.limits import Limits
 from dfslib.namenode.cluster import Cluster
 from dfslib.namenode.metadata.engine import Undecided
 from dfslib.namenode.sessions.connection import Connection
-from dfslib.namenode.sessions.lock_waits import UNLOCK
+from dfslib.namenode.sessions.locking.waits import UNLOCK
 from dfslib.namenode.sessions.mounts import mounts_of
 from dfslib.namenode.sessions.requests import Requests
 from dfslib.namenode.sessions.session import LEAVE_S, Session

@@ -12,8 +12,8 @@ from typing import Final, TypeVar
 
 from dfslib.errors import AccessDenied, InputOutput, NoAttribute, NotFound
 from dfslib.model import Attr, BlockId, Entry, Extent, FileType, InodeId
+from dfslib.namenode.access.entries import Entries
 from dfslib.namenode.access.permissions import SEARCH, WRITE, may, may_read_open_file, require
-from dfslib.namenode.files.entries import Entries
 from dfslib.namenode.health.status import ClusterStatus
 from dfslib.namenode.metadata.engine import ReadTxn
 from dfslib.namenode.namespace import records

@@ -19,7 +19,7 @@ from dfslib.namenode.operations.places import ByNumber, Named
 from dfslib.namenode.operations.service import Service
 from dfslib.namenode.sessions.asking import Asking, Fence
 from dfslib.namenode.sessions.delegated import Delegated
-from dfslib.namenode.sessions.lock_waits import UNLOCK, WRITE
+from dfslib.namenode.sessions.locking.waits import UNLOCK, WRITE
 from dfslib.namenode.sessions.reading import Reading
 from dfslib.namenode.sessions.session import Session
 from dfslib.namenode.sessions.table import Sessions

@@ -27,8 +27,8 @@ from dfslib.namenode.sessions.connection import Connection
 from dfslib.namenode.sessions.delegations import Delegations, read_grants
 from dfslib.namenode.sessions.evictions import Evictions
 from dfslib.namenode.sessions.leaves import Leaves
-from dfslib.namenode.sessions.lock_generations import new_session_id
-from dfslib.namenode.sessions.lock_waits import LockWaits
+from dfslib.namenode.sessions.locking.generations import new_session_id
+from dfslib.namenode.sessions.locking.waits import LockWaits
 from dfslib.namenode.sessions.probes import Probes
 from dfslib.namenode.sessions.reserves import reserve
 from dfslib.namenode.sessions.session import HeardBy, Session

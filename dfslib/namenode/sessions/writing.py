@@ -12,7 +12,7 @@ from dfslib.namenode.access.clients import require_writing
 from dfslib.namenode.blocks.deferral import Deferral
 from dfslib.namenode.blocks.unsynced import Unsynced
 from dfslib.namenode.blocks.write import BlockWriter
-from dfslib.namenode.files.pack import Packer
+from dfslib.namenode.content.pack import Packer
 from dfslib.namenode.namespace.content import Range
 from dfslib.namenode.operations.contents import CopyRange, Deferred, NotDeferred
 from dfslib.namenode.operations.context import Context

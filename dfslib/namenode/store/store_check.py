@@ -24,8 +24,8 @@ from dfslib.model import ROOT
 from dfslib.namenode.metadata.engine import CHECKSUMS, KEY_MAX, ReadTxn, prefix_end
 from dfslib.namenode.metadata.lineage import LINEAGE, Digest, decode_lineage, runs_of
 from dfslib.namenode.namespace import keys, records
-from dfslib.namenode.namespace.check import check
-from dfslib.namenode.namespace.problem import Problem
+from dfslib.namenode.namespace.fsck.check import check
+from dfslib.namenode.namespace.fsck.problem import Problem
 from dfslib.namenode.store.checkpoint import write_snapshot
 from dfslib.namenode.store.checkpoint_format import Header
 from dfslib.namenode.store.environment import DATA

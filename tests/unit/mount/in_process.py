@@ -17,11 +17,11 @@ from aiohttp.test_utils import TestServer
 from dfslib.model import BlockId, InodeId
 from dfslib.mount.options import Options
 from dfslib.mount.vfs import VFS
+from dfslib.namenode.access.entries import Entries
 from dfslib.namenode.access.receipts import Receipts
 from dfslib.namenode.blocks.deferral import Admission
 from dfslib.namenode.blocks.write import BlockWriter
 from dfslib.namenode.cluster import Cluster
-from dfslib.namenode.files.entries import Entries
 from dfslib.namenode.health.status import ClusterStatus
 from dfslib.namenode.membership.registry import Registry
 from dfslib.namenode.namespace import content, records

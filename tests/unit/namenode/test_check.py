@@ -11,10 +11,10 @@ from msgspec.structs import replace
 from dfslib.model import BLOCK_SIZE, ROOT, Attr, BlockId, BlockRef, Extent, FileType, InodeId, NodeId
 from dfslib.namenode.metadata.engine import Txn
 from dfslib.namenode.namespace import content, extents, holders, keys, records
-from dfslib.namenode.namespace.check import check
 from dfslib.namenode.namespace.create import NewInode, create, make_directories, make_root
+from dfslib.namenode.namespace.fsck.check import check
+from dfslib.namenode.namespace.fsck.problem import Problem
 from dfslib.namenode.namespace.link import link
-from dfslib.namenode.namespace.problem import Problem
 from dfslib.namenode.namespace.unlink import detach
 from dfslib.namenode.namespace.xattr import set_xattr
 from tests.interleaving import memory_engine

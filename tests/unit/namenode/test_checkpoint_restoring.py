@@ -18,8 +18,8 @@ from dfslib.namenode.metadata.engine import CHECKSUMS, KEY_MAX, Follower, Journa
 from dfslib.namenode.metadata.history import History
 from dfslib.namenode.metadata.lineage import OWN_KEYS
 from dfslib.namenode.namespace import keys, records
-from dfslib.namenode.namespace.check import check
 from dfslib.namenode.namespace.create import NewInode, create, make_root
+from dfslib.namenode.namespace.fsck.check import check
 from dfslib.namenode.namespace.records import ClusterRecord
 from dfslib.namenode.recovery import batches, restoring
 from dfslib.namenode.recovery import recovery as recovery_module

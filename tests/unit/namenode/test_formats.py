@@ -16,8 +16,8 @@ from dfslib.namenode.cluster import State
 from dfslib.namenode.membership.registry import Registry
 from dfslib.namenode.metadata.engine import CHECKSUMS, Txn
 from dfslib.namenode.namespace import keys, records
-from dfslib.namenode.namespace.check import check
 from dfslib.namenode.namespace.create import make_root
+from dfslib.namenode.namespace.fsck.check import check
 from dfslib.namenode.namespace.records import ClusterRecord
 from dfslib.namenode.recovery import keeper
 from dfslib.namenode.recovery.backup import examine

@@ -12,8 +12,8 @@ from dfslib.model import ROOT, BlockId, BlockRef, Extent, FileType, InodeId, Nod
 from dfslib.namenode.metadata.engine import Txn
 from dfslib.namenode.namespace import content, extents, records
 from dfslib.namenode.namespace.attrs import AttrChange, kill_privileges, note_access, set_attrs
-from dfslib.namenode.namespace.check import check
 from dfslib.namenode.namespace.create import NewInode, create, make_directories, make_root
+from dfslib.namenode.namespace.fsck.check import check
 from dfslib.namenode.namespace.link import link
 from dfslib.namenode.namespace.rename import Name, exchange, rename
 from dfslib.namenode.namespace.unlink import detach, reap, unlink

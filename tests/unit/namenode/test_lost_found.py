@@ -11,10 +11,10 @@ from hypothesis import strategies as st
 from dfslib.model import BlockId, BlockRef, Extent, InodeId, NodeId, Origin
 from dfslib.namenode.metadata.engine import Txn
 from dfslib.namenode.namespace import content, records
-from dfslib.namenode.namespace.check import check
 from dfslib.namenode.namespace.create import make_root
+from dfslib.namenode.namespace.fsck.check import check
+from dfslib.namenode.namespace.fsck.lost_found import LOST_FOUND, FoundBlock, adopt
 from dfslib.namenode.namespace.lookup import TreePath, find
-from dfslib.namenode.namespace.lost_found import LOST_FOUND, FoundBlock, adopt
 from dfslib.namenode.namespace.xattr import set_xattr
 from tests.interleaving import memory_engine
 

@@ -13,8 +13,8 @@ from dfslib.errors import NotFound, Stale
 from dfslib.model import BLOCK_SIZE, ROOT, BlockId, BlockRef, Extent, FileType, InodeId, NodeId
 from dfslib.namenode.metadata.engine import Txn
 from dfslib.namenode.namespace import content, extents, keys, records
-from dfslib.namenode.namespace.check import check
 from dfslib.namenode.namespace.create import NewInode, create, make_root
+from dfslib.namenode.namespace.fsck.check import check
 from dfslib.namenode.namespace.link import link
 from dfslib.namenode.namespace.lookup import TreePath
 from dfslib.namenode.namespace.rename import Name, exchange, rename

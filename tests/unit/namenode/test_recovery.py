@@ -18,8 +18,8 @@ from dfslib.model import ROOT, FileType, NodeId
 from dfslib.namenode.metadata.engine import CHECKSUMS, KEY_MAX, UNCOUNTED, ReadTxn, Txn
 from dfslib.namenode.metadata.lineage import OWN_KEYS, scan_digest
 from dfslib.namenode.namespace import keys, records
-from dfslib.namenode.namespace.check import check
 from dfslib.namenode.namespace.create import NewInode, create, make_root
+from dfslib.namenode.namespace.fsck.check import check
 from dfslib.namenode.namespace.records import ClusterRecord
 from dfslib.namenode.recovery import batches
 from dfslib.namenode.recovery.branches import Branch

@@ -8,7 +8,7 @@ from contextlib import closing
 from pathlib import Path
 
 from dfslib.model import ROOT, Attr, BlockId, Extent, FileType
-from dfslib.namenode.files.redirect import choose_source
+from dfslib.namenode.content.redirect import choose_source
 from dfslib.namenode.membership.registry import Datanode
 from dfslib.namenode.metadata.engine import Txn
 from dfslib.namenode.namespace import holders, keys, records

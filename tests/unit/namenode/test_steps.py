@@ -10,7 +10,7 @@ from unittest.mock import patch
 import pytest
 
 from dfslib.model import ROOT, BlockId, BlockRef, Extent, FileType, InodeId, NodeId
-from dfslib.namenode.files.entries import Entries
+from dfslib.namenode.access.entries import Entries
 from dfslib.namenode.health.status import ClusterStatus
 from dfslib.namenode.metadata.engine import ReadTxn, Txn
 from dfslib.namenode.namespace import content, extents, records

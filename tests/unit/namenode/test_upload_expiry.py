@@ -5,9 +5,9 @@ from __future__ import annotations
 import asyncio
 from random import Random
 
-from dfslib.namenode.files.uploads import IDLE_S, Uploads
+from dfslib.namenode.content.uploads import IDLE_S, Uploads
 from dfslib.namenode.namespace import records
-from dfslib.namenode.namespace.check import check
+from dfslib.namenode.namespace.fsck.check import check
 from dfslib.namenode.namespace.uploads import begin_upload
 from tests.model.namenode_parts import Parts
 

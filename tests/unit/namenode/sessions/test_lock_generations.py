@@ -13,11 +13,11 @@ from hypothesis import strategies as st
 
 from dfslib.errors import LockLost, WouldBlock
 from dfslib.model import InodeId
-from dfslib.namenode.sessions.ended_locks import EndedLocks
-from dfslib.namenode.sessions.lock_generations import LockGenerations, new_session_id
-from dfslib.namenode.sessions.lock_ranges import Held, Owner
-from dfslib.namenode.sessions.lock_waits import LockWaits
-from dfslib.namenode.sessions.locks import LockDomain
+from dfslib.namenode.sessions.locking.ended import EndedLocks
+from dfslib.namenode.sessions.locking.generations import LockGenerations, new_session_id
+from dfslib.namenode.sessions.locking.ranges import Held, Owner
+from dfslib.namenode.sessions.locking.table import LockDomain
+from dfslib.namenode.sessions.locking.waits import LockWaits
 from dfslib.runtime.system import CHANCE
 from dfslib.wire.session import SetLock
 
@@ -93,7 +93,7 @@ def test_an_ended_lock_may_be_claimed_as_long_as_nobody_had_anything_against_it(
 
 
 def test_no_more_ended_locks_are_kept_than_are_good_for_the_memory(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("dfslib.namenode.sessions.ended_locks._MOST", 10)
+    monkeypatch.setattr("dfslib.namenode.sessions.locking.ended._MOST", 10)
     ended = EndedLocks()
     for generation in range(1, 31):
         ended.add(generation, LockDomain(InodeId(generation), flock=False), lock("old"))

@@ -9,9 +9,9 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from dfslib.model import InodeId
-from dfslib.namenode.sessions import lock_ranges
-from dfslib.namenode.sessions.lock_ranges import Held, Owner
-from dfslib.namenode.sessions.locks import LockDomain, LockTable, would_deadlock
+from dfslib.namenode.sessions.locking import ranges as lock_ranges
+from dfslib.namenode.sessions.locking.ranges import Held, Owner
+from dfslib.namenode.sessions.locking.table import LockDomain, LockTable, would_deadlock
 
 BYTES = 12
 PLACE = LockDomain(InodeId(5), flock=False)

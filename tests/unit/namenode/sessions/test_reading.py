@@ -8,7 +8,7 @@ from typing import cast
 from unittest.mock import Mock, patch
 
 from dfslib.model import REPLICATION_MAX, ROOT, BlockId, BlockRef, Extent, FileType, NodeId
-from dfslib.namenode.files.entries import Entries
+from dfslib.namenode.access.entries import Entries
 from dfslib.namenode.health.status import ClusterStatus
 from dfslib.namenode.metadata.engine import Txn
 from dfslib.namenode.namespace import content, extents, records

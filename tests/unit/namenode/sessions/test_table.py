@@ -16,13 +16,13 @@ from msgspec.structs import replace
 
 from dfslib.errors import LockLost, NoSpace, Stale, Unavailable, WouldBlock
 from dfslib.model import ROOT, BlockId, FileType, InodeId
+from dfslib.namenode.access.entries import Entries
 from dfslib.namenode.access.receipts import Receipts
 from dfslib.namenode.blocks.deferral import Deferral
 from dfslib.namenode.blocks.discarding import BlockDiscarder
 from dfslib.namenode.blocks.in_flight import InFlight
 from dfslib.namenode.blocks.write import BlockWriter
 from dfslib.namenode.cluster import Cluster
-from dfslib.namenode.files.entries import Entries
 from dfslib.namenode.membership.orders import Orders
 from dfslib.namenode.membership.registry import Registry
 from dfslib.namenode.metadata.engine import T, Txn, prefix_end

@@ -11,10 +11,10 @@ from typing import Final
 from dfslib.errors import Deadlock, InvalidArgument, LockLost, TooManyLocks, WouldBlock
 from dfslib.model import InodeId
 from dfslib.namenode.access.receipts import LockGrant
-from dfslib.namenode.sessions.ended_locks import EndedLocks
-from dfslib.namenode.sessions.lock_generations import LockGenerations
-from dfslib.namenode.sessions.lock_ranges import Held, Owner
-from dfslib.namenode.sessions.locks import LockDomain, LockTable, would_deadlock
+from dfslib.namenode.sessions.locking.ended import EndedLocks
+from dfslib.namenode.sessions.locking.generations import LockGenerations
+from dfslib.namenode.sessions.locking.ranges import Held, Owner
+from dfslib.namenode.sessions.locking.table import LockDomain, LockTable, would_deadlock
 from dfslib.wire.session import LOCK_END, GetLock, LockAnswer, SetLock
 
 _READ: Final = 0

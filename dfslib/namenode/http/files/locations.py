@@ -15,12 +15,12 @@ from aiohttp import web
 from dfslib.errors import InvalidArgument, IsADirectory, NotEnoughDatanodes, NotFound, Stale, Unavailable
 from dfslib.model import FILE_SIZE_MAX, Attr, BlockId, Entry, Extent, FileType, InodeId, parse_block
 from dfslib.namenode.access.bounds import require_within
+from dfslib.namenode.access.entries import Entries
 from dfslib.namenode.access.permissions import READ, require
 from dfslib.namenode.access.views import ReadView
 from dfslib.namenode.blocks.deferral import Deferral
-from dfslib.namenode.files.delegated import recall_paths
-from dfslib.namenode.files.entries import Entries
 from dfslib.namenode.health.status import ClusterStatus
+from dfslib.namenode.http.files.delegated import recall_paths
 from dfslib.namenode.membership.registry import Registry
 from dfslib.namenode.membership.signed_requests import SignedRequest, signed_handler
 from dfslib.namenode.membership.trust import Trust

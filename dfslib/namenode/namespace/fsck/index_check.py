@@ -8,7 +8,7 @@ from dfslib.model import REPLICATION_ALL, InodeId
 from dfslib.namenode.metadata.engine import ReadTxn, prefix_end
 from dfslib.namenode.namespace import keys, records
 from dfslib.namenode.namespace.copies import lacking, wanted_copies
-from dfslib.namenode.namespace.problem import Problem
+from dfslib.namenode.namespace.fsck.problem import Problem
 from dfslib.namenode.namespace.records import IndexRecord
 
 

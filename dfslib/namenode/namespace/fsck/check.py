@@ -15,9 +15,9 @@ from dfslib.namenode.metadata.engine import CHECKSUMS, ReadTxn, prefix_end
 from dfslib.namenode.namespace import extents, keys, records
 from dfslib.namenode.namespace.deferred import find_deferred, scan_deferred
 from dfslib.namenode.namespace.exports import scan_exports
+from dfslib.namenode.namespace.fsck.index_check import check_indexes
+from dfslib.namenode.namespace.fsck.problem import Problem
 from dfslib.namenode.namespace.holders import find_index
-from dfslib.namenode.namespace.index_check import check_indexes
-from dfslib.namenode.namespace.problem import Problem
 from dfslib.namenode.namespace.records import BlockRecord, Totals
 from dfslib.version import FORMAT_VERSION
 

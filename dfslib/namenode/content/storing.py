@@ -15,7 +15,7 @@ from dfslib.errors import DfsError, NotEnoughDatanodes
 from dfslib.model import Extent, NodeId, Origin
 from dfslib.namenode.blocks.deferral import DEFERRED_MAX, TOTAL_MAX, Deferral
 from dfslib.namenode.blocks.write import BlockWriter
-from dfslib.namenode.files.receive import ReceivedBody, Receiver, chain
+from dfslib.namenode.content.receive import ReceivedBody, Receiver, chain
 from dfslib.namenode.operations.contents import Deferred, NotDeferred
 from dfslib.namenode.operations.context import Context
 from dfslib.namenode.operations.operation import Done, Operation

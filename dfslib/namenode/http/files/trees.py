@@ -17,8 +17,8 @@ from dfslib.namenode.access.admission import payer_of, principal_of
 from dfslib.namenode.access.limits import Limits
 from dfslib.namenode.access.permissions import READ, require
 from dfslib.namenode.blocks.write import BlockWriter
-from dfslib.namenode.files.pack import Packer
-from dfslib.namenode.files.parsing import split_url, to_of
+from dfslib.namenode.content.pack import Packer
+from dfslib.namenode.http.files.parsing import split_url, to_of
 from dfslib.namenode.operations.context import Context
 from dfslib.namenode.operations.fingerprints import IdentifiedRequest, digest_head
 from dfslib.namenode.operations.once import check_request_id

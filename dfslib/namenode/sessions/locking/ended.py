@@ -8,8 +8,8 @@ from __future__ import annotations
 
 from typing import Final
 
-from dfslib.namenode.sessions.lock_ranges import Held
-from dfslib.namenode.sessions.locks import LockDomain
+from dfslib.namenode.sessions.locking.ranges import Held
+from dfslib.namenode.sessions.locking.table import LockDomain
 
 _MOST: Final = 1 << 16
 """Locks that are kept; the oldest ones are forgotten first, and count as lost then."""

@@ -6,8 +6,8 @@ from collections.abc import Sequence
 
 from dfslib.model import Attr, FileType, InodeId, Origin, format_etag
 from dfslib.namenode.blocks.write import BlockWriter
+from dfslib.namenode.content.receive import Receiver
 from dfslib.namenode.exports.client import ExportedFiles, ExportPath
-from dfslib.namenode.files.receive import Receiver
 from dfslib.namenode.namespace.attrs import AttrChange
 from dfslib.namenode.operations.contents import Put, not_a_file
 from dfslib.namenode.operations.context import Context

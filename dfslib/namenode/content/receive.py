@@ -12,7 +12,7 @@ from typing import Final
 from dfslib.errors import FileTooLarge
 from dfslib.model import BLOCK_SIZE, FILE_SIZE_MAX, BlockRef, Extent, NodeId, Origin
 from dfslib.namenode.blocks.write import BlockWriter, OutgoingBlock
-from dfslib.namenode.files.pack import SMALL_BYTES, Packer
+from dfslib.namenode.content.pack import SMALL_BYTES, Packer
 from dfslib.namenode.operations.contents import Deferred
 
 _FINISHING: Final = 2

@@ -11,17 +11,17 @@ from aiohttp import web
 from dfslib.errors import Exported, InvalidArgument, IsADirectory, NotADirectory, NotFound
 from dfslib.model import FILE_SIZE_MAX, Attr, FileType, InodeId, Origin
 from dfslib.namenode.access.admission import payer_of, principal_of
+from dfslib.namenode.access.conditions import holding, selected
 from dfslib.namenode.access.limits import Limits
 from dfslib.namenode.blocks.write import BlockWriter
+from dfslib.namenode.content.fetching import Fetcher
+from dfslib.namenode.content.receive import ReceivedBody
+from dfslib.namenode.content.storing import BodyStore
+from dfslib.namenode.content.uploads import IDLE_S, Uploads, digest_of, format_id, parse_id
 from dfslib.namenode.exports.client import ExportedFiles
-from dfslib.namenode.files.conditions import holding, selected
-from dfslib.namenode.files.exported import BODY_TAKEN, ExportedChanges
-from dfslib.namenode.files.fetching import Fetcher
-from dfslib.namenode.files.lookup import PathLookup
-from dfslib.namenode.files.parsing import answer_change, change_of, split_url, to_of
-from dfslib.namenode.files.receive import ReceivedBody
-from dfslib.namenode.files.storing import BodyStore
-from dfslib.namenode.files.uploads import IDLE_S, Uploads, digest_of, format_id, parse_id
+from dfslib.namenode.http.files.exported import BODY_TAKEN, ExportedChanges
+from dfslib.namenode.http.files.lookup import PathLookup
+from dfslib.namenode.http.files.parsing import answer_change, change_of, split_url, to_of
 from dfslib.namenode.namespace.attrs import AttrChange
 from dfslib.namenode.namespace.create import NewInode
 from dfslib.namenode.namespace.immutable import require_mutable

@@ -12,9 +12,9 @@ from crc32c import crc32c
 from dfslib.errors import Exists, Exported, InvalidArgument, IsADirectory, NotADirectory, NotFound, Unavailable
 from dfslib.model import FILE_SIZE_MAX, FileType, InodeId
 from dfslib.namenode.access.admission import payer_of, principal_of
+from dfslib.namenode.access.conditions import selected
 from dfslib.namenode.exports.client import ExportedFiles, ExportPath
-from dfslib.namenode.files.conditions import selected
-from dfslib.namenode.files.parsing import answer_change, change_of, split_url, to_of
+from dfslib.namenode.http.files.parsing import answer_change, change_of, split_url, to_of
 from dfslib.namenode.operations.context import Context
 from dfslib.namenode.operations.fingerprints import digest_head
 from dfslib.namenode.operations.once import check_request_id

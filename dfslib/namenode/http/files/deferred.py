@@ -15,8 +15,8 @@ from aiohttp import web
 
 from dfslib.errors import Stale
 from dfslib.model import Attr, FileType, InodeId
+from dfslib.namenode.access.conditions import selected
 from dfslib.namenode.blocks.deferral import DEFERRED_MAX, Deferral
-from dfslib.namenode.files.conditions import selected
 from dfslib.namenode.metadata.engine import MetadataEngine, ReadTxn
 from dfslib.namenode.namespace import content
 from dfslib.namenode.namespace.deferred import find_deferred

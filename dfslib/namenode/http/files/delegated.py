@@ -12,7 +12,7 @@ from aiohttp import web
 
 from dfslib.errors import DfsError
 from dfslib.model import ROOT, InodeId
-from dfslib.namenode.files.parsing import split_url
+from dfslib.namenode.http.files.parsing import split_url
 from dfslib.namenode.metadata.engine import MetadataEngine, ReadTxn
 from dfslib.namenode.namespace import keys, records
 from dfslib.namenode.namespace.lookup import TreePath, resolve

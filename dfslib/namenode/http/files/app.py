@@ -13,21 +13,21 @@ from aiohttp import web
 from dfslib.errors import InvalidArgument, NotADirectory, NotEnoughDatanodes
 from dfslib.model import Attr, Entry, FileType, format_etag
 from dfslib.namenode.access.admission import payer_of, principal_of
+from dfslib.namenode.access.conditions import selected
+from dfslib.namenode.access.entries import Entries
 from dfslib.namenode.access.limits import Limits
 from dfslib.namenode.access.permissions import READ, require
 from dfslib.namenode.blocks.write import BlockWriter
+from dfslib.namenode.content.fetching import Fetcher
+from dfslib.namenode.content.redirect import Popularity, Readers, choose_source
+from dfslib.namenode.content.storing import BodyStore
+from dfslib.namenode.content.uploads import Uploads
 from dfslib.namenode.exports.client import ExportedFiles, ExportPath
-from dfslib.namenode.files.changes import ChangeRoutes
-from dfslib.namenode.files.conditions import selected
-from dfslib.namenode.files.deferred import DeferredFiles
-from dfslib.namenode.files.entries import Entries
-from dfslib.namenode.files.fetching import Fetcher
-from dfslib.namenode.files.listing import answer_entries, answer_page
-from dfslib.namenode.files.lookup import PathLookup
-from dfslib.namenode.files.parsing import split_url
-from dfslib.namenode.files.redirect import Popularity, Readers, choose_source
-from dfslib.namenode.files.storing import BodyStore
-from dfslib.namenode.files.uploads import Uploads
+from dfslib.namenode.http.files.changes import ChangeRoutes
+from dfslib.namenode.http.files.deferred import DeferredFiles
+from dfslib.namenode.http.files.listing import answer_entries, answer_page
+from dfslib.namenode.http.files.lookup import PathLookup
+from dfslib.namenode.http.files.parsing import split_url
 from dfslib.namenode.http.traffic import SENT_BYTES
 from dfslib.namenode.membership.registry import Registry
 from dfslib.namenode.membership.trust import Trust

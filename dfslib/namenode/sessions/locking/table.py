@@ -11,7 +11,7 @@ from heapq import merge
 from typing import Final, NamedTuple
 
 from dfslib.model import InodeId
-from dfslib.namenode.sessions.lock_ranges import Held, LockRanges, Owner
+from dfslib.namenode.sessions.locking.ranges import Held, LockRanges, Owner
 
 _DEADLOCK_STEPS: Final = 10_000
 """Owners looked at in search of a circle; who would need more waits, as on Linux after 10 (fs/locks.c)."""

@@ -1,0 +1,1 @@
+"""Checks the tree's invariants, and recovers unknown blocks into /lost+found."""

@@ -1,0 +1,1 @@
+"""File locks: the lock table, waiting requests, and the generations that fence former holders."""
