@@ -29,7 +29,7 @@ class Member(Protocol):
 
 
 class Peers(Protocol):
-    """A group of three members."""
+    """A three-member consensus group under benchmark: DFS namenodes, or a system to compare them with."""
 
     name: str
 

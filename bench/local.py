@@ -88,7 +88,7 @@ class Bench:
         return timed(lambda: read(self.plain))
 
     def measure(self, read: Callable[[Path], None]) -> tuple[float, ...]:
-        """Return the figures that `print_reads` expects."""
+        """Return the seconds of both read paths and of the local file, then the CPU seconds of both paths."""
         http, http_cpu = self.through_mount(read, "off")
         disk, disk_cpu = self.through_mount(read, "")
         return http, disk, self.from_local_file(read), http_cpu, disk_cpu

@@ -161,7 +161,7 @@ def _log_url(value: str) -> str:
         raise ValueError("must be a URL such as redis://host:6379/0 or postgresql://user@host/name")
     if not _is_unambiguous(value):
         raise ValueError(
-            "has a wrong password, host or port; in a password write %2F for /, %3F for ?, %23 for #, %5B for [, "
+            "has a malformed password, host or port; in a password write %2F for /, %3F for ?, %23 for #, %5B for [, "
             "%5D for ], %25 for %, %20 for a space; write %40 for each @ but the one before the host"
         )
     return value

@@ -53,7 +53,7 @@ def table(balance: Balance) -> list[str]:
 
 
 def summary(balance: Balance) -> str:
-    """Return the state in one line."""
+    """Describe the state of rebalancing in one line."""
     if balance.state == "balanced":
         return "balanced: all disks are within 10 points of each other" if balance.disks else "no datanode is alive"
     if balance.state == "limited":

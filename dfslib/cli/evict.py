@@ -23,7 +23,7 @@ COMMAND = Command(
   dfs evict node7:/mnt/dfs
 
 Use this when clients are waiting for a mount whose host is down; otherwise they wait for DFS_SESSION_GRACE. The mount
-loses its locks and delegated directories. If it reconnects, it replays its unflushed changes and stores conflicting
+loses its locks and directory leases. If it reconnects, it replays its unflushed changes and stores conflicting
 ones under /lost+found/MOUNT/. If several mounts share the name, the disconnected ones are evicted, or else all.""",
     configure=_configure,
     run=_run,

@@ -22,7 +22,7 @@ def on_one_line(text: str) -> str:
 
 
 def quote(name: str) -> str:
-    """`name`, in quotes where a shell or a terminal would need them: 'a b', 'a'$'\\n''b', "it's"."""
+    """Quote a file name if a shell or a terminal needs that: 'a b', 'a'$'\\n''b', "it's"."""
     plain = all(c in _PLAIN or (ord(c) > 127 and c.isprintable()) for c in name)
     if plain and name not in ("", "{", "}") and name[0] not in "~#":
         return name

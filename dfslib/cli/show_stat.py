@@ -35,7 +35,7 @@ def _lines(invocation: Invocation, path: str, info: FileInfo) -> list[str]:
         f" Inode: {info.ino:<15} Links: {info.nlink:<19} Version: {info.version}",
         f"Access: ({info.mode:04o}/{mode_text(info)})  Uid: ({info.uid:5}/{user_name(info.uid):>8})"
         f"   Gid: ({info.gid:5}/{group_name(info.gid):>8})",
-        f"Copies: {info.replication:<15}" + (f" ETag: {info.etag}" if info.etag else ""),
+        f"Replicas: {info.replication:<13}" + (f" ETag: {info.etag}" if info.etag else ""),
     ]
     times = (("Access", info.atime_ns), ("Modify", info.mtime_ns), ("Change", info.ctime_ns))
     return [line.rstrip() for line in lines] + [f"{name}: {_time(value)}" for name, value in times]

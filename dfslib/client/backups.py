@@ -42,7 +42,7 @@ _PIECE_BYTES: Final = 1 << 20
 
 
 def save(transport: Transport, target: LocalFile, progress: Progress | None, *, force: bool) -> BackupInfo:
-    """Download a new backup to `target`; see `Administration.backup`."""
+    """Download a new metadata backup to `target`. Implements `Administration.backup`."""
     if not isinstance(target, (str, os.PathLike)):
         return _save_to_stream(transport, target, progress)
     name = os.fspath(target)

@@ -20,8 +20,11 @@ class DiskBalance(Result, frozen=True):
 
 
 class Balance(Result, frozen=True):
-    """`state` is `balanced`, `moving`, `waiting`, `limited` or `off`; `reason` explains the last three. `moved` and
-    `moved_blocks` count since the namenode became the leader. `rate` is the current limit in bytes per second."""
+    """The progress of disk rebalancing.
+
+    `state` is `balanced`, `moving`, `waiting`, `limited` or `off`; `reason` explains the last three. `moved` and
+    `moved_blocks` count since the namenode became the leader. `rate` is the current limit in bytes per second.
+    """
 
     state: str
     reason: str
@@ -33,7 +36,7 @@ class Balance(Result, frozen=True):
 
 
 def balance(transport: Transport) -> Balance:
-    """See `Administration.balance`."""
+    """Fetch the plan and the progress of disk rebalancing."""
     body = transport.decode(
         transport.send(HttpRequest("GET", routes.CLUSTER_BALANCE, server_message=True)), BalanceBody
     )

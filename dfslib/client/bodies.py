@@ -35,7 +35,7 @@ class SourceFailed(Exception):
 
 
 class Payload(Protocol):
-    """The interface of a request body; see `Body`."""
+    """A request body: an iterable of chunks, which may be rewound for a retry."""
 
     @property
     def size(self) -> int | None: ...
@@ -109,7 +109,10 @@ class Body:
         return self.size - sum(end - start for start, end in self._ranges)
 
     def fits(self, limit: int) -> bool:
-        """Whether it has no holes and at most `limit` bytes (below KEPT_BYTES). A pipe is read ahead to find out."""
+        """Whether the body has no holes and at most `limit` bytes. A pipe is read ahead to find out.
+
+        `limit` must be below KEPT_BYTES.
+        """
         while self.size is None and self._kept is not None and len(self._kept) <= limit:
             try:
                 piece = b"" if self._has_ended else self._read(PIECE_BYTES)

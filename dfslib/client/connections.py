@@ -33,9 +33,10 @@ _IS_ALIVE: Final[ContextVar[Callable[[], bool] | None]] = ContextVar("is_alive",
 
 @contextmanager
 def guarded(pool: Any, is_alive: Callable[[], bool] | None) -> Iterator[None]:
-    """Guard the request that is sent inside, through `pool` of urllib3 (None: the adapter has no such pool).
+    """Make requests inside the block detect a hung server and truncated response headers.
 
-    `is_alive` checks the health of a silent server until the response's headers are there; None: wait in any case.
+    `pool` is urllib3's connection pool, or None if the adapter has none. `is_alive` is a health check that runs while a
+    silent server has not yet sent its headers; with None, the request waits for the full timeout.
     """
     if pool is not None:
         pool.ConnectionCls = _with_guards(pool.ConnectionCls)

@@ -34,7 +34,7 @@ class Downloader:
         self._lock = threading.Condition()
 
     def discard_parts(self) -> None:
-        """Remove unfinished files after an interruption. The tally must be stopped."""
+        """Delete the temporary files of unfinished downloads. Call this after the transfers were stopped."""
         with self._lock:
             self._lock.wait_for(lambda: not self._opening)
             left = list(self._parts)
@@ -72,7 +72,7 @@ class Downloader:
                 self._tally.add(len(piece), local)
 
     def _open_part(self, local: str, info: FileInfo) -> PartFile:
-        """Open a part so that `discard_parts` finds it, however slow the disk is."""
+        """Open and register a download's temporary file, so that `discard_parts` finds it even if opening is slow."""
         with self._lock:
             self._tally.check()
             self._opening += 1

@@ -16,18 +16,18 @@ _LIST: Final = HttpRequest("GET", routes.CLUSTER_NAMENODES, server_message=True)
 
 
 def namenodes(transport: Transport) -> list[NamenodeInfo]:
-    """See `Administration.namenodes`."""
+    """Fetch the group's namenodes with their roles and log positions."""
     return _listed(transport, transport.send(_LIST))
 
 
 def add(transport: Transport, number: int, url: str) -> list[NamenodeInfo]:
-    """See `Administration.add_namenode`."""
+    """Add a running, empty namenode to the group."""
     _change(transport, routes.CLUSTER_NAMENODES_ADD, f"{number}@{url}")
     return namenodes(transport)
 
 
 def remove(transport: Transport, number: int) -> list[NamenodeInfo]:
-    """See `Administration.remove_namenode`."""
+    """Remove a namenode from the group, and return the remaining ones."""
     has_one_address = len(transport.urls) == 1
     before = namenodes(transport) if has_one_address else []
     _change(transport, routes.CLUSTER_NAMENODES_REMOVE, str(number), frozenset({"ENOENT"}))
@@ -40,7 +40,7 @@ def remove(transport: Transport, number: int) -> list[NamenodeInfo]:
 
 
 def transfer(transport: Transport, number: int) -> list[NamenodeInfo]:
-    """See `Administration.transfer_leadership`."""
+    """Make namenode `number` the group's leader."""
     _change(transport, routes.CLUSTER_NAMENODES_TRANSFER, str(number))
     answer = transport.send(_LIST)
     # The namenode that forwarded this request may be the old leader, which is restarting. Wait for it, because the next

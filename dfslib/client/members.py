@@ -31,18 +31,18 @@ class MemberInfo(Result, frozen=True):
 
 
 def members(transport: Transport) -> list[MemberInfo]:
-    """See `Administration.datanodes`."""
+    """Fetch all datanodes, including waiting and revoked ones."""
     return _ask(transport, HttpRequest("GET", routes.CLUSTER_NODES, server_message=True))
 
 
 def approve(transport: Transport, node: str) -> list[MemberInfo]:
-    """See `Administration.approve`."""
+    """Let a waiting datanode join the cluster."""
     target = f"{routes.CLUSTER_APPROVE}?{query(node=node)}"
     return _ask(transport, HttpRequest("POST", target, filename=node, server_message=True))
 
 
 def revoke(transport: Transport, node: str, *, force: bool) -> list[MemberInfo]:
-    """See `Administration.revoke`."""
+    """Ban a datanode from the cluster. `force` allows that even if it holds a block's last replica."""
     target = f"{routes.CLUSTER_REVOKE}?{query(node=node, force=force)}"
     return _ask(transport, HttpRequest("POST", target, filename=node, server_message=True))
 

@@ -38,7 +38,7 @@ class MountInfo(Result, frozen=True):
 
 
 def mounts(transport: Transport) -> list[MountInfo]:
-    """See `Administration.mounts`."""
+    """Fetch the mounts that are connected or may reconnect."""
     answer = transport.send(HttpRequest("GET", routes.CLUSTER_MOUNTS))
     body = transport.decode(answer, MountsBody)
     return [MountInfo(**fields_of(one, MountInfo)) for one in body.mounts]

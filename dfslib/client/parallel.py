@@ -66,7 +66,7 @@ class Tally:
         self.check()
 
     def check(self) -> None:
-        """Raise Stopped if `stop` was called."""
+        """Raise Stopped if the transfers were cancelled."""
         if self._stop.is_set():
             raise Stopped
 

@@ -301,7 +301,10 @@ class Finding(Result, frozen=True):
 
 
 class ClusterHealth(Result, frozen=True):
-    """`state`: `ok`, `degraded` or `critical`; `unknown` if the namenode reports none. `findings`: worst first."""
+    """The cluster's health, with `findings` sorted worst first.
+
+    `state` is `ok`, `degraded` or `critical`, or `unknown` if the namenode reports none.
+    """
 
     state: str = "unknown"
     findings: tuple[Finding, ...] = ()

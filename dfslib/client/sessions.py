@@ -54,7 +54,7 @@ class _Adapter(HTTPAdapter):
         return host, {"ssl_context": self._tls.context} if host["scheme"] == "https" else {}
 
     def cert_verify(self, conn: Any, url: Any, verify: Any, cert: Any) -> None:
-        """The SSL context has all certificates."""
+        """Do nothing: the adapter's SSL context already holds the CAs and the client certificate."""
 
 
 class _OwnSession(requests.Session):
@@ -104,10 +104,11 @@ class Sender:
         with_credentials: bool,
         is_alive: Callable[[], bool] | None,
     ) -> Response:
-        """Return the response with its body unread. Raises one of NETWORK_ERRORS, or SourceFailed.
+        """Send a request, and return the response with its body unread. Raises one of NETWORK_ERRORS, or SourceFailed.
 
-        `timeouts_s`: to connect and to read. `with_credentials`: add the session's `auth` and cookies. `is_alive`: see
-        `connections.guarded`.
+        - `timeouts_s`: the connect and read timeouts.
+        - `with_credentials`: add the session's `auth` and cookies.
+        - `is_alive`: a health check for a server that is slow to respond; None waits for the full timeout.
         """
         if self._process != os.getpid():  # after a fork, the parent reads from the same connections
             self._process = os.getpid()

@@ -48,7 +48,7 @@ def create(
     transport: Transport, path: RemotePath, rights: str, ttl_s: int | None, name: str, uid: int | None,
     gid: int | None, groups: Sequence[int],
 ) -> NewToken:  # fmt: skip
-    """See `Administration.create_token`."""
+    """Create an access token. `Administration.create_token` describes the arguments."""
     text = query(
         path=remote_paths.absolute(path), rights=rights, ttl=ttl_s, name=name or None, uid=uid, gid=gid,
         groups=",".join(map(str, groups)) or None,
@@ -66,12 +66,12 @@ def exchange_setup_code(transport: Transport, code: str, name: str) -> NewToken:
 
 
 def existing(transport: Transport) -> list[TokenInfo]:
-    """See `Administration.tokens`."""
+    """Fetch the cluster's tokens, without their secrets."""
     return _listed(transport, transport.send(HttpRequest("GET", routes.TOKENS, server_message=True)))
 
 
 def revoke(transport: Transport, token_id: str | None, path: RemotePath | None) -> list[TokenInfo]:
-    """See `Administration.revoke_token`."""
+    """Revoke tokens by id or by directory, and return the remaining ones."""
     text = query(id=token_id, path=None if path is None else remote_paths.absolute(path))
     filename = token_id if path is None else os.fspath(path)
     done = frozenset({"ENOENT"})

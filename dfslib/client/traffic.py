@@ -20,7 +20,7 @@ class ClientCounters(Result, frozen=True):
 
 
 class Traffic(Result, frozen=True):
-    """Counters that began `uptime_s` ago. A token's counters include those of its mounts."""
+    """Request and byte counters by token and by mount, for the last `uptime_s`. A token's include its mounts'."""
 
     uptime_s: float
     tokens: tuple[ClientCounters, ...]
@@ -28,7 +28,7 @@ class Traffic(Result, frozen=True):
 
 
 def traffic(transport: Transport) -> Traffic:
-    """See `Administration.traffic`."""
+    """Fetch the request and byte counters of each token and mount."""
     body = transport.decode(transport.send(HttpRequest("GET", routes.CLUSTER_TRAFFIC)), TrafficBody)
     tokens, mounts = (
         tuple(ClientCounters(**fields_of(row, ClientCounters)) for row in rows) for rows in (body.tokens, body.mounts)

@@ -54,7 +54,7 @@ class Limits:
         """The rate of the last part that was large enough to measure, or 0 if unknown."""
 
     def refused(self, size: int) -> bool:
-        """Note that a body of `size` bytes was too large. False if no smaller one can be tried."""
+        """Lower the limits after a body of `size` bytes was refused as too large. Return False if they are minimal."""
         smaller = next((one for one in _PART_SIZES if one < size), None)
         if smaller is None:
             return False
@@ -93,7 +93,7 @@ class _Single:
 
 
 def send_single(transport: Transport, limits: Limits, request: HttpRequest, body: Body) -> HttpAnswer | None:
-    """Send `body` with one request if it is small. None: nothing has changed, and it has to be sent in parts."""
+    """Upload `body` in one request. Return None, with nothing stored, if it must be sent in parts instead."""
     if not body.fits(limits.single_bytes):
         return None
     assert body.size is not None
@@ -149,7 +149,7 @@ class Upload:
             raise
 
     def _send_parts(self) -> int:
-        """Return the offset at which the data ends, once all of it is stored."""
+        """Upload all parts concurrently, wait until they are stored, and return the offset at which the data ends."""
         running: deque[Future[None]] = deque()
         position = 0
         try:
@@ -172,7 +172,10 @@ class Upload:
         return position
 
     def _send_range(self, span: Span, start: int, sent: Future[int]) -> None:
-        """Store a part, in several requests if limits shrink meanwhile. `sent` gets its end, or its failure."""
+        """Upload one part from `start`, in several requests if the size limit shrinks meanwhile.
+
+        `sent` is completed with the part's end offset, or with the error.
+        """
         try:
             while start < (sent.result() if sent.done() else span.end):
                 part = _Part(self._source, span, start, sent)
@@ -229,7 +232,10 @@ class _Source:
 
 
 class _Part:
-    """The body of one part request. Without a `size` it may end early. `sent` gets the first end that it reaches."""
+    """The request body of one upload part. If `size` is None, a slow transfer may end the part early.
+
+    `sent` is completed with the end offset of the first attempt that finishes sending.
+    """
 
     replayable = True
 
@@ -250,7 +256,7 @@ class _Part:
         self.size = self.planned if is_quick else None
 
     def undo_progress(self) -> None:
-        """Undo the progress that was reported."""
+        """Subtract this part's bytes from the reported progress, because they will be sent again."""
         self._source.report(-self.count)
         self.count = 0
 

@@ -19,7 +19,10 @@ _CLIENT: Final = re.compile(rf"(?:^|&){routes.COUNTED_FOR}=([0-9A-Za-z]{{1,32}})
 
 
 class Downloads:
-    """The downloads in progress. Event loop only. A layout of None is an archive, whose blocks are not yet known."""
+    """Tracks running downloads, so that the namenode does not delete their blocks. Event loop only.
+
+    A layout of None stands for a tar archive, whose blocks are not known in advance.
+    """
 
     def __init__(self, monotonic: Callable[[], float]) -> None:
         self._monotonic = monotonic
@@ -40,7 +43,7 @@ class Downloads:
             self._ended_s[layout if len(self._ended_s) < DOWNLOADING_MAX else None] = self._monotonic()
 
     def needed_blocks(self) -> list[int] | None:
-        """Return the blocks that downloads need, or None if they may need any."""
+        """Return the blocks that running downloads need, or None if those are unknown or too many to list."""
         since_s = self._monotonic() - _LINGER_S
         self._ended_s = {layout: end_s for layout, end_s in self._ended_s.items() if end_s > since_s}
         blocks: list[int] = []

@@ -66,7 +66,7 @@ class VersionLayout:
     """The layout of one version of a file."""
 
     def __init__(self, body: LayoutBody) -> None:
-        """Raises InputOutput if the extents are invalid, since using them could serve wrong data."""
+        """Validate and wrap a file's layout. Raises InputOutput for invalid extents, which could serve wrong data."""
         self.body: Final = body
         self._ends: Final = [extent.end for extent in body.extents]
         end = 0
@@ -126,7 +126,7 @@ class Layouts:
         return await self._fetch(ino, version, path)
 
     async def refetch(self, ino: InodeId, version: int, path: bytes = b"") -> VersionLayout:
-        """Like `get`, but discard the cached layout first."""
+        """Discard a file's cached layout, and fetch it from the namenode again."""
         self._drop((ino, version))
         return await self._fetch(ino, version, path)
 

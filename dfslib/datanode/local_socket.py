@@ -123,7 +123,7 @@ class LocalSocket:
         return await relay_block(self.services, new, request.grant, _pieces(descriptor, request.size), request.size)
 
     def begin(self, request: local.Get | local.Suspect, is_wanted: Callable[[], bool]) -> asyncio.Future[int | None]:
-        """Run `_do` in a worker thread."""
+        """Start serving a mount's Get or Suspect request in a worker thread."""
         is_long = isinstance(request, local.Get) and request.plain
         pool = self._copies if is_long else self.services.pool
         return self._loop.run_in_executor(pool, self._do, request, is_wanted)

@@ -143,7 +143,10 @@ class NamenodeClient:
             if not self._trust.lacks_key:
                 raise
             if self._trust.is_untrusted_namenode:
-                raise Unproven(f"the namenode {self.url} lacks the secret of this server (DFS_SECRET_FILE)") from None
+                raise Unproven(
+                    f"the namenode {self.url} lacks the secret that this server has in DFS_SECRET_FILE: "
+                    "give both the same secret, or check DFS_NAMENODE_URL"
+                ) from None
             await self._enrol(request.node_id)
             return await self._request("POST", path, kind, request)
 
@@ -239,7 +242,7 @@ class NamenodeClient:
         body: msgspec.Struct | None = None,
         timeout: aiohttp.ClientTimeout = _TIMEOUT,
     ) -> T:
-        """Like `_call`, but try each namenode in turn, because the waiting client may not retry."""
+        """Send a request for a client's download, trying each namenode in turn because that client may not retry."""
         for _ in range(len(self._urls) - 1):
             with suppress(Unavailable):
                 return await self._call(method, path, kind, body, timeout)

@@ -94,7 +94,7 @@ class Settings:
 
     @classmethod
     def from_env(cls, env: Mapping[str, str]) -> Settings:
-        """Raises ConfigError."""
+        """Parse the datanode's environment variables. Raises ConfigError."""
         values = load_for("datanode", env)
         tls = TlsFiles.of(values)
         return cls(
@@ -125,7 +125,7 @@ def _state_folder(env: Mapping[str, str]) -> Path | None:
 
 
 class DataNode:
-    """A node for server.py (runtime.serving.Node): `DFS_NODE_CLASS=data_node.DataNode`."""
+    """The datanode server, which server.py runs for `DFS_NODE_CLASS=data_node.DataNode`."""
 
     role: ClassVar[Role] = Role.DATANODE
     event_loop: ClassVar[str] = "asyncio"

@@ -287,8 +287,11 @@ class Registration:
         return count
 
     def _note_stall(self, is_stalled: bool) -> None:
-        """Become ready if the namenode keeps waiting for other datanodes, or speaks another protocol version. Those
-        datanodes, or the namenode, may be updated only after this one is ready."""
+        """Report this datanode as ready once joining has stalled for _STALLED_S, so that a rolling update can go on.
+
+        Joining stalls while the namenode waits for other datanodes or speaks another protocol version. The orchestrator
+        may update those only after this datanode is ready.
+        """
         now_s = self._monotonic()
         if not is_stalled:
             self._stalled_since_s = None

@@ -117,7 +117,7 @@ class Scrubber:
             await asyncio.to_thread(thread.join)
 
     def run_forever(self) -> None:
-        """Start one pass per period until stopped."""
+        """Verify all blocks once per scrub period, until stopped."""
         lower_io_priority()
         try:
             while True:
@@ -137,7 +137,7 @@ class Scrubber:
             self._save()
 
     def run_once(self) -> None:
-        """Finish the current pass, resuming at the cursor.
+        """Verify the blocks that remain in this scrub cycle, resuming at the cursor.
 
         Raises _Stopped, and errors that prevent reading. Corruption is reported and not raised.
         """

@@ -110,7 +110,7 @@ class OpenFile:
         return self.read_ranges([(start, end)])[0]
 
     def read_ranges(self, ranges: Sequence[tuple[int, int]]) -> list[bytes]:
-        """Read several ranges, like `read`."""
+        """Read several byte ranges. Raises Stale if the file has changed since it was opened."""
         with disk_errors():
             if len(ranges) > 1:
                 for start, end in ranges:  # let the disk fetch them concurrently
@@ -120,7 +120,9 @@ class OpenFile:
         return found
 
     def read_from_memory(self, ranges: Sequence[tuple[int, int]], quick: QuickReads) -> list[bytes] | None:
-        """Like `read_ranges`, but return None if the read would block or the file system cannot guarantee otherwise."""
+        """Read byte ranges from the page cache. Return None if they are not cached or non-blocking reads are
+        unsupported.
+        """
         found = quick.read(self.descriptor, self.attr.size, ranges)
         self.require_unchanged()
         return found
@@ -261,12 +263,18 @@ class Folder:
             return self.attr(descriptor)
 
     def stat_from_memory(self, path: bytes, *, follow: bool) -> Attr | None:
-        """Like `stat` for root, but return None if it would block. Raises NotFound."""
+        """Return an entry's attributes from the kernel's caches, or None if that would block.
+
+        Permissions are those of root. Raises NotFound.
+        """
         with self._opened_from_memory(path, follow=follow) as found:
             return None if found is None else found[1]
 
     def content_from_memory(self, path: bytes, most: int, quick: QuickReads) -> tuple[Attr, bytes | None] | None:
-        """Like `content` for root, but return None if it would block. Raises NotFound."""
+        """Return an entry's attributes and a small file's data from the kernel's caches, or None if that would block.
+
+        Permissions are those of root. Raises NotFound.
+        """
         with self._opened_from_memory(path, follow=False) as found:
             if found is None:
                 return None
@@ -385,7 +393,10 @@ class Folder:
             return self.entries_in(directory, after, limit)
 
     def entries_in(self, directory: int, after: bytes, limit: int) -> tuple[list[Entry], bool]:
-        """Like `entries`, for a directory opened with `listed`."""
+        """Return up to `limit` sorted entries after the name `after`, and whether there are more.
+
+        `directory` is a descriptor from `listed`.
+        """
         more, entries = True, list[Entry]()
         while more and not entries:
             names, more = self._listings.names(directory, after, limit)

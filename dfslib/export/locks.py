@@ -36,10 +36,10 @@ class _Holder(NamedTuple):
 
 
 class Locks:
-    """The locks of one client. Thread-safe."""
+    """The fcntl and flock locks that the exporter holds on local files for one mount. Thread-safe."""
 
     def __init__(self, slots: threading.Semaphore, executor: Executor) -> None:
-        """`slots` limits the number of holders across clients."""
+        """Start without locks. `slots` limits the number of lock holders across all mounts."""
         self._slots = slots
         self._files: dict[_Holder, int] = {}
         self._mutex = executor.lock()

@@ -71,7 +71,7 @@ class Settings:
 
     @classmethod
     def from_env(cls, env: Mapping[str, str]) -> Settings:
-        """Raises ConfigError."""
+        """Parse the exporter's environment variables. Raises ConfigError."""
         values = load_for("exporter", env)
         roots: tuple[Path, ...] = values["DFS_EXPORT_ROOT"]
         paths: tuple[tuple[str, bool], ...] = values["DFS_EXPORT_PATH"]
@@ -134,7 +134,7 @@ def _check(folders: Sequence[FolderSpec], state: Path) -> None:
 
 
 class ExportNode:
-    """A node for server.py (runtime.serving.Node): `DFS_NODE_CLASS=export_node.ExportNode`."""
+    """The exporter server, which server.py runs for `DFS_NODE_CLASS=export_node.ExportNode`."""
 
     role: ClassVar[Role] = Role.DATANODE
     """Clients treat it like a datanode: they are redirected to it for files."""

@@ -58,7 +58,7 @@ class FileReader:
     def from_memory(
         self, folder: Folder, operation: wire.Read | wire.ReadShort, user: User | None
     ) -> list[bytes] | None:
-        """Like `read`, but return None unless the file is already open and the data is cached."""
+        """Read the requested ranges without blocking. Return None unless the file is open and the data is cached."""
         kept = self._files.get(_Key(folder, operation.path, operation.version, user))
         if kept is None:
             return None

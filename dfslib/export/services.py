@@ -34,7 +34,7 @@ class Export(NamedTuple):
         return f"{request} {user} {self.path!r}" if request else ""
 
     def require_changes(self) -> Changes:
-        """Return `changes`, or raise ReadOnly."""
+        """Return the object that applies changes to this export. Raises ReadOnly if it is read-only."""
         if self.changes is None:
             raise ReadOnly("this folder is exported read-only from another machine")
         return self.changes
@@ -75,7 +75,7 @@ class Services:
             if export.folder.ino and str(export.folder.ino) == ino:
                 return export
         if not all(export.folder.ino for export in self.exports):
-            raise ExporterAway("the machine that has this file is starting")
+            raise ExporterAway("the exporter of this file is still starting: try again")
         raise NotFound("this exporter has no export with that inode number")
 
 

@@ -24,7 +24,6 @@ class FolderSyncs:
     """Syncs the files of one folder and maintains its verifier. Thread-safe."""
 
     def __init__(self, disk: Disk, executor: Executor) -> None:
-        """Raises OSError."""
         self._disk = disk
         self.verifier = 1 + int.from_bytes(blake2b(boot_id().encode(), digest_size=7).digest())
         """Read it before a write and after a sync."""

@@ -17,10 +17,13 @@ class ClockOffset:
         self._samples: deque[tuple[float, float]] = deque(maxlen=_SAMPLES)
 
     def add(self, peer_ms: int, own_ns: int, now_s: float) -> None:
-        """Record a peer's time on arrival; 0 means that the message had none. `now_s` is monotonic."""
+        """Record a sample: the peer's wall clock time in a message, and our own when that arrived.
+
+        `peer_ms` is 0 if the message had no time, and is then ignored. `now_s` is the monotonic time.
+        """
         if peer_ms:
             self._samples.append((now_s, peer_ms / 1e3 - own_ns / 1e9))
 
     def ahead_s(self, now_s: float) -> float:
-        """Return how far the peer is ahead; 0 without recent samples."""
+        """Return the seconds by which the peer's clock is ahead of ours; 0 without recent samples."""
         return min((ahead_s for at_s, ahead_s in self._samples if now_s - at_s < _VALID_S), key=abs, default=0.0)

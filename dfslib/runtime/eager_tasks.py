@@ -53,7 +53,7 @@ class _Spare(_Work):
             self._work.close()
 
     def __await__(self) -> Generator[Any, None, None]:
-        raise TypeError("only its task runs it")
+        raise TypeError("this coroutine cannot be awaited: only its own task may run it")
 
 
 class EagerTasks:

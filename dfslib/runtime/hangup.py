@@ -20,6 +20,6 @@ def read_again(files: Rereads) -> None:
         try:
             read()
         except ConfigError as error:
-            log.error(event("not read again", what=what, reason=error, action="keeping the previous content"))  # noqa: TRY400
+            log.error(event("reload failed", what=what, reason=error, action="keeping the previous content"))  # noqa: TRY400
         else:
-            log.info(event("read again", what=what))
+            log.info(event("reloaded", what=what))

@@ -68,7 +68,10 @@ class HttpServer:
         server.request_factory = make_tracked_request
 
     async def listen(self, host: str, port: int, tls: ServerTls | None = None, *, is_confined: bool = False) -> None:
-        """Accept connections on one more address. Raises OSError. `is_confined`: see `open_listeners`."""
+        """Accept connections on one more address. Raises OSError.
+
+        With `is_confined`, accept only on the network interface that has this address.
+        """
         loop = asyncio.get_running_loop()
         if tls is not None:
             site = TlsSite(self.protocol, host, port, tls.context, _BACKLOG, tls.most)

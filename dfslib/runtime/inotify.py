@@ -43,7 +43,7 @@ class Inotify:
     """An inotify instance. `add` and `remove` may be called from any thread."""
 
     def __init__(self) -> None:
-        """Raises OSError."""
+        """Create the inotify descriptor. Raises OSError."""
         self.descriptor: Final = _checked(_LIBC.inotify_init1(os.O_NONBLOCK | os.O_CLOEXEC))
 
     def close(self) -> None:

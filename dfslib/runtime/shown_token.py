@@ -53,12 +53,12 @@ class ShownToken:
 
     @property
     def may_change(self) -> bool:
-        """Whether it comes from a function or a token file, so that `read` may block and return another one."""
+        """Whether the token comes from a function or a file, so that `read` may block and return a new one."""
         return callable(self._source)
 
     @property
     def is_stored(self) -> bool:
-        """Whether it is the stored login, which is read again only by `renew`."""
+        """Whether the token is the one stored by `dfs login`, which only `renew` reads again."""
         return self._stored is not None
 
     def text(self) -> str:

@@ -61,7 +61,7 @@ def of_export(ino: int | str, user: bytes = b"", *, writes: bool = False) -> Sco
 
 
 def of_exported(ino: int | str, path: bytes, user: bytes = b"") -> Scope:
-    """Return the scope for reading one file of an export as `user`; see `of_export`."""
+    """Return the token scope for reading one file of the export `ino` as `user` (empty means root)."""
     return b"exported/" + joined(str(ino), path, user)
 
 
@@ -71,7 +71,10 @@ def of_write(block: int) -> Scope:
 
 
 def of_grant(block: int, required: int, targets: Iterable[tuple[str, str]]) -> Scope:
-    """Return the scope for having any datanode forward a new block to `targets`, given as (id, URL) pairs."""
+    """Return the token scope for writing a new block through any datanode, which relays it to `targets`.
+
+    `targets` are (datanode id, URL) pairs, of which `required` must store the block.
+    """
     return b"grant/" + joined(str(block), str(required), *(field for target in targets for field in target))
 
 

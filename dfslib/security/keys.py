@@ -68,7 +68,7 @@ class Root:
     """The cluster's root keys. The first one signs and all are accepted, which allows rotation without downtime."""
 
     def __init__(self, keys: Sequence[RootKey]) -> None:
-        """`keys` must not be empty."""
+        """Hold the root keys, the signing one first. There must be at least one."""
         self.keys = tuple(keys)
 
     @property

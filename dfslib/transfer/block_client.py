@@ -84,7 +84,7 @@ class BlockClient:
         return range_of(answer, url, start, end)
 
     async def read_part(self, url: str, path: str, access_token: str, start: int, end: int) -> bytearray:
-        """Like `read`, for the signed block range at `path` (see `routes.part`), using its access token."""
+        """Read the signed block range at `path` (see `routes.part`), using that range's own access token."""
         head = f"Range: bytes={start}-{end - 1}\r\n{routes.HEADER_PASS}: {access_token}\r\n"
         answer = await self._request(url, "GET", path, head, (), end - start)
         return range_of(answer, url, start, end)
@@ -210,7 +210,7 @@ class BlockClient:
 def _put_head(size: int | None, headers: Mapping[str, str]) -> str:
     """Format the headers of a PUT. Raises InvalidArgument for line breaks, since values may come from a grant."""
     if any("\r" in value or "\n" in value for value in headers.values()):
-        raise InvalidArgument("a header has a line break")
+        raise InvalidArgument("a request header must not contain a line break")
     length = "Transfer-Encoding: chunked" if size is None else f"Content-Length: {size}"
     return length + "\r\n" + "".join(f"{name}: {value}\r\n" for name, value in headers.items())
 

@@ -130,9 +130,10 @@ class Connection(asyncio.BufferedProtocol):
         return result
 
     async def stream(self, head: bytes, body: AsyncIterable[bytes], size: int | None) -> DatanodeAnswer:
-        """Like `request`, with a streamed body (chunked if `size` is None) and no timeout.
+        """Send a request with a streamed body and no timeout, and return its response.
 
-        Also raises whatever `body` raises, or IncompleteBody if its size differs from `size`.
+        The body is chunked if `size` is None. Raises Unavailable, whatever `body` raises, or IncompleteBody if its
+        length differs from `size`.
         """
         answer: asyncio.Future[DatanodeAnswer | DfsError] = self._loop.create_future()
         self._expect(None, answer.set_result)
@@ -166,7 +167,7 @@ class Connection(asyncio.BufferedProtocol):
                 raise IncompleteBody("the body is longer than announced")
             head = b""
         if self._unsent:
-            raise IncompleteBody(f"the body lacks {self._unsent} bytes")
+            raise IncompleteBody(f"the request body ended {self._unsent} bytes early")
         end, self._unsent = b"0\r\n\r\n" if self._unsent is None else b"", 0
         await self._write(head + end)
 

@@ -129,7 +129,7 @@ def decode_footer(block: BlockId, ending: bytes, file_bytes: int) -> Footer | in
         raise BadBlock(f"the file has only {file_bytes} bytes, too few for a block")
     magic, version, footer_bytes, footer_sum = _TAIL.unpack_from(ending, len(ending) - TAIL_BYTES)
     if magic != _MAGIC:
-        raise BadBlock("the file does not end with a block's tail")
+        raise BadBlock("the file lacks a block trailer: it is truncated or is not a block")
     if version not in _VERSIONS:
         raise BadBlock(f"format {version} is unknown")
     needed: int = footer_bytes + TAIL_BYTES

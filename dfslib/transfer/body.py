@@ -81,4 +81,4 @@ async def pieces(request: web.Request, timeout_s: float) -> AsyncIterator[bytes]
         received += len(piece)
         yield piece
     if request.content_length is not None and received != request.content_length:
-        raise IncompleteBody(f"the body has {received} of {request.content_length} bytes")
+        raise IncompleteBody(f"the request body ended after {received} of {request.content_length} bytes")

@@ -109,6 +109,8 @@ def _of_failure(request: web.Request, error: Exception) -> web.Response:
 def _of_http(request: web.Request, error: web.HTTPException) -> web.Response:
     """Convert one of aiohttp's own errors, such as an unknown route, a wrong method or an oversized body."""
     if error.status == 404:
-        return error_response(NoSuchAddress("there is no such address", request.path))
+        return error_response(
+            NoSuchAddress("no such route: files are under /fs/, and /docs lists the API", request.path)
+        )
     headers = {"Allow": error.headers["Allow"]} if "Allow" in error.headers else {}
     return error_response(InvalidArgument(error.reason, request.path), headers, error.status)

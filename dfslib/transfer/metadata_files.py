@@ -53,7 +53,7 @@ async def get_file(session: PeerSession, url: str, name: str, path: Path) -> Non
                 file.write(piece)
         announced = answer.headers.get(routes.HEADER_CRC32C)
     if announced != f"{checksum:08x}":
-        raise ChecksumMismatch(f"{name} from {url}: announced with CRC32C {announced}, arrived with {checksum:08x}")
+        raise ChecksumMismatch(f"{name} from {url} is corrupt: expected CRC32C {announced}, got {checksum:08x}")
 
 
 async def get_head(session: PeerSession, url: str, name: str, size: int) -> bytes:

@@ -127,7 +127,7 @@ class OpenBlock:
         use(view[start - low : end - low])
 
     def read_if_in_memory(self, start: int, end: int) -> bytes | None:
-        """Like `read`, but return None instead of waiting for the disk."""
+        """Read and verify bytes [start, end) from the page cache. Return None instead of waiting for the disk."""
         if end - start > CHECK_BYTES - 2 * self.footer.slice_bytes:
             return None
         view = self.look_in_memory(start, end, _thread_buffer())
@@ -167,7 +167,7 @@ class OpenBlock:
             while done < len(view):
                 count = os.preadv(self.file.fileno(), [view[done:] if done else view], position + done)
                 if not count:
-                    raise BadBlock(f"the file ends at {position + done}")
+                    raise BadBlock(f"the file is truncated at byte {position + done}")
                 done += count
         except OSError as error:
             raise self._read_error(error, position + done) from error
@@ -205,7 +205,7 @@ class OpenBlock:
         except OSError as error:
             raise self._read_error(error, start) from error
         if len(data) != end - start:
-            raise BadBlock(f"the file ends at {start + len(data)}")
+            raise BadBlock(f"the file is truncated at byte {start + len(data)}")
         return data
 
     def _read_error(self, error: OSError, position: int) -> BadBlock | InputOutput:

@@ -73,8 +73,10 @@ class ExporterRequest(Struct, frozen=True):
 class ExporterAnswer(Struct, frozen=True):
     """Namenode to exporter: the reply to a heartbeat.
 
-    `inodes` are those of the exports, in request order. `relayed` says why the exporter is relayed, or is empty. It
-    must open one line for each of `tickets`. `time_s`, `root` and `key` are as in `HeartbeatAnswer`.
+    - `inodes`: the inode numbers of the exports, in request order.
+    - `relayed`: why the exporter's traffic goes through the namenode, or empty.
+    - `tickets`: the exporter must open one tunnel to the namenode for each.
+    - `time_s`, `root`, `key`: the namenode's time and any key rotation, as in `HeartbeatAnswer`.
     """
 
     cluster_id: str

@@ -57,7 +57,7 @@ def _parse_spec(spec: str, size: int) -> ByteRange | None:
         start = _number(match[1])
         last = _number(match[2]) if match[2] else _ENDLESS
         if last < start:
-            raise RangeNotSatisfiable(f"{spec!r:.200} ends before it starts")
+            raise RangeNotSatisfiable(f"the byte range {spec!r:.200} ends before it starts")
         end = min(size, last + 1)
     return ByteRange(start, end) if start < end else None
 

@@ -521,13 +521,14 @@ class GetExport(msgspec.Struct, frozen=True, array_like=True, tag=32):
 
 
 class GaveBack(msgspec.Struct, frozen=True, array_like=True, tag=33):
-    """Mount to namenode: release leases, in reply to the `Recall` with this `number`. Returns `Done`.
+    """Mount to namenode: confirm that the leases in the `Recall` with this `number` are released. Returns `Done`.
 
-    The mount no longer relies on the recalled files and names, and has sent `Open` for those that it has open.
+    The mount has stopped serving the recalled files and names from its cache. It has already sent `Open` for those
+    files that programs have open.
 
-    - `directories`: exclusive leases that it has flushed and released. ALL_OF_THEM stands for all that it had.
-    - `idle`: directories that it has flushed and keeps as read leases. To change them it needs `Delegate.resume`.
-    - `refused`: it cannot drop the recalled directories, and still caches them.
+    - `directories`: exclusive leases that it has flushed and released. ALL_OF_THEM means all of its leases.
+    - `idle`: exclusive leases that it has flushed and downgraded to read leases. `Delegate` with `resume` upgrades one.
+    - `refused`: it could not drop the recalled directories from its cache.
     """
 
     number: int

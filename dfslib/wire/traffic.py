@@ -17,7 +17,7 @@ class ClientTraffic(msgspec.Struct, frozen=True):
 
 
 class TrafficBody(msgspec.Struct, frozen=True):
-    """Counters that began `uptime_s` ago. A token's counters include those of its mounts."""
+    """Request and byte counters by token and by mount, for the last `uptime_s`. A token's include its mounts'."""
 
     uptime_s: float
     tokens: list[ClientTraffic]

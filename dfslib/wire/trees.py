@@ -23,8 +23,10 @@ BODY_BYTES_MAX: Final = 8 << 20
 
 
 class Action(enum.IntEnum):
-    """What a change does to its path. All but MAKE of a directory and SET replace what is there, unless that is a
-    directory."""
+    """What a batch entry does to its path.
+
+    An action replaces any existing entry but a directory. The exceptions are SET, and MAKE of a directory.
+    """
 
     MAKE = 1
     """Create a directory, symbolic link or special file. An existing directory is left unchanged."""

@@ -416,7 +416,7 @@ def test_what_is_open_outlives_the_secret(tmp_path: Path, monkeypatch: pytest.Mo
 
     def read_again() -> None:
         os.kill(cluster.namenode.pid, signal.SIGHUP)
-        wait_until(lambda: "read again what=secrets" in cluster.namenode.log.read_text(), "it has read them")
+        wait_until(lambda: "reloaded what=secrets" in cluster.namenode.log.read_text(), "it has read them")
 
     async def scenario(token: str) -> None:
         vfs = VFS(cluster.url, "m", Options(1 << 20, DEADLINE_S, token=lambda: token), SYSTEM)

@@ -37,7 +37,7 @@ def cluster(tmp_path: Path) -> Iterator[Cluster]:
         cluster.stop()
 
 
-def give(server: Server, *secrets: bytes, told: str = " read again what=secrets") -> None:
+def give(server: Server, *secrets: bytes, told: str = " reloaded what=secrets") -> None:
     """Have it read these, and wait until it says so."""
     before = server.log.read_text().count(told)
     Path(server.env["DFS_SECRET_FILE"]).write_bytes(b"".join(secret + b"\n" for secret in secrets))
@@ -119,7 +119,7 @@ def test_what_is_no_secret_changes_nothing(cluster: Cluster) -> None:
     call(cluster.url, "PUT", "/fs/f", b"data")
     for server in cluster.servers:
         for wrong in ([b"short"], [OLD, b"short"], [urandom(20).hex().encode() for _ in range(3)], []):
-            give(server, *wrong, told="not read again what=secrets")
+            give(server, *wrong, told="reload failed what=secrets")
     for server in cluster.datanodes:
         call(cluster.url, "PUT", f"/fs/{server.name}", b"data")
         assert read_file(cluster.url, f"/fs/{server.name}").body == b"data"

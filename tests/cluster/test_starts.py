@@ -84,7 +84,7 @@ def test_up_has_its_servers_read_their_files_again(tmp_path: Path) -> None:
                 said += terminal.read(4096)
             secret.write_text("another one, and\nsixteen bytes or more")
             up.send_signal(signal.SIGHUP)
-            wait_until(lambda: log.read_text().count("read again what=secrets") == 2, "both servers have read it")
+            wait_until(lambda: log.read_text().count("reloaded what=secrets") == 2, "both servers have read it")
         assert up.wait(DEADLINE_S) == 0
     wait_until(lambda: log.read_text().count(" stopped node=") == 2, "both have stopped in order")
 

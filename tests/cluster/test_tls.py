@@ -156,7 +156,7 @@ def test_a_new_certificate_is_shown_without_a_lost_request(tls: TlsCluster) -> N
             wait_until(lambda server=server: shown(server.url) != before, "the new one is shown")  # type: ignore[misc]
         after = tls.certificate.read_text()
         tls.certificate.write_text(before + after[after.index("-----BEGIN PRIVATE") :])
-        refused = "not read again what='certificate for serving'"
+        refused = "reload failed what='certificate for serving'"
         os.kill(tls.namenode.pid, signal.SIGHUP)
         wait_until(lambda: refused in tls.namenode.log.read_text(), "a key of another certificate is refused")
         assert shown(tls.url).strip() in after

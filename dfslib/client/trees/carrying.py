@@ -48,8 +48,10 @@ _READ_FLAGS: Final = os.O_RDONLY | sum(getattr(os, name, 0) for name in ("O_NOFO
 
 
 class Directory(msgspec.Struct, eq=False):
-    """A directory of the destination. `setup` makes it writable: by creating it, or by setting the mode of an existing
-    one. It is None once that is done."""
+    """A destination directory that may have to be created or made writable first.
+
+    `setup` holds the attributes with which to do that, and is None once it is done.
+    """
 
     path: str
     parent: Directory | None
@@ -59,10 +61,12 @@ class Directory(msgspec.Struct, eq=False):
 
 
 class Step(msgspec.Struct):
-    """One change of the destination, in `directory`; that is None for the top.
+    """One change to the destination tree.
 
-    `source` and `present` are what the two sides have. `linked`: the path that a LINK names. `if_equal`: compare the
-    contents first, and only set these attributes if they are equal.
+    - `directory`: the directory that must exist first; None for the tree's root.
+    - `source`, `present`: the entry's attributes in the source and in the destination.
+    - `linked`: the existing file, for a LINK.
+    - `if_equal`: compare the contents first; if they are equal, set these attributes instead of copying.
     """
 
     action: Action
@@ -76,8 +80,11 @@ class Step(msgspec.Struct):
 
 
 class Summary(msgspec.Struct):
-    """The counts of one call. `owners_dropped`, `links_dropped`: copies that lost their owner or their hard link.
-    `has_spared`: deletions were left out because something failed."""
+    """The counters of a tree copy.
+
+    `owners_dropped` and `links_dropped` count copies that lost their owner or hard link. `has_spared` means that
+    deletions were skipped because something failed.
+    """
 
     skipped: int = 0
     deleted: int = 0
@@ -88,7 +95,7 @@ class Summary(msgspec.Struct):
 
 
 class Run:
-    """What the copies of one call share."""
+    """The workers, progress and counters that all trees of one `copy_trees` call share."""
 
     def __init__(self, options: TransferOptions) -> None:
         self.options: Final = options
@@ -121,8 +128,10 @@ class Run:
 
 
 class Carrier:
-    """Applies steps to `b`. One thread submits them. `failed_links` has the paths of files with several names that
-    could not be copied."""
+    """Applies the steps of a tree copy to the destination `b`, in batches or singly. One thread submits them.
+
+    `failed_links` has the paths of hard-linked files that could not be copied.
+    """
 
     def __init__(self, a: Side, b: Side, run: Run) -> None:
         self._a, self._b = a, b
@@ -148,12 +157,12 @@ class Carrier:
             self._flush()
 
     def settle(self) -> None:
-        """Wait for all submitted steps."""
+        """Send the pending batch, and wait until all submitted steps are done."""
         self._flush()
         self._run.workers.drain()
 
     def prepare(self, directory: Directory | None) -> bool:
-        """Make a directory and its ancestors exist and be writable. Return False if that has failed."""
+        """Create a directory and its ancestors if needed, and make them writable. Return False on failure."""
         if directory is None or directory.setup is None:
             return True
         with self._setting_up:
@@ -212,7 +221,7 @@ class Carrier:
             self._run_alone(step)
 
     def _send(self, steps: list[Step]) -> list[Step]:
-        """Send steps as one batch. Return those that must run alone."""
+        """Send steps to the namenode as one batch. Return those that must be run individually instead."""
         assert isinstance(self._b, RemoteSide)
         changes: list[Change] = []
         directories: set[Directory] = set()
@@ -254,7 +263,7 @@ class Carrier:
         return left
 
     def _send_halves(self, steps: list[Step]) -> list[Step]:
-        """As `_send`, for steps that were too large as one batch. Later batches are smaller."""
+        """Resend an oversized batch in two halves, and shrink later batches. Return the steps to run individually."""
         if len(steps) == 1:
             return steps
         self._batch_bytes_max = min(self._batch_bytes_max, _PROXIED_BATCH_BYTES)
@@ -262,7 +271,10 @@ class Carrier:
         return self._send(steps[:middle]) + self._send(steps[middle:])
 
     def _change_of(self, step: Step) -> Change | None:
-        """Return None if the step must run alone, which also reports why its source cannot be read."""
+        """Convert a step to a batch entry. Return None if its source has changed or cannot be read.
+
+        The step then runs individually, which reports the error.
+        """
         data, source = b"", step.source
         try:
             if step.action is Action.WRITE:
@@ -366,7 +378,7 @@ class Carrier:
 
 
 def _unprepared(directory: Directory | None, known: Container[Directory] = ()) -> Iterator[Directory]:
-    """Yield a directory and its ancestors, as long as they need a setup and are not `known`."""
+    """Yield a directory and its ancestors, up to the first that is already set up or is in `known`."""
     while directory is not None and directory.setup is not None and directory not in known:
         yield directory
         directory = directory.parent

@@ -1,4 +1,4 @@
-"""What differs between two trees. Reads both and changes neither."""
+"""Compares two trees without changing either."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ class Kind(enum.Enum):
 
 
 class Reading(enum.Enum):
-    """When two files of the same size are read to compare them."""
+    """The policy for when to compare the contents of two files of equal size."""
 
     NEVER = enum.auto()
     """They are equal if their times are."""
@@ -43,7 +43,10 @@ class Difference(NamedTuple):
 
 
 class Options(NamedTuple):
-    """`follow`: follow a symbolic link at A's top. `on_error` is called for what could not be read."""
+    """Options of a tree comparison.
+
+    `follow`: follow a symbolic link at A's root. `on_error` is called for each entry that cannot be read.
+    """
 
     reading: Reading = Reading.NEVER
     selection: Selection | None = None
@@ -54,14 +57,17 @@ class Options(NamedTuple):
 
 
 class Outcome(msgspec.Struct):
-    """`differences` has directories before their contents. `pairs` has every selected path."""
+    """The result of a tree comparison.
+
+    `differences` lists directories before their contents. `pairs` has every selected path.
+    """
 
     differences: list[Difference]
     pairs: dict[str, Pair]
 
 
 def compare(a: Side, b: Side, options: Options) -> Outcome:
-    """Compare types and contents, but no other attributes. Raises what `on_error` raises."""
+    """Compare the file types and contents of two trees, but no other attributes. Raises what `on_error` raises."""
     top_a = a.status("", follow=options.follow)
     top = Pair("", top_a, b.status("", follow=top_a is None or not stat.S_ISLNK(top_a.st_mode)))
     outcome = Outcome([], {})
@@ -98,7 +104,7 @@ def compare(a: Side, b: Side, options: Options) -> Outcome:
 
 
 def difference(a: Side, b: Side, pair: Pair, reading: Reading) -> Kind | None:
-    """Return how a pair differs, as far as that shows without reading files. See `must_read`."""
+    """Return how two entries differ, judged without reading their contents, or None if they appear equal."""
     if pair.a is None or pair.b is None:
         return Kind.ONLY_A if pair.b is None else Kind.ONLY_B
     kind = stat.S_IFMT(pair.a.st_mode)
@@ -116,7 +122,7 @@ def difference(a: Side, b: Side, pair: Pair, reading: Reading) -> Kind | None:
 
 
 def must_read(b: Side, pair: Pair, reading: Reading) -> bool:
-    """Whether only `same_content` can decide about a pair without a `difference`."""
+    """Whether two files with matching attributes still need their contents compared, under the policy `reading`."""
     if reading is Reading.NEVER or pair.a is None or pair.b is None:
         return False
     if not stat.S_ISREG(pair.a.st_mode) or not pair.a.st_size or _same_version(pair.a, pair.b):

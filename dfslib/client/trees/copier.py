@@ -40,11 +40,13 @@ _POSTPONED_MAX: Final = 4096
 
 
 class Mirroring(NamedTuple):
-    """The options of `sync`. With them, missing parents of the top are created, and an existing top keeps its
-    attributes unless the copy is an archive.
+    """The options of `sync`.
 
-    `may_empty`: delete even if the source is empty. `on_change(verb, path, is_directory)`: change nothing, and report
-    each step instead.
+    A sync creates missing parents of the destination. An existing destination directory keeps its attributes, except
+    with `-a`.
+
+    - `may_empty`: delete even if the source is empty.
+    - `on_change(verb, path, is_directory)`: makes this a dry run, and is called for each planned step.
     """
 
     delete: bool = False
@@ -61,9 +63,9 @@ class EmptySource(Exception):
 def copy_trees(
     sides: Sequence[tuple[Side, Side]], options: TransferOptions, mirroring: Mirroring | None = None
 ) -> Summary:
-    """Copy the top of each first side to the top of its second side. At least one of the two is in DFS.
+    """Copy each (source, destination) pair of trees. At least one tree of a pair is in DFS.
 
-    Raises what `on_error` raises, and EmptySource. Unfinished downloads are removed then.
+    Raises EmptySource, or whatever `on_error` raises, after removing unfinished downloads.
     """
     run = Run(options)
     try:
@@ -80,7 +82,7 @@ def copy_trees(
 
 
 class _Tops:
-    """Looks up the paths that the user named. Files are copied concurrently, directories one after the other."""
+    """Copies the paths that the user named: files concurrently, and directories one after the other."""
 
     def __init__(self, run: Run, mirroring: Mirroring | None) -> None:
         self._run = run
@@ -129,7 +131,7 @@ class _Tops:
         return Pair("", source, present)
 
     def _require_own_place(self, a: Side, b: Side) -> None:
-        """Raise FileExistsError if the destination treats this top and an earlier one as one file."""
+        """Raise FileExistsError if this destination and an earlier one are the same file, as when case is ignored."""
         key = folded(b.top)
         if (earlier := self._places.get(key)) is None:
             self._places[key] = b.top
@@ -148,7 +150,7 @@ class _Tops:
                 raise name_clash(a.top, posixpath.basename(earlier))
 
     def _estimate(self, a: Side, b: Side, source: Status) -> int:
-        """Return the bytes to copy, for `progress`. A directory takes a dry run, whose errors the real run reports."""
+        """Return the bytes to copy, for progress reports. A directory is sized by a dry run that ignores errors."""
         options = self._run.options
         if not is_directory(source):
             return source.st_size if stat.S_ISREG(source.st_mode) else 0
@@ -163,10 +165,11 @@ class _Tops:
 
 
 class _Open(msgspec.Struct, eq=False):
-    """A directory that the walk is in, or whose attributes are still to be set.
+    """The state of a directory that is being walked, or whose attributes are still to be set.
 
-    `directory` is None until something in it is selected. `doomed_from`: the number of doomed entries when it was
-    entered. `is_late`: it or a directory below has entries to delete.
+    - `directory`: None until something in it is selected.
+    - `doomed_from`: the number of entries that were queued for deletion when the walk entered it.
+    - `is_late`: it or a subdirectory has entries to delete, so its attributes are set after the deletions.
     """
 
     pair: Pair
@@ -185,7 +188,7 @@ class _Doomed(NamedTuple):
 
 
 class _Linked(msgspec.Struct):
-    """The first name of a source file with several. `copy`: the destination's inode, if that stays."""
+    """The first path seen of a hard-linked source file. `copy` is its destination's inode, if that is kept."""
 
     path: str
     copy: tuple[int, int] | None
@@ -193,7 +196,7 @@ class _Linked(msgspec.Struct):
 
 
 class _Copier:
-    """Copies one top. `estimate`: the bytes that the tally already expects for it."""
+    """Copies one source tree or file. `estimate` is its size in bytes as already added to the progress total."""
 
     def __init__(self, a: Side, b: Side, run: Run, mirroring: Mirroring | None, estimate: int) -> None:
         self._a, self._b = a, b
@@ -291,7 +294,7 @@ class _Copier:
     # Directories
 
     def _enter(self, opened: _Open) -> bool:
-        """Decide how the destination gets a directory and its ancestors. Return False if it cannot."""
+        """Plan the creation of a directory and its ancestors in the destination. Return False if that is refused."""
         pending = []
         one: _Open | None = opened
         while one is not None and one.directory is None and not one.is_refused:
@@ -333,7 +336,7 @@ class _Copier:
         return directory if parent is not None or self._prepare_top(pair, directory) else None
 
     def _prepare_top(self, top: Pair, directory: Directory) -> bool:
-        """Create the top now: batches are addressed to it."""
+        """Create the destination's root directory now, because batch requests are sent to its path."""
         present = top.b
         if present is None and self._on_change is None:
             if self._is_mirror and directory.setup is not None:
@@ -348,7 +351,7 @@ class _Copier:
         return True
 
     def _catch_up(self) -> None:
-        """Wait for the contents so far, then create their hard links and set their directories' attributes."""
+        """Wait for the submitted copies, then create the postponed hard links and set directory attributes."""
         self._carrier.settle()
         links, self._links = self._links, []
         for step in links:
@@ -453,7 +456,7 @@ class _Copier:
         )
 
     def _may_replace(self, pair: Pair) -> bool:
-        """A special file in the destination is replaced only on request."""
+        """Whether the destination entry may be replaced. A special file may be only with `-a` or `--delete`."""
         assert pair.b is not None
         is_ordinary = stat.S_ISREG(pair.b.st_mode) or stat.S_ISLNK(pair.b.st_mode)
         return is_ordinary or self._options.archive or self._mirroring.delete
@@ -471,13 +474,15 @@ class _Copier:
             raise FileExistsError(errno.EEXIST, text, self._b.place(link.path))
 
     def _is_taken(self, source: Status, present: Status | None) -> bool:
-        """Whether an archive's entry is a hard link to the copy of a different source file."""
+        """Whether, with `-a`, the destination entry is a hard link to the copy of a different source file."""
         if not self._options.archive or present is None or present.st_nlink < 2:
             return False
         return self._kept_inodes.setdefault(_inode(present), _inode(source)) != _inode(source)
 
     def _link(self, pair: Pair, parent: _Open | None, *, stays: bool) -> bool:
-        """Handle a source with several names. Return True if this name becomes a hard link, or already is one."""
+        """Track a hard-linked source file. Return True if this path becomes a link, or already is one, and needs no
+        copy.
+        """
         assert pair.a is not None
         inode, copy = _inode(pair.a), None if pair.b is None else _inode(pair.b)
         first = self._linked.get(inode)
@@ -500,7 +505,7 @@ class _Copier:
         return True
 
     def _respell(self, pair: Pair, parent: _Open | None) -> None:
-        """Give the destination's entry the source's spelling of its name."""
+        """Rename the destination entry to match the case and Unicode form of the source's name."""
         if pair.other_spelling and parent is not None:
             self._change("rename", pair, parent)
             if self._on_change is None and self._carrier.prepare(parent.directory):
@@ -518,7 +523,7 @@ class _Copier:
             parent.is_late, parent = True, parent.parent
 
     def _remove(self, doomed: Iterable[_Doomed]) -> bool:
-        """Remove entries now. Return whether nothing failed meanwhile."""
+        """Delete these destination entries now, and return whether all deletions succeeded."""
         self._carrier.settle()
         failed = self._run.summary.failed
         for is_dir, entries in groupby(sorted(doomed, key=_is_directory), _is_directory):
@@ -550,7 +555,7 @@ class _Copier:
             self._carrier.submit(step)
 
     def _change(self, verb: str, pair: Pair, parent: _Open | None) -> None:
-        """Note a change. `parent`: the directory whose time it changes."""
+        """Report a change to a dry run, and mark `parent` as modified so that its mtime is set afterwards."""
         if parent is not None:
             parent.is_changed = True
         if self._on_change is not None:
@@ -567,7 +572,7 @@ class _Copier:
             self._run.count(owners_dropped=1)
 
     def _refuse(self, error: OSError) -> None:
-        """Report an entry that is not copied by design. Unlike a failure, that does not prevent deletions."""
+        """Report an entry that is deliberately not copied. Unlike a failure, this does not prevent deletions."""
         self._refusals += 1
         self._run.fail(error)
 

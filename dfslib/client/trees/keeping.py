@@ -18,7 +18,7 @@ _WITHOUT_SET_ID: Final = 0o1777
 
 
 class Keeping:
-    """The rules for copies from `a` to `b`."""
+    """Decides which attributes (mode, owner, times, xattrs) a copy from `a` to `b` preserves."""
 
     def __init__(self, a: Side, b: Side, options: TransferOptions) -> None:
         self._a, self._b = a, b
@@ -33,7 +33,7 @@ class Keeping:
             self._mask = 0o777 & ~own_umask()
 
     def of_copy(self, path: str, source: Status, present: Status | None) -> Metadata:
-        """Return the attributes of a new copy. `present`: the file in DFS whose content it replaces, if any."""
+        """Return the attributes to set on a new copy. `present` is the DFS file that it overwrites, if any."""
         options, is_link = self._options, stat.S_ISLNK(source.st_mode)
         mode = None if is_link else source.st_mode & self._mask
         if options.archive:
@@ -46,7 +46,7 @@ class Keeping:
         return self._without_foreign_set_id(metadata, source, present)
 
     def of_existing(self, path: str, source: Status, present: Status) -> Metadata:
-        """Return the attributes of an entry whose content stays."""
+        """Return the attributes to set on a destination entry whose content is already up to date."""
         if self._options.archive:
             return self.of_copy(path, source, present)
         if not self._options.keep_times or stat.S_ISLNK(source.st_mode):
@@ -55,7 +55,7 @@ class Keeping:
         return self._without_foreign_set_id(metadata, source, present)
 
     def is_met(self, metadata: Metadata, present: Status) -> bool:
-        """Whether setting `metadata` would change nothing."""
+        """Whether the entry `present` already has all attributes in `metadata`."""
         return (
             not metadata.xattrs
             and metadata.mode in (None, stat.S_IMODE(present.st_mode))
@@ -96,7 +96,10 @@ class Keeping:
         return {name: wanted.get(name) for name in names if is_chowned or wanted.get(name) != had.get(name)} or None
 
     def _inherited(self, source: Status) -> Xattrs:
-        """Return the ACLs that a new local entry may get from its directory, with a value that no source has."""
+        """Return placeholders for the ACLs that a new local entry may inherit from its directory.
+
+        Their values match no source, so the copy always overwrites or removes these ACLs.
+        """
         if not self._is_download or not hasattr(os, "removexattr") or stat.S_ISLNK(source.st_mode):
             return {}
         kinds = (b"access", b"default") if is_directory(source) else (b"access",)

@@ -1,4 +1,4 @@
-"""A tree on a local disk. See `sides.Side`."""
+"""The source or destination tree of a copy, on a local disk."""
 # Names are any bytes and are kept exactly as given; Path rewrites them.
 # ruff: noqa: PTH101, PTH104, PTH106, PTH108, PTH115, PTH116, PTH118, PTH120, PTH123, PTH211
 
@@ -24,7 +24,7 @@ _RESOLUTIONS_NS: Final = (2 * 10**9, 10**9, 10**7, 1000, 100)
 
 
 class LocalSide:
-    """`hides_parts`: leave unfinished downloads out of listings."""
+    """A `Side` on a local disk. With `hides_parts`, listings omit unfinished downloads."""
 
     def __init__(self, top: str, *, hides_parts: bool = True) -> None:
         self.top = top
@@ -72,8 +72,11 @@ class LocalSide:
         return name.startswith((b"user.", b"system.")) or (hasattr(os, "geteuid") and os.geteuid() == 0)
 
     def same_time(self, mtime_ns: int, found: Status) -> bool:
-        """A file system rounds both times of a file. No program can set the ctime, so a round one shows the resolution
-        without writing a test file, which a dry run must not do."""
+        """Whether `found` has this mtime, within the timestamp resolution of its file system.
+
+        The resolution is inferred from the rounding of the file's mtime and ctime; no program can set the ctime. This
+        avoids writing a test file, which a dry run must not do.
+        """
         if mtime_ns == found.st_mtime_ns:
             return True
         step_ns = next(
@@ -94,7 +97,7 @@ class LocalSide:
         self._replace(path, lambda place: os.link(self.place(file), place, follow_symlinks=False))
 
     def _replace(self, path: str, make: Callable[[str], None]) -> None:
-        """The old entry stays if the new one cannot be created."""
+        """Create an entry by calling `make`, atomically replacing any old one, which is kept if that fails."""
         place = self.place(path)
         with naming(place):
             try:
@@ -132,8 +135,11 @@ class LocalSide:
 
 
 def set_local_metadata(file: str | int, metadata: Metadata, *, is_link: bool = False) -> bool:
-    """`Side.set_metadata` for a path or a descriptor. The owner comes first, because chown(2) clears set-user-id bits
-    and capabilities; the time comes last, because it marks the copy as complete."""
+    """Set the attributes of a local path or descriptor. Return False if the owner or group was refused.
+
+    The owner is set first, because chown(2) clears set-user-id bits and capabilities. The time is set last, because it
+    marks the copy as complete.
+    """
     is_owned = metadata.uid is None or _chown(file, metadata.uid, metadata.gid, follow=not is_link)
     if metadata.xattrs:
         if not hasattr(os, "setxattr"):

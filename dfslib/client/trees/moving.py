@@ -1,4 +1,4 @@
-"""The end of a move from one side to the other: the source is removed once its copy is known to be safe."""
+"""The last phase of a move between trees: verify the copy, then remove the source."""
 
 from __future__ import annotations
 
@@ -14,15 +14,17 @@ from dfslib.client.trees.sides import Side, Status, is_directory
 
 
 def remove_copied(a: Side, b: Side, options: TransferOptions) -> None:
-    """Remove A, all of which B has by now: read again on both sides, compared, and on the disks. Where anything
-    differs, or is no copy but the file itself, nothing is removed; what came into A or changed since stays. Of
-    `options` these count: `jobs`, `rate_bytes_s`, `on_error`."""
+    """Remove the source tree `a` after verifying that its copy in `b` is identical and durable.
+
+    Nothing is removed if any file differs or is the source file itself. Files that were added to `a` or changed after
+    the comparison are kept. Only `jobs`, `rate_bytes_s` and `on_error` of `options` apply.
+    """
     failures: list[OSError] = []
     reading = Options(Reading.ALWAYS, None, False, options.jobs, failures.append, options.rate_bytes_s)
     outcome = compare(a, b, reading)
     for difference in outcome.differences:
         if difference.kind is not Kind.ONLY_B:
-            failures.append(OSError(0, "not removed, its copy is another one", a.place(difference.path)))
+            failures.append(OSError(0, "not removed, its copy differs from it", a.place(difference.path)))
     files: dict[str, Status] = {}
     directories: dict[str, Status] = {}
     for path, pair in outcome.pairs.items():
@@ -42,8 +44,7 @@ def remove_copied(a: Side, b: Side, options: TransferOptions) -> None:
 
 
 def require_no_link(a: Side, b: Side) -> None:
-    """Before a move: raises FileExistsError where its copy would go through a symbolic link of B's, and replace what
-    nobody has named."""
+    """Raise FileExistsError if a move would write through a symbolic link in `b` and overwrite an unrelated file."""
     tops = a.status(""), b.status("")
     if tops[0] is None or tops[1] is None or stat.S_ISLNK(tops[0].st_mode):
         return
@@ -61,7 +62,10 @@ def _is_link(found: Status) -> bool:
 
 
 def _is_one_file(a: Status, b: Status) -> bool:
-    """Exports and mounts show one file under different inode numbers, but no copy has its source's ctime."""
+    """Whether two entries are the same file. Exports and mounts change inode numbers, so this compares times.
+
+    A copy never has its source's ctime.
+    """
     return (a.st_ctime_ns, a.st_mtime_ns) == (b.st_ctime_ns, b.st_mtime_ns)
 
 

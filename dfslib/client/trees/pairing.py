@@ -13,7 +13,7 @@ from dfslib.client.trees.sides import Side, Status, is_directory
 
 
 class Pair(msgspec.Struct, eq=False):
-    """What trees A and B have at one path."""
+    """The attributes of one path in trees A and B; None if a tree lacks the path."""
 
     path: str
     a: Status | None
@@ -29,7 +29,7 @@ class Pair(msgspec.Struct, eq=False):
 
 
 class Leave(msgspec.Struct):
-    """The walk has finished a directory."""
+    """Yielded by `Walk` after the last entry of a directory."""
 
     pair: Pair
 
@@ -40,10 +40,12 @@ def folded(name: str) -> str:
 
 
 class Walk:
-    """`on_error` is called for a directory that cannot be listed, which is then left out.
+    """A depth-first walk over two trees at once, which pairs their entries by path.
 
-    `settle` is given if B is being written, and returns when all pairs so far have been copied. With it, the walk finds
-    names that are one file in B. `visits_extra`: also yield what only B has.
+    - `on_error`: called for a directory that cannot be listed, which is then skipped.
+    - `settle`: waits until all pairs so far have been copied. Pass it if B is being written; the walk then detects
+      different names that B treats as one file.
+    - `visits_extra`: also yield entries that exist only in B.
     """
 
     def __init__(
@@ -129,8 +131,10 @@ class Walk:
     def _match(
         self, pair: Pair, prefix: str, similar: list[str], in_a: Mapping[str, Status], in_b: dict[str, Status]
     ) -> None:
-        """Pair a name that B does not list with the similar one that it resolves to, if there is any. Raises
-        FileExistsError if that belongs to another file of A."""
+        """Pair a name of A with a differently spelled entry of B, if B treats them as one, as when it ignores case.
+
+        Raises FileExistsError if that entry is the copy of another file of A.
+        """
         assert self._settle is not None
         self._settle()
         try:

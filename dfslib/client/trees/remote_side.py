@@ -1,4 +1,4 @@
-"""A tree in DFS. See `sides.Side`."""
+"""The source or destination tree of a copy, in DFS."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ def type_of(found: Status) -> FileType:
 
 
 class RemoteSide:
-    """`lists_xattrs`: fetch extended attributes together with listings."""
+    """A `Side` in DFS. With `lists_xattrs`, extended attributes are fetched together with listings."""
 
     def __init__(self, transport: Transport, top: str, *, lists_xattrs: bool = False) -> None:
         self.operations: Final = Operations(transport)
@@ -200,7 +200,7 @@ class RemoteSide:
             raise changed(place) from error
 
     def make_durable(self, path: str, found: Status) -> None:
-        """Every acknowledged change is durable."""
+        """Do nothing: in DFS, every acknowledged change is already durable."""
 
     def set_apart(self, path: str, found: Status) -> None:
         """Replace one name of a file by a copy, so that a write to it does not change the file's other names."""

@@ -1,4 +1,4 @@
-"""Which files of a tree are meant: `--include` and `--exclude`, in the order in which they were given. Does no I/O."""
+"""Filters the paths of a tree by `--include` and `--exclude` rules, in command-line order. Does no I/O."""
 
 from __future__ import annotations
 
@@ -10,18 +10,19 @@ from dfslib.client.trees.sides import above
 
 
 class Rule(NamedTuple):
-    """`pattern` as `Selection` has it; what matches is taken where `included`, and else left out."""
+    """One `--include` (if `included`) or `--exclude` option. `Selection` describes the pattern syntax."""
 
     pattern: str
     included: bool
 
 
 class Selection:
-    """The first rule that matches a path, or a directory that it is in, decides. What none matches is taken, unless the
-    last rule is an include: then only what was named is.
+    """A path filter. The first rule that matches a path or one of its ancestors decides.
 
-    A pattern without a slash is a name at any depth, one with a slash a path from the top; `*` matches no slash, `**`
-    does. One that ends in a slash is for directories alone, and so for all that is in them.
+    A path that matches no rule is included, unless the last rule is an include.
+
+    A pattern without a slash matches a name at any depth, and one with a slash matches a path from the root. `*` does
+    not match a slash, but `**` does. A pattern with a trailing slash matches only directories, with their contents.
     """
 
     def __init__(self, rules: Sequence[Rule] = ()) -> None:
@@ -30,7 +31,7 @@ class Selection:
         self._any_included = any(rule.included for rule in rules)
 
     def takes(self, path: str, *, is_directory: bool) -> bool:
-        """Whether a path, relative to the top, is meant."""
+        """Whether the rules include a path, which is relative to the tree's root."""
         folders = [f"{folder}/" for folder in above(path)]
         candidates = [path + "/" * is_directory, *folders]
         for pattern, rule in self._rules:
@@ -39,12 +40,12 @@ class Selection:
         return self._rest
 
     def enters(self, path: str) -> bool:
-        """Whether something below a directory may be meant."""
+        """Whether a walk must enter a directory, because the rules may include something below it."""
         return self._any_included or self.takes(path, is_directory=True)
 
 
 def _compiled(pattern: str) -> re.Pattern[str]:
-    """For paths of which directories end in a slash."""
+    """Compile a pattern to a regular expression. Directory paths must end in a slash when matched against it."""
     anchored = "/" in pattern.rstrip("/")
     end = "/" if pattern.endswith("/") else "/?"
     text = "".join(_translated(part) for part in re.split(r"(\*\*/|\*\*|\*|\?|\[[!^]?\]?[^\]]*\])", pattern.strip("/")))

@@ -1,7 +1,7 @@
-"""One of two trees, in DFS or on a local disk. Paths are relative to its top; "" is the top itself.
+"""The interface to the source or destination tree of a copy, in DFS or on a local disk.
 
-A status is an `os.stat_result` or a `FileInfo`, which have the same attribute names. Names are text as `os.fsdecode`
-returns it.
+Paths are relative to the tree's root, called its top; "" is the top itself. A status is an `os.stat_result` or a
+`FileInfo`, which have the same attribute names. Names are text as `os.fsdecode` returns it.
 """
 
 from __future__ import annotations
@@ -21,19 +21,22 @@ Xattrs = dict[bytes, bytes]
 
 
 class Side(Protocol):
-    """Methods raise OSError. They follow a symbolic link only at the top, and only if the status is not a link's."""
+    """File operations on the source or destination tree of a copy. Methods raise OSError.
+
+    They follow a symbolic link only at the tree's root, and only if the status passed in is not that of a link.
+    """
 
     @property
     def top(self) -> str: ...
 
     def place(self, path: str) -> str:
-        """Return the full path."""
+        """Return the full path for a path relative to the tree's root."""
 
     def status(self, path: str, *, follow: bool = False) -> Status | None:
-        """Return None if nothing is there."""
+        """Return the attributes of `path`, or None if it does not exist."""
 
     def entries(self, path: str) -> dict[str, Status]:
-        """List a directory."""
+        """Return a directory's entries, as attributes by name."""
 
     def target(self, path: str, found: Status) -> str:
         """Return a symbolic link's target."""
@@ -42,7 +45,7 @@ class Side(Protocol):
         """Return the checksum of a file's content. `moved` is called for each piece that crosses the network."""
 
     def xattrs(self, path: str, found: Status) -> Xattrs:
-        """Return the extended attributes for which `is_portable` holds."""
+        """Return the extended attributes that a copy preserves (see `is_portable`)."""
 
     def may_set_xattr(self, name: bytes) -> bool:
         """Whether this process has the privilege that the attribute's namespace needs."""
@@ -51,10 +54,10 @@ class Side(Protocol):
         """Whether `found` has this modification time, at the resolution of its file system."""
 
     def make_directory(self, path: str, mode: int, *, parents: bool = False) -> None:
-        """Raises FileExistsError."""
+        """Create a directory. Raises FileExistsError if the name is taken."""
 
     def make_node(self, path: str, like: Status, target: str) -> None:
-        """Create a symbolic link or a special file. It replaces anything but a directory."""
+        """Create a symbolic link or special file of the same type as `like`, replacing anything but a directory."""
 
     def link(self, file: str, path: str) -> None:
         """Create a hard link to `file`. It replaces anything but a directory."""
@@ -68,11 +71,11 @@ class Side(Protocol):
         """Remove a file if it is unchanged since `found`, or an empty directory."""
 
     def make_durable(self, path: str, found: Status) -> None:
-        """Return when the entry would survive a crash of the machine."""
+        """Wait until the entry would survive a crash of the machine."""
 
 
 def is_portable(xattr: bytes) -> bool:
-    """Whether copies carry an extended attribute. DFS's own settings and SELinux labels belong to their place."""
+    """Whether copies preserve an extended attribute. DFS's own settings and SELinux labels are not copied."""
     if xattr.startswith(b"system."):
         return xattr.startswith(b"system.posix_acl_")
     is_setting = xattr.startswith((b"user.dfs.", b"trusted.dfs.")) or xattr == b"security.selinux"
@@ -88,6 +91,6 @@ def changed(place: str) -> OSError:
 
 
 def above(path: str) -> Iterator[str]:
-    """Yield the directories that contain a path, the nearest first, without the top."""
+    """Yield the ancestors of a relative path, the nearest first, without the tree's root."""
     while path := path.rpartition("/")[0]:
         yield path

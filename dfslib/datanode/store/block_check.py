@@ -94,7 +94,7 @@ class BlockCheck:
         while done < skip + count:
             got = self._pread(self._buffer[done:end], position - skip + done)
             if not got:
-                raise BadBlock(f"the file ends at {position - skip + done}")
+                raise BadBlock(f"the file is truncated at byte {position - skip + done}")
             done += got
         if not self._direct:
             os.posix_fadvise(self._fd, position - skip, end, os.POSIX_FADV_DONTNEED)

@@ -182,7 +182,7 @@ class BlockStore:
         return opened
 
     def acquire_if_open(self, block: BlockId) -> OpenBlock | None:
-        """Like `acquire`, but without blocking: return None unless the block is already open and its file intact."""
+        """Pin a block that is already open and intact, without blocking. Otherwise return None."""
         with self._tables:
             opened = self._open.get(block)
             if opened is None:
@@ -218,7 +218,7 @@ class BlockStore:
     def pinned(self, blocks: set[BlockId]) -> Iterator[None]:
         """Defer deletion of these blocks until exit, whether or not they are stored here.
 
-        Blocks on the disk only at exit, if a deferred deletion has to be carried out.
+        This waits for disk I/O only at exit, and only if a deferred deletion is due.
         """
         with self._tables:
             self._pins.update(blocks)
@@ -265,7 +265,10 @@ class BlockStore:
         return self._delete(block, only_pending=False)
 
     def _delete(self, block: BlockId, *, only_pending: bool) -> bool:
-        """With `only_pending`, do nothing if the deferred deletion was cancelled or the block is pinned again."""
+        """Delete a block's file, unless it is pinned.
+
+        With `only_pending`, do so only if a deferred deletion is still pending.
+        """
         with self._names:
             path = self.path(block)
             with self._tables:
@@ -414,7 +417,10 @@ class BlockStore:
             raise NoSpace(f"the datanode has {max(0, free)} bytes left for blocks")
 
     def require_metadata_space(self, size: int) -> None:
-        """Like `require_space`, but allow half of the reserve, so a full cluster can still archive its metadata."""
+        """Raise NoSpace unless `size` bytes of metadata archive fit.
+
+        They may use half of the reserved space, so that a full cluster can still archive its metadata.
+        """
         space = self.disk.space(self._root)
         if space.f_flag & os.ST_RDONLY or self._free(space) + self._reserved // 2 < max(1, size):
             raise NoSpace("the datanode has no space left for metadata")

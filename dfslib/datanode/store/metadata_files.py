@@ -277,7 +277,7 @@ class MetadataWriter:
             self._file = Appender(self._fd, announced_bytes)
 
     def write(self, pieces: Sequence[Bytes]) -> None:
-        """Append. Does nothing after `abort`."""
+        """Append data to the temporary file. Does nothing after `abort`."""
         with self._lock, self._aborting():
             if self._fd < 0:
                 return

@@ -87,7 +87,7 @@ def _fill(copy: int, opened: OpenBlock, start: int) -> None:
     while position < opened.size:
         count = copy_file_range(opened.file.fileno(), copy, opened.size - position, position, start + position)
         if not count:
-            raise BadBlock(f"the file ends at {position}")
+            raise BadBlock(f"the file is truncated at byte {position}")
         position += count
     start_writeback(copy, start, opened.size)  # shortens the final fsync, which delays shutdown
 

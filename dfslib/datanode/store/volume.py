@@ -143,7 +143,7 @@ class Volume:
         return self._identity.epoch
 
     def require_present(self) -> None:
-        """Raise ForeignVolume if the folder was emptied, removed or unmounted. Both names are in the kernel's cache."""
+        """Raise ForeignVolume if the folder was emptied, removed or unmounted. Uses only the dentry cache."""
         try:
             if os.path.samestat(self.root.stat(), self._folder):
                 (self.pinned / _IDENTITY).stat()

@@ -65,7 +65,7 @@ def _pieces(content: Representation, planned: Planned) -> Iterator[BodyPiece]:
 
 
 def _replan(content: Representation, planned: Planned) -> Replan | None:
-    """Return the response's `Replan`. A multi-range response has none, and is aborted if its blocks move."""
+    """Return the callback that resumes a response if its blocks move. A multi-range one has none and is aborted."""
     first = planned.parts[0]
     if content.replan is None or len(planned.parts) > 1 or isinstance(first, bytes):
         return None

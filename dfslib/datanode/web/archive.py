@@ -102,7 +102,7 @@ class Archive:
         return await in_thread(self._services.pool, partial(read_together, self._services.store, wanted))
 
     async def _with_end_first(self, layout: VersionLayout, start: int, end: int) -> AsyncIterator[bytes]:
-        """Like `_contents`, but read a large file's short trailing pieces first (see `count_short_tail`)."""
+        """Yield a large file's bytes in order, but fetch its short trailing pieces first, which may soon move."""
         pieces = await collect(layout.pieces(start, end)) if end - start > _STEP else []
         middle = end - sum(map(len, pieces[len(pieces) - count_short_tail(pieces) :]))
         last = [data async for data in self._contents(layout, middle, end)]

@@ -133,7 +133,7 @@ async def _describe(services: Services, block: BlockId, local: bool) -> BlockDes
             raise NotFound(f"block {format_block(block)} is not on this datanode") from None
     urls = await services.namenode.locate(block)
     if not urls:
-        raise NotFound(f"block {format_block(block)} is on no datanode")
+        raise NotFound(f"block {format_block(block)} is lost: no datanode has a replica")
     return await describe_block(services.peers, urls, block)
 
 

@@ -32,7 +32,7 @@ async def relay_block(
     Raises NotEnoughDatanodes or NoSpace if too few stored the block, ChecksumMismatch, and the errors of `pieces`.
     """
     if grant.block != new.block:
-        raise InvalidArgument(f"the grant is for block {format_block(grant.block)}")
+        raise InvalidArgument(f"the write grant is for another block, {format_block(grant.block)}")
     targets = [(target.node, target.url) for target in grant.targets]
     services.trust.require_access_token(of_grant(grant.block, grant.required, targets), grant.sending)
 

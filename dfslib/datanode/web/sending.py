@@ -133,7 +133,10 @@ class Sender:
         await response.write_eof()
 
     async def _prefetch_tail(self, pieces: list[BodyPiece]) -> list[BodyPiece]:
-        """Return `pieces` with the short trailing ones read into memory if they are on peers, where no pin holds."""
+        """Return `pieces`, with the short trailing ones that are on other datanodes read into memory.
+
+        This datanode cannot pin those blocks, so they could be deleted during a slow download.
+        """
         found = list(pieces)
         for at in range(len(pieces) - count_short_tail(pieces), len(pieces)):
             if (block := pieces[at].block) is not None and block not in self._store:

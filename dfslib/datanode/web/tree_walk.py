@@ -38,7 +38,7 @@ class Found(NamedTuple):
 
 class TreeWalk:
     def __init__(self, namenode: NamenodeClient, root: bytes, within: bytes) -> None:
-        """`within` encodes the client's restrictions (Principal.bounds)."""
+        """Prepare to walk a tree. `within` encodes the restrictions of the client's token (`Principal.bounds`)."""
         self._namenode = namenode
         self._root = root
         self._within = within
