@@ -283,7 +283,9 @@ def test_a_failing_entry_does_not_fail_its_batch(run: Run, dfs: HttpNameNode, tm
     dfs.setxattr("/d/b", "trusted.dfs.immutable", b"")
     result = run("sync", "d", "dfs:/d")
     dfs.removexattr("/d/b", "trusted.dfs.immutable")
-    assert (result.status, result.err) == (1, "dfs: /d/b: Operation not permitted\n")
+    assert result.status == 1
+    assert result.err.startswith("dfs: /d/b: Operation not permitted: the file is immutable")
+    assert result.err.count("\n") == 1
     assert [dfs.read_text(f"/d/{name}") for name in "abc"] == ["new", "frozen", "new"]
 
 

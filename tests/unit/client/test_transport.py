@@ -18,8 +18,17 @@ from dfslib.client.bodies import KEPT_BYTES, Body
 from dfslib.client.namenode import HttpNameNode
 from dfslib.client.operations import format_time
 from dfslib.client.remote_paths import target
+from dfslib.client.transport import os_error
 from dfslib.client.uploads import SINGLE_BYTES
-from dfslib.errors import DfsError, IncompleteBody, NotEnoughDatanodes, NotFound, Unavailable
+from dfslib.errors import (
+    AccessDenied,
+    DfsError,
+    IncompleteBody,
+    NotEnoughDatanodes,
+    NotFound,
+    NotPermitted,
+    Unavailable,
+)
 from dfslib.wire import routes
 from dfslib.wire.messages import encode_error
 from tests.pipe import Pipe
@@ -95,6 +104,20 @@ def test_errors_are_those_of_local_files(dfs: HttpNameNode, cluster: FakeCluster
         assert caught.value.errno == number
         assert caught.value.strerror == os.strerror(number)
         assert caught.value.filename in ("/none", "/dir", "/dir/file")
+
+
+@pytest.mark.parametrize(
+    ("error", "text"),
+    [
+        (AccessDenied("the token is read-only"), "Permission denied: the token is read-only"),
+        (AccessDenied(), "Permission denied"),
+        (NotPermitted("the file is immutable"), "Operation not permitted: the file is immutable"),
+    ],
+)
+def test_a_refusal_keeps_its_reason(error: DfsError, text: str) -> None:
+    raised = os_error(error, "/a")
+    assert isinstance(raised, PermissionError)
+    assert (raised.strerror, raised.filename) == (text, "/a")
 
 
 def test_two_names_of_an_error(dfs: HttpNameNode) -> None:
