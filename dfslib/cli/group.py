@@ -33,7 +33,7 @@ def run(args: argparse.Namespace, invocation: Invocation) -> None:
         done = "removed; its process exits when it learns of the removal"
     else:
         found = invocation.namenode.transfer_leadership(int(args.namenode))
-        done = "is now the leader"
+        done = "now the leader"
     if args.json:
         invocation.json([one.as_json() for one in found])
     else:

@@ -76,7 +76,7 @@ def _list(nodes: list[MemberInfo], invocation: Invocation, *, as_json: bool) -> 
     if not nodes:
         invocation.line("there are no datanodes")
         return
-    rows = [["ID", "STATE", "KEY OF", "SINCE", "BLOCKS", "USED", "URL"]]
+    rows = [["ID", "STATE", "ROOT KEY", "SINCE", "BLOCKS", "USED", "URL"]]
     for node in nodes:
         state = f"{node.state}, wants to join" if node.asks and node.state != "waiting" else node.state
         since = "-" if node.since is None else format_time(node.since)

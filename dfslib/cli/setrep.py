@@ -10,6 +10,7 @@ from dfslib.cli.invocation import Invocation
 from dfslib.cli.paths import expand_for_write, remote_path
 from dfslib.cli.subtree import subtree
 from dfslib.config import parse_replication
+from dfslib.model import REPLICATION_MAX
 
 _ATTRIBUTE: Final = "user.dfs.replication"
 """The extended attribute that holds the replication factor."""
@@ -20,7 +21,9 @@ def _copies(text: str) -> str:
         try:
             parse_replication(text)
         except ValueError:
-            raise argparse.ArgumentTypeError(f"{text!r} is not a number of replicas, 'all' or 'default'") from None
+            raise argparse.ArgumentTypeError(
+                f"{text!r} is not a number of replicas from 1 to {REPLICATION_MAX}, 'all' or 'default'"
+            ) from None
     return text
 
 
