@@ -72,7 +72,7 @@ def test_one_goes_on_alone_and_those_of_before_never_come_back(group: Group) -> 
         server.start()
     wait_until(lambda: not any(server.running() for server in lost), "they have heard that they were given up")
     for server in lost:
-        assert "to add it anew, empty its folder" in server.log.read_text()
+        assert "to add it again, empty its folder" in server.log.read_text()
     lost[0].start()
     wait_until(lambda: not lost[0].running(), "it is refused at its start")
     shutil.rmtree(lost[0].env["DFS_DB_PATH"])

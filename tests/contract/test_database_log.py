@@ -66,7 +66,7 @@ def test_who_stands_by_has_all_and_takes_over(
                 assert other.replica.history == engine.history
                 await until(lambda: leader.log.standbys == {other.url: 20})
                 await leader.log.resign()
-                assert "not given up" not in caplog.text
+                assert "cannot release the lease" not in caplog.text
                 with pytest.raises(Unavailable):
                     await put(engine, b"late")
                 assert isinstance(leader.failures[0], Deposed)
@@ -279,10 +279,10 @@ def test_a_commit_that_has_waited_in_vain_fails_at_once(
     async def run() -> None:
         async with Member(tmp_path / "a", one_server.connect()) as leader:
             engine = await leader.lead()
-            monkeypatch.setattr(database_log, "_PATIENCE_S", -1.0)
-            monkeypatch.setattr(database_log, "_AGAIN_S", 10 * DEADLINE_S)
+            monkeypatch.setattr(database_log, "_COMMIT_TIMEOUT_S", -1.0)
+            monkeypatch.setattr(database_log, "_RETRY_S", 10 * DEADLINE_S)
             one_server.stop()
-            with pytest.raises(Unavailable, match="the database is away"):
+            with pytest.raises(Unavailable, match="the database is unavailable"):
                 await asyncio.wait_for(put(engine, b"a"), DEADLINE_S)
 
     asyncio.run(run())

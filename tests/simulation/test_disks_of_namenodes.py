@@ -111,7 +111,7 @@ async def test_a_leader_that_has_waited_for_an_upload_looks_again_who_is_there(s
     await sleep(1)
     with patch.object(disk_watch, "free_bytes", free_bytes):
         await sleep(1)
-        assert any("another namenode is to lead" in line for line in scene.world.warnings)
+        assert any("handing over leadership" in line for line in scene.world.warnings)
         scene.kill(lost)
         await uploading
         await sleep(5)
@@ -130,7 +130,7 @@ def without_descriptors(server: Server) -> Iterator[None]:
 
     with (
         patch.object(tempfile, "TemporaryFile", opened),
-        patch.object(disk_watch, "_room_of", AsyncMock(return_value=0)),
+        patch.object(disk_watch, "_free_bytes_of", AsyncMock(return_value=0)),
     ):
         yield
 
@@ -171,7 +171,7 @@ async def test_a_namenode_leads_whose_disk_has_failed_a_probe_long_ago(scene: Sc
     assert await change(scene, leader, "transfer", mended) == 204
     await sleep(5)
     assert mended.leads
-    assert not any("disk is not fit" in line for line in scene.world.warnings)
+    assert not any("disk is unhealthy" in line for line in scene.world.warnings)
 
 
 @scenario(namenodes=3)

@@ -16,7 +16,6 @@ from unittest.mock import patch
 from dfslib.model import ROOT
 from dfslib.namenode.log.raft import driver
 from dfslib.namenode.log.raft.timing import ALONE_S, GRACE_S, LEASE_S, SILENCE_MAX_S, SILENCE_S
-from dfslib.namenode.store import fixed_commit
 from dfslib.namenode.store.follower import FollowerStore
 from tests.simulation.cluster import PORT, Mount, Server
 from tests.simulation.kernel import caller
@@ -400,11 +399,11 @@ async def test_a_member_whose_disk_was_full_behind_a_snapshot_catches_up(scene: 
     def replace_on_a_full_disk(store: FollowerStore, folder: Path) -> None:
         if not failures:
             return replace(store, folder)
-        with patch.object(fixed_commit.FixedCommit, "__init__", side_effect=failures.pop()):
+        with patch("dfslib.namenode.store.follower.open_member_store", side_effect=failures.pop()):
             return replace(store, folder)
 
     scene.kill(behind)
-    with patch.object(driver, "KEPT_BYTES", 2000), patch.object(fixed_commit, "_COMMITS", 2):
+    with patch.object(driver, "KEPT_BYTES", 2000):
         for number in range(12):
             await scene.call("POST", f"/fs/d{number}?op=mkdir", server=leader)
             await sleep(1.1)

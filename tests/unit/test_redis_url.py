@@ -14,7 +14,7 @@ def test_an_unknown_option_is_refused() -> None:
 
 @pytest.mark.parametrize("path", ["/dfs", "/-1", "/1/2"])
 def test_a_database_without_a_number_is_refused(path: str) -> None:
-    with pytest.raises(ValueError, match="has a number"):
+    with pytest.raises(ValueError, match="must be a database number"):
         RedisDatabase(f"redis://localhost:1{path}")
 
 

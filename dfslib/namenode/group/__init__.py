@@ -1,1 +1,1 @@
-"""Several namenodes with one history: a commit is in the log that they share before it is in anybody's store."""
+"""Several namenodes with one log: how they form a group, change its members, and relay requests to the leader."""

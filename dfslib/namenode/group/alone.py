@@ -1,11 +1,13 @@
-"""How a member goes on alone whose group has lost most of its namenodes for good, by an operator's word.
+"""Turns a member into a group of one after `dfs namenode open --force`, when a majority is lost for good.
 
-the word (unled.py) ─► noted in the folder ─► the process begins anew ─► the store has all that the log had
-    ─► another epoch, to which whatever datanodes were brought by the others is older
-    ─► another id of the directory, and a log that names nobody else
+The request (leaderless.py) is recorded in the folder, and the process restarts. It then:
 
-So the others know this member no more, and it is no part of what they may yet decide. They are told that they were
-given up, once they are heard (parting.py).
+- applies its whole log to the store;
+- starts a new epoch, which outdates whatever the other members sent to datanodes;
+- takes a new directory id and a log that names no other member.
+
+The others no longer recognise this member, so it has no part in anything they still decide. They are evicted when they
+come back (eviction.py).
 """
 
 from __future__ import annotations
@@ -31,8 +33,10 @@ log = logging.getLogger("dfs.group")
 
 
 async def go_on_alone(directory: Directory, own: PeerBody, ports: Ports) -> Directory:
-    """Do what an operator has said to this directory, if he has; it may have another id afterwards. Ends the same
-    wherever it is broken off. Raises Unavailable where another process has the folder, InputOutput, OSError."""
+    """Carry out a recorded `open --force`, if there is one, and return the directory, which may have a new id.
+
+    It is safe to interrupt and repeat. Raises Unavailable if another process has the folder, InputOutput or OSError.
+    """
     if not (lost := directory.lost):
         return directory
     await asyncio.to_thread(give_up_log, directory.path, ports)

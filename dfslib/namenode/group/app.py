@@ -1,4 +1,4 @@
-"""`/cluster/namenodes`: the namenodes of a group, for operators. Answered by who leads, as all else."""
+"""`/cluster/namenodes`: lists and changes the members of a group. The leader answers these routes."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from dfslib.wire.params import Params
 
 class NamenodeRoutes:
     def __init__(self, members: Members | None) -> None:
-        """`members`: None where there is one namenode, and no group."""
+        """`members` is None for a single namenode."""
         self._members = members
 
     def routes(self) -> list[web.RouteDef]:
@@ -55,7 +55,7 @@ class NamenodeRoutes:
 
     def _group(self) -> Members:
         if self._members is None:
-            raise InvalidArgument("this namenode is alone: it begins a group once it is started with --id and --peers")
+            raise InvalidArgument("this namenode is not in a group: start it with --id and --peers to form one")
         return self._members
 
 

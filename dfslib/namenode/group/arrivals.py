@@ -1,11 +1,11 @@
-"""Requests that have come while this namenode was sure to lead: they may read its store whatever becomes of the lease.
+"""Marks requests that arrived within the leader lease. They may read the store even if the lease then lapses.
 
-The store had all that was acknowledged when such a request came, and gets nothing but what the group has for good. So
-each later state of it is one that the tree had while the request lasted (Ongaro, 2014, 6.4: reads by ReadIndex). A busy
-leader is without its lease for a moment now and then, and would else refuse what it has begun.
+When such a request arrived, the store had every acknowledged change, and it only ever receives committed ones. So each
+later state is one that the tree had during the request (Ongaro, 2014, 6.4: reads by ReadIndex). A busy leader loses its
+lease for a moment now and then, and would otherwise fail requests in progress.
 
-What mounts have not flushed is not in the store. A request waits for it, and goes on without it only after the end of
-the mount's session is committed, which takes a leader.
+Changes that mounts have not flushed are not in the store. A request waits for them, or for the end of the mount's
+session to be committed, which needs a leader.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from typing import Final
 @dataclass(slots=True)
 class _Arrival:
     is_under_way: bool
-    """A task that the request has begun has its context, and may outlive it."""
+    """A task started by the request inherits its context, and may outlive it."""
 
 
 _ARRIVAL: Final[ContextVar[_Arrival | None]] = ContextVar("arrival", default=None)
@@ -28,7 +28,7 @@ _ARRIVAL: Final[ContextVar[_Arrival | None]] = ContextVar("arrival", default=Non
 
 @contextmanager
 def within_lease() -> Iterator[None]:
-    """Around a request that asks one question, once it has come and the lease was found to hold."""
+    """Mark a single request whose arrival was within the lease."""
     arrival = _Arrival(is_under_way=True)
     token = _ARRIVAL.set(arrival)
     try:
@@ -39,6 +39,6 @@ def within_lease() -> Iterator[None]:
 
 
 def came_within_lease() -> bool:
-    """Whether the caller works for such a request."""
+    """Return whether the caller runs for a request marked by `within_lease`."""
     arrival = _ARRIVAL.get()
     return arrival is not None and arrival.is_under_way

@@ -1,4 +1,4 @@
-"""Namenodes whose log is in the database of `DFS_LOG_URL`: any that are started with it, with whatever folder."""
+"""A group whose log is in the database of `DFS_LOG_URL`. Every namenode started with that URL is a member."""
 
 from __future__ import annotations
 
@@ -25,16 +25,16 @@ from dfslib.transfer.http_errors import Handler
 from dfslib.wire.group import GroupBody, NamenodeBody
 from dfslib.wire.namenodes import PeerBody
 
-_BY_ITSELF: Final = (
-    "this is for groups with --peers, and the log of this one is in a database (DFS_LOG_URL): start another namenode "
-    "and it stands by, stop the one that leads and another one does"
+_NEEDS_PEERS: Final = (
+    "this needs a group with --peers, but this group's log is in a database (DFS_LOG_URL). To add a standby, start "
+    "another namenode; to change the leader, stop it"
 )
 _SECRETS: Final = re.compile(r"(?<=://).*@|\W\w*passw\w*=.*", re.DOTALL | re.IGNORECASE)
-"""Of a URL. Nobody knows where a password ends that is an option, and has a bare & in it."""
+"""Matches a URL's secrets. A password in the query may contain a bare &, so everything after it is removed."""
 
 
 class DatabaseMembers:
-    """See `Members` (port.py). Whoever has the database's address stands by, and says so there."""
+    """The `Members` of a database group: the leader, and the standbys that report to it."""
 
     quorum = 1
 
@@ -53,38 +53,38 @@ class DatabaseMembers:
         return GroupBody([NamenodeBody(None, url, "leader", term, last, lag), *others])
 
     async def add(self, peer: PeerBody) -> None:
-        raise InvalidArgument(_BY_ITSELF)
+        raise InvalidArgument(_NEEDS_PEERS)
 
     async def remove(self, id: int) -> None:
-        raise InvalidArgument(_BY_ITSELF)
+        raise InvalidArgument(_NEEDS_PEERS)
 
     async def transfer(self, id: int) -> None:
-        raise InvalidArgument(_BY_ITSELF)
+        raise InvalidArgument(_NEEDS_PEERS)
 
     async def give_way(self, successor: NamenodeBody) -> None:
         await self._log.resign()
 
     async def who_is_away(self) -> str:
-        return "the database of their log (DFS_LOG_URL) does not answer, or one of them is about to lead"
+        return "the database of their log (DFS_LOG_URL) does not answer, or a namenode is about to take over"
 
     def commits_behind(self, number: int) -> list[Commit]:
         return []
 
     async def go_on_alone(self) -> None:
-        raise InvalidArgument(_BY_ITSELF)
+        raise InvalidArgument(_NEEDS_PEERS)
 
 
 class ByDatabase:
-    """See `Group` (member.py)."""
+    """A `Group` (member.py)."""
 
     has_log = False
     awaited = ""
     members: DatabaseMembers
-    """Once it has joined."""
+    """Set by `join`."""
     _folder: Path
 
     def __init__(self, settings: Mapping[str, Any], ports: Ports) -> None:
-        """Raises ConfigError, also where the database's package is not installed."""
+        """Raises ConfigError, also if the database's client package is not installed."""
         policy = Policy.of(settings)
         knows_datanodes = settings["DFS_SECRET_FILE"] is not None or policy.join_port is not None
         if policy.needs_approval and not knows_datanodes and not settings["DFS_INSECURE"]:
@@ -123,10 +123,10 @@ class ByDatabase:
         return log
 
     async def run(self) -> None:
-        """Nothing: who has the database's address takes part."""
+        """Do nothing: a database group has no membership to maintain."""
 
     async def _own_url(self) -> str:
-        """Where the other namenodes reach this one. Raises Unavailable."""
+        """Return the URL at which other namenodes reach this one. Raises Unavailable."""
         settings = self._settings
         scheme = "https" if settings["DFS_TLS_CERT"] else "http"
         port: int = settings["DFS_JOIN_PORT"] or settings["DFS_PORT"]  # followers relay new datanodes, too
@@ -141,15 +141,17 @@ class ByDatabase:
 
 
 def _hosts_in(url: str) -> list[str]:
-    """Without their ports. A URL of PostgreSQL may name several, or the folder of a socket on this machine."""
+    """Return the URL's hosts without ports. PostgreSQL allows several, or the directory of a local socket."""
     places = unquote(urlsplit(url).netloc.rpartition("@")[2]).split(",")
     hosts = [place if place.endswith("]") else place.rsplit(":", 1)[0] for place in places]
     return [host if host and not host.startswith("/") else "localhost" for host in hosts]
 
 
 def _database_at(url: str) -> Database:
-    """Raises ConfigError. The packages quote what they do not understand, so only their words about the URL without its
-    secrets are passed on."""
+    """Return the back end for a URL, or raise ConfigError.
+
+    The client packages quote what they cannot parse, so the error comes from parsing the URL without its secrets.
+    """
     with suppress(ValueError):
         return _by_scheme(url)
     try:
@@ -157,13 +159,13 @@ def _database_at(url: str) -> Database:
     except ValueError as error:
         raise ConfigError(f"DFS_LOG_URL cannot be used: {error}") from error
     raise ConfigError(
-        "DFS_LOG_URL has a wrong password, or a wrong option behind it; in a password write %25 for %, %26 for &, "
+        "DFS_LOG_URL has a wrong password, or a wrong option after it; in a password write %25 for %, %26 for &, "
         "%3D for =, %20 for a space"
     )
 
 
 def _by_scheme(url: str) -> Database:
-    """Connects to nothing. Raises ValueError, ConfigError where the package is missing."""
+    """Create the back end without connecting. Raises ValueError, or ConfigError if its package is missing."""
     kind = urlsplit(url).scheme
     try:
         if kind in ("postgresql", "postgres"):

@@ -1,4 +1,4 @@
-"""A group whose members keep the log themselves: `DFS_PEERS` names them."""
+"""A group whose members, listed in `DFS_PEERS`, replicate the log with Raft."""
 
 from __future__ import annotations
 
@@ -35,26 +35,26 @@ from dfslib.wire.namenodes import InvitationBody, PeerBody
 log = logging.getLogger("dfs.group")
 
 _STRANDED_S: Final = 30.0
-"""A damaged log may have lost the names of members. They get so long to start and to connect."""
+"""A damaged log may have lost the list of members. They get this long to start and connect."""
 
 
 class ByRaft:
-    """See `Group` (member.py)."""
+    """A `Group` (member.py)."""
 
     has_log = True
     log: RaftLog
     members: RaftMembers
-    """Both once it has joined."""
+    """`join` sets both."""
     _directory: Directory
     _forming: Forming
     _parting: Parting
 
     def __init__(self, settings: Mapping[str, Any], credentials: Credentials, ports: Ports) -> None:
-        """Raises ConfigError."""
+        """Raises ConfigError if the settings are inconsistent or unsafe."""
         peers, number = settings["DFS_PEERS"], settings["DFS_NODE_ID"]
         if number not in {peer.id for peer in peers}:
             raise ConfigError(
-                f"DFS_NODE_ID (--id) is to say which of DFS_PEERS (--peers) this one is, and is {number or 'not set'}"
+                f"DFS_NODE_ID (--id) must be one of the ids in DFS_PEERS (--peers), but is {number or 'not set'}"
             )
         self._ports = ports
         self._secret = credentials.secret
@@ -120,7 +120,7 @@ class ByRaft:
         return self.log
 
     async def run(self) -> None:
-        """Add and invite who does not take part yet, and part with others."""
+        """Add and invite expected members, and evict former ones."""
         root = "" if self._secret is not None else (self._directory.path / ROOT_FILE).read_text().strip()
         try:
             async with asyncio.TaskGroup() as tasks:
@@ -129,13 +129,15 @@ class ByRaft:
                 tasks.create_task(self.members.until_alone())
                 tasks.create_task(self._parting.tell())
                 tasks.create_task(self._parting.until_given_up())
-                tasks.create_task(self._tell_if_stranded())
+                tasks.create_task(self._report_if_stranded())
         except BaseExceptionGroup as errors:
             raise errors.exceptions[0] from None
 
-    async def _tell_if_stranded(self) -> None:
-        """For as long as nothing but `--peers` tells of a member that could mend a damaged log. Raises InputOutput
-        where that names none, either."""
+    async def _report_if_stranded(self) -> None:
+        """Log an error periodically while a damaged log has no member to repair it from.
+
+        Raises InputOutput if `--peers` names no other member either.
+        """
         while self.log.is_stranded:
             await asyncio.sleep(_STRANDED_S)
             if self.log.is_stranded:
@@ -147,7 +149,7 @@ class ByRaft:
         return [PeerBody(one.id, one.url, one.folder) for one in self.log.peers if one.folder]
 
     def _become_member(self, invitation: InvitationBody) -> None:
-        """Raises OSError."""
+        """Store an invitation durably, and create the log. Raises OSError."""
         if self._secret is None and invitation.root:
             self._ports.disk.replace_file(
                 self._directory.path / ROOT_FILE, invitation.root.encode() + b"\n", private=True

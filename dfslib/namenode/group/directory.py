@@ -1,5 +1,7 @@
-"""The data directory of a member, and what tells it from every other one: a member id that comes with another directory
-has forgotten what it promised, and is a stranger."""
+"""A member's data directory, and the random id that identifies it.
+
+A namenode that returns with a different directory has forgotten its votes, so the group treats it as a stranger.
+"""
 
 from __future__ import annotations
 
@@ -19,7 +21,7 @@ from dfslib.wire.namenodes import PeerBody, State
 from dfslib.wire.undecodable import UNDECODABLE
 
 LOG: Final = "group"
-"""The folder of the shared log."""
+"""The folder of the Raft log."""
 _ID: Final = "directory.id"
 _FOUNDERS: Final = "founders.json"
 _ALONE: Final = "alone.json"
@@ -36,7 +38,7 @@ class Directory(NamedTuple):
 
     @classmethod
     def open(cls, path: Path, chance: Random, disk: Disk) -> Directory:
-        """Make it, where there is none. Raises InputOutput where its id cannot be read, OSError."""
+        """Open or create the directory. Raises InputOutput if its id is unreadable, or OSError."""
         path.mkdir(parents=True, exist_ok=True)
         file = path / _ID
         try:
@@ -45,14 +47,14 @@ class Directory(NamedTuple):
             text = chance.randbytes(_ID_BYTES).hex()
             disk.replace_file(file, text.encode() + b"\n")
         if not _HEX.fullmatch(text):
-            raise InputOutput("this is no id of a namenode's directory", str(file))
-        # Before anybody is told the id: a group that has begun with it takes no directory with another one.
+            raise InputOutput("this file does not hold a valid directory id", str(file))
+        # The id must be durable before it is sent, because a group founded with it accepts no other.
         disk.sync_directory(path)
         disk.sync_directory(path.absolute().parent)
         return cls(path, text, disk)
 
     def renewed(self, chance: Random) -> Directory:
-        """With another id: whoever knew this one knows it no more. Raises OSError."""
+        """Give the directory a new id, which its former group does not know. Raises OSError."""
         remove_id(self.path, self.disk)
         return Directory.open(self.path, chance, self.disk)
 
@@ -62,42 +64,42 @@ class Directory(NamedTuple):
 
     @property
     def founders(self) -> list[PeerBody]:
-        """With whom the group has begun, where this directory was there. Raises InputOutput, OSError."""
+        """The founding members, if this directory was one of them. Raises InputOutput or OSError."""
         return _read_peers(self.path / _FOUNDERS)
 
     def found(self, founders: Sequence[PeerBody]) -> None:
-        """To be called before there is a log. Raises OSError."""
+        """Record the founding members, before the log is created. Raises OSError."""
         self.disk.replace_file(self.path / _FOUNDERS, msgspec.json.encode(founders))
 
     @property
     def lost(self) -> list[PeerBody]:
-        """Without whom it is to go on alone, as an operator has said (alone.py). Raises InputOutput, OSError."""
+        """The members that an unfinished `open --force` leaves behind (alone.py). Raises InputOutput or OSError."""
         return _read_peers(self.path / _ALONE)
 
     def lose(self, others: Sequence[PeerBody]) -> None:
-        """Raises OSError."""
+        """Set `lost` durably. Raises OSError."""
         _write_peers(self.path / _ALONE, others, self.disk)
 
     @property
     def given_up(self) -> list[PeerBody]:
-        """Directories that are to be told so yet (parting.py). Raises InputOutput, OSError."""
+        """The evicted members that have yet to be notified (eviction.py). Raises InputOutput or OSError."""
         return _read_peers(self.path / _GIVEN_UP)
 
     def give_up(self, others: Sequence[PeerBody]) -> None:
-        """Raises OSError."""
+        """Set `given_up` durably. Raises OSError."""
         _write_peers(self.path / _GIVEN_UP, others, self.disk)
 
     @property
     def is_given_up(self) -> bool:
-        """Whether its group has gone on without it: what it has is not to be used any more."""
+        """Whether the group has continued without this directory, whose metadata must no longer be used."""
         return (self.path / _IS_GIVEN_UP).exists()
 
     def be_given_up(self) -> None:
-        """Raises OSError."""
+        """Set `is_given_up` durably. Raises OSError."""
         self.disk.replace_file(self.path / _IS_GIVEN_UP, b"")
 
     def is_member(self) -> bool:
-        """Whether it has a log."""
+        """Return whether the directory has a Raft log."""
         return is_begun(self.log)
 
     @property
@@ -108,7 +110,7 @@ class Directory(NamedTuple):
 
 
 def remove_id(path: Path, disk: Disk) -> None:
-    """Of a directory that is in no group: in the next one it is a stranger to who was in the last. Raises OSError."""
+    """Delete a directory's id, so that members of its former group do not recognise it. Raises OSError."""
     if (path / _ID).exists():
         (path / _ID).unlink()
         disk.sync_directory(path)
@@ -128,4 +130,4 @@ def _read_peers(path: Path) -> list[PeerBody]:
     except FileNotFoundError:
         return []
     except UNDECODABLE as error:
-        raise InputOutput(f"this does not tell who is in the group: {error}", str(path)) from error
+        raise InputOutput(f"this list of namenodes cannot be read: {error}", str(path)) from error

@@ -1,5 +1,4 @@
-"""Whether a disk takes writes: a small file is made there, and synced. Free bytes alone do not tell of inodes, quotas,
-or a device that hangs."""
+"""Tests a disk by writing and syncing a small file. Free space alone does not reveal inodes, quotas or hangs."""
 
 from __future__ import annotations
 
@@ -14,13 +13,13 @@ from typing import Final
 from dfslib.runtime.disk import Disk
 
 HANGS_S: Final = 10.0
-"""A busy disk takes seconds for a sync at times; clients give up after thirty."""
+"""A busy disk can take seconds for a sync, and clients give up after thirty."""
 _FRESH_S: Final = 3.0
-"""A probe stands for so long after its end: a leader that could not wait for it asks again within less."""
+"""How long a result stays valid. A leader that could not wait for it asks again sooner."""
 _FORGOTTEN_S: Final = 2 * _FRESH_S
-"""A follower probes only when it is asked: what it found longer ago says nothing when it begins to lead."""
+"""A follower probes only on request, so an older result means nothing when it starts to lead."""
 _LACKS_MAX: Final = 4
-"""Probes in a row that get no descriptor, which takes ten seconds: a crowd of requests gives its own back sooner."""
+"""Consecutive probes without a file descriptor, about ten seconds. A burst of requests frees its own sooner."""
 
 
 class DiskProbe:
@@ -35,7 +34,7 @@ class DiskProbe:
 
     @property
     def lacks_descriptors(self) -> bool:
-        """Whether this process has stayed at its own limit. That of the whole system is not meant."""
+        """Whether this process stays at its own descriptor limit, as opposed to the system's."""
         return self._lacks >= _LACKS_MAX
 
     @property
@@ -44,12 +43,11 @@ class DiskProbe:
 
     @property
     def fault(self) -> str:
-        """For people; empty where the last probe has found none."""
+        """The problem that the last probe found, for operators, or an empty string."""
         return f"a write has not ended for {HANGS_S:g} s" if self.hangs else self._error
 
     def renew(self) -> asyncio.Future[None]:
-        """Begin a probe, unless one is under way or fresh. The future is done when that has ended, which may be never;
-        it is not to be cancelled."""
+        """Start a probe, unless one is running or recent. Its future may never complete, and must not be cancelled."""
         if self._last is None or (self._last.done() and self._monotonic() - self._ended_s >= _FRESH_S):
             self._begun_s = self._monotonic()
             if self._begun_s - self._ended_s > _FORGOTTEN_S:
@@ -63,7 +61,7 @@ class DiskProbe:
                 file.write(b"\n")
                 self._disk.sync_data(file.fileno())
         except OSError as error:
-            if error.errno == errno.EMFILE:  # which says nothing of the disk
+            if error.errno == errno.EMFILE:  # not a fault of the disk
                 self._lacks += 1
             else:
                 self._error, self._lacks = error.strerror or repr(error), 0

@@ -1,6 +1,6 @@
-"""A leader whose disk is nearly full, takes no writes or hangs has another namenode lead, if the others are better off.
+"""Transfers leadership if the leader's disk is nearly full, fails or hangs, and another member's is better.
 
-Elections know nothing of disks: a group whose disks are all full still needs a leader for those who read.
+Elections ignore disks, because a group whose disks are all full still needs a leader for reads.
 """
 
 from __future__ import annotations
@@ -30,135 +30,144 @@ from dfslib.wire.group import NamenodeBody
 log = logging.getLogger("dfs.group")
 
 _SHORT_BYTES: Final = 64 << 20
-"""The engine commits for a while yet with so much: a disk that fills slowly has no change refused."""
+"""The leader hands over below this much free space, early enough that a slowly filling disk refuses no change."""
 _MORE_BYTES: Final = 32 << 20
-"""The next leader has so much more. Else two that are about as full would take turns."""
+"""A successor needs this much more free space, or two similarly full members would take turns."""
 _FOLLOWING_BYTES: Final = 16 << 20
-"""A follower with less is not counted on: it ends when it cannot write."""
-_LOOK_S: Final = 0.25
+"""A follower with less free space does not count towards the quorum, because it exits when it cannot write."""
+_POLL_S: Final = 0.25
 _ASK_S: Final = 2.0
-"""For the others to answer, and between two questions."""
+"""The timeout of a query to the followers, and the interval between queries."""
 
 
 class DiskWatch:
     def __init__(self, folder: Path, handover: Handover, tls: ClientTls, ports: Ports) -> None:
-        """`folder`: of the store."""
+        """`folder` is the store's."""
         self._folder = folder
         self._handover = handover
         self._tls = tls
         self._disk = ports.disk
         self._probe = DiskProbe(folder, ports.disk, ports.clock.monotonic_s)
         self._answer: Callable[[bool], object] | None = None
-        """Of the commit that waits."""
+        """The callback of a commit that waits in `decide`."""
         self._stays = False
-        """It was short of room at the last look, and no other one could lead."""
+        """At the last check, space was low and no other member could lead."""
         self._is_over = False
 
     async def told_room(self) -> int:
-        """Bytes, for a leader that asks. Anybody may ask: so it tells no more than a leader needs."""
+        """Return the free bytes for a leader's query, capped at what it needs, since the route needs no token."""
         await asyncio.wait([self._probe.renew()], timeout=HANGS_S)
-        return min(self._room(), _SHORT_BYTES + _MORE_BYTES)
+        return min(self._free_bytes(), _SHORT_BYTES + _MORE_BYTES)
 
     def decide(self, answer: Callable[[bool], object]) -> None:
-        """A commit has found no room, and all others wait behind it. `answer` is told within seconds whether this
-        namenode leads no more."""
-        if self._is_over or self._stays or self._room() >= _SHORT_BYTES:
+        """Decide what happens to a commit that found the disk full, and blocks all others.
+
+        `answer` is called within seconds, with whether this namenode has stepped down.
+        """
+        if self._is_over or self._stays or self._free_bytes() >= _SHORT_BYTES:
             answer(self._is_over)
         else:
             self._answer = answer
             self._handover.hurry(self)
 
     async def run(self, shared: SharedLog, members: Members) -> None:
-        """Return once this namenode has led, and has given way. Raises RestartProcess then if its disk hangs: those who
-        wait for it are to ask the next one. Raises it, too, where this process stays without file descriptors."""
+        """Watch the disk while leading, and return after handing over.
+
+        Raises RestartProcess instead if the disk hangs, so that waiting clients move to the next leader, or if the
+        process stays out of file descriptors.
+        """
         tasks = Tasks()
         try:
             await shared.until_leading()
-            await self._look()
-            tasks.spawn(run_forever(self._look, _LOOK_S, "probe of the disk"), "probes of the disk")
+            await self._check_probe()
+            tasks.spawn(run_forever(self._check_probe, _POLL_S, "probe of the disk"), "probes of the disk")
             while not await self._gives_way(members):
                 if self._probe.lacks_descriptors:
-                    await self._begin_anew(shared)
+                    await self._restart(shared)
                 self._handover.take_time(self)
-                self._tell_commit()
-                await asyncio.sleep(_ASK_S if self._stays else _LOOK_S)
+                self._answer_commit()
+                await asyncio.sleep(_ASK_S if self._stays else _POLL_S)
             if self._probe.hangs:
                 raise RestartProcess("the namenode's disk hangs")
         finally:
             self._is_over = True
-            self._tell_commit()
+            self._answer_commit()
             await tasks.close()
 
-    async def _begin_anew(self, shared: SharedLog) -> NoReturn:
-        """Without descriptors it cannot ask the others how they are, and need not: a new process has descriptors
-        again, and takes part. The log hands over by the connections that it has."""
+    async def _restart(self, shared: SharedLog) -> NoReturn:
+        """Resign and restart, which frees the descriptors.
+
+        The followers cannot be queried without a descriptor, but the log hands over on its open connections.
+        """
         reason = "the namenode has no file descriptors left"
         log.error(event(reason, action="it starts again; raise `ulimit -n`"))
         async with self._handover.leaving():
             await shared.resign()
         raise RestartProcess(reason, is_graceful=not shared.may_answer)
 
-    async def _look(self) -> None:
+    async def _check_probe(self) -> None:
         self._probe.renew()
         if self._probe.hangs:
             self._handover.hurry(self)
 
     async def _gives_way(self, members: Members) -> bool:
-        if self._room() >= _SHORT_BYTES:
+        if self._free_bytes() >= _SHORT_BYTES:
             self._stays = False
             return False
-        unfit = partial(event, "the namenode's disk is not fit", reason=self._probe.fault or "it is nearly full")
+        unfit = partial(event, "the leader's disk is unhealthy", reason=self._probe.fault or "it is nearly full")
         try:
             await self._successor(members)
             self._stays = False
-            log.warning(unfit(action="another namenode is to lead"))
+            log.warning(unfit(action="handing over leadership"))
             async with self._handover.leaving():
-                # It asks again, since uploads may have taken long.
+                # Choose again, since draining the uploads may have taken long.
                 await members.give_way(await self._successor(members))
         except DfsError as error:
             if not self._stays:
-                log.warning(unfit(action=f"it leads on: {error}"))
+                log.warning(unfit(action=f"remaining the leader: {error}"))
             self._stays = True
         return not self._stays
 
-    def _tell_commit(self) -> None:
+    def _answer_commit(self) -> None:
         answer, self._answer = self._answer, None
         if answer is not None:
             answer(self._is_over)
 
-    def _room(self) -> int:
-        """Bytes. A disk that takes no writes, or does not even tell, has none."""
+    def _free_bytes(self) -> int:
+        """Return the free bytes, or 0 if the disk fails writes or the query."""
         try:
             return 0 if self._probe.fault else free_bytes(self._folder, self._disk)
         except OSError:
             return 0
 
     async def _successor(self, members: Members) -> NamenodeBody:
-        """Raises Unavailable where this one is to lead on. The others have to do without it: its process begins anew,
-        which its disk may not allow."""
-        rooms = await self._ask_followers(members)
-        if len(rooms) < members.quorum:
-            raise Unavailable("too few of the others are there and can write")
-        better = [one for one, room in rooms.items() if room >= self._room() + _MORE_BYTES]
+        """Choose the next leader, or raise Unavailable if this one should remain.
+
+        The others must form a quorum by themselves, because this process restarts, which its disk may prevent.
+        """
+        free = await self._ask_followers(members)
+        if len(free) < members.quorum:
+            raise Unavailable("too few other namenodes answer and can write")
+        better = [one for one, size in free.items() if size >= self._free_bytes() + _MORE_BYTES]
         if not better:
-            raise Unavailable("none of the others is better off")
+            raise Unavailable("no other namenode has enough more free space")
         return max(better, key=lambda one: one.index or 0)
 
     async def _ask_followers(self, members: Members) -> dict[NamenodeBody, int]:
-        """The room of those that can be counted on."""
+        """Return the free bytes of the followers that are ready and can write."""
         followers = [one for one in members.standing().namenodes if one.role == "follower"]
         connector, timeout = aiohttp.TCPConnector(ssl=self._tls.for_aiohttp), aiohttp.ClientTimeout(total=_ASK_S)
         async with aiohttp.ClientSession(connector=connector, timeout=timeout) as session:
-            rooms = await asyncio.gather(*(_room_of(session, one.url) for one in followers))
-        return {one: room for one, room in zip(followers, rooms, strict=True) if room >= _FOLLOWING_BYTES}
+            free = await asyncio.gather(*(_free_bytes_of(session, one.url) for one in followers))
+        return {one: size for one, size in zip(followers, free, strict=True) if size >= _FOLLOWING_BYTES}
 
 
-async def _room_of(session: aiohttp.ClientSession, url: str) -> int:
-    """Bytes; 0 for who is not ready, or does not tell."""
+async def _free_bytes_of(session: aiohttp.ClientSession, url: str) -> int:
+    """Return a follower's free bytes, or 0 if it is not ready or does not answer."""
     question = f"{url.rstrip('/')}{routes.HEALTHZ}?{routes.READY}&{routes.ROOM}"
     try:
         async with session.get(question, allow_redirects=False) as answer:
             return int(answer.headers.get(routes.HEADER_ROOM, 0))
     except (aiohttp.ClientError, OSError, ValueError) as error:
-        log.debug(event("namenode does not tell its room", url=url, reason=error))
+        log.debug(event("cannot query a namenode's free space", url=url, reason=error))
         return 0

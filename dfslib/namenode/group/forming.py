@@ -1,11 +1,11 @@
-"""How namenodes become a group: each is told all of them, and one begins it once it has met the others.
+"""Forms a Raft group. Every namenode is given the list of all, and one founds the group once it has met the others.
 
-    all are empty                    the one with the lowest number begins a group of all
-    one has a namenode's metadata    that one begins a group of its own, and takes in the others as they come
-    one is in a group already        it invites whom the group knows; who is new waits to be added
+    all are empty                 the one with the lowest id founds a group of all
+    one has metadata              it founds a group of one, and adds the others as they start
+    one is already in a group     it invites the group's members; a new namenode waits to be added
 
-An empty directory is in no group before it is invited, and none that was in one is invited again: it might vote twice.
-What is said is signed where there is a secret, and taken from this machine alone where there is none.
+An empty directory joins only by invitation. A directory that was in a group is never invited again, since it might vote
+twice. Messages are signed if there is a secret; otherwise only trusted senders are accepted.
 """
 
 from __future__ import annotations
@@ -42,20 +42,20 @@ T = TypeVar("T", bound=msgspec.Struct)
 _ASK_S: Final = 2.0
 _ASK_EVERY_S: Final = 0.2
 _LOOK_EVERY_S: Final = 0.5
-"""For members who were added."""
-_TELL_AFTER_S: Final = 3.0
-"""Members are started one after the other."""
-_TELL_EVERY_S: Final = 30.0
+"""How often to check for newly added members."""
+_WARN_AFTER_S: Final = 3.0
+"""The delay before the first warning, because members are started one after another."""
+_WARN_EVERY_S: Final = 30.0
 _BODY_MAX: Final = 64 << 10
 _HEADER_PROOF: Final = "X-DFS-Proof"
-_ONCE_BYTES: Final = 16
+_NONCE_BYTES: Final = 16
 
 
-class _Asked(NamedTuple):
-    """By which key, and what the answer has in common with the question."""
+class _Signature(NamedTuple):
+    """The key that signed a request, and the nonce that its response must repeat."""
 
     key: bytes
-    once: str
+    nonce: str
 
 
 class Forming:
@@ -72,9 +72,11 @@ class Forming:
         is_alone: bool,
         is_trusted: Callable[[web.Request], bool],
     ) -> None:
-        """`peers`: all members, this one among them, as the operator names them. `keys`: None where there is no secret.
-        `accept` makes the directory one of that group's, durably; it raises OSError. `is_alone`: begin a group of one,
-        unless another one answers that it is in a group. `is_trusted`: whether to accept an unsigned request."""
+        """`peers` lists all members, including this one. `keys` is None if there is no secret.
+
+        `accept` makes the directory a member durably, and raises OSError. With `is_alone`, this namenode founds a group
+        of one unless another is already in a group. `is_trusted` says whether to accept an unsigned request.
+        """
         self._own = own
         self._peers = list(peers)
         self._directory = directory
@@ -85,21 +87,21 @@ class Forming:
         self._is_alone = is_alone
         self._is_trusted = is_trusted
         self._invited = asyncio.Event()
-        self._there = {directory.id}
-        """Directories that are members', as they say."""
+        self._joined = {directory.id}
+        """The directories that have confirmed their membership."""
         self._detail = "the namenodes of the group have not met yet"
-        """What it waits for, for people."""
+        """What this namenode is waiting for, for operators."""
         self.awaited = ""
-        """The same, where that has lasted, and there is no group that could be asked."""
+        """The same, once it has lasted a few seconds and no group exists that could answer instead."""
 
     def handlers(self) -> Mapping[str, Handler]:
-        """By their path; each is a POST."""
-        return {routes.GROUP_PRESENCE: self._tell_presence, routes.GROUP_INVITATION: self._be_invited}
+        """Return the POST handlers by path."""
+        return {routes.GROUP_PRESENCE: self._handle_presence, routes.GROUP_INVITATION: self._handle_invitation}
 
     async def run(self) -> None:
-        """Until this directory is a member's. Raises OSError where it cannot be made one."""
+        """Return once this directory is a member. Raises OSError."""
         loop = asyncio.get_running_loop()
-        before, tell_at_s = "", 0.0
+        before, warn_at_s = "", 0.0
         async with self._session() as session:
             while not self._directory.is_member():
                 found = await asyncio.gather(
@@ -112,9 +114,9 @@ class Forming:
                     log.info(event("group begun", members=sum(bool(peer.folder) for peer in peers)))
                     break
                 if self._detail != before:
-                    before, tell_at_s, self.awaited = self._detail, loop.time() + _TELL_AFTER_S, ""
-                elif loop.time() > tell_at_s:
-                    tell_at_s = loop.time() + _TELL_EVERY_S
+                    before, warn_at_s, self.awaited = self._detail, loop.time() + _WARN_AFTER_S, ""
+                elif loop.time() > warn_at_s:
+                    warn_at_s = loop.time() + _WARN_EVERY_S
                     log.warning(event("waiting for the other namenodes", reason=self._detail))
                     self.awaited = "" if _has_member(found) else self._detail
                 with contextlib.suppress(TimeoutError):
@@ -123,8 +125,10 @@ class Forming:
         self.awaited = ""
 
     def _decide(self, found: Sequence[PresenceBody | str]) -> list[PeerBody] | None:
-        """The members of the group that this one is to begin, and without a folder who is to be added as it comes; None
-        where that is not its part now. `found`: of each other one its presence, or why there is none."""
+        """Return the members of the group that this namenode should found now, or None.
+
+        Expected members have no folder. `found` holds each other namenode's presence, or the reason why it has none.
+        """
         own = next(peer for peer in self._peers if peer.id == self._own)
         alone = [PeerBody(own.id, own.url, self._directory.id), *(peer for peer in self._peers if peer is not own)]
         state = self._directory.state
@@ -134,26 +138,28 @@ class Forming:
         present = [one for one in found if isinstance(one, PresenceBody)]
         if _has_member(found) and state == "used":
             self._detail = (
-                "this directory has metadata of its own, and others have that of a group: where this one has gone on "
-                "without them, stop them, and start them with empty folders"
+                "this directory has metadata of its own, and the others have a group's. If this namenode has continued "
+                "without them, stop them and start them with empty folders"
             )
             return None
         if _has_member(found):
             self._detail = (
                 "the others are a group already, and this directory is not in it: "
-                f"`dfs namenode add {own.id}@{_place(own.url)}` takes it in, after "
-                f"`dfs namenode remove {own.id}` where another directory has had that number"
+                f"`dfs namenode add {own.id}@{_place(own.url)}` adds it, after "
+                f"`dfs namenode remove {own.id}` if another directory had that id"
             )
             return None
         if away:
             self._detail = "; ".join(away)
             return None
         if other := next((one for one in present if _urls(one.peers) != _urls(self._peers)), None):
-            self._detail = f"namenode {other.id} was told of other members: --peers has to be the same for all of them"
+            self._detail = f"namenode {other.id} lists different members: --peers must be the same for all"
             return None
         used = [one.id for one in present if one.state == "used"] + ([self._own] if state == "used" else [])
         if len(used) > 1:
-            self._detail = f"namenodes {sorted(used)} have metadata each: a group is begun by one that has, or by none"
+            self._detail = (
+                f"namenodes {sorted(used)} each have metadata: at most one may, so empty the folders of the others"
+            )
             return None
         if used:
             self._detail = f"namenode {used[0]} begins the group with its metadata"
@@ -166,12 +172,14 @@ class Forming:
         return [PeerBody(peer.id, peer.url, folders[peer.id]) for peer in self._peers]
 
     async def invite(self, members: Callable[[], Sequence[PeerBody]], root: str) -> None:
-        """Have all `members` take part, also those who are added later. `root`: as in InvitationBody. Raises
-        InputOutput, OSError."""
+        """Keep inviting the members that have not joined, including those added later.
+
+        `root` is as in InvitationBody. Raises InputOutput or OSError.
+        """
         founders = self._directory.founders
         async with self._session() as session:
             while True:
-                waiting = [one for one in members() if one.folder not in self._there]
+                waiting = [one for one in members() if one.folder not in self._joined]
                 for peer in waiting:
                     await self._invite(
                         session,
@@ -186,16 +194,16 @@ class Forming:
             return
         if found.state != "member":
             try:
-                await self._ask(session, peer, routes.GROUP_INVITATION, invitation, PresenceBody)
+                await self._request(session, peer, routes.GROUP_INVITATION, invitation, PresenceBody)
             except DfsError as error:
                 log.info(event("namenode cannot be invited", id=peer.id, reason=error))
                 return
-        self._there.add(peer.folder)
+        self._joined.add(peer.folder)
 
     async def presence_of(self, peer: PeerBody) -> PresenceBody:
-        """Raises Unavailable where it does not answer, and what it refuses with."""
+        """Request a namenode's presence. Raises Unavailable if it does not answer, or the error that it returns."""
         async with self._session() as session:
-            return await self._ask(session, peer, routes.GROUP_PRESENCE, self._mine(), PresenceBody)
+            return await self._request(session, peer, routes.GROUP_PRESENCE, self._mine(), PresenceBody)
 
     # ------------------------------------------------------------------------------------------------ asking
 
@@ -209,20 +217,20 @@ class Forming:
 
     async def _presence(self, session: aiohttp.ClientSession, peer: PeerBody) -> PresenceBody | str:
         try:
-            found = await self._ask(session, peer, routes.GROUP_PRESENCE, self._mine(), PresenceBody)
+            found = await self._request(session, peer, routes.GROUP_PRESENCE, self._mine(), PresenceBody)
         except DfsError as error:
             return f"namenode {peer.id} at {_place(peer.url)}: {error}"
         if found.id != peer.id:
             return f"namenode {peer.id} at {_place(peer.url)}: it says that it is namenode {found.id}"
         return found
 
-    async def _ask(
+    async def _request(
         self, session: aiohttp.ClientSession, peer: PeerBody, path: str, message: msgspec.Struct, kind: type[T]
     ) -> T:
         body = msgspec.json.encode(message)
-        once = self._chance.randbytes(_ONCE_BYTES).hex()  # no answer of before is one to this
+        nonce = self._chance.randbytes(_NONCE_BYTES).hex()  # prevents the replay of an earlier response
         key = None if self._keys is None else self._keys()[0]
-        proof = "" if key is None else _proof(key, once, path, body)
+        proof = "" if key is None else _proof(key, nonce, path, body)
         try:
             async with session.post(
                 peer.url.rstrip("/") + path, data=body, headers={_HEADER_PROOF: proof}, allow_redirects=False
@@ -230,11 +238,11 @@ class Forming:
                 data = await read_limited(answer, _BODY_MAX)
                 if answer.status != 200:
                     raise decode_error(data, answer.status)
-                said = answer.headers.get(_HEADER_PROOF, "")
+                given = answer.headers.get(_HEADER_PROOF, "")
         except (aiohttp.ClientError, TimeoutError, OSError) as error:
             raise Unavailable(why_no_answer(error)) from error
-        if key is not None and not _is(said, _proof(key, once, "answer", data)):
-            raise AccessDenied("it has another secret than this one (DFS_SECRET_FILE)")
+        if key is not None and not _matches(given, _proof(key, nonce, "answer", data)):
+            raise AccessDenied("it has a different secret (DFS_SECRET_FILE)")
         try:
             return msgspec.json.decode(data, type=kind)
         except UNDECODABLE as error:
@@ -242,14 +250,14 @@ class Forming:
 
     # --------------------------------------------------------------------------------------------- answering
 
-    async def _tell_presence(self, request: web.Request) -> web.Response:
-        asked, _ = await self._heard(request, PresenceBody)
-        return self._answer(asked)
+    async def _handle_presence(self, request: web.Request) -> web.Response:
+        signature, _ = await self._read_request(request, PresenceBody)
+        return self._answer(signature)
 
-    async def _be_invited(self, request: web.Request) -> web.Response:
-        asked, invitation = await self._heard(request, InvitationBody)
+    async def _handle_invitation(self, request: web.Request) -> web.Response:
+        signature, invitation = await self._read_request(request, InvitationBody)
         if invitation.folder != self._directory.id:
-            raise InvalidArgument("this invites another directory than the one that is here")
+            raise InvalidArgument("the invitation is for a different directory")
         state = self._directory.state
         if state == "used":
             raise InvalidArgument("this namenode has metadata of its own: a member begins with an empty directory")
@@ -257,27 +265,29 @@ class Forming:
             self._accept(invitation)
             log.info(event("invited to a group", founders=len(invitation.founders)))
         self._invited.set()
-        return self._answer(asked)
+        return self._answer(signature)
 
-    async def _heard(self, request: web.Request, kind: type[T]) -> tuple[_Asked | None, T]:
-        """What was sent, and how that was shown to be a namenode's; None where there is no secret. Raises AccessDenied,
-        InvalidArgument."""
+    async def _read_request(self, request: web.Request, kind: type[T]) -> tuple[_Signature | None, T]:
+        """Authenticate and decode a request. Its signature is None if there is no secret.
+
+        Raises AccessDenied or InvalidArgument.
+        """
         if request.method != "POST":
             raise web.HTTPMethodNotAllowed(request.method, ["POST"])
         body = await whole_body(request, _BODY_MAX)
-        asked = None
+        signature = None
         if self._keys is not None:
-            asked = _recognised(self._keys(), request.headers.get(_HEADER_PROOF, ""), request.path, body)
+            signature = _recognised(self._keys(), request.headers.get(_HEADER_PROOF, ""), request.path, body)
         elif not self._is_trusted(request):
             raise AccessDenied("without a secret (DFS_SECRET_FILE), namenodes form a group only over the join port")
         try:
-            return asked, msgspec.json.decode(body, type=kind)
+            return signature, msgspec.json.decode(body, type=kind)
         except UNDECODABLE as error:
             raise InvalidArgument(f"the message cannot be read: {error}") from error
 
-    def _answer(self, asked: _Asked | None) -> web.Response:
+    def _answer(self, signature: _Signature | None) -> web.Response:
         data = msgspec.json.encode(self._mine())
-        headers = {} if asked is None else {_HEADER_PROOF: _proof(asked.key, asked.once, "answer", data)}
+        headers = {} if signature is None else {_HEADER_PROOF: _proof(signature.key, signature.nonce, "answer", data)}
         return web.Response(body=data, content_type="application/json", headers=headers)
 
 
@@ -285,22 +295,22 @@ def _has_member(found: Sequence[PresenceBody | str]) -> bool:
     return any(isinstance(one, PresenceBody) and one.state == "member" for one in found)
 
 
-def _recognised(keys: Sequence[bytes], proof: str, path: str, body: bytes) -> _Asked:
-    """Raises AccessDenied."""
-    once, _, _ = proof.partition(" ")
+def _recognised(keys: Sequence[bytes], proof: str, path: str, body: bytes) -> _Signature:
+    """Find the key that signed a request. Raises AccessDenied if there is none."""
+    nonce, _, _ = proof.partition(" ")
     for key in keys:
-        if _is(proof, _proof(key, once, path, body)):
-            return _Asked(key, once)
+        if _matches(proof, _proof(key, nonce, path, body)):
+            return _Signature(key, nonce)
     raise AccessDenied("this is for namenodes with the same secret (DFS_SECRET_FILE)")
 
 
-def _proof(key: bytes, once: str, what: str, body: bytes) -> str:
-    """Of what is asked and of its answer, which have `once` in common."""
-    return f"{once} {mac(key, once, what, body).hex()}"
+def _proof(key: bytes, nonce: str, what: str, body: bytes) -> str:
+    """Sign a request or its response, which share the nonce."""
+    return f"{nonce} {mac(key, nonce, what, body).hex()}"
 
 
-def _is(said: str, proof: str) -> bool:
-    return hmac.compare_digest(said.encode("utf-8", "replace"), proof.encode("utf-8", "replace"))
+def _matches(given: str, proof: str) -> bool:
+    return hmac.compare_digest(given.encode("utf-8", "replace"), proof.encode("utf-8", "replace"))
 
 
 def _urls(peers: Sequence[PeerBody]) -> set[tuple[int, str]]:

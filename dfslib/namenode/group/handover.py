@@ -1,7 +1,7 @@
-"""A leader that is to give up leading goes on until it has answered the changes that it has begun.
+"""Drains the changes in progress before a leader steps down.
 
-An upload cannot move to another namenode, and a client cannot send a stream twice. All others are served meanwhile;
-only a new upload that might outlast those of before waits for the next leader, with its body unread.
+An upload cannot move to another namenode, and a client cannot send a stream twice. Other requests are served during the
+drain. Only a new upload that might outlast the running ones waits for the next leader, with its body unread.
 """
 
 from __future__ import annotations
@@ -21,36 +21,39 @@ from dfslib.wire import routes
 log = logging.getLogger("dfs.group")
 
 _BODIES_MAX: Final = (8 << 20, 64 << 10, 0)
-"""Bytes that a new body may have, round by round. Each round waits for the changes that the one before has let in, so
-they get shorter, and the last one has left none however busy the clients are."""
+"""The largest new body admitted in each round. A round waits for the changes that the previous one admitted, so rounds
+get shorter, and no upload is left after the last however busy the clients are.
+"""
 _LAST_CHANGES_S: Final = 0.3
-"""For changes without a body, while all clients wait. What takes longer fails, and is to be sent again."""
+"""How long changes without a body may still take while all clients wait. Slower ones fail and must be retried."""
 
 
 class Handover:
     def __init__(self, timeout_s: float) -> None:
-        """`timeout_s`: so long it leads on at most."""
+        """`timeout_s` limits the drain."""
         self._timeout_s = timeout_s
         self._changes: dict[asyncio.Future[None], None] = {}
-        """Each is cancelled when it is waited for no more."""
+        """One future for each change in progress. It is cancelled when the change ends or is abandoned."""
         self._body_max: float = math.inf
         self._is_over = asyncio.Event()
         self._hurrying: set[object] = set()
         self._is_hurried = asyncio.Event()
         self._turn = asyncio.Lock()
         self.is_leaving = False
-        """Whatever comes is for the next leader."""
+        """Whether new requests must go to the next leader."""
 
     async def admit(self, request: web.Request) -> None:
-        """Return at once, or behind the handover where the request would hold that up. What servers tell the leader
-        never waits: the uploads of before may need it."""
+        """Delay a request until the handover is over if its body would prolong the drain.
+
+        Requests from servers never wait, because running uploads may depend on them.
+        """
         if request.body_exists and not request.path.startswith(routes.CLUSTER):
             while (request.content_length or math.inf) > self._body_max:
                 await self._is_over.wait()
 
     @contextlib.contextmanager
     def change(self) -> Iterator[None]:
-        """Around a request that may change something, and that this namenode answers itself."""
+        """Track a request that may change something and that this namenode answers itself."""
         answered: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         self._changes[answered] = None
         try:
@@ -59,21 +62,20 @@ class Handover:
             del self._changes[answered]
             answered.cancel()
 
-    def hurry(self, who: object) -> None:
-        """`who` knows that nothing can be committed: so no change is waited for, until it calls `take_time`."""
-        self._hurrying.add(who)
+    def hurry(self, caller: object) -> None:
+        """Stop waiting for changes, because none can be committed, until `caller` calls `take_time`."""
+        self._hurrying.add(caller)
         self._is_hurried.set()
 
-    def take_time(self, who: object) -> None:
-        """`who` takes its own hurry back, if it has one. That of others holds."""
-        self._hurrying.discard(who)
+    def take_time(self, caller: object) -> None:
+        """Withdraw this caller's `hurry`, if any. Those of other callers remain."""
+        self._hurrying.discard(caller)
         if not self._hurrying:
             self._is_hurried.clear()
 
     @contextlib.asynccontextmanager
     async def leaving(self) -> AsyncIterator[None]:
-        """Around what has another one lead; entered when no change is under way, or the time is over. Where that
-        raises, this one serves as before."""
+        """Drain the changes, then run the block that transfers leadership. If it raises, serving resumes."""
         clock = asyncio.get_running_loop().time
         end_s = clock() + self._timeout_s
         async with self._turn:
@@ -93,7 +95,7 @@ class Handover:
                 self._is_over.set()
 
     async def _until_answered(self, timeout_s: float) -> None:
-        """The changes that are under way now. Those that take longer are waited for no more."""
+        """Wait for the changes now in progress, and abandon those that outlast the timeout."""
         if not self._changes or timeout_s <= 0:
             return
         changes, hurried = list(self._changes), asyncio.create_task(self._is_hurried.wait())
@@ -104,6 +106,6 @@ class Handover:
             hurried.cancel()
         if not done:
             late = [change for change in changes if not change.done()]
-            log.warning(event("changes are broken off", count=len(late), action="another namenode is to lead"))
+            log.warning(event("changes abandoned", count=len(late), action="handing over leadership"))
             for change in late:
                 change.cancel()

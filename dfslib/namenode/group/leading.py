@@ -1,4 +1,4 @@
-"""What a namenode does otherwise while it leads a group."""
+"""What the namenode needs from its group while it leads."""
 
 from __future__ import annotations
 
@@ -64,7 +64,7 @@ def giving_way(disk_watch: DiskWatch, executor: Executor) -> Callable[[], Depose
 
     def give_way() -> Deposed | None:
         loop.call_soon_threadsafe(disk_watch.decide, answers.put)
-        return Deposed("the disk is full, and this namenode leads no more") if answers.get() else None
+        return Deposed("the disk is full, so this namenode has stepped down") if answers.get() else None
 
     return give_way
 

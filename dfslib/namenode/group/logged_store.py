@@ -19,7 +19,11 @@ T = TypeVar("T")
 
 
 class LoggedStore:
-    """A MetadataReader, for the event loop."""
+    """A MetadataReader of a follower's store plus the commits that only its log has. Use it on the event loop.
+
+    Only a leader makes a follower apply its log. So without one, the store alone may lack the last changes, such as the
+    cluster's record and its tokens.
+    """
 
     def __init__(self, replica: StoreReplica, members: Members) -> None:
         self._replica = replica
@@ -27,10 +31,11 @@ class LoggedStore:
         self._commits: list[Commit] = []
         self._writes: dict[bytes, bytes | None] = {}
         self._keys: list[bytes] = []
-        """What `_commits` write, and the keys of that in order. They are decoded once: anybody may ask."""
+        """The writes of `_commits`, and their sorted keys. They are cached, because unauthenticated requests read them.
+        """
 
     def read(self, fn: Callable[[ReadTxn], T]) -> T:
-        """Raises InputOutput, too."""
+        """Return `fn`'s result. Raises what `fn` raises, or InputOutput."""
         return self._replica.read(lambda store: fn(self._over(store)))
 
     def _over(self, store: ReadTxn) -> ReadTxn:

@@ -1,11 +1,11 @@
-"""A namenode of a group: a process that takes part in the log, and serves the metadata while it leads.
+"""The process of a namenode in a group. It takes part in the log, and serves the metadata while it leads.
 
-    started ─► (the group forms, or was formed) ─► follows ─► (elected) ─► leads: all of a namenode, on the same folder
-                                                      ▲                          │
-                                                      └──── the process starts again, when another may lead ◄┘
+    start ─► the group forms ─► follower ─► (elected) ─► leader: a full namenode on the same folder
+                                   ▲                        │
+                                   └── the process restarts when it is deposed
 
-Who follows answers, too: it passes on what it is asked (relay.py). Who was deposed begins anew as a process, since what
-it has in memory may never have happened.
+A follower relays requests to the leader (relay.py). A deposed leader restarts, because its memory may hold changes that
+were never committed.
 """
 
 from __future__ import annotations
@@ -59,12 +59,13 @@ from dfslib.wire.versions import Role
 log = logging.getLogger("dfs.group")
 
 _LINGER_S: Final = 0.05
-"""Who has led tells the others so long to ask the next one. Of a change whose connection ends unread, they could not
-know that it was not done. No longer: datanodes turn to the next one when their heartbeats here end."""
-_OF_MEMBERS: Final = "/group/"
-"""What they ask one another; most of it is handled once there is a log."""
-_NO_PART: Final = "this namenode takes no part in its group yet"
-_HELD: Final = frozenset(
+"""How long a deposed leader keeps redirecting requests. If it closed a connection unread, the sender could not know
+that its change was not applied. It is short, because datanodes move on only when their heartbeats here end.
+"""
+_MEMBER_ROUTES: Final = "/group/"
+"""The prefix of the routes between members. Most of them exist only once there is a log."""
+_NOT_JOINED: Final = "this namenode has not joined its group yet"
+_NOT_AWAITED: Final = frozenset(
     {
         routes.CLUSTER_HEARTBEAT,
         routes.CLUSTER_EXPORT,
@@ -72,12 +73,11 @@ _HELD: Final = frozenset(
         routes.CLUSTER_NAMENODES_REMOVE,
     }
 )
-"""No handover waits for these: there is always one that waits a second for something to say, and the last two ask for
-the handover."""
+"""A handover does not wait for these. The first two are long polls, and the last two request the handover."""
 
 
 class Leader(Protocol):
-    """All of a namenode, as it runs where there is one alone."""
+    """The full namenode, the same as without a group."""
 
     def app(self) -> web.Application: ...
 
@@ -87,7 +87,7 @@ class Leader(Protocol):
 
 
 class Group(Protocol):
-    """How a member comes to the log."""
+    """How a member finds its log: by Raft or in a database."""
 
     @property
     def has_log(self) -> bool:
@@ -96,30 +96,32 @@ class Group(Protocol):
 
     @property
     def members(self) -> Members:
-        """Once it has joined."""
+        """Available after `join`."""
         ...
 
     async def open(self, folder: Path) -> None:
-        """To be called first, while nobody has the store. Raises DfsError, OSError."""
+        """Prepare the folder. Call this first, before the store is opened. Raises DfsError or OSError."""
         ...
 
     @property
     def handlers(self) -> Mapping[str, Handler]:
-        """Of what the members ask of one another, by its path; there are more once it has joined."""
+        """The handlers of requests between members, by path. `join` adds more."""
         ...
 
     @property
     def awaited(self) -> str:
-        """Before it has joined: why the group does not begin, for people; "" where it is about to, or has."""
+        """Why the group has not formed, for operators. Empty if it has, or is about to."""
         ...
 
     async def join(self, replica: StoreReplica, handover: Handover) -> SharedLog:
-        """Wait until there is a log in which the directory takes part, and open the replica. `handover`: for
-        operators who have another one lead. Raises DfsError, OSError."""
+        """Wait until this namenode belongs to a log, and open the replica. Raises DfsError or OSError.
+
+        `handover` is used when an operator transfers leadership.
+        """
         ...
 
     async def run(self) -> None:
-        """What goes on beside the log. Raises DfsError, OSError."""
+        """Run the group's background tasks. Raises DfsError or OSError."""
         ...
 
 
@@ -129,7 +131,7 @@ def _handler_of_page(request: web.Request) -> Handler | None:
 
 
 class GroupMember:
-    """What server.py runs where there are several namenodes."""
+    """What server.py runs for a namenode in a group."""
 
     role: ClassVar[Role] = Role.NAMENODE
     event_loop: ClassVar[str] = "uvloop"
@@ -142,7 +144,7 @@ class GroupMember:
         lead: Callable[[Leadership], Leader],
         ports: Ports,
     ) -> None:
-        """`lead` makes the namenode that runs while this one leads."""
+        """`lead` creates the namenode that runs while this member leads."""
         self._settings = settings
         self._policy = Policy.of(settings)
         self.extra_ports = self._policy.extra_ports
@@ -155,31 +157,34 @@ class GroupMember:
         self._folder: Path = settings["DFS_DB_PATH"]
         self._replica: StoreReplica
         self._relay: Relay
-        self._unled: Unled | None = None
-        """Once there is a log."""
+        self._leaderless: Unled | None = None
+        """Set once there is a log."""
         self._leader: Leader | None = None
         self._leads = asyncio.Event()
         self._root: Root | None = None
         names = HostNames(settings["DFS_ALLOWED_HOSTS"] or ())
-        self._in_front = error_middleware(audit_refusals(ports.clock.monotonic_s, name_of)), guard(names, Origins(()))
-        """Of what is for members, and for operators while nobody leads."""
+        self._middlewares = (
+            error_middleware(audit_refusals(ports.clock.monotonic_s, name_of)),
+            guard(names, Origins(())),
+        )
+        """The middleware of the requests that this class answers itself."""
         self._handover = Handover(settings["DFS_STOP_TIMEOUT"])
         self._disk_watch = DiskWatch(self._folder, self._handover, credentials.tls, ports)
         self._taking_part: asyncio.Task[None] | None = None
-        """Ends after the namenode that commits to the log."""
+        """Runs the log. It must outlive the namenode that commits to it."""
 
     def app(self) -> web.Application:
-        """Of who follows."""
+        """Return the follower's application."""
         self._log = asyncio.get_running_loop().create_future()
         app = web.Application(middlewares=[errors_as_json])
         app.router.add_route("*", r"/{path:[\s\S]*}", self._answer, expect_handler=decide_later)
-        app.on_response_prepare.append(self._part)
-        app.on_shutdown.append(self._end_the_endless)
+        app.on_response_prepare.append(self._close_follower_connection)
+        app.on_shutdown.append(self._close_streams)
         app.cleanup_ctx.append(self._life)
         return app
 
-    async def _end_the_endless(self, _: web.Application) -> None:
-        """Else they were waited for as requests are, and nobody is answered meanwhile."""
+    async def _close_streams(self, _: web.Application) -> None:
+        """Close relayed streams, which would otherwise delay the shutdown while no request is answered."""
         await self._relay.end_the_endless()
 
     async def _life(self, _: web.Application) -> AsyncIterator[None]:
@@ -195,16 +200,14 @@ class GroupMember:
             self._policy.is_on_join_port,
         )
         yield
-        await self._take_no_part()
+        await self._leave_log()
         try:
             await asyncio.to_thread(self._replica.close)
         finally:
             await self._relay.close()
 
     async def run_while_serving(self) -> None:
-        """Raises RestartProcess where another namenode may lead in the place of this one, or has to give it the
-        metadata anew; InputOutput, OSError.
-        """
+        """Raises RestartProcess if this namenode is deposed or its store was quarantined, InputOutput or OSError."""
         try:
             await self._take_part()
         except RestartProcess as again:
@@ -218,24 +221,26 @@ class GroupMember:
         self._taking_part.add_done_callback(lambda _: self._relay.hears_no_more())
         self._taking_part.add_done_callback(lambda _: self._handover.hurry(shared))
         self._log.set_result(shared)
-        self._unled = self._answers_unled()
+        self._leaderless = self._make_leaderless()
         watching = self._disk_watch.run(shared, self._group.members)
-        beside = set(map(asyncio.create_task, (self._group.run(), self._run_leader(), self._check_replica(), watching)))
-        running = {self._taking_part, *beside}
+        background = set(
+            map(asyncio.create_task, (self._group.run(), self._run_leader(), self._check_replica(), watching))
+        )
+        running = {self._taking_part, *background}
         try:
             while running:
                 done, running = await asyncio.wait(running, return_when=asyncio.FIRST_COMPLETED)
                 for task in sorted(done, key=lambda task: task is not self._taking_part):
                     await task
-        except (Deposed, DamagedMetadata) as error:  # what was damaged is set aside, and the others have it
+        except (Deposed, DamagedMetadata) as error:  # a damaged store is already quarantined, and the log refills it
             is_graceful = isinstance(error, Deposed) and self._handover.is_leaving
             raise RestartProcess(str(error), is_graceful=is_graceful) from error
         finally:
-            for task in beside:
+            for task in background:
                 task.cancel()
-            await asyncio.gather(*beside, return_exceptions=True)
+            await asyncio.gather(*background, return_exceptions=True)
 
-    def _answers_unled(self) -> Unled:
+    def _make_leaderless(self) -> Unled:
         secret, demanded = self._credentials.secret, self._policy.needs_token
         root = open_root(self._folder, secret, self._ports.chance, self._ports.disk)
         clock = self._ports.clock
@@ -254,41 +259,42 @@ class GroupMember:
         await self._leader.run_while_serving()
 
     async def successor(self) -> web.Application:
-        """The application of who leads; once it does."""
+        """Wait until this member leads, and return the leader's application."""
         shared = await asyncio.shield(self._log)
         await shared.until_leading()
         try:
             await self._replica.require_fit_to_lead()
         except DamagedMetadata as error:
             raise RestartProcess(str(error)) from error
-        await asyncio.to_thread(self._replica.close)  # which waits for the disk, and the others for this one's beats
+        await asyncio.to_thread(self._replica.close)  # it waits for the disk, and heartbeats must go on
         self._leader = self._lead(Leadership(shared, self._group.members, self._disk_watch))
         app = self._leader.app()
-        app.on_shutdown.append(self._end_the_endless)
+        app.on_shutdown.append(self._close_streams)
         app.middlewares.insert(0, known_again(self._keys))
-        app.middlewares.insert(0, self._first)
+        app.middlewares.insert(0, self._leader_middleware)
         self._leads.set()
         return app
 
     async def before_stop(self) -> None:
-        """Another one leads before this one ends."""
+        """Hand over leadership before the process stops."""
         if self._log.done():
             async with self._handover.leaving():
                 members = self._group.members.standing().namenodes
-                self._handover.is_leaving = any(one.role == "follower" for one in members)  # else nobody is waited for
+                # else there is no successor to wait for
+                self._handover.is_leaving = any(one.role == "follower" for one in members)
                 await self._log.result().resign()
-        if self._leader is None:  # else the connections of other members would be waited for
-            await self._take_no_part()
+        if self._leader is None:  # or the shutdown would wait for the other members' connections
+            await self._leave_log()
         elif self._handover.is_leaving:
             await asyncio.sleep(_LINGER_S)
 
-    async def _take_no_part(self) -> None:
+    async def _leave_log(self) -> None:
         if self._taking_part is not None:
             self._taking_part.cancel()
             await asyncio.gather(self._taking_part, return_exceptions=True)
 
     def rereads(self) -> Rereads:
-        """Asked for before it is known who leads."""
+        """Return what SIGHUP reloads. It is called before the leader is known."""
         return self._credentials.rereads(self._read_secrets)
 
     def _read_secrets(self) -> None:
@@ -302,10 +308,10 @@ class GroupMember:
     async def _answer(self, request: web.Request) -> web.StreamResponse:
         if (own := self._group.handlers.get(request.path)) is not None:
             return await self._guarded(request, own)
-        if request.path.startswith(_OF_MEMBERS):  # who leads is not meant, and an election may wait for it
+        if request.path.startswith(_MEMBER_ROUTES):  # never relayed: an election may be waiting for the answer
             if self._log.done():
-                raise NoSuchAddress("this namenode knows no such question of another one", request.path)
-            raise Unavailable(_NO_PART)
+                raise NoSuchAddress("this namenode has no such route for group members", request.path)
+            raise Unavailable(_NOT_JOINED)
         if request.path == routes.HEALTHZ:
             if routes.READY in request.query:
                 self._require_ready()
@@ -318,12 +324,12 @@ class GroupMember:
         if request.path == routes.METRICS:
             return await self._guarded(request, self._metrics)
         asks_status = (request.method, request.path) == ("GET", routes.CLUSTER)
-        if self._unled is None and self._group.awaited and asks_status and self._needs_no_token(request):
-            return await self._guarded(request, self._tell_awaited)
-        if self._unled is not None and await self._unled.is_asked(request):
-            return await self._guarded(request, self._unled.answer)
+        if self._leaderless is None and self._group.awaited and asks_status and self._needs_no_token(request):
+            return await self._guarded(request, self._answer_unformed)
+        if self._leaderless is not None and await self._leaderless.is_asked(request):
+            return await self._guarded(request, self._leaderless.answer)
         if not self._log.done():
-            return await self._relay.handle(request, f"{_NO_PART}, and its log says why")
+            return await self._relay.handle(request, f"{_NOT_JOINED}, and its log says why")
         return await self._relay.handle(request)
 
     def _needs_no_token(self, request: web.Request) -> bool:
@@ -335,31 +341,31 @@ class GroupMember:
 
     async def _metrics(self, request: web.Request) -> web.Response:
         if not self._needs_no_token(request):
-            if self._unled is None or self._leader is not None:  # this member's store is not open
-                raise Unavailable(_NO_PART)
-            self._unled.admit(request)
+            if self._leaderless is None or self._leader is not None:  # this member's store is not open
+                raise Unavailable(_NOT_JOINED)
+            self._leaderless.admit(request)
         text = text_of_follower(self._group.members.standing() if self._log.done() else GroupBody())
         return web.Response(body=text, headers={"Content-Type": CONTENT_TYPE_LATEST})
 
-    async def _tell_awaited(self, _: web.Request) -> web.Response:
+    async def _answer_unformed(self, _: web.Request) -> web.Response:
         uptime_s = self._ports.clock.monotonic_s() - self._started_s
         return answer_waiting(self._settings, uptime_s, f"the group has not begun: {self._group.awaited}", GroupBody())
 
     async def _guarded(self, request: web.Request, handler: Handler) -> web.StreamResponse:
-        for middleware in reversed(self._in_front):
+        for middleware in reversed(self._middlewares):
             handler = partial(middleware, handler=handler)
         return await handler(request)
 
-    async def _part(self, _: web.Request, response: web.StreamResponse) -> None:
-        """Once this one leads, connections of before have to end: those that are made anew are the leader's."""
+    async def _close_follower_connection(self, _: web.Request, response: web.StreamResponse) -> None:
+        """Close the follower's connections once this member leads, so that clients reconnect to the leader's app."""
         if self._leader is not None and response.status != 101:
             response.force_close()
             response.headers["Connection"] = "close"
 
     def _require_ready(self) -> None:
-        """Whether another one can be stopped, and this one takes its part. Raises Unavailable."""
+        """Raise Unavailable unless another namenode can be stopped safely, because this one follows a leader."""
         if not self._log.done():
-            raise Unavailable(_NO_PART)
+            raise Unavailable(_NOT_JOINED)
         namenodes = self._group.members.standing().namenodes
         if self._leader_url() is None:
             raise Unavailable("no namenode of the group leads")
@@ -367,23 +373,23 @@ class GroupMember:
             raise Unavailable("this namenode has not caught up with the group yet")
 
     @property
-    def _first(self) -> Any:
-        """The middleware of who leads: what is for members, and what another one has to answer by now."""
+    def _leader_middleware(self) -> Any:
+        """The leader's first middleware. It serves other members, and relays requests while it has no lease."""
 
         @web.middleware
         async def first(request: web.Request, handler: Handler) -> web.StreamResponse:
             if request.path in self._group.handlers:
                 return await self._answer(request)
             if self._handover.is_leaving and request.path == routes.HEALTHZ and routes.READY in request.query:
-                return error_response(Unavailable("this namenode has another one lead, and begins anew"))
+                return error_response(Unavailable("this namenode is handing over leadership, and will restart"))
             if _handler_of_page(request) is not None:
                 return await handler(request)
             await self._handover.admit(request)
             if (self._handover.is_leaving or not self._log.result().may_answer) and request.path != routes.HEALTHZ:
                 return await errors_as_json(request, self._relay.handle)
-            # Sessions and streams of events go on asking, and so need the lease each time.
+            # Sessions and event streams read repeatedly, so they need the lease each time.
             with within_lease() if request.path.startswith(routes.FS) else contextlib.nullcontext():
-                if request.method in routes.SAFE_METHODS or request.path in _HELD:
+                if request.method in routes.SAFE_METHODS or request.path in _NOT_AWAITED:
                     return await handler(request)
                 with self._handover.change():
                     return await handler(request)
@@ -394,7 +400,7 @@ class GroupMember:
         return self._log.result().leader_url if self._log.done() else None
 
     def _keys(self) -> Sequence[bytes]:
-        """To be asked for once there is a log: a member may have been given them with its invitation."""
+        """Return the group's keys. Call this only after joining, because an invitation may bring them."""
         if self._root is None:
             self._root = open_root(self._folder, self._credentials.secret, self._ports.chance, self._ports.disk)
         return self._root.of_namenodes()

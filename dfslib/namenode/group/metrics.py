@@ -1,4 +1,4 @@
-"""What Prometheus is told of a group: by who leads all of it, by each other one its own part."""
+"""A group's Prometheus metrics. The leader reports all members, and a follower only itself."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ class GroupCollector(Collector):
         return []
 
     def collect(self) -> list[GaugeMetricFamily]:
-        """Nothing where there is no group."""
+        """Return no metrics for a single namenode."""
         namenodes = self._group().namenodes
         if not namenodes:
             return []
@@ -34,7 +34,7 @@ class GroupCollector(Collector):
                 lag.add_metric([one.url if one.id is None else str(one.id)], one.lag)
         term = max(one.term for one in namenodes)
         return [
-            GaugeMetricFamily("dfs_group_leads", "1 of the namenode that leads the group", value=int(self._leads)),
+            GaugeMetricFamily("dfs_group_leads", "1 on the group's leader, 0 on the others", value=int(self._leads)),
             GaugeMetricFamily("dfs_group_term", "Grows whenever another namenode leads", value=term),
             lag,
         ]

@@ -1,7 +1,7 @@
-"""Tells members that their group has gone on without them (alone.py), and hears that of others.
+"""Evicts the former members of a group after `open --force` (alone.py), and handles being evicted.
 
-They may come back, all of them with what they had, and would go on as the group that they were. So each is asked for
-until it has heard it; it notes that in its folder, ends, and never starts with that folder again.
+If those members came back with their folders, they would continue as the old group. So each is contacted until it
+answers. It then records the eviction in its folder, exits, and never starts with that folder again.
 """
 
 from __future__ import annotations
@@ -26,8 +26,8 @@ from dfslib.wire.namenodes import PeerBody
 
 log = logging.getLogger("dfs.group")
 
-_AGAIN_S: Final = 0.3
-"""Members that are started together elect one of them after a little more."""
+_RETRY_S: Final = 0.3
+"""The retry interval. It is just shorter than the time that members started together need to elect a leader."""
 
 
 class Parting:
@@ -38,10 +38,10 @@ class Parting:
         self._is_given_up = asyncio.Event()
 
     def handlers(self) -> Mapping[str, Handler]:
-        """By their path."""
-        return {routes.GROUP_PARTING: self._hear}
+        """Return the handlers by path."""
+        return {routes.GROUP_PARTING: self._handle_eviction}
 
-    async def _hear(self, request: web.Request) -> web.StreamResponse:
+    async def _handle_eviction(self, request: web.Request) -> web.StreamResponse:
         response, sealed = await accept(request, self._identity, "parting")
         if sealed is not None:
             try:
@@ -53,42 +53,42 @@ class Parting:
         return response
 
     async def until_given_up(self) -> None:
-        """Raises InputOutput then."""
+        """Raise InputOutput once this member is evicted."""
         while True:
             await self._is_given_up.wait()
             self._is_given_up.clear()
             require_wanted(self._directory)
 
     async def tell(self) -> None:
-        """Return once all have heard it. Raises InputOutput, OSError."""
+        """Notify the evicted members, and return when all have answered. Raises InputOutput or OSError."""
         connector = aiohttp.TCPConnector(ssl=self._tls.for_aiohttp)
         async with aiohttp.ClientSession(connector=connector) as session:
             while left := self._directory.given_up:
-                has_heard = await asyncio.gather(*(self._tell(session, peer) for peer in left))
-                if any(has_heard):
-                    self._directory.give_up([peer for peer, heard in zip(left, has_heard, strict=True) if not heard])
-                await asyncio.sleep(_AGAIN_S)
+                answered = await asyncio.gather(*(self._notify(session, peer) for peer in left))
+                if any(answered):
+                    self._directory.give_up([peer for peer, is_done in zip(left, answered, strict=True) if not is_done])
+                await asyncio.sleep(_RETRY_S)
 
-    async def _tell(self, session: aiohttp.ClientSession, peer: PeerBody) -> bool:
-        """Whether it needs to be told no more."""
+    async def _notify(self, session: aiohttp.ClientSession, peer: PeerBody) -> bool:
+        """Notify one member. Return whether it needs no further attempt."""
         address, to = peer.url.rstrip("/") + routes.GROUP_PARTING, Peer(peer.id, peer.url, peer.folder)
         try:
             async with connect(session, address, self._identity, to, "parting") as sealed:
-                has_heard = await sealed.receive() is not None
+                answered = await sealed.receive() is not None
         except Unavailable:
             return False
-        except Unproven:  # its place was taken by another directory
-            has_heard = True
-        if has_heard:
-            log.warning(event("a namenode of before is given up", id=peer.id, url=peer.url))
-        return has_heard
+        except Unproven:  # a different directory now runs at that address
+            answered = True
+        if answered:
+            log.warning(event("former member evicted", id=peer.id, url=peer.url))
+        return answered
 
 
 def require_wanted(directory: Directory) -> None:
-    """Raises InputOutput where the directory was given up."""
+    """Raise InputOutput if the directory was evicted."""
     if directory.is_given_up:
         raise InputOutput(
-            "another namenode has gone on without this one (dfs namenode open --force): to add it anew, empty its "
+            "another namenode has gone on without this one (dfs namenode open --force): to add it again, empty its "
             "folder",
             str(directory.path),
         )

@@ -1,4 +1,4 @@
-"""The members of a group that keeps its log itself, as operators see and change them (port.py, `Members`)."""
+"""The `Members` of a Raft group."""
 
 from __future__ import annotations
 
@@ -25,18 +25,18 @@ from dfslib.wire.namenodes import PeerBody
 log = logging.getLogger("dfs.group")
 
 _AWAY_S: Final = 5.0
-"""Elections take less."""
+"""A member silent for this long gets a warning. Elections take less."""
 _FAR_BEHIND: Final = 1000
-"""Changes. So many are made in a second or so."""
-_AGAIN_S: Final = 0.5
-STRANDED: Final = f"the log is damaged, and no other namenode is heard that has the rest. {WITHOUT_LOG}"
+"""A member this many changes behind, about a second's worth, gets a warning."""
+_RETRY_S: Final = 0.5
+STRANDED: Final = f"the log is damaged, and no other namenode that has the rest answers. {WITHOUT_LOG}"
 
 
 class RaftMembers:
     def __init__(
         self, shared: RaftLog, forming: Forming, directory: Directory, handover: Handover, scheme: str
     ) -> None:
-        """`scheme`: of all their URLs."""
+        """`scheme` is that of all members' URLs."""
         self._scheme = scheme
         self._log = shared
         self._forming = forming
@@ -54,30 +54,30 @@ class RaftMembers:
         return len(self._log.voters) // 2 + 1
 
     async def add(self, peer: PeerBody) -> None:
-        await self._add(await self._asked(PeerBody(peer.id, with_scheme(peer.url, self._scheme))))
+        await self._add(await self._check_new(PeerBody(peer.id, with_scheme(peer.url, self._scheme))))
 
     async def _add(self, peer: Peer) -> None:
         await self._log.add(peer)
         log.info(event("namenode added", id=peer.id, url=peer.url))
 
-    async def _asked(self, peer: PeerBody) -> Peer:
-        """With its folder, where it can be added. Raises InvalidArgument, Unavailable."""
+    async def _check_new(self, peer: PeerBody) -> Peer:
+        """Check that a namenode can be added, and return it with its folder. Raises InvalidArgument or Unavailable."""
         if len(self._log.peers) >= PEERS_MAX and peer.id not in {one.id for one in self._log.peers}:
             raise InvalidArgument(f"a group has {PEERS_MAX} namenodes at most")
         try:
             found = await self._forming.presence_of(peer)
         except NotFound as error:
-            raise InvalidArgument(f"what answers at {peer.url} is not started with --id and --peers") from error
+            raise InvalidArgument(f"the server at {peer.url} was not started with --id and --peers") from error
         except Unavailable as error:
             raise Unavailable(f"namenode {peer.id} at {peer.url} has to run to be added: {error.message}") from error
         if found.id != peer.id:
-            raise InvalidArgument(f"what answers at {peer.url} says that it is namenode {found.id}")
+            raise InvalidArgument(f"the server at {peer.url} is namenode {found.id}")
         if found.state != "empty" and found.folder not in {one.folder for one in self._log.peers}:
             raise InvalidArgument(f"namenode {peer.id} has metadata already: empty its folder, and start it again")
         return Peer(peer.id, peer.url, found.folder)
 
     async def remove(self, id: int) -> None:
-        if self._has_role(id, "leader"):  # once it is leaving, nobody is served while the others are waited for
+        if self._has_role(id, "leader"):  # wait first, because no request is served during the handover
             await self._log.until_ready_without(id)
         async with self._leaving_if(id, "leader"):
             if id not in {one.id for one in self._log.peers}:
@@ -95,7 +95,7 @@ class RaftMembers:
         await self._log.transfer(successor.id)
 
     def _leaving_if(self, id: int, role: str) -> contextlib.AbstractAsyncContextManager[None]:
-        """Around what has another one lead where this member has that role."""
+        """Return a handover context if the member has this role, and an empty one otherwise."""
         return self._handover.leaving() if self._has_role(id, role) else contextlib.nullcontext()
 
     def _has_role(self, id: int, role: str) -> bool:
@@ -106,14 +106,14 @@ class RaftMembers:
             return STRANDED
         away = await self._away()
         if not away:
-            return "all are there, and are about to elect one"
+            return "all namenodes answer, and are about to elect one"
         return (
-            f"{'; '.join(f'namenode {one.id} at {one.url} does not answer' for one in away)}. Where they are lost for "
-            "good, `dfs namenode open --force` has this one go on alone, and the others never take part again"
+            f"{'; '.join(f'namenode {one.id} at {one.url} does not answer' for one in away)}. If they are lost for "
+            "good, `dfs namenode open --force` continues with this namenode alone, and the others cannot rejoin"
         )
 
     async def _away(self) -> list[Peer]:
-        """Members that take no part at this moment."""
+        """Return the members that do not answer, or answer with a different directory."""
 
         async def is_away(peer: Peer) -> bool:
             try:
@@ -136,7 +136,9 @@ class RaftMembers:
         if self._log.is_stranded:
             raise InvalidArgument(STRANDED)
         if self._log.lacks_store:
-            raise InvalidArgument("this namenode lacks a part of the metadata, which it was to get from the others")
+            raise InvalidArgument(
+                "this namenode lacks part of the metadata, which only the others have: choose another one"
+            )
         lost, electors = await self._away(), self._log.voters
         there = [name for name in electors if name not in {one.folder for one in lost}]
         if len(there) >= self.quorum:
@@ -146,24 +148,24 @@ class RaftMembers:
             )
         self._directory.lose([PeerBody(one.id, one.url, one.folder) for one in self._others()])
         self._is_alone.set()
-        raise Unavailable("this namenode goes on alone: ask again in a moment")
+        raise Unavailable("this namenode goes on alone: try again in a moment")
 
     async def until_alone(self) -> None:
-        """Raises Deposed then: the process has to begin anew."""
+        """Raise Deposed, to restart the process, once an operator has forced this member to continue alone."""
         await self._is_alone.wait()
         raise Deposed("this namenode goes on alone")
 
     async def take_in(self) -> None:
-        """While this one leads, add those who are expected, as they come."""
+        """While leading, add the expected members as they start."""
         while True:
             for peer in [one for one in self._log.peers if not one.folder and self._log.may_answer]:
                 try:
-                    found = await self._asked(PeerBody(peer.id, peer.url))
+                    found = await self._check_new(PeerBody(peer.id, peer.url))
                     if peer in self._log.peers:  # an operator may have removed it meanwhile
                         await self._add(found)
                 except DfsError as error:
                     log.debug(event("namenode cannot be added yet", id=peer.id, reason=error))
-            await asyncio.sleep(_AGAIN_S)
+            await asyncio.sleep(_RETRY_S)
 
 
 def _warnings(members: Sequence[Standing]) -> list[WarningBody]:
@@ -172,13 +174,13 @@ def _warnings(members: Sequence[Standing]) -> list[WarningBody]:
     for one in members:
         name = f"namenode {one.id} at {one.url}"
         if one.silent_s is not None and one.silent_s > _AWAY_S:
-            needed = f"the others go on while {len(voters) // 2 + 1} of {len(voters)} are there"
+            needed = f"the group needs {len(voters) // 2 + 1} of {len(voters)}"
             about = f"{name} does not answer: {needed}. Start it again, or if it is lost for good"
             found.append(WarningBody(about, f"dfs namenode remove {one.id}"))
         elif one.lag is not None and one.lag > _FAR_BEHIND:
-            about = f"{name} is {one.lag} changes behind: it has just come, or its disk or network is slow"
+            about = f"{name} is {one.lag} changes behind: it was just added, or its disk or network is slow"
             found.append(WarningBody(about, "dfs namenode ls"))
     if len(voters) == 2:
-        about = "two namenodes serve only while both are there; a third one helps"
+        about = "a group of two namenodes stops if either fails: add a third"
         found.append(WarningBody(about, "dfs namenode add ID@HOST:PORT"))
     return found

@@ -1,11 +1,11 @@
-"""Has every namenode of a group answer: those that do not lead pass on what they are asked to the one that does.
+"""Forwards a follower's requests to the leader, so that every namenode of a group can answer.
 
-    client ──► follower ── the same request, and who asks ──► leader
-           ◄──          ◄── its answer, piece by piece ──────
+    client ──► follower ── the request and the client's address ──► leader
+           ◄──          ◄── the response, streamed ───────────────
 
-While nobody leads, a request waits for a moment; so does one that the leader has not answered when it ends, if it may
-be asked twice. A body is read from the client only when the leader wants it, so that nothing of it is lost before.
-Who has led, and hangs or is gone without a word, is waited for no longer than until another one leads.
+While there is no leader, a request waits briefly. So does an idempotent request whose leader exits without answering. A
+body is read from the client only after the leader's 100 Continue, so that the request can be retried until then. A
+leader that hangs or vanishes is abandoned once another one leads.
 """
 
 from __future__ import annotations
@@ -38,37 +38,37 @@ from dfslib.wire.session import FRAME_MAX
 log = logging.getLogger("dfs.group")
 
 PATIENCE_S: Final = 10.0
-"""So long a request waits for a namenode that leads: an election takes less than two seconds."""
-_AGAIN_S: Final = (0.005, 0.05)
-"""Between two attempts, at first and at most: a leader that hands over is followed within some milliseconds."""
+"""How long a request waits for a leader. An election takes less than two seconds."""
+_RETRY_S: Final = (0.005, 0.05)
+"""The first and the longest delay between attempts. A handover takes a few milliseconds."""
 _CONNECT_S: Final = 1.0
 _LAST_S: Final = 1.0
-"""Whoever was handed the lead has it within less."""
+"""How long a successor may take to start leading."""
 _LOOK_EVERY_S: Final = 0.5
-"""For another leader. Who has led answers what is done already, and ends within less."""
-_OF_CONNECTION: Final = frozenset(
+"""How often to check for a new leader. The old one answers what it has finished and exits in less time."""
+_HOP_BY_HOP: Final = frozenset(
     ("connection", "keep-alive", "proxy-connection", "te", "trailer", "transfer-encoding", "upgrade", "expect", "host")
 )
-"""Headers that are about one connection alone (RFC 9110, 7.6.1), and those that the next one is given anew."""
-_NOT_OURS: Final = ("Accept", "Accept-Encoding", "Content-Type", "User-Agent")
-"""Headers that say what the client wants, and what it is: where it sends none, there is none."""
-_OF_SOCKET: Final = "sec-websocket-"
+"""Hop-by-hop headers (RFC 9110, 7.6.1), and those that are set again for the next hop."""
+_NO_DEFAULTS: Final = ("Accept", "Accept-Encoding", "Content-Type", "User-Agent")
+"""Headers that aiohttp must not add if the client has not sent them."""
+_WEBSOCKET_PREFIX: Final = "sec-websocket-"
 _VIA: Final = "1.1 dfs"
-_STOPS: Final = "this namenode stops: ask another one"
+_STOPS: Final = "this namenode is stopping: try another one"
 
 
-class _NotYet(Exception):
-    """The request was not answered, and may be asked again; says why."""
+class _Retry(Exception):
+    """The request was not answered and may be retried. The message gives the reason."""
 
 
-class _Asked:
-    """What a namenode is asked while it leads."""
+class _Pending:
+    """A request in progress at the leader at `url`."""
 
     def __init__(self, url: str, limit: asyncio.Timeout) -> None:
         self.url = url
         self.limit = limit
         self.is_late = False
-        """Another one led when that was looked at last."""
+        """Whether a different namenode led at the last check."""
 
 
 class Relay:
@@ -80,8 +80,7 @@ class Relay:
         body_timeout_s: float,
         is_on_join_port: Callable[[web.Request], bool],
     ) -> None:
-        """`leader_url`: where who leads is reached, None while nobody does. `key`: of the group. To be made and closed
-        within the event loop."""
+        """`leader_url` returns None while there is no leader, and `key` the group's key. Use on the event loop only."""
         self._leader_url = leader_url
         self._key = key
         self._is_on_join_port = is_on_join_port
@@ -93,18 +92,18 @@ class Relay:
             max_field_size=routes.MAX_HEADER_BYTES,
             max_line_size=routes.MAX_LINE_BYTES,
             cookie_jar=aiohttp.DummyCookieJar(),
-            skip_auto_headers=_NOT_OURS,
+            skip_auto_headers=_NO_DEFAULTS,
             middlewares=(_sent_once,),
             request_class=_PassedOn,
         )
-        self._asked: dict[_Asked, None] = {}
+        self._pending: dict[_Pending, None] = {}
         self._sockets: dict[web.WebSocketResponse, None] = {}
         self._streams: dict[aiohttp.ClientResponse, None] = {}
-        """All three in the order of their coming: that of a set differs between two runs of a simulated seed."""
+        """These three are ordered sets, so that a simulation is repeatable."""
         self._is_stopping = False
         self._ends_s = math.inf
-        """From then on nothing waits for a leader."""
-        self._looking = asyncio.create_task(self._look_for_others(), name="relay")
+        """After this time no request waits for a leader."""
+        self._looking = asyncio.create_task(self._watch_leader(), name="relay")
 
     async def close(self) -> None:
         self._looking.cancel()
@@ -112,63 +111,66 @@ class Relay:
         await self._session.close()
 
     def hears_no_more(self) -> None:
-        """Nobody tells this namenode who leads from now on: so nothing waits for that, but for one that is known, and
-        may be about to."""
+        """Stop waiting for leaders, because the log has stopped. Only an already known successor gets a moment."""
         self._ends_s = asyncio.get_running_loop().time() + (_LAST_S if self._leader_url() is not None else 0)
 
     async def end_the_endless(self) -> None:
-        """This namenode stops: mounts, and those who watch events, look for the next one. Whoever comes later is
-        refused: nothing would be read of a socket, and a stream would be waited for."""
+        """Close relayed WebSockets and event streams at shutdown, so that their clients move to another namenode.
+
+        Later ones are refused: a socket would not be read, and a stream would delay the shutdown.
+        """
         self._is_stopping = True
         for stream in list(self._streams):
             stream.close()
         await asyncio.gather(*(socket.close() for socket in self._sockets), return_exceptions=True)
 
-    async def _look_for_others(self) -> None:
+    async def _watch_leader(self) -> None:
         while True:
             await asyncio.sleep(_LOOK_EVERY_S)
             leader = self._leader_url()
-            for asked in list(self._asked):
-                was_late, asked.is_late = asked.is_late, leader not in (None, asked.url)
-                if was_late and asked.is_late:
-                    self._asked.pop(asked, None)
-                    asked.limit.reschedule(0)
+            for pending in list(self._pending):
+                was_late, pending.is_late = pending.is_late, leader not in (None, pending.url)
+                if was_late and pending.is_late:
+                    self._pending.pop(pending, None)
+                    pending.limit.reschedule(0)
 
     @contextlib.asynccontextmanager
     async def _while_leading(self, url: str) -> AsyncIterator[None]:
-        """Raises TimeoutError once another one has led for a moment."""
+        """Raise TimeoutError in the block once a namenode other than `url` has led for a moment."""
         async with asyncio.timeout(None) as limit:
-            asked = _Asked(url, limit)
-            self._asked[asked] = None
+            pending = _Pending(url, limit)
+            self._pending[pending] = None
             try:
                 yield
             finally:
-                self._asked.pop(asked, None)
+                self._pending.pop(pending, None)
 
-    async def handle(self, request: web.Request, unled: str = "no namenode of the group leads") -> web.StreamResponse:
-        """The leader's answer; `unled` is said where none is known. Raises Unavailable where there is none."""
+    async def handle(
+        self, request: web.Request, no_leader: str = "no namenode of the group leads"
+    ) -> web.StreamResponse:
+        """Return the leader's response, or a 503 if none answers in time. `no_leader` is its default reason."""
         if routes.HEADER_RELAYED in request.headers:
-            return _nobody_leads("this namenode was taken for the one that leads, and does not")
+            return _no_leader_response("the request was relayed to a namenode that is not the leader")
         loop = asyncio.get_running_loop()
         began_s = math.inf
         while True:
             url = self._leader_url()
-            reason = unled
+            reason = no_leader
             if url is not None:
                 try:
                     if request.headers.get("Upgrade", "").lower() == "websocket":
                         return await self._relay_socket(request, url)
                     return await self._relay(request, url)
-                except _NotYet as error:
-                    reason = f"the namenode that leads, {url}, does not answer: {error}"
-            began_s = min(began_s, loop.time())  # not before: a leader holds an upload until it has handed over
+                except _Retry as error:
+                    reason = f"the leader at {url} does not answer: {error}"
+            began_s = min(began_s, loop.time())  # only now, since a leader holds an upload during its handover
             if loop.time() >= min(began_s + PATIENCE_S, self._ends_s):
-                return _nobody_leads(f"{reason}; ask again in a moment")
-            least_s, most_s = _AGAIN_S
+                return _no_leader_response(f"{reason}; try again in a moment")
+            least_s, most_s = _RETRY_S
             await asyncio.sleep(min(least_s + (loop.time() - began_s) / 4, most_s))
 
     async def _relay(self, request: web.Request, url: str) -> web.StreamResponse:
-        """Raises _NotYet."""
+        """Forward an HTTP request once. Raises _Retry."""
         body = _Body(request, self._body_timeout_s) if request.body_exists else None
         try:
             async with self._while_leading(url):
@@ -182,14 +184,14 @@ class Relay:
                 )
         except (aiohttp.ClientError, TimeoutError, OSError) as error:
             reason = why_no_answer(error)
-            is_asked = not isinstance(error, aiohttp.ClientConnectorError | aiohttp.ConnectionTimeoutError)
-            if (body is not None and body.is_begun) or (is_asked and not _may_be_repeated(request)):
-                log.info(event("leader ended while it was asked", method=request.method, url=url, reason=reason))
-                return in_doubt(f"the namenode that leads has ended, and may have done it: {reason}")
-            raise _NotYet(reason) from error
+            was_sent = not isinstance(error, aiohttp.ClientConnectorError | aiohttp.ConnectionTimeoutError)
+            if (body is not None and body.is_begun) or (was_sent and not _may_be_repeated(request)):
+                log.info(event("leader lost during a request", method=request.method, url=url, reason=reason))
+                return in_doubt(f"the leader stopped answering, and may have applied the change: {reason}")
+            raise _Retry(reason) from error
         async with answer:
             if answer.status == 503 and answer.headers.get(routes.HEADER_LEADER) == "":
-                raise _NotYet("it does not lead any more")
+                raise _Retry("it is no longer the leader")
             if request.path == routes.EVENTS:
                 return await self._pass_events_on(request, answer, url)
             return await self._pass_on(request, answer, url)
@@ -197,9 +199,9 @@ class Relay:
     async def _pass_events_on(
         self, request: web.Request, answer: aiohttp.ClientResponse, url: str
     ) -> web.StreamResponse:
-        """As `_pass_on`, until this namenode stops."""
+        """Stream events as `_pass_on` does, until this namenode stops."""
         if self._is_stopping:
-            return _nobody_leads(_STOPS)
+            return _no_leader_response(_STOPS)
         self._streams[answer] = None
         try:
             return await self._pass_on(request, answer, url)
@@ -207,10 +209,13 @@ class Relay:
             del self._streams[answer]
 
     async def _pass_on(self, request: web.Request, answer: aiohttp.ClientResponse, url: str) -> web.StreamResponse:
-        """Raises ConnectionError where either side ends before its time: the head has gone out, and the client sees
-        that this is not all."""
+        """Stream the leader's response to the client.
+
+        Raises ConnectionError if either side ends early: the headers are already sent, so the client sees a truncated
+        body.
+        """
         headers = CIMultiDict(
-            (name, value) for name, value in answer.headers.items() if name.lower() not in _OF_CONNECTION
+            (name, value) for name, value in answer.headers.items() if name.lower() not in _HOP_BY_HOP
         )
         headers[routes.HEADER_LEADER] = url
         response = web.StreamResponse(status=answer.status, reason=answer.reason, headers=headers)
@@ -225,10 +230,12 @@ class Relay:
         return response
 
     async def _relay_socket(self, request: web.Request, url: str) -> web.StreamResponse:
-        """Signs of life go from end to end: else a mount took its leader's silence for a sign that nothing changes.
-        Raises _NotYet."""
+        """Forward a WebSocket. Raises _Retry.
+
+        Pings go from end to end. Otherwise a mount would take a silent leader to mean that nothing has changed.
+        """
         if self._is_stopping:
-            return _nobody_leads(_STOPS)
+            return _no_leader_response(_STOPS)
         try:
             async with self._while_leading(url):
                 theirs = await self._session.ws_connect(
@@ -241,12 +248,12 @@ class Relay:
                 )
         except (aiohttp.ClientError, TimeoutError, OSError) as error:
             if isinstance(error, aiohttp.WSServerHandshakeError) and error.status not in (502, 503):
-                # the leader's own words are in an answer that has no socket
+                # Repeat it as plain HTTP, to get the body of the leader's error.
                 return await self._relay(request, url)
-            raise _NotYet(why_no_answer(error)) from error
+            raise _Retry(why_no_answer(error)) from error
         if self._is_stopping:
             await theirs.close()
-            return _nobody_leads(_STOPS)
+            return _no_leader_response(_STOPS)
         ours = web.WebSocketResponse(max_msg_size=FRAME_MAX, compress=False, autoclose=False, autoping=False)
         self._sockets[ours] = None
         try:
@@ -256,7 +263,7 @@ class Relay:
                     await carry_frames(theirs, ours)
         finally:
             self._sockets.pop(ours, None)
-            # Together, since either may hang. Ours is not prepared where who asked has gone, or asked for no WebSocket.
+            # Concurrently, since either may hang. Ours is unprepared if the client has left or its handshake was bad.
             await asyncio.gather(theirs.close(), *([ours.close()] if ours.prepared else []))
         return ours
 
@@ -265,7 +272,7 @@ class Relay:
         headers = CIMultiDict(
             (name, value)
             for name, value in request.headers.items()
-            if name.lower() not in _OF_CONNECTION | named and not name.lower().startswith(_OF_SOCKET)
+            if name.lower() not in _HOP_BY_HOP | named and not name.lower().startswith(_WEBSOCKET_PREFIX)
         )
         headers["Host"] = request.headers.get("Host", "")
         headers.add("Via", _VIA)
@@ -277,7 +284,7 @@ class Relay:
 
 
 class _Body(aiohttp.payload.Payload):
-    """A request's body, read once the leader has given leave."""
+    """A request's body, read only after the leader's 100 Continue."""
 
     def __init__(self, request: web.Request, timeout_s: float) -> None:
         super().__init__(b"", content_type=request.headers.get("Content-Type", "application/octet-stream"))
@@ -290,7 +297,7 @@ class _Body(aiohttp.payload.Payload):
         return self._request.content_length
 
     def decode(self, encoding: str = "utf-8", errors: str = "strict") -> str:
-        raise TypeError("a body that is passed on is no text")
+        raise TypeError("a relayed body cannot be decoded")
 
     async def write(self, writer: aiohttp.abc.AbstractStreamWriter) -> None:
         self.is_begun = True
@@ -300,15 +307,18 @@ class _Body(aiohttp.payload.Payload):
 
 
 class _PassedOn(aiohttp.ClientRequest):
-    """aiohttp sends a head that asks for leave in a task that nobody awaits. Where the connection has ended by then,
-    that is logged with a traceback, although who waits for the answer is told."""
+    """A request that does not log a lost connection twice.
+
+    aiohttp sends the headers of a request with `Expect` in a task that is never awaited, which would log a traceback
+    although the caller gets the error too.
+    """
 
     async def write_bytes(self, *args: Any, **kwargs: Any) -> None:
         with contextlib.suppress(ConnectionError):
             await super().write_bytes(*args, **kwargs)
 
     async def send(self, conn: aiohttp.connector.Connection) -> aiohttp.ClientResponse:
-        """From Python 3.12 on that task begins at once, and aiohttp would read from a connection that it has closed."""
+        """Since Python 3.12 that task starts eagerly, and aiohttp would read from a connection that it has closed."""
         answer = await super().send(conn)
         if conn.protocol is None:
             answer.close()
@@ -317,7 +327,7 @@ class _PassedOn(aiohttp.ClientRequest):
 
 
 async def _sent_once(request: aiohttp.ClientRequest, handler: aiohttp.ClientHandlerType) -> aiohttp.ClientResponse:
-    """After these two errors aiohttp would send a PUT or a DELETE again by itself, with what is left of its body."""
+    """Keep aiohttp from retrying a PUT or DELETE by itself, which it would do with only the rest of the body."""
     try:
         return await handler(request)
     except aiohttp.ClientConnectorError:
@@ -327,21 +337,23 @@ async def _sent_once(request: aiohttp.ClientRequest, handler: aiohttp.ClientHand
 
 
 def _may_be_repeated(request: web.Request) -> bool:
-    """Of one that may have reached a leader, which has read nothing of its body: a PUT is not done without that, and
-    what has an id is done once."""
+    """Return whether a request can be retried if it may have reached a leader that read none of its body.
+
+    A PUT has no effect without its body, and a request with an id is applied only once.
+    """
     if request.method in routes.SAFE_METHODS or (request.method == "PUT" and request.body_exists):
         return True
     return request.method in ("PUT", "DELETE") and routes.HEADER_REQUEST_ID in request.headers
 
 
 def known_again(keys: Callable[[], Sequence[bytes]]) -> Middleware:
-    """The middleware of who leads: what another member has passed on comes from whom that one names."""
+    """Return the leader's middleware that restores the client's address in a request relayed by a member."""
 
     @web.middleware
     async def known(request: web.Request, handler: Handler) -> web.StreamResponse:
-        said = request.headers.get(routes.HEADER_RELAYED)
-        if said is not None:
-            address, _, proof = said.partition(" ")
+        header = request.headers.get(routes.HEADER_RELAYED)
+        if header is not None:
+            address, _, proof = header.partition(" ")
             given = proof.encode("utf-8", "replace")
             if any(hmac.compare_digest(given, _proof(key, address, request).encode()) for key in keys()):
                 request = request.clone(remote=address)
@@ -355,9 +367,9 @@ def _proof(key: bytes, address: str, request: web.Request) -> str:
 
 
 def _target(request: web.Request) -> str:
-    """Path and query: some ask for a whole URL (RFC 9112, 3.2.2)."""
+    """Return the path and query, also if the request line has an absolute URL (RFC 9112, 3.2.2)."""
     return request.rel_url.raw_path_qs
 
 
-def _nobody_leads(reason: str) -> web.Response:
+def _no_leader_response(reason: str) -> web.Response:
     return error_response(Unavailable(reason), {routes.HEADER_LEADER: "", "Retry-After": "1"})

@@ -1,7 +1,4 @@
-"""What a member answers itself while its group has no leader: how that is, and an operator who has it go on alone.
-
-Everything else waits for a leader (relay.py). Requests are checked against the tokens in this member's store.
-"""
+"""What a member answers itself while its group has no leader: the status, logins, and `dfs namenode open --force`."""
 
 from __future__ import annotations
 
@@ -32,8 +29,8 @@ from dfslib.wire.group import GroupBody
 from dfslib.wire.params import Params
 
 _ELECTION_S: Final = 3.0
-"""So long a leader is waited for."""
-_LOOK_S: Final = 0.05
+"""How long a request waits for a leader."""
+_POLL_S: Final = 0.05
 _OWN: Final = frozenset({("GET", routes.CLUSTER), ("GET", routes.LOGIN), ("POST", routes.CLUSTER_OPEN)})
 
 
@@ -47,7 +44,7 @@ class Unled:
         authenticator: Authenticator,
         clock: Clock,
     ) -> None:
-        """`authenticator` reads that store."""
+        """`authenticator` checks tokens against `store`."""
         self._settings = settings
         self._members = members
         self._store = store
@@ -56,10 +53,10 @@ class Unled:
         self._clock = clock
         self._started_s = clock.monotonic_s()
         self._has_waited = False
-        """In vain, since there was a leader."""
+        """Whether a request has waited in vain since there last was a leader."""
 
     async def is_asked(self, request: web.Request) -> bool:
-        """Whether this one is to answer that, once nobody was found to lead."""
+        """Return whether this member must answer the request, after waiting briefly for a leader."""
         if (request.method, request.path) not in _OWN or routes.HEADER_RELAYED in request.headers:
             return False
         until_s = self._clock.monotonic_s() + _ELECTION_S
@@ -67,7 +64,7 @@ class Unled:
             if self._has_waited or self._clock.monotonic_s() > until_s:
                 self._has_waited = True
                 return True
-            await asyncio.sleep(_LOOK_S)
+            await asyncio.sleep(_POLL_S)
         self._has_waited = False
         return False
 
@@ -76,14 +73,14 @@ class Unled:
         self._authenticator.admit(request, namenode_callers(request.method, request.path), request.path)
 
     async def answer(self, request: web.Request) -> web.Response:
-        """Raises DfsError."""
+        """Answer a request that `is_asked` has accepted. Raises DfsError."""
         if request.path == routes.LOGIN:
             return answer_login(request, self._authenticator.clients, LEADERLESS)
         self.admit(request)
         if request.path == routes.CLUSTER_OPEN:
             try:
                 await self._go_on_alone(request)
-            except DfsError as error:  # also where it does
+            except DfsError as error:  # success raises too, since the process restarts
                 log_request("administration", request, name_of(request), outcome=error)
                 raise
         cluster = self._store.read(records.get_cluster)
@@ -92,7 +89,7 @@ class Unled:
         return answer_waiting(self._settings, uptime_s, await self._detail(), self._members.standing(), cluster_id)
 
     async def _go_on_alone(self, request: web.Request) -> None:
-        """See Members. Raises InvalidArgument without `force`."""
+        """Handle `dfs namenode open`. Raises InvalidArgument without `force`, or as `Members.go_on_alone`."""
         if not Params(request.rel_url.raw_query_string, allowed("POST", request.path)).flag("force"):
             raise InvalidArgument(await self._detail())
         if self._store.read(records.get_cluster) is None:
@@ -111,7 +108,7 @@ class Unled:
 def answer_waiting(
     settings: Mapping[str, Any], uptime_s: float, detail: str, group: GroupBody, cluster_id: str = ""
 ) -> web.Response:
-    """How the cluster is, by a namenode that knows of no leader; `detail` says why."""
+    """Return the cluster status of a namenode that knows no leader. `detail` gives the reason."""
     body = messages.ClusterBody(
         cluster_id=cluster_id,
         version=VERSION,

@@ -1,7 +1,7 @@
-"""What a database does for namenodes that keep their shared log in it: each call is done entirely, or not at all.
+"""What the database back ends (redis.py, postgres.py) provide to driver.py. Every call is atomic.
 
-The database holds one `Seat`, the commits behind it, and checkpoints in parts. It compares and writes; no clock of its
-own counts (database_log.py).
+A database holds one `LogState`, the commits, and checkpoints split into parts. It only compares and writes; its clock
+is never used.
 """
 
 from __future__ import annotations
@@ -13,15 +13,15 @@ import msgspec
 from dfslib.namenode.log.port import Commit
 
 PART_BYTES = 1 << 20
-"""Of a checkpoint, before it is compressed."""
+"""The size of a checkpoint's part before compression."""
 
 
 class Away(Exception):
-    """The database cannot be reached, or takes nothing at the moment: what was asked may be done or not."""
+    """The database is unreachable or refuses writes for now. The request may or may not have been applied."""
 
 
 class Checkpoint(msgspec.Struct, frozen=True):
-    """A snapshot of a store, after the commit of that number, in so many parts."""
+    """A snapshot of the store after commit `number`."""
 
     name: str
     number: int
@@ -29,9 +29,12 @@ class Checkpoint(msgspec.Struct, frozen=True):
 
 
 class Seat(NamedTuple):
-    """`log`: which one it is, by chance. `epoch`: of who leads; `beat` counts what that one has done since. `url`:
-    where it is reached; empty where it has given up, and a mark where the log has lost commits. `number` and `chain`:
-    the last commit's."""
+    """The leader lease and the end of the log.
+
+    `log` is the log's random id. `epoch` grows with each new leader, and `beat` with each write of that leader. `url`
+    is the leader's address; it is empty if the leader has resigned, and holds a marker if the log has lost commits.
+    `number` and `chain` are the last commit's.
+    """
 
     log: str
     epoch: int
@@ -43,60 +46,64 @@ class Seat(NamedTuple):
 
 
 class Database(Protocol):
-    """All of it raises Away; InputOutput where it can never succeed."""
+    """Every method raises Away, or InputOutput if retrying cannot help."""
 
     async def check(self) -> str:
-        """Why it may lose what it has said to have; empty where it does not."""
+        """Return the settings with which the database may lose acknowledged writes, or an empty string."""
         ...
 
     async def seat(self) -> Seat | None:
-        """None where there is no log. Its last commit outlives a failover, as one that `append` has answered."""
+        """Return the state, or None if there is no log. Its last commit is as well replicated as after `append`."""
         ...
 
     async def begin(self, seat: Seat, instead_of: str) -> bool:
-        """Begin a log without commits, in place of the one of that id, or where there is none (empty). Whether it was
-        so."""
+        """Create a log without commits in the place of the log `instead_of`, which is empty if there is none.
+
+        Return False, and change nothing, if the database holds a different log.
+        """
         ...
 
     async def take(self, seen: Seat, url: str) -> bool:
-        """Lead, in the epoch behind that of `seen`, unless anything was done in it since; whether nothing was."""
+        """Take the lease in the epoch after `seen`. Return False if the state has changed since it was seen."""
         ...
 
     async def beat(self, epoch: int, url: str) -> bool:
-        """Go on leading; whether nobody else does, and it was not given up. `url`: as it was taken. A database that was
-        put back gives the same epoch to another one."""
+        """Renew the lease. Return False if it was released or taken over.
+
+        `url` is compared as well, because a database restored from a backup may give out an epoch twice.
+        """
         ...
 
     async def give_up(self, epoch: int) -> None:
-        """Let others lead at once."""
+        """Release the lease, so that a standby can take it at once."""
         ...
 
     async def append(self, epoch: int, url: str, commit: Commit, chain: bytes) -> bool:
-        """Have the next commit for good, as long as `beat` would succeed; False where it would not, or another one is
-        next."""
+        """Append a commit durably. Return False if `beat` would, or if its number is not the next one."""
         ...
 
     async def read(self, after: int, last: int) -> list[Commit]:
-        """The next few commits behind that number, as far as they are kept. `last` is that of a seat: a failover may
-        take those behind it."""
+        """Return the next few commits that are kept after `after`. `last` is a state's number: a failover may lose
+        more.
+        """
         ...
 
     async def write_part(self, name: str, index: int, data: bytes) -> None: ...
 
     async def read_part(self, name: str, index: int) -> bytes | None:
-        """None where it is gone."""
+        """Return a part of a checkpoint, or None if it was deleted."""
         ...
 
     async def finish_checkpoint(self, epoch: int, checkpoint: Checkpoint, first: int) -> bool:
-        """Have this one instead of all others, and give up the commits before `first`; whether that epoch lasts."""
+        """Replace all checkpoints by this one, and delete the commits before `first`. Return False if deposed."""
         ...
 
     async def note(self, url: str, number: int) -> None:
-        """For who leads: that somebody stands by there, and has all up to that commit."""
+        """Report to the leader that the standby at `url` has the commits up to `number`."""
         ...
 
     async def noted(self) -> dict[str, int]:
-        """All that was noted since this was asked last, by URLs."""
+        """Return and clear the standbys' reports, by URL."""
         ...
 
     async def close(self) -> None: ...

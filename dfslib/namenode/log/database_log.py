@@ -1,16 +1,22 @@
-"""A shared log in a database: who leads holds a lease there, and the others read what it appends.
+"""A `SharedLog` in a database: the leader holds a lease there, and standbys read what it appends.
 
-    standing by   reads new commits; takes the lease once nothing was done with it for LEASE_S by its own clock
-    leading       appends, and renews the lease; now and then writes a checkpoint, and gives up the commits before it
+    standby   applies new commits, and takes the lease once it has seen no change for LEASE_S
+    leader    appends, renews the lease, and periodically replaces old commits by a checkpoint
 
-No clock of the database counts, nor any two clocks together: who leads believes in its lease for a shorter time than
-the others wait. And a lease is needed for reading only: each append names its epoch, which ends when another one
-begins, so that who was paused and wakes up appends nothing.
+Each namenode measures time with its own clock only, and the leader trusts its lease for less time than standbys wait.
+Only reads need the lease. Every append carries the leader's epoch, so a paused leader that resumes is fenced.
 
-A database can come back without its last commits. Then a store has more than the log, or another past than the log's
-last commits (metadata/lineage.py): this is refused until an operator says whose metadata is right. Who has led last
-leaves a mark in the database, so that the others refuse it, too. Where no store is left that has more, only the
-datanodes can tell (`is_newest`).
+A database can lose its last commits, in a failover or a restore from a backup. The leader appends one commit at a time,
+so only the newest one that a standby has read can be unacknowledged. If only that commit is lost, the standby
+continues:
+
+- If the leader repeats it, nothing has happened.
+- If the standby takes the lease, it appends the commit again.
+- If another leader has reused the number, the standby quarantines its store and loads the log again.
+
+Any other loss stops the namenode until an operator chooses whose metadata is right. The last leader leaves a marker in
+the database, so that the others stop too. If no store with more commits is left, only the datanodes can reveal the loss
+(`is_newest`).
 """
 
 from __future__ import annotations
@@ -41,37 +47,38 @@ log = logging.getLogger("dfs.group")
 T = TypeVar("T")
 
 LEASE_S: Final = 2.5
-_BELIEVED: Final = 0.9
-"""Of a lease, by who holds it: clocks differ in speed by far less."""
+_TRUSTED_SHARE: Final = 0.9
+"""The share of its lease that the leader relies on. Clock rates differ by far less."""
 _RENEW_S: Final = 0.5
-_LOOK_S: Final = 0.1
-"""Between two looks of who stands by: so long it takes over later than it could."""
+_POLL_S: Final = 0.1
+"""A standby's polling interval, which adds to the time of a takeover."""
 _NOTE_S: Final = 1.0
-"""Who stands by says so this often."""
+"""How often a standby reports its position."""
 _NOTED_S: Final = 0.25
-"""Who leads looks this often who has: an operator lists the namenodes right after he has started one."""
+"""How often the leader reads those reports. Operators list the namenodes right after starting one."""
 _NOTED_LOOKS: Final = 12
-"""Who has said nothing for so many looks is gone: it has missed three turns."""
-_PATIENCE_S: Final = 10.0
-"""So long a commit waits for a database that is away; then those who wait for it are told to come again."""
-_AGAIN_S: Final = 0.2
+"""A standby is unlisted after this many reads without a report, by when it has missed three."""
+_COMMIT_TIMEOUT_S: Final = 10.0
+"""How long a commit waits for an unavailable database before the leader gives up."""
+_RETRY_S: Final = 0.2
 _CHECKPOINT_COMMITS: Final = 1000
 _CHECKPOINT_EVERY_S: Final = 60.0
 _CHECKPOINT_BYTES: Final = 64 << 20
-"""A checkpoint is written once there are so many commits, or so many bytes of them, but one a minute at most."""
+"""A checkpoint is due after this many bytes, or after this many commits but at most once a minute."""
 _KEPT: Final = 1000
-"""Commits that are kept before a checkpoint, unless it was due for their bytes: who was away for a moment does not need
-all of that."""
+"""Commits kept from before a checkpoint, so that a briefly absent standby need not load it. None are kept if the
+checkpoint was due to their size.
+"""
 _MANY: Final = 1000
-"""Commits that are sooner made durable together, in another store, than one by one: a second."""
+"""A standby this many commits behind builds a new store and syncs once. Syncing each would take about a second."""
 _FEW: Final = 100
-"""Commits that such a store may lack in the end: under load it never has all. Near `_MANY`, another would follow."""
+"""The commits that such a new store may still lack: under load it never has all. Near `_MANY`, it would start over."""
 _PART: Final = "checkpoint.part"
 NOTE: Final = "shared-log"
-"""Beside the store: which log it is of, so that an empty database is not taken for a new one."""
+"""A file in the store's folder with the log's id, so that an emptied database is not mistaken for a new one."""
 _LOG_BYTES: Final = 16
 _LOST: Final = "lost: "
-"""Begins what stands in the place of the leader's URL once that one has found commits missing."""
+"""The prefix of the marker that replaces the leader's URL when it finds commits missing."""
 
 
 class DatabaseLog:
@@ -90,9 +97,11 @@ class DatabaseLog:
         accept_unsafe: bool = False,
         begin_anew: bool = False,
     ) -> None:
-        """`folder` is the replica's; `url`, where others reach this process. `accept_unsafe`: also a database that may
-        lose what it has said to have. `begin_anew`, an operator's word: what the replica has is right, and the log is
-        begun with it, whatever the database has."""
+        """`folder` is the replica's, and `url` is this namenode's address.
+
+        `accept_unsafe` allows a database that may lose acknowledged writes. `begin_anew` is the operator's decision to
+        replace a log that does not match the replica.
+        """
         self._database = database
         self._replica = replica
         self._folder = folder
@@ -105,12 +114,12 @@ class DatabaseLog:
         self._leader_url: str | None = None
         self._log = ""
         self._epoch = 0
-        """Both of this process, once it leads."""
+        """The log's id and this namenode's epoch, once it has the lease."""
         self._seen_epoch = 0
-        self._believed_until_s = 0.0
+        self._lease_until_s = 0.0
         self._leading = asyncio.Event()
         self._deposed: str = ""
-        """Why this process leads no more."""
+        """Why this namenode has stopped leading."""
         self._ended = asyncio.Event()
         self._checkpoint: Checkpoint | None = None
         self._last = 0
@@ -118,13 +127,14 @@ class DatabaseLog:
         self._bytes = 0
         """Appended since the last checkpoint."""
         self.standbys: dict[str, int] = {}
-        """Of who leads: the last commit that each of them has, by their URLs."""
+        """On the leader: each standby's last commit, by URL."""
         self.is_newest = False
-        """True once it has seen a leader commit. Else the database may be an older state of itself: a leader that still
-        waits for the datanodes renews its lease, too."""
-        self._is_away = False
-        self._absences = 0
-        """Of the database, until now."""
+        """True once it has seen a leader commit. Until then the database may be an old copy: a leader that still waits
+        for the datanodes renews its lease too.
+        """
+        self._is_unavailable = False
+        self._outages = 0
+        """How often the database has become unavailable."""
 
     @property
     def leader_url(self) -> str | None:
@@ -132,12 +142,12 @@ class DatabaseLog:
 
     @property
     def position(self) -> tuple[int, int]:
-        """The epoch of who leads, and the last commit, as far as it is known here."""
+        """The leader's epoch and the last commit, as far as they are known here."""
         return self._seen_epoch, self._replica.number if not self._epoch else self._last
 
     @property
     def may_answer(self) -> bool:
-        return self._clock.monotonic_s() < self._believed_until_s and self._leading.is_set()
+        return self._clock.monotonic_s() < self._lease_until_s and self._leading.is_set()
 
     async def until_leading(self) -> None:
         await self._leading.wait()
@@ -147,7 +157,7 @@ class DatabaseLog:
             await self._stand_by(await self._join())
             await self._lead()
         finally:
-            self._depose("this namenode takes no part any more")
+            self._depose("this namenode has left its group")
             closing = asyncio.create_task(self._database.close())
             try:
                 await asyncio.shield(closing)
@@ -158,21 +168,22 @@ class DatabaseLog:
     # ------------------------------------------------------------------------------------------------- standing by
 
     async def _join(self) -> Seat:
-        """Have a log, and a store that can go on with it. Raises InputOutput."""
-        danger = await self._patiently(self._database.check)
+        """Find or create the log, and check that the store matches it. Raises InputOutput."""
+        danger = await self._retry(self._database.check)
         if danger and not self._accept_unsafe:
             raise InputOutput(
-                f"the database may lose acknowledged changes: {danger}. Set that there, or DFS_LOG_UNSAFE=1 here"
+                f"the database may lose acknowledged changes: {danger}. Change those settings, or set DFS_LOG_UNSAFE=1"
             )
-        seat = await self._patiently(self._database.seat)
+        seat = await self._retry(self._database.seat)
         note = self._folder / NOTE
         known = note.read_text().strip() if note.exists() else ""
         fault = self._fault(seat, known)
         if fault and not self._begin_anew:
             if seat is not None and (seat.log, seat.url) == (known, self._url) and seat.number < self._replica.number:
-                await self._patiently(partial(self._mark_loss, seat, self._replica.number))
-            raise InputOutput(f"{fault}: {_HOW_TO_MEND}", str(self._folder))
-        if seat is not None and seat.url.startswith(_LOST):  # the operator's word may have come to who has less
+                await self._retry(partial(self._mark_loss, seat, self._replica.number))
+            raise InputOutput(f"{fault}: {_ADVICE}", str(self._folder))
+        # the operator may have chosen a namenode that is behind the log
+        if seat is not None and seat.url.startswith(_LOST):
             await self._catch_up(seat)
         if fault or seat is None:
             seat = await self._begin(seat)
@@ -181,7 +192,7 @@ class DatabaseLog:
         return seat
 
     async def _begin(self, old: Seat | None) -> Seat:
-        """Begin a log with what the store has, unless another process does so first."""
+        """Create a log from the store, unless another process creates one first."""
         name = self._chance.randbytes(_LOG_BYTES).hex()
         head = self._replica.history.head
         checkpoint = None
@@ -191,19 +202,19 @@ class DatabaseLog:
             checkpoint = await self._write_parts(name)
         epoch = old.epoch + 1 if old is not None else 0
         begun = Seat(name, epoch, 0, "", head.number, head.chain, checkpoint)
-        is_ours = await self._patiently(lambda: self._database.begin(begun, old.log if old is not None else ""))
-        log.warning(event("shared log begins", log=name, commits=head.number, was_first=is_ours))
-        seat = await self._patiently(self._database.seat)
+        is_ours = await self._retry(lambda: self._database.begin(begun, old.log if old is not None else ""))
+        log.warning(event("shared log created", log=name, commits=head.number, was_first=is_ours))
+        seat = await self._retry(self._database.seat)
         if seat is None:
-            raise InputOutput("the database has lost the log that was begun in it")
+            raise InputOutput("the database has lost the log that was just created: start this namenode again")
         return seat
 
     async def _write_while_leading(self, seat: Seat, name: str) -> tuple[Seat, Checkpoint | None]:
-        """As `_write_parts`, in place of whoever leads: that one deletes all checkpoints but its own."""
+        """Take the lease, then write a checkpoint. Another leader would delete its parts."""
         while True:
-            url = seat.url if seat.url.startswith(_LOST) else self._url  # the mark stays, if this is broken off
-            if not await self._patiently(partial(self._database.take, seat, url)):
-                found = await self._patiently(self._database.seat)
+            url = seat.url if seat.url.startswith(_LOST) else self._url  # keep the marker, in case this is interrupted
+            if not await self._retry(partial(self._database.take, seat, url)):
+                found = await self._retry(self._database.seat)
                 if found is None:
                     raise InputOutput("the database was emptied meanwhile: start this namenode again")
                 seat = found
@@ -215,43 +226,44 @@ class DatabaseLog:
             finally:
                 renewing.cancel()
                 await asyncio.gather(renewing, return_exceptions=True)
-            if await self._patiently(partial(self._database.beat, seat.epoch, url)):
+            if await self._retry(partial(self._database.beat, seat.epoch, url)):
                 return seat, checkpoint
 
     async def _hold(self, seat: Seat) -> None:
         """Renew a lease until another process has it."""
         while True:
-            if not await self._patiently(partial(self._database.beat, seat.epoch, seat.url)):
+            if not await self._retry(partial(self._database.beat, seat.epoch, seat.url)):
                 return
             await asyncio.sleep(_RENEW_S)
 
     async def _stand_by(self, seat: Seat) -> None:
-        """Return once this process has the lease."""
+        """Follow the log until this namenode has taken the lease."""
         seen_s = self._clock.monotonic_s()
         noted_s = -math.inf
         while True:
-            self._require_past(seat)
+            self._require_match(seat)
             self._seen_epoch = seat.epoch
-            self._leader_url = seat.url if seat.url not in ("", self._url) else None  # an earlier process had this one
-            absences = self._absences
+            # our own URL was left by an earlier process
+            self._leader_url = seat.url if seat.url not in ("", self._url) else None
+            outages = self._outages
             await self._catch_up(seat)
             if (not seat.url or self._clock.monotonic_s() - seen_s >= LEASE_S) and await self._take(seat):
                 return
             if self._clock.monotonic_s() - noted_s >= _NOTE_S:
                 noted_s = self._clock.monotonic_s()
-                await self._patiently(partial(self._database.note, self._url, self._replica.number))
-            await asyncio.sleep(_LOOK_S)
-            last, found = seat, await self._patiently(self._database.seat)
+                await self._retry(partial(self._database.note, self._url, self._replica.number))
+            await asyncio.sleep(_POLL_S)
+            last, found = seat, await self._retry(self._database.seat)
             if found is None:
-                raise InputOutput(f"the database has lost the log: {_HOW_TO_MEND}")
+                raise InputOutput(f"the database has lost the log: {_ADVICE}")
             seat = found
             self.is_newest |= seat[:2] == last[:2] and seat.number > last.number
-            # where nobody could renew anything, who leads has the first word once the database is back
-            if seat[:3] != last[:3] or self._absences != absences:
+            # The leader could not renew its lease during an outage, so it gets a full lease period afterwards.
+            if seat[:3] != last[:3] or self._outages != outages:
                 seen_s = self._clock.monotonic_s()
 
     async def _take(self, seat: Seat) -> bool:
-        asked_s = self._clock.monotonic_s()
+        sent_s = self._clock.monotonic_s()
         try:
             is_ours = await self._database.take(seat, self._url)
         except Away as error:
@@ -261,31 +273,35 @@ class DatabaseLog:
             self._log = seat.log
             self._epoch = self._seen_epoch = seat.epoch + 1
             self._leader_url = self._url
-            self._believe(asked_s)
+            self._extend_lease(sent_s)
         return is_ours
 
     def _fault(self, seat: Seat | None, known: str) -> str:
-        """Why the log cannot be gone on with here: the store, which is of log `known`, has what the log lacks. Of
-        commits between the two, and of checkpoints, the replica finds out."""
+        """Return why the store, which belongs to log `known`, cannot follow this log, or an empty string.
+
+        If the log is longer than the store, the replica checks the commits and checkpoints as it applies them.
+        """
         head = self._replica.history.head
         if seat is None:
             return (
-                f"the database has no log, and this store of {head.number} commits is of log {known}" if known else ""
+                f"the database has no log, and this store of {head.number} commits belongs to log {known}"
+                if known
+                else ""
             )
         if head.number > seat.number:
             return f"the log ends with commit {seat.number}, and commit {head.number} is here"
         if head.number == seat.number and head.number and head.chain != seat.chain:
-            return f"commit {head.number} of the log is another one than is here"
+            return f"commit {head.number} in the log differs from the one here"
         if seat.url.startswith(_LOST):
             return f"the log ends with commit {seat.number}, and {seat.url.removeprefix(_LOST)}"
         return ""
 
-    def _require_past(self, seat: Seat) -> None:
+    def _require_match(self, seat: Seat) -> None:
         if fault := self._fault(seat, ""):
-            raise InputOutput(f"{fault}: {_HOW_TO_MEND}", str(self._folder))
+            raise InputOutput(f"{fault}: {_ADVICE}", str(self._folder))
 
     async def _catch_up(self, seat: Seat) -> None:
-        """Have all commits that the log had then."""
+        """Apply the commits up to `seat`, or as many as a failover has left."""
         while (number := self._replica.number) < seat.number:
             commits = await self._read(number, seat.number)
             is_missing = not commits or commits[0].number != number + 1
@@ -295,16 +311,18 @@ class DatabaseLog:
                 await self._replica.apply(commits)
 
     async def _read(self, after: int, last: int) -> list[Commit]:
-        return await self._patiently(lambda: self._database.read(after, last))
+        return await self._retry(lambda: self._database.read(after, last))
 
     async def _start_over(self, last: int, *, is_missing: bool) -> None:
-        """Have the newest checkpoint, or what is here, and the commits behind it up to `last`, and further as long as
-        more than a few have come meanwhile; or find that there is another checkpoint by now, before which commits were
-        given up."""
+        """Build a new store from the newest checkpoint or the current store, and the commits up to `last`.
+
+        It reads on while more than a few commits have arrived meanwhile. It returns early if a newer checkpoint has
+        replaced what it was reading.
+        """
 
         async def read(after: int) -> list[Commit]:
             nonlocal last
-            if after >= last and (seat := await self._patiently(self._database.seat)) and seat.number - after > _FEW:
+            if after >= last and (seat := await self._retry(self._database.seat)) and seat.number - after > _FEW:
                 last = seat.number
             return await self._read(after, last)
 
@@ -313,11 +331,11 @@ class DatabaseLog:
         if checkpoint is not None and checkpoint.number > self._replica.number:
             if not await self._fetch(checkpoint, path):
                 if await self._newest_checkpoint() == checkpoint:
-                    raise InputOutput(f"the log lacks a part of its checkpoint {checkpoint.name}: {_HOW_TO_MEND}")
+                    raise InputOutput(f"the log lacks a part of its checkpoint {checkpoint.name}: {_ADVICE}")
                 return
             snapshot = path, checkpoint.number
         elif is_missing:
-            raise InputOutput(f"the log lacks commit {self._replica.number + 1}: {_HOW_TO_MEND}")
+            raise InputOutput(f"the log lacks commit {self._replica.number + 1}: {_ADVICE}")
         elif self._replica.number:
             path.unlink(missing_ok=True)
             snapshot = path, await self._replica.write_snapshot(path)
@@ -330,13 +348,13 @@ class DatabaseLog:
                 raise
 
     async def _newest_checkpoint(self) -> Checkpoint | None:
-        seat = await self._patiently(self._database.seat)
+        seat = await self._retry(self._database.seat)
         return None if seat is None else seat.checkpoint
 
     async def _fetch(self, checkpoint: Checkpoint, path: Path) -> bool:
         with path.open("wb") as file:
             for index in range(checkpoint.parts):
-                data = await self._patiently(partial(self._database.read_part, checkpoint.name, index))
+                data = await self._retry(partial(self._database.read_part, checkpoint.name, index))
                 if data is None:
                     return False
                 file.write(await asyncio.to_thread(zlib.decompress, data))
@@ -345,7 +363,7 @@ class DatabaseLog:
     # ------------------------------------------------------------------------------------------------------ leading
 
     async def _lead(self) -> None:
-        """Raises Deposed, InputOutput."""
+        """Run the leader's tasks. Raises Deposed or InputOutput."""
         try:
             async with asyncio.TaskGroup() as tasks:
                 tasks.create_task(self._renew(), name="lease")
@@ -358,7 +376,7 @@ class DatabaseLog:
 
     async def _renew(self) -> None:
         while True:
-            asked_s = self._clock.monotonic_s()
+            sent_s = self._clock.monotonic_s()
             try:
                 if not await self._database.beat(self._epoch, self._url):
                     await self._look_for_loss()
@@ -368,31 +386,31 @@ class DatabaseLog:
                 await self._wait_for_database(error)
                 continue
             self._found_database()
-            self._believe(asked_s)
+            self._extend_lease(sent_s)
             await asyncio.sleep(_RENEW_S)
 
     async def _look_for_standbys(self) -> None:
         looks: deque[dict[str, int]] = deque(maxlen=_NOTED_LOOKS)
         while True:
-            with suppress(Away):  # `_renew` tells of that
+            with suppress(Away):  # `_renew` logs the outage
                 looks.append(await self._database.noted())
             self.standbys = {url: number for found in looks for url, number in found.items() if url != self._url}
             await asyncio.sleep(_NOTED_S)
 
     async def _serve(self) -> None:
-        """Have all that was ever committed, and write checkpoints from then on."""
-        seat = await self._patiently(self._database.seat)
+        """Catch up with the log, start leading, and then write checkpoints when they are due."""
+        seat = await self._retry(self._database.seat)
         if seat is None or seat.epoch != self._epoch:
             self._depose("another namenode has taken over")
             return
         await self._catch_up(seat)
-        self._require_past(seat)
+        self._require_match(seat)
         self._last, self._checkpoint = seat.number, seat.checkpoint
         log.warning(event("this namenode leads", epoch=self._epoch, commits=seat.number))
         self._leading.set()
         begun_s = -_CHECKPOINT_EVERY_S
         while True:
-            await self._patiently(self._look_for_loss)
+            await self._retry(self._look_for_loss)
             now_s = self._clock.monotonic_s()
             if self._is_checkpoint_due(now_s - begun_s):
                 kept = _KEPT if self._bytes < _CHECKPOINT_BYTES else 0
@@ -400,8 +418,8 @@ class DatabaseLog:
                 try:
                     with staying_cancelled():
                         await self._renew_checkpoint(kept)
-                except (DfsError, OSError) as error:  # the log has all of it, only more than it needs
-                    log.warning(event("no checkpoint is written", reason=error, next_attempt_s=_CHECKPOINT_EVERY_S))
+                except (DfsError, OSError) as error:  # the log only stays longer than necessary
+                    log.warning(event("cannot write a checkpoint", reason=error, next_attempt_s=_CHECKPOINT_EVERY_S))
             await asyncio.sleep(_RENEW_S)
 
     def _is_checkpoint_due(self, since_s: float) -> bool:
@@ -411,7 +429,7 @@ class DatabaseLog:
     async def _renew_checkpoint(self, kept: int) -> None:
         checkpoint = await self._write_parts(f"{self._epoch}-{self._last}")
         first = checkpoint.number - kept
-        if await self._patiently(lambda: self._database.finish_checkpoint(self._epoch, checkpoint, first)):
+        if await self._retry(lambda: self._database.finish_checkpoint(self._epoch, checkpoint, first)):
             self._checkpoint = checkpoint
 
     async def _write_parts(self, name: str) -> Checkpoint:
@@ -423,7 +441,7 @@ class DatabaseLog:
             with path.open("rb") as file:
                 while data := file.read(PART_BYTES):
                     packed = await asyncio.to_thread(zlib.compress, data, 1)
-                    await self._patiently(partial(self._database.write_part, name, index, packed))
+                    await self._retry(partial(self._database.write_part, name, index, packed))
                     index += 1
         finally:
             path.unlink()
@@ -431,35 +449,38 @@ class DatabaseLog:
 
     async def append(self, commit: Commit) -> None:
         chain = decode_lineage(decode_writes(commit.data)[LINEAGE] or b"").chain
-        until_s = self._clock.monotonic_s() + _PATIENCE_S
+        until_s = self._clock.monotonic_s() + _COMMIT_TIMEOUT_S
         while not self._deposed:
-            asked_s = self._clock.monotonic_s()
+            sent_s = self._clock.monotonic_s()
             try:
                 is_appended = await self._database.append(self._epoch, self._url, commit, chain)
                 if is_appended or await self._has(commit, chain):
-                    self._believe(asked_s)
+                    self._extend_lease(sent_s)
                     self._last = commit.number
                     self._bytes += len(commit.data)
                     return
                 await self._look_for_loss()
                 self._depose("another namenode has taken over")
             except Away as error:
-                if asked_s > until_s:  # at once: the process ends, and who waits is to be answered before
-                    self._depose(f"the database is away: {error}")
+                if sent_s > until_s:  # without another sleep: the process exits soon, and callers need their answer
+                    self._depose(f"the database is unavailable: {error}")
                 else:
-                    await asyncio.sleep(_AGAIN_S)
+                    await asyncio.sleep(_RETRY_S)
         raise Deposed(self._deposed)
 
     async def _has(self, commit: Commit, chain: bytes) -> bool:
-        """Whether an earlier attempt has succeeded after all. It may have been broken off before all disks had it that
-        should: what is written behind it waits for those."""
+        """Return whether an earlier attempt has appended the commit.
+
+        That attempt may have ended before the commit was replicated, so this renews the lease, which waits for
+        replication.
+        """
         seat = await self._database.seat()
         is_there = seat is not None and (seat.epoch, seat.number, seat.chain) == (self._epoch, commit.number, chain)
         return is_there and await self._database.beat(self._epoch, self._url)
 
     async def _look_for_loss(self) -> None:
-        """Lead no more where the log lacks what was acknowledged. Raises Away."""
-        last = self._last  # before the database is asked: it may grow meanwhile
+        """Step down if the log lacks an acknowledged commit. Raises Away."""
+        last = self._last  # before the query, since it may grow meanwhile
         while (seat := await self._database.seat()) is not None and seat.log == self._log and seat.number < last:
             if seat.url.startswith(_LOST) or await self._mark_loss(seat, last):
                 self._depose(f"the database has lost commits: the log ends with {seat.number}, and not {last}")
@@ -468,37 +489,37 @@ class DatabaseLog:
             self._depose("the database has lost the log")
 
     async def _mark_loss(self, seat: Seat, number: int) -> bool:
-        """Keep all others from leading: one that lacks the same commits cannot know of them. As `Database.take`."""
+        """Stop all namenodes from leading, since those that lack the same commits cannot notice. Returns as `take`."""
         return await self._database.take(seat, f"{_LOST}the namenode at {self._url} has commit {number}")
 
     async def resign(self) -> None:
         if not self._epoch or self._deposed:
             return
-        self._deposed, self._believed_until_s = "this namenode has given up leading", 0.0
+        self._deposed, self._lease_until_s = "this namenode has resigned", 0.0
         try:
             await self._database.give_up(self._epoch)
         except Away as error:
-            log.warning(event("the lease is not given up", reason=error, action="it ends by itself", seconds=LEASE_S))
+            log.warning(event("cannot release the lease", reason=error, action="it will expire", seconds=LEASE_S))
         finally:
-            self._ended.set()  # not before: then `run` closes the database
+            self._ended.set()  # only now, because `run` then closes the database
 
     def _depose(self, reason: str) -> None:
         if not self._deposed:
-            self._deposed, self._believed_until_s = reason, 0.0
+            self._deposed, self._lease_until_s = reason, 0.0
             self._ended.set()
 
-    def _believe(self, asked_s: float) -> None:
-        """The lease was renewed by what was asked at that time."""
+    def _extend_lease(self, sent_s: float) -> None:
+        """Extend the lease from the time at which the successful request was sent."""
         if not self._deposed:
-            self._believed_until_s = max(self._believed_until_s, asked_s + LEASE_S * _BELIEVED)
+            self._lease_until_s = max(self._lease_until_s, sent_s + LEASE_S * _TRUSTED_SHARE)
 
-    # -------------------------------------------------------------------------------------------- a database away
+    # ------------------------------------------------------------------------------------------------------ outages
 
-    async def _patiently(self, ask: Callable[[], Awaitable[T]]) -> T:
-        """For what can be asked twice."""
+    async def _retry(self, request: Callable[[], Awaitable[T]]) -> T:
+        """Repeat an idempotent request until the database answers."""
         while True:
             try:
-                answer = await ask()
+                answer = await request()
             except Away as error:
                 await self._wait_for_database(error)
             else:
@@ -506,19 +527,20 @@ class DatabaseLog:
                 return answer
 
     async def _wait_for_database(self, error: Away) -> None:
-        if not self._is_away:
-            self._is_away = True
-            self._absences += 1
-            log.error(event("the database of the shared log is away", reason=error, next_attempt_s=_AGAIN_S))
-        await asyncio.sleep(_AGAIN_S)
+        if not self._is_unavailable:
+            self._is_unavailable = True
+            self._outages += 1
+            log.error(event("the database of the shared log is unavailable", reason=error, next_attempt_s=_RETRY_S))
+        await asyncio.sleep(_RETRY_S)
 
     def _found_database(self) -> None:
-        if self._is_away:
-            self._is_away = False
+        if self._is_unavailable:
+            self._is_unavailable = False
             log.warning(event("the database of the shared log is back"))
 
 
-_HOW_TO_MEND: Final = (
-    "the database has lost commits, or was put back. Start the namenode that has the most with DFS_LOG_BEGIN_ANEW=1 to "
-    "go on with what it has, or with what the datanodes have where its folder is empty (docs/high-availability.md)"
+_ADVICE: Final = (
+    "the database has lost commits, or was restored from a backup. Start the namenode with the most commits with "
+    "DFS_LOG_BEGIN_ANEW=1 to continue from its metadata, or from the datanodes' archive if its folder is empty "
+    "(docs/high-availability.md)"
 )

@@ -1,4 +1,4 @@
-"""What a commit writes, as the log of a group carries it: MessagePack, a list of pairs of key and value."""
+"""Encodes a commit's writes for the log, as a MessagePack list of key-value pairs."""
 
 from __future__ import annotations
 
@@ -12,8 +12,9 @@ from dfslib.namenode.metadata.engine import KEY_MAX, Writes
 from dfslib.wire.undecodable import UNDECODABLE
 
 COMMIT_BYTES_MAX: Final = 128 << 20
-"""More than a commit has. An engine ends a group at 8 MiB; the largest of all transactions, one of a restore, writes at
-most all small files that no datanode has yet, 64 MiB."""
+"""An upper bound. The engine ends a batch at 8 MiB. The largest transaction, a restore's, writes at most all small
+files that no datanode has yet, which is 64 MiB.
+"""
 
 _Key = Annotated[bytes, Meta(min_length=1, max_length=KEY_MAX)]
 
@@ -22,18 +23,17 @@ _decode = msgspec.msgpack.Decoder(list[tuple[_Key, bytes | None]]).decode
 
 
 def encode_writes(writes: Writes) -> bytes:
-    """Keeps their order, which the lineage's chain depends on. Raises ValueError where they are more than any log
-    takes."""
+    """Encode the writes in order, which the hash chain depends on. Raises ValueError if they are too large."""
     data = _encode(list(writes.items()))
     if len(data) > COMMIT_BYTES_MAX:
-        raise ValueError(f"a commit of {len(data)} bytes is more than the {COMMIT_BYTES_MAX} that a log takes")
+        raise ValueError(f"a commit of {len(data)} bytes exceeds the log's limit of {COMMIT_BYTES_MAX}")
     return data
 
 
 def decode_writes(data: bytes) -> Writes:
-    """Raises InputOutput where `encode_writes` has not made this."""
+    """Decode the result of `encode_writes`. Raises InputOutput for anything else."""
     if len(data) > COMMIT_BYTES_MAX:
-        raise InputOutput(f"a commit of {len(data)} bytes is more than any has")
+        raise InputOutput(f"a commit of {len(data)} bytes exceeds the log's limit of {COMMIT_BYTES_MAX}")
     try:
         pairs = _decode(data)
     except UNDECODABLE as error:

@@ -1,12 +1,12 @@
-"""The shared log's database is a PostgreSQL.
+"""The log in PostgreSQL.
 
-    dfs_state    one row: the seat (database.py)
-    dfs_log      the commits
-    dfs_parts    parts of checkpoints
-    dfs_standbys who stands by, and how far it is
+    dfs_state     one row: the `LogState` (backend.py)
+    dfs_log       the commits
+    dfs_parts     the parts of checkpoints
+    dfs_standbys  the standby namenodes and their positions
 
-What compares and writes is one statement, and a transaction of its own. Each is on the disks of the server and of its
-synchronous standbys, if it has any, before it is answered.
+Each compare-and-write is one statement in its own transaction. It returns once it is on the disks of the server and of
+any synchronous standbys.
 """
 
 from __future__ import annotations
@@ -25,9 +25,9 @@ from dfslib.namenode.log.port import Commit
 from dfslib.runtime.tasks import staying_cancelled
 
 _ANSWER_S: Final = 5.0
-"""Longer than disks take for the largest commit, unless one hangs."""
+"""The timeout of a statement: longer than a working disk takes for the largest commit."""
 _READ: Final = 16
-"""Commits that are read at once: each may have some MiB."""
+"""Commits read at a time. Each may have several MiB."""
 
 _TABLES: Final = (
     """
@@ -79,15 +79,14 @@ _NOTED: Final = "DELETE FROM dfs_standbys RETURNING url, number"
 _FINISH: Final = "UPDATE dfs_state SET checkpoint = %s WHERE epoch = %s RETURNING 1"
 _FORGET_COMMITS: Final = "DELETE FROM dfs_log WHERE number < %s AND EXISTS (SELECT FROM dfs_state WHERE epoch = %s)"
 _FORGET_PARTS: Final = "DELETE FROM dfs_parts WHERE name <> %s AND EXISTS (SELECT FROM dfs_state WHERE epoch = %s)"
-"""By themselves, since they may take longer than the lease, for which the state has to be free."""
+"""Separate statements, because they may outlast the lease and so must not lock the state's row."""
 
 
 class PostgresDatabase:
-    """See `Database`."""
+    """A `Database`."""
 
     def __init__(self, url: str) -> None:
-        """`url` as libpq has it: postgresql://, with one host or several, of which the primary is taken. Raises
-        ValueError."""
+        """`url` is a libpq URL. If it names several hosts, the primary is used. Raises ValueError."""
         try:
             settings = make_conninfo(
                 url, target_session_attrs="read-write", connect_timeout="2", client_encoding="UTF8"
@@ -96,61 +95,61 @@ class PostgresDatabase:
             raise ValueError(str(error)) from error
         self._commits = _Connection(settings)
         self._others = _Connection(settings)
-        """So that no commit waits behind a part of a checkpoint."""
+        """A second connection, so that no commit waits for a checkpoint."""
 
     async def check(self) -> str:
         for table in _TABLES:
-            await self._others.ask(table)
-        found = await self._others.ask(
+            await self._others.query(table)
+        found = await self._others.query(
             "SELECT name, setting FROM pg_settings WHERE name IN ('fsync', 'full_page_writes') AND setting <> 'on'"
         )
         return ", ".join(f"{name} is {value}, not on" for name, value in found)
 
     async def seat(self) -> Seat | None:
-        for found in await self._others.ask(_SEAT):
+        for found in await self._others.query(_SEAT):
             seat = Seat(*found)
             checkpoint = msgspec.json.decode(found[-1], type=Checkpoint) if found[-1] else None
             return seat._replace(checkpoint=checkpoint)
         return None
 
     async def begin(self, seat: Seat, instead_of: str) -> bool:
-        return bool(await self._others.ask(_BEGIN, *seat[:-1], _encoded(seat.checkpoint), instead_of))
+        return bool(await self._others.query(_BEGIN, *seat[:-1], _encoded(seat.checkpoint), instead_of))
 
     async def take(self, seen: Seat, url: str) -> bool:
-        return bool(await self._others.ask(_TAKE, url, seen.log, seen.epoch, seen.beat))
+        return bool(await self._others.query(_TAKE, url, seen.log, seen.epoch, seen.beat))
 
     async def beat(self, epoch: int, url: str) -> bool:
-        return bool(await self._others.ask(_BEAT, epoch, url))
+        return bool(await self._others.query(_BEAT, epoch, url))
 
     async def give_up(self, epoch: int) -> None:
-        await self._others.ask(_GIVE_UP, epoch)
+        await self._others.query(_GIVE_UP, epoch)
 
     async def append(self, epoch: int, url: str, commit: Commit, chain: bytes) -> bool:
-        return bool(await self._commits.ask(_APPEND, chain, epoch, url, commit.number, commit.data))
+        return bool(await self._commits.query(_APPEND, chain, epoch, url, commit.number, commit.data))
 
     async def read(self, after: int, last: int) -> list[Commit]:
-        return [Commit(*found) for found in await self._others.ask(_LOG, after, last, _READ)]
+        return [Commit(*found) for found in await self._others.query(_LOG, after, last, _READ)]
 
     async def write_part(self, name: str, index: int, data: bytes) -> None:
-        await self._others.ask(_WRITE_PART, name, index, data)
+        await self._others.query(_WRITE_PART, name, index, data)
 
     async def read_part(self, name: str, index: int) -> bytes | None:
-        for (data,) in await self._others.ask(_READ_PART, name, index):
+        for (data,) in await self._others.query(_READ_PART, name, index):
             return bytes(data)
         return None
 
     async def finish_checkpoint(self, epoch: int, checkpoint: Checkpoint, first: int) -> bool:
-        if not await self._others.ask(_FINISH, _encoded(checkpoint), epoch):
+        if not await self._others.query(_FINISH, _encoded(checkpoint), epoch):
             return False
-        await self._others.ask(_FORGET_COMMITS, first, epoch)
-        await self._others.ask(_FORGET_PARTS, checkpoint.name, epoch)
+        await self._others.query(_FORGET_COMMITS, first, epoch)
+        await self._others.query(_FORGET_PARTS, checkpoint.name, epoch)
         return True
 
     async def note(self, url: str, number: int) -> None:
-        await self._others.ask(_NOTE, url, number)
+        await self._others.query(_NOTE, url, number)
 
     async def noted(self) -> dict[str, int]:
-        return dict(await self._others.ask(_NOTED))
+        return dict(await self._others.query(_NOTED))
 
     async def close(self) -> None:
         await self._commits.close()
@@ -162,15 +161,15 @@ def _encoded(checkpoint: Checkpoint | None) -> bytes | None:
 
 
 class _Connection:
-    """Made when it is needed, and anew after each failure: another server may be the primary by then."""
+    """Connects on demand, and again after each failure, because the primary may have changed."""
 
     def __init__(self, settings: str) -> None:
         self._settings = settings
         self._turn = asyncio.Lock()
         self._connection: AsyncConnection | None = None
 
-    async def ask(self, statement: str, *arguments: str | int | bytes | None) -> list[Any]:
-        """The rows that one statement gives. Raises Away, InputOutput."""
+    async def query(self, statement: str, *arguments: str | int | bytes | None) -> list[Any]:
+        """Run one statement and return its rows. Raises Away or InputOutput."""
         async with self._turn:
             try:
                 async with asyncio.timeout(_ANSWER_S):
@@ -181,12 +180,12 @@ class _Connection:
                         cursor = await self._connection.execute(statement, arguments, binary=True)
                         return await cursor.fetchall() if cursor.description is not None else []
             except (DuplicateTable, DuplicateObject) as error:  # in spite of IF NOT EXISTS
-                raise Away(f"another namenode makes the tables at this moment: {error}") from error
-            except (ProgrammingError, DataError) as error:  # tables that are not ours, or that we may not have
+                raise Away(f"another namenode is creating the tables: {error}") from error
+            except (ProgrammingError, DataError) as error:  # foreign tables, or missing privileges
                 raise InputOutput(f"PostgreSQL refuses this namenode: {error.diag.message_primary or error}") from error
             except TimeoutError as error:
                 await self._drop()
-                raise Away(f"no answer in {_ANSWER_S:g} s from it, or from a synchronous standby") from error
+                raise Away(f"the server or its synchronous standby did not answer in {_ANSWER_S:g} s") from error
             except (Error, OSError) as error:
                 await self._drop()
                 raise Away(str(error) or repr(error)) from error

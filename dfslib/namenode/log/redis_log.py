@@ -1,12 +1,12 @@
-"""The shared log's database is a Redis.
+"""The log in Redis.
 
-    dfs:state                    a hash: the seat (database.py)
-    dfs:log                      a stream: commit 17 is its entry 17-0
-    dfs:checkpoint:NAME:INDEX    parts of checkpoints
-    dfs:standbys                 a hash: who stands by, and how far it is
-    dfs:wait                     empty; a reader writes it: in Redis 8, unlike 7.0, WAIT holds for one's writes only
+    dfs:state                    a hash: the `LogState` (backend.py)
+    dfs:log                      a stream: commit 17 is entry 17-0
+    dfs:checkpoint:NAME:INDEX    the parts of checkpoints
+    dfs:standbys                 a hash: the standby namenodes and their positions
+    dfs:wait                     empty; readers write it, because in Redis 8 WAIT covers only a client's own writes
 
-What compares and writes is a script: Redis runs one at a time, and its append-only file has all of one or nothing.
+Each compare-and-write is a script. Redis runs one script at a time, and logs it atomically in its append-only file.
 """
 
 from __future__ import annotations
@@ -47,12 +47,12 @@ _WAIT: Final = "dfs:wait"
 _SYNCING: Final = {"appendfsync": "always", "no-appendfsync-on-rewrite": "no"}
 """With other values Redis acknowledges writes that are not on its disk yet."""
 _ANSWER_S: Final = 5.0
-"""Longer than a disk takes for the largest commit, unless it hangs."""
+"""The timeout of a command: longer than a working disk takes for the largest commit."""
 _REPLICA_MS: Final = 1000
 _LAG_S: Final = 1
-"""Replicas tell once a second how far they are."""
+"""Replicas report their position once a second."""
 _READ: Final = 16
-"""Commits that are read at once: each may have some MiB."""
+"""Commits read at a time. Each may have several MiB."""
 
 _BEGIN: Final = """
 if (redis.call('HGET', KEYS[1], 'log') or '') ~= ARGV[1] then return 0 end
@@ -98,39 +98,39 @@ return 1
 
 
 class RedisDatabase:
-    """See `Database`."""
+    """A `Database`."""
 
     def __init__(self, url: str) -> None:
-        """`url` as redis-py has it: redis://, rediss:// or unix://. Raises ValueError."""
+        """`url` is a redis://, rediss:// or unix:// URL. Raises ValueError."""
         parts = urlsplit(url)
         if parts.scheme != "unix" and not _DATABASE.fullmatch(parts.path):  # redis-py would take database 0
-            raise ValueError("a database of Redis has a number, as in redis://host:6379/0")
+            raise ValueError("the path must be a database number, as in redis://host:6379/0")
         self._redis = Redis.from_url(
             url,
             socket_timeout=_ANSWER_S,
             socket_connect_timeout=_ANSWER_S,
-            retry=Retry(NoBackoff(), 0),  # what may be asked twice is known here only
-            retry_on_error=[ReadOnlyError],  # ends a connection to a former primary: the URL may lead to the new one
+            retry=Retry(NoBackoff(), 0),  # only the caller knows what is safe to repeat
+            retry_on_error=[ReadOnlyError],  # disconnects from a former primary; the URL may lead to the new one
         )
         try:
-            # It connects to nothing, but is given the options of the URL.
+            # This checks the URL's options without connecting.
             self._redis.connection_pool.make_connection()  # type: ignore[no-untyped-call]
         except TypeError as error:
-            raise ValueError(f"an option behind its ? is not known: {error}") from error
+            raise ValueError(f"it has an unknown option: {error}") from error
         self._has_replicas = False
-        """Redis has one that keeps up, and appends wait for it."""
+        """Whether a replica keeps up, in which case writes wait for it."""
         self._last_chain: bytes | None = None
-        """Of the last seat that was returned: the replica is not waited for twice."""
+        """The chain of the last state returned, so that the replica is not awaited twice for one commit."""
 
     async def check(self) -> str:
         """INFO shows some of the settings to every user. The others need CONFIG, which hosted servers often deny."""
-        info = await self._ask("INFO")
+        info = await self._call("INFO")
         found = {"appendonly": "yes" if info.get("aof_enabled") else "no"}
         wanted = {"appendonly": "yes"}
         if info.get("maxmemory") != 0:
             found["maxmemory-policy"], wanted["maxmemory-policy"] = info.get("maxmemory_policy", ""), "noeviction"
         try:
-            settings = await self._ask("CONFIG GET", "*appendfsync*")  # Redis 6.2 takes only one pattern
+            settings = await self._call("CONFIG GET", "*appendfsync*")  # Redis 6.2 takes only one pattern
         except (Away, InputOutput) as error:
             if not isinstance(error.__cause__, ResponseError):
                 raise
@@ -143,13 +143,13 @@ class RedisDatabase:
         return ", ".join(f"{name} is {found.get(name) or 'not known'}, not {wanted[name]}" for name in wrong)
 
     async def seat(self) -> Seat | None:
-        """Redis shows a commit before its replica has it. Who had taken it then would be ahead of the log after a
-        failover."""
-        seat = _seat_of(await self._ask("HGETALL", _STATE))
+        """Wait for the replica too, because Redis shows a commit before its replica has it."""
+        seat = _decode_state(await self._call("HGETALL", _STATE))
         if seat is not None and seat.chain != self._last_chain:
             await self._look_for_replicas()
             write = [("SET", _WAIT, "")] if self._has_replicas else []
-            seat = _seat_of(await self._ask_replicated(("HGETALL", _STATE), *write))  # anew: a failover may have come
+            # read again: a failover may have happened
+            seat = _decode_state(await self._call_replicated(("HGETALL", _STATE), *write))
         self._last_chain = None if seat is None else seat.chain
         return seat
 
@@ -168,14 +168,14 @@ class RedisDatabase:
         return True
 
     async def _look_for_replicas(self) -> None:
-        found = await self._ask("INFO", "replication")
+        found = await self._call("INFO", "replication")
         replicas = [found[f"slave{number}"] for number in range(found["connected_slaves"])]
         self._follow_replicas(has_some=any(one["state"] == "online" and one["lag"] <= _LAG_S for one in replicas))
 
     def _follow_replicas(self, *, has_some: bool) -> None:
         if has_some != self._has_replicas:
             self._has_replicas = has_some
-            log.warning(event("replicas of Redis", waited_for="yes" if has_some else "no, none keeps up"))
+            log.warning(event("Redis replication changed", waited_for="yes" if has_some else "no, none keeps up"))
 
     async def give_up(self, epoch: int) -> None:
         await self._run(_GIVE_UP, epoch)
@@ -184,14 +184,14 @@ class RedisDatabase:
         return await self._write(_APPEND, epoch, commit.number, chain, commit.data, url)
 
     async def read(self, after: int, last: int) -> list[Commit]:
-        found = await self._ask("XRANGE", _LOG, f"{after + 1}-0", f"{last}-0", "COUNT", _READ)
+        found = await self._call("XRANGE", _LOG, f"{after + 1}-0", f"{last}-0", "COUNT", _READ)
         return [Commit(int(name.partition(b"-")[0]), fields[b"writes"]) for name, fields in found]
 
     async def write_part(self, name: str, index: int, data: bytes) -> None:
-        await self._ask("SET", f"{_PARTS}{name}:{index}", data)
+        await self._call("SET", f"{_PARTS}{name}:{index}", data)
 
     async def read_part(self, name: str, index: int) -> bytes | None:
-        found: bytes | None = await self._ask("GET", f"{_PARTS}{name}:{index}")
+        found: bytes | None = await self._call("GET", f"{_PARTS}{name}:{index}")
         return found
 
     async def finish_checkpoint(self, epoch: int, checkpoint: Checkpoint, first: int) -> bool:
@@ -200,14 +200,14 @@ class RedisDatabase:
         ours = f"{_PARTS}{checkpoint.name}:".encode()
         place: int | None = None
         while place != 0:
-            place, names = await self._ask("SCAN", place or 0, "MATCH", f"{_PARTS}*", "COUNT", 1000)
+            place, names = await self._call("SCAN", place or 0, "MATCH", f"{_PARTS}*", "COUNT", 1000)
             others = [name for name in names if not name.startswith(ours)]
             if others and not await self._run(_DROP, epoch, *others):  # they may be the next leader's
                 return False
         return True
 
     async def note(self, url: str, number: int) -> None:
-        await self._ask("HSET", _STANDBYS, url, number)
+        await self._call("HSET", _STANDBYS, url, number)
 
     async def noted(self) -> dict[str, int]:
         pipeline = self._redis.pipeline(transaction=True)
@@ -220,11 +220,11 @@ class RedisDatabase:
         await self._redis.aclose()
 
     async def _write(self, script: str, *arguments: str | bytes | int) -> bool:
-        """As `_run`, once a replica has it, too."""
-        return bool(await self._ask_replicated(("EVAL", script, 2, _STATE, _LOG, *arguments)))
+        """Run a script as `_run` does, and wait for a replica."""
+        return bool(await self._call_replicated(("EVAL", script, 2, _STATE, _LOG, *arguments)))
 
-    async def _ask_replicated(self, *commands: tuple[str | bytes | int, ...]) -> Any:
-        """The answer to the first, once a replica that keeps up has all that Redis had at the last write of them."""
+    async def _call_replicated(self, *commands: tuple[str | bytes | int, ...]) -> Any:
+        """Run commands and return the first one's result, once a replica that keeps up has their last write."""
         pipeline = self._redis.pipeline(transaction=False)
         for command in commands:
             pipeline.execute_command(*command)
@@ -244,13 +244,13 @@ class RedisDatabase:
         return answers[0]
 
     async def _run(self, script: str, *arguments: str | bytes | int) -> bool:
-        return bool(await self._ask("EVAL", script, 2, _STATE, _LOG, *arguments))
+        return bool(await self._call("EVAL", script, 2, _STATE, _LOG, *arguments))
 
-    async def _ask(self, *command: str | bytes | int) -> Any:
+    async def _call(self, *command: str | bytes | int) -> Any:
         return await self._result(self._redis.execute_command(*command))  # type: ignore[no-untyped-call]
 
     async def _result(self, answer: Awaitable[Any]) -> Any:
-        """Raises Away, InputOutput."""
+        """Await a reply, and map errors to Away or InputOutput."""
         try:
             with staying_cancelled():  # redis-py sends within asyncio.wait_for
                 return await answer
@@ -263,8 +263,8 @@ class RedisDatabase:
             raise Away(str(error) or repr(error)) from error
 
 
-def _seat_of(found: dict[bytes, bytes]) -> Seat | None:
-    """Raises InputOutput."""
+def _decode_state(found: dict[bytes, bytes]) -> Seat | None:
+    """Decode the state's hash. Raises InputOutput."""
     if not found:
         return None
     try:
@@ -279,7 +279,7 @@ def _seat_of(found: dict[bytes, bytes]) -> Seat | None:
             msgspec.json.decode(checkpoint, type=Checkpoint) if checkpoint else None,
         )
     except (KeyError, ValueError) as error:
-        raise InputOutput(f"{_STATE} in Redis is none of ours: {error!r}") from error
+        raise InputOutput(f"{_STATE} in Redis was not written by DFS: {error!r}") from error
 
 
 def _text(value: bytes | str) -> str:

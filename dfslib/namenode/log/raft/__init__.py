@@ -1,1 +1,1 @@
-"""The log that namenodes share, kept by themselves: Raft (Ongaro, Consensus: Bridging Theory and Practice, 2014)."""
+"""The Raft back end of the log (Ongaro, Consensus: Bridging Theory and Practice, 2014)."""

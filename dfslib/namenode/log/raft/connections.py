@@ -1,7 +1,7 @@
-"""Messages between members: one connection from each to each other, over which only who opened it speaks.
+"""The transport of Raft messages: each member opens a one-way connection to every other.
 
-Messages may be lost, where there is no connection or it breaks off; whoever sends them goes by what is answered. Nobody
-waits for a member that hangs.
+Messages are dropped while there is no connection; Raft resends what is not acknowledged. Sending never waits for a
+member that hangs.
 """
 
 from __future__ import annotations
@@ -28,15 +28,15 @@ from dfslib.wire.undecodable import UNDECODABLE
 
 log = logging.getLogger("dfs.group")
 
-_AGAIN_S: Final = 0.1
-"""Before the next attempt to connect: a member that has just started is needed for an election."""
+_RETRY_S: Final = 0.1
+"""The delay between connection attempts. It is short, because an election may need a member that has just started."""
 _WAITING_MAX: Final = 512
-"""Messages to a member that does not take them; the oldest are lost then."""
+"""The queue length for a member that does not read. Beyond it, the oldest messages are dropped."""
 _MESSAGE_MAX: Final = 512 << 20
-"""More than a commit has (group/commits.py)."""
+"""More than the largest commit (../encoding.py)."""
 _LAST_MESSAGES_S: Final = 0.2
-_REST_S: Final = 0.01
-"""Entries that nobody waits for go this much later, several together: so they cost a fraction, here and there."""
+_BATCH_DELAY_S: Final = 0.01
+"""Entries for a follower outside the fastest majority are batched for this long, which saves CPU at both ends."""
 _WHOLE, _PART, _LAST_PART = 0, 1, 2
 
 _encode = msgspec.msgpack.Encoder().encode
@@ -46,7 +46,7 @@ Receive = Callable[[Peer, Sequence[AnyMessage]], None]
 
 
 class Connections:
-    """`receive` is told who has said something."""
+    """`receive` is called with each batch of messages and its sender."""
 
     def __init__(self, identity: Identity, receive: Receive) -> None:
         self._identity = identity
@@ -55,114 +55,116 @@ class Connections:
         self._tasks = Tasks()
         self._running: set[asyncio.Task[None]] = set()
         self._members: Sequence[Peer] = ()
-        self._lines: dict[str, _Line] = {}
-        self._heard: dict[str, Sealed] = {}
-        """The connection over which each speaks."""
+        self._outgoing: dict[str, _Outgoing] = {}
+        self._incoming: dict[str, Sealed] = {}
+        """The incoming connections, by member name."""
 
     def open(self, session: PeerSession) -> None:
         self._session = session
 
     async def close(self) -> None:
-        """What was sent before still goes, where it can at once."""
+        """Close all connections, after a short wait for queued messages."""
         self._session = None
-        for line in self._lines.values():
-            line.finish()
+        for outgoing in self._outgoing.values():
+            outgoing.finish()
         if self._running:
             await asyncio.wait(self._running, timeout=_LAST_MESSAGES_S)
         await self._tasks.close()
-        for sealed in list(self._heard.values()):
+        for sealed in list(self._incoming.values()):
             await sealed.close()
 
     def speak_to(self, members: Sequence[Peer]) -> None:
-        """Have connections to these, and to whoever speaks to this one: it may lead a group that is not known yet."""
+        """Keep connections to `members`, and to any member that connects: it may lead a group not yet known here."""
         self._members = members
         self._connect()
 
     def peer_named(self, name: str) -> Peer | None:
-        """As it says itself, where it does."""
-        heard = self._heard.get(name)
-        return heard.peer if heard is not None else next((one for one in self._members if one.folder == name), None)
+        """Return a member's address, preferring the one that it has stated itself."""
+        incoming = self._incoming.get(name)
+        return (
+            incoming.peer if incoming is not None else next((one for one in self._members if one.folder == name), None)
+        )
 
     def hears(self, name: str) -> bool:
-        """Whether a connection is open over which it speaks. One from a host that is lost stays so for a while."""
-        return name in self._heard
+        """Return whether a connection from this member is open. One from a lost host stays open for a while."""
+        return name in self._incoming
 
     @property
     def hears_anybody(self) -> bool:
-        return bool(self._heard)
+        return bool(self._incoming)
 
     def _connect(self) -> None:
         own = self._identity.own.folder
-        names = {*(one.folder for one in self._members), *self._heard} - {own}
-        for name in [name for name in self._lines if name not in names]:
-            self._lines.pop(name).finish()
+        names = {*(one.folder for one in self._members), *self._incoming} - {own}
+        for name in [name for name in self._outgoing if name not in names]:
+            self._outgoing.pop(name).finish()
         for name in names:
             peer = self.peer_named(name)
             if peer is None or self._session is None:
                 continue
-            if name in self._lines:
-                self._lines[name].peer = peer
+            if name in self._outgoing:
+                self._outgoing[name].peer = peer
                 continue
-            line = self._lines[name] = _Line(peer)
-            task = self._tasks.spawn(line.run(self._session, self._identity), f"messages to namenode {peer.id}")
+            outgoing = self._outgoing[name] = _Outgoing(peer)
+            task = self._tasks.spawn(outgoing.run(self._session, self._identity), f"messages to namenode {peer.id}")
             self._running.add(task)
             task.add_done_callback(self._running.discard)
 
     def send(self, message: AnyMessage, *, is_urgent: bool = True) -> None:
-        line = self._lines.get(message.receiver)
-        if line is not None:
-            line.send(message, is_urgent=is_urgent)
+        outgoing = self._outgoing.get(message.receiver)
+        if outgoing is not None:
+            outgoing.send(message, is_urgent=is_urgent)
 
     def routes(self) -> list[web.RouteDef]:
         return [web.get(routes.GROUP_MESSAGES, self._listen)]
 
     async def _listen(self, request: web.Request) -> web.StreamResponse:
         if self._session is None:
-            raise Unavailable("this namenode takes no part in its group")
+            raise Unavailable("this namenode is not connected to its group")
         response, sealed = await accept(request, self._identity, "messages")
         if sealed is None:
             return response
         name = sealed.peer.folder
-        if (old := self._heard.pop(name, None)) is not None:
-            self._tasks.spawn(old.close(), "close old connection")  # who hangs does not answer that
-        self._heard[name] = sealed
+        if (old := self._incoming.pop(name, None)) is not None:
+            self._tasks.spawn(old.close(), "close old connection")  # closing may wait for a peer that hangs
+        self._incoming[name] = sealed
         self._connect()
         try:
-            await self._hear(sealed)
+            await self._read_messages(sealed)
         except (Unproven, *UNDECODABLE) as error:
-            log.warning(event("a namenode is not understood", id=sealed.peer.id, url=sealed.peer.url, reason=error))
+            log.warning(event("invalid message from a namenode", id=sealed.peer.id, url=sealed.peer.url, reason=error))
         finally:
-            if self._heard.get(name) is sealed:
-                del self._heard[name]
+            if self._incoming.get(name) is sealed:
+                del self._incoming[name]
                 self._connect()
             await sealed.close()
         return response
 
-    async def _hear(self, sealed: Sealed) -> None:
-        """Raises Unproven, MsgspecError."""
+    async def _read_messages(self, sealed: Sealed) -> None:
+        """Deliver incoming messages until the connection closes. Raises Unproven or MsgspecError."""
         parts = bytearray()
         while (data := await sealed.receive()) is not None:
             kind, content = data[0], data[1:]
             if kind != _WHOLE:
                 parts += content
                 if len(parts) > _MESSAGE_MAX:
-                    raise Unproven("a message without an end")
+                    raise Unproven("the message is too large")
                 if kind == _PART:
                     continue
                 content, parts = memoryview(parts), bytearray()
             messages = _decode(content)
             if any(message.sender != sealed.peer.folder for message in messages):
-                raise Unproven("a message in another one's name")
+                raise Unproven("the message names a different sender")
             self._receive(sealed.peer, messages)
 
 
-class _Line:
-    """To one member."""
+class _Outgoing:
+    """The outgoing connection to one member, with its queues."""
 
     def __init__(self, peer: Peer) -> None:
         self.peer = peer
-        self._signs: deque[AnyMessage] = deque(maxlen=_WAITING_MAX)
-        """They do not wait for entries."""
+        self._control: deque[AnyMessage] = deque(maxlen=_WAITING_MAX)
+        """Messages without entries. They overtake the appends."""
         self._appends: deque[Append] = deque(maxlen=_WAITING_MAX)
         self._wake = asyncio.Event()
         self._is_open = False
@@ -175,81 +177,81 @@ class _Line:
         if isinstance(message, Append):
             self._appends.append(message)
         else:
-            self._signs.append(message)
+            self._control.append(message)
         if is_urgent:
             self._wake.set()
         elif self._later is None:
-            self._later = asyncio.get_running_loop().call_later(_REST_S, self._send_later)
+            self._later = asyncio.get_running_loop().call_later(_BATCH_DELAY_S, self._send_later)
 
     def _send_later(self) -> None:
         self._later = None
         self._wake.set()
 
     def finish(self) -> None:
-        """End once all is sent."""
+        """Stop once the queued control messages are sent."""
         self._is_over = True
         self._wake.set()
 
     async def run(self, session: PeerSession, identity: Identity) -> None:
-        told = ""
+        last_error = ""
         while not self._is_over:
             peer = self.peer
             try:
                 address = peer.url.rstrip("/") + routes.GROUP_MESSAGES
                 async with connect(session, address, identity, peer, "messages") as sealed:
                     log.debug(event("connected", id=peer.id, url=peer.url))
-                    told = ""
-                    await self._speak(sealed)
+                    last_error = ""
+                    await self._write_messages(sealed)
             except DfsError as error:
-                if str(error) != told:
+                if str(error) != last_error:
                     level = logging.WARNING if isinstance(error, Unproven | VersionMismatch) else logging.INFO
-                    log.log(level, event("another namenode is not reached", id=peer.id, reason=error))
-                told = str(error)
-            await asyncio.sleep(_AGAIN_S)
+                    log.log(level, event("cannot reach namenode", id=peer.id, reason=error))
+                last_error = str(error)
+            await asyncio.sleep(_RETRY_S)
 
-    async def _speak(self, sealed: Sealed) -> None:
-        """Until the connection ends."""
-        ending = asyncio.ensure_future(sealed.receive())  # nothing is ever said over it
+    async def _write_messages(self, sealed: Sealed) -> None:
+        """Send queued messages until the connection closes."""
+        ending = asyncio.ensure_future(sealed.receive())  # the peer sends nothing, so this returns on close
         ending.add_done_callback(lambda _: self._wake.set())
         self._is_open = True
         try:
             with suppress(ConnectionError):
-                while not ending.done() and not (self._is_over and not self._signs):
+                while not ending.done() and not (self._is_over and not self._control):
                     await self._send_all(sealed)
                     await self._wake.wait()
                     self._wake.clear()
         finally:
             self._is_open = False
-            self._signs.clear()
+            self._control.clear()
             self._appends.clear()
             ending.cancel()
             await asyncio.gather(ending, return_exceptions=True)
 
     async def _send_all(self, sealed: Sealed) -> None:
-        while self._signs or self._appends:
-            await self._send_signs(sealed)
+        while self._control or self._appends:
+            await self._send_control(sealed)
             if not self._appends:
                 return
             data = memoryview(_encode(self._next_appends()))
             while len(data) > PIECE_BYTES:
                 await sealed.send(bytes((_PART,)) + data[:PIECE_BYTES])
                 data = data[PIECE_BYTES:]
-                await self._send_signs(sealed)
+                await self._send_control(sealed)
             await sealed.send(bytes((_LAST_PART,)) + data)
 
     def _next_appends(self) -> Sequence[Append]:
-        """The first one, and what goes with it into one piece."""
+        """Dequeue one append, and as many more as fit into the same frame."""
         taken = [self._appends.popleft()]
         size = _size_of(taken[0])
         while self._appends and (size := size + _size_of(self._appends[0])) <= PIECE_BYTES:
             taken.append(self._appends.popleft())
         return taken
 
-    async def _send_signs(self, sealed: Sealed) -> None:
-        if self._signs:
-            signs = list(self._signs)
-            self._signs.clear()
-            await sealed.send(bytes((_WHOLE,)) + _encode(signs))
+    async def _send_control(self, sealed: Sealed) -> None:
+        if self._control:
+            control = list(self._control)
+            self._control.clear()
+            await sealed.send(bytes((_WHOLE,)) + _encode(control))
 
 
 def _size_of(message: Append) -> int:

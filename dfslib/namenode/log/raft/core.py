@@ -1,14 +1,12 @@
-"""A member of the group as a state machine: what it is told goes in, what is to be done comes out.
+"""One Raft member as a state machine without I/O. The caller (driver.py) supplies time and randomness, and repeats:
 
-It does no I/O and knows neither time nor chance: both are handed in. Whoever runs it (driver.py) does this in turns:
+    tick, step, propose ...        report an event
+    ready() ─► messages            send them at once
+            ─► write               make it durable, then call advance(), which releases the replies that depend on it
+    log.committed, settled         apply entries up to here to the store
 
-    tick, step, propose ...        something has happened
-    ready() ─► messages            sent at once
-            ─► write               made durable; then advance(), which gives messages that say so
-    log.committed, settled         what the store may have
-
-One write is under way at a time; what comes meanwhile is in the next one. So who leads sends its entries while its own
-disk writes them, and who follows answers for many messages with one write.
+Only one write is in progress at a time, and the next one collects everything that arrives meanwhile. So the leader
+sends entries while its own disk writes them, and a follower answers many messages with one write.
 """
 
 from __future__ import annotations
@@ -43,8 +41,11 @@ from dfslib.namenode.log.raft.timing import BEAT_S, GRACE_S, SILENCE_S, STALL_S
 
 
 class HardState(msgspec.Struct, frozen=True, array_like=True):
-    """What a member may never forget. `vote`: for whom it voted in that term. `is_damaged`: its log has lost entries
-    that others may count on it for; until it has them again it does not vote."""
+    """The state that must survive a crash.
+
+    `vote` is the member voted for in `term`. `is_damaged` means that the log has lost entries that it may have
+    acknowledged; the member does not vote until it has them again.
+    """
 
     term: int = 0
     vote: str = ""
@@ -52,8 +53,11 @@ class HardState(msgspec.Struct, frozen=True, array_like=True):
 
 
 class Write(NamedTuple):
-    """To be made durable as a whole. `entries`: they take the place of all behind `before`. `is_new`: whatever was
-    before them is no part of the log any more. `answers`: not to be sent before."""
+    """What must become durable atomically.
+
+    `entries` replace everything after `before`. With `is_new`, all earlier entries are discarded too. `answers` may be
+    sent only after the write.
+    """
 
     state: HardState
     before: Base
@@ -70,50 +74,52 @@ class Ready(NamedTuple):
 class Stage(Enum):
     FOLLOWING = "following"
     TRYING = "trying"
-    """Asks whether it would be elected."""
+    """Pre-vote: it asks whether it would win an election."""
     ASKING = "asking"
-    """For votes."""
+    """It is a candidate and requests votes."""
     LEADING = "leading"
 
 
 class Core:
     def __init__(
-        self, own: str, state: HardState, log: Entries, patience: Callable[[], float], life: int, now_s: float
+        self, own: str, state: HardState, log: Entries, election_timeout: Callable[[], float], life: int, now_s: float
     ) -> None:
-        """`own`: its name. `state`, `log`: as they are on disk. `patience`: gives a random time between SILENCE_S and
-        SILENCE_MAX_S. `life`: another one for each process."""
+        """`own` is this member's name, and `state` and `log` are what its disk holds.
+
+        `election_timeout` returns a random time between SILENCE_S and SILENCE_MAX_S. `life` is unique to this process.
+        """
         self.own = own
         self.state = state
         self.log = log
         self.stage = Stage.FOLLOWING
         self.leader = ""
-        """Who leads, where it is known."""
+        """The leader's name, or empty if it is unknown."""
         self.leading: Leading | None = None
         self.is_removed = False
         self.lacks_store = False
-        """What is before the log is not in the store. Whoever runs it finds that out."""
+        """The store lacks commits from before the start of the log. The driver sets this."""
         self._is_behind = False
-        """Who leads has a snapshot, and not the next entries."""
-        self._patience = patience
+        """The leader no longer has the entries that this member needs next."""
+        self._election_timeout = election_timeout
         self._life = life
         self._now_s = now_s
         self._heard_s = now_s
-        """Of a leader, maybe: who has just started does not remember."""
-        self._deadline_s = now_s + patience()
+        """When a leader was last heard. A member that has just started assumes that this was a moment ago."""
+        self._deadline_s = now_s + election_timeout()
         self._has_waited = False
         self._elections = 0
-        """That it has not won since it heard of a leader."""
+        """Elections started since a leader was last heard."""
         self._votes: set[str] = set()
-        self._regained = math.inf
-        """A damaged log has all that was lost once it is as that of who leads up to here."""
+        self._repaired_at = math.inf
+        """A damaged log is repaired once it matches the leader's up to this index."""
         self._messages: list[AnyMessage] = []
         self._answers: list[AnyMessage] = []
         self._writing: Write | None = None
         self._written = state
-        """The last state that was given away to be written."""
+        """The last state handed out for writing."""
         self._durable = state
         self._unwritten = log.last + 1
-        """The first entry that was not given away to be written."""
+        """The first entry not yet handed out for writing."""
         self._is_new_log = False
         self._durable_last = log.last
 
@@ -129,20 +135,20 @@ class Core:
 
     @property
     def snapshot_wanted(self) -> bool:
-        """Of who leads."""
+        """Whether this member needs a snapshot from the leader."""
         return (self.lacks_store or self._is_behind) and self.leader not in ("", self.own)
 
     @property
     def settled(self) -> int:
-        """Up to here entries are there for ever, and on this disk."""
+        """The last entry that is both committed and on this member's disk."""
         return min(self.log.committed, self._durable_last)
 
     def may_answer(self, now_s: float) -> bool:
-        """Whether it leads, and nobody else can at this moment."""
+        """Return whether this member leads and its lease excludes any other leader."""
         return self.leading is not None and self.leading.has_begun and now_s < self.leading.sure_until_s
 
     def propose(self, number: int, data: bytes) -> int:
-        """The index of a new entry. Only for who leads, and `takes_entries`."""
+        """Append an entry and return its index. Only a leader that `takes_entries` may call this."""
         assert self.leading is not None
         self.leading.add(Entry(self.log.last + 1, self.term, number, data))
         return self.log.last
@@ -163,7 +169,7 @@ class Core:
         return Ready(messages, write)
 
     def advance(self, now_s: float) -> None:
-        """The last write is durable."""
+        """Report that the last write is durable."""
         self._now_s = now_s
         write, self._writing = self._writing, None
         assert write is not None
@@ -179,14 +185,14 @@ class Core:
             self._end_leading()
 
     def restored(self, base: Base, now_s: float) -> None:
-        """The store has all up to there by a snapshot."""
+        """Report that the store has installed a snapshot up to `base`."""
         self._now_s = now_s
         self._is_behind = False
         if self.log.term_at(base.index) == base.term:
             self.lacks_store = False
             self.log.committed = max(self.log.committed, base.index)
         elif base.index > self.log.committed:
-            assert self.leading is None, "who leads has every entry that is there for ever"
+            assert self.leading is None, "the leader has every committed entry"
             self.lacks_store = False
             self.log = Entries(base)
             self._is_new_log = True
@@ -196,22 +202,23 @@ class Core:
             self._answers.append(Appended(self.own, self.leader, self.term, self.log.committed))
 
     def tick(self, now_s: float, *, is_connected: bool = False) -> None:
-        """To be called every BEAT_S / 2, about. `is_connected`: to `leader`, as far as it is known."""
+        """Advance the time, about every BEAT_S / 2. `is_connected` says whether the leader's connection is open."""
         has_stalled, self._now_s = now_s - self._now_s > STALL_S, now_s
         if self.leading is not None:
             self.leading.tick(now_s)
             self._end_leading()
         elif now_s >= self._deadline_s + (GRACE_S if is_connected else 0) and self._may_lead:
             if has_stalled and not self._has_waited:
-                self._has_waited = True  # once: what others have said meanwhile is heard before the next tick
+                # once only: the messages that arrived during the stall are read before the next tick
+                self._has_waited = True
             else:
-                self._try()
+                self._start_pre_vote()
 
     # ----------------------------------------------------------------------------------------------- elections
 
     @property
     def _may_lead(self) -> bool:
-        """A voter, or one that was until a change that may be taken back: others may need it to go on."""
+        """Whether this member is a voter, or was one before an uncommitted change: the group may still need it."""
         log = self.log
         votes = self.own in log.voters or (
             log.members_since > log.committed and self.own in voters(log.base_at(log.committed).members)
@@ -219,13 +226,13 @@ class Core:
         return votes and not self.state.is_damaged and not self.lacks_store and not self.is_removed
 
     @property
-    def _is_true_to_a_leader(self) -> bool:
+    def _is_bound_to_leader(self) -> bool:
         if self.leading is not None:
             return not self.leading.has_handed_over
         return self._now_s < self._heard_s + SILENCE_S
 
-    def _try(self) -> None:
-        """Ask first whether an election would lead anywhere: one that does not would end the term of who leads."""
+    def _start_pre_vote(self) -> None:
+        """Start a pre-vote, so that an election that cannot succeed does not end the current leader's term."""
         self.stage, self.leader = Stage.TRYING, ""
         self._deadline_s = self._now_s + 2 * BEAT_S
         self._votes = set()
@@ -236,8 +243,8 @@ class Core:
         self._elections += 1
         self.stage, self.leader = Stage.ASKING, ""
         self.state = HardState(self.term + 1, self.own)
-        # Soon, since who asks at the same time as another one gets no votes; then later, since disks may be slow.
-        self._deadline_s = self._now_s + self._patience() * min(2.0**self._elections / 8, 4.0)
+        # Retry soon after a split vote, and back off after that, because disks may be slow.
+        self._deadline_s = self._now_s + self._election_timeout() * min(2.0**self._elections / 8, 4.0)
         self._votes = set()
         self._ask(self._answers, is_trial=False, is_handed=is_handed)
         self._answers.append(Vote(self.own, self.own, self.term, is_trial=False))
@@ -262,26 +269,29 @@ class Core:
     def _send(self, message: AnyMessage) -> None:
         self._messages.append(message)
 
-    def _asked(self, message: AskVote) -> None:
-        if not message.is_handed and self._is_true_to_a_leader:
+    def _handle_vote_request(self, message: AskVote) -> None:
+        if not message.is_handed and self._is_bound_to_leader:
             if self.leading is not None and message.sender not in self.leading.others and self.leading.has_begun:
                 self._messages.append(Removed(self.own, message.sender, self.term, self.log.committed))
             return
         if message.term < self.term:
             self._answers.append(Outdated(self.own, message.sender, self.term))
             return
-        fits = (message.log_term, message.index) >= (self.log.last_term, self.log.last) and not self.state.is_damaged
+        is_up_to_date = (message.log_term, message.index) >= (
+            self.log.last_term,
+            self.log.last,
+        ) and not self.state.is_damaged
         if message.is_trial:
-            if fits:
-                self._deadline_s = max(self._deadline_s, self._now_s + 2 * BEAT_S)  # one after the other
+            if is_up_to_date:
+                self._deadline_s = max(self._deadline_s, self._now_s + 2 * BEAT_S)  # let that candidate go first
                 self._messages.append(Vote(self.own, message.sender, message.term, is_trial=True))
             elif self.stage is Stage.FOLLOWING:
-                # this one has more, and nobody leads: it is to try
+                # There is no leader and this log is newer, so start a pre-vote now.
                 self._deadline_s = min(self._deadline_s, self._now_s)
             return
         if message.term > self.term:
             self._follow(message.term)
-        if fits and self.state.vote in ("", message.sender):
+        if is_up_to_date and self.state.vote in ("", message.sender):
             self.state = HardState(self.term, message.sender)
             self._follow(self.term)
             self._answers.append(Vote(self.own, message.sender, self.term, is_trial=False))
@@ -290,7 +300,7 @@ class Core:
         if term > self.term:
             self.state = HardState(term, "", self.state.is_damaged)
         self.stage, self.leader, self.leading = Stage.FOLLOWING, leader, None
-        self._deadline_s = self._now_s + self._patience()
+        self._deadline_s = self._now_s + self._election_timeout()
 
     def _end_leading(self) -> None:
         if self.leading is not None and self.leading.is_over:
@@ -303,19 +313,19 @@ class Core:
     def step(self, message: AnyMessage, now_s: float) -> None:
         self._now_s = now_s
         if isinstance(message, AskVote):
-            self._asked(message)
+            self._handle_vote_request(message)
             return
         if message.term > self.term:
             again_s = self._deadline_s if self.stage is Stage.TRYING else math.inf
             self._follow(message.term)
-            self._deadline_s = min(self._deadline_s, again_s)  # it is not worse a leader for that
+            self._deadline_s = min(self._deadline_s, again_s)  # an outdated term does not delay its next pre-vote
         if message.term < self.term:
             if isinstance(message, Append | Beat | TakeSnapshot):
                 self._answers.append(Outdated(self.own, message.sender, self.term))
             return
         match message:
             case Append() | Beat() | TakeSnapshot() | Last():
-                self._hear(message)
+                self._handle_leader_message(message)
             case Vote(is_trial=is_trial):
                 if self.stage is (Stage.TRYING if is_trial else Stage.ASKING):
                     self._voted_by(message.sender)
@@ -329,22 +339,22 @@ class Core:
                     self.leading.step(message, now_s)
                     self._end_leading()
 
-    def _hear(self, message: Append | Beat | TakeSnapshot | Last) -> None:
-        """Of who leads in this term."""
-        assert self.leading is None, "two lead in one term"
+    def _handle_leader_message(self, message: Append | Beat | TakeSnapshot | Last) -> None:
+        """Handle a message from the leader of the current term."""
+        assert self.leading is None, "two leaders in one term"
         if self.stage is not Stage.FOLLOWING:
             self._follow(self.term)
         self.leader = message.sender
         self._elections = 0
         self._has_waited = False
         self._heard_s = self._now_s
-        self._deadline_s = self._now_s + self._patience()
+        self._deadline_s = self._now_s + self._election_timeout()
         match message:
             case Append():
                 self._append(message)
             case Beat(sent_s=sent_s, committed=committed):
                 self._learn_committed(committed)
-                # It says nothing of the log, and does not wait for a slow disk.
+                # The reply says nothing about the log, so it need not wait for a slow disk.
                 is_known = self._durable.term == self.term
                 (self._messages if is_known else self._answers).append(
                     Heard(self.own, message.sender, self.term, sent_s)
@@ -358,11 +368,14 @@ class Core:
                     self._is_behind = True
             case Last(index=index, life=life):
                 if life == self._life:
-                    self._regained = min(self._regained, index)
+                    self._repaired_at = min(self._repaired_at, index)
 
     def _learn_committed(self, committed: int) -> None:
-        """A beat names only entries that this member has confirmed. A folder that was put back to an older copy lacks
-        them, or has an earlier leader's in their place. A log that ends in this term has none of those."""
+        """Take the commit index from a heartbeat, which covers only entries that this member has acknowledged.
+
+        A folder restored from an older copy lacks those entries, or has an earlier leader's in their place. The latter
+        is impossible if the log ends in the current term.
+        """
         if committed > self.log.last:
             self.state = HardState(self.term, self.state.vote, is_damaged=True)
         elif not self.state.is_damaged and self.log.last_term == self.term:
@@ -389,5 +402,5 @@ class Core:
         log.committed = max(log.committed, min(message.committed, last))
         self._is_behind = False
         self._answers.append(Appended(self.own, message.sender, self.term, last))
-        if self.state.is_damaged and last >= self._regained:
+        if self.state.is_damaged and last >= self._repaired_at:
             self.state = HardState(self.term, self.state.vote)

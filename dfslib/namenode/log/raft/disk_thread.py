@@ -1,4 +1,4 @@
-"""The thread in which a member's log waits for its disk: an executor takes twice as long for each write."""
+"""The thread that writes the Raft log. A thread pool takes twice as long for each write."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ class _Work(NamedTuple):
 
 
 class DiskThread:
-    """Does one thing after the other."""
+    """Runs functions in order."""
 
     def __init__(self, executor: Executor) -> None:
         self._loop = asyncio.get_running_loop()
@@ -25,7 +25,7 @@ class DiskThread:
         self._thread.start()
 
     def do(self, function: Callable[[], object], done: Callable[[Exception | None], None]) -> None:
-        """`done` is called in the event loop, with what `function` has raised."""
+        """Queue `function`. `done` is then called on the event loop with its exception, or None."""
         self._queue.put(_Work(function, done))
 
     def _run(self) -> None:
@@ -33,11 +33,11 @@ class DiskThread:
             error = None
             try:
                 work.function()
-            except Exception as raised:  # noqa: BLE001 - whoever asked is told
+            except Exception as raised:  # noqa: BLE001 - passed to the caller
                 error = raised
             self._loop.call_soon_threadsafe(work.done, error)
 
     def end(self) -> None:
-        """Wait until all is done. Not in the event loop."""
+        """Finish the queued work and stop. It blocks, so do not call it on the event loop."""
         self._queue.put(None)
         self._thread.join()

@@ -1,8 +1,8 @@
-"""A member of the group at work: a `SharedLog` (port.py).
+"""Runs the Raft core with real disks, sockets and time, as a `SharedLog` (../shared.py).
 
-messages, time, appends ─► core ─┬─► messages to others
-                                 ├─► the disk, in a thread ─► messages that say so
-                                 └─► entries that are there for ever ─► the replica, until this member leads
+messages, time, appends ─► core ─┬─► messages to other members
+                                 ├─► the disk, in a thread ─► acknowledgements
+                                 └─► committed entries ─► the replica, until this member leads
 """
 
 from __future__ import annotations
@@ -40,11 +40,11 @@ from dfslib.runtime.tasks import Tasks, staying_cancelled
 log = logging.getLogger("dfs.group")
 
 KEPT_BYTES: Final = 64 << 20
-"""Of the log, for members that were away for a while; the others need a snapshot."""
+"""How much of the log is kept for members that were down. A member further behind needs a snapshot."""
 _KEPT_MAX: Final = 4 * KEPT_BYTES
-"""While somebody takes a snapshot, who needs what comes behind it."""
+"""The limit while a snapshot is being sent, because its receiver needs the entries that follow it."""
 _CHANGE_S: Final = 10.0
-_FETCH_AGAIN_S: Final = 1.0
+_FETCH_RETRY_S: Final = 1.0
 _TOO_FEW: Final = "not enough namenodes of the group answer"
 
 
@@ -58,9 +58,11 @@ class RaftLog:
         ports: Ports,
         tls: ssl.SSLContext | bool = True,
     ) -> None:
-        """`folder`: where `begin` has been (log.py), for nothing else. `keys`: of all members, and nobody else; the
-        first is shown, each is accepted. `tls`: as ClientTls.for_aiohttp. Raises OSError, InputOutput where the log
-        is not this member's."""
+        """Open the log that `begin` (log.py) has created in `folder`.
+
+        `keys` returns the group's keys: the first is used, and all are accepted. `tls` is as ClientTls.for_aiohttp.
+        Raises OSError, or InputOutput if the log is another member's.
+        """
         chance = ports.chance
         self._own = own
         self._clock = ports.lease_clock.monotonic_s
@@ -80,28 +82,29 @@ class RaftLog:
         self._snapshots = Snapshots(folder / "snapshots", identity, self._store.write_snapshot, ports.disk)
         self._disk_thread = DiskThread(ports.executor)
         self._waiting: deque[tuple[int, asyncio.Future[None]]] = deque()
-        """Appends, by their entries."""
+        """Uncommitted appends, with their indexes."""
         self._tasks = Tasks()
         self._turned = asyncio.Event()
-        """Set with every turn, for who waits for something in the core."""
+        """Set after every turn of the core, for tasks that wait for its state to change."""
         self._is_behind = asyncio.Event()
-        """A snapshot is wanted."""
+        """Set when a snapshot is needed."""
         self._ended = asyncio.Event()
         self._failure: BaseException | None = None
         self._led: Leading | None = None
-        """As whom it led at the last turn: it may have lost that, and have been elected again."""
+        """The leadership at the last turn. This member may have lost it and been elected again since."""
         self.is_newest = False
-        """True once it has seen a leader commit. Else all folders may be old copies: a leader that still waits for the
-        datanodes has a term, too."""
+        """True once it has seen a leader commit. Until then all folders may be old copies: a leader that still waits
+        for the datanodes has a term too.
+        """
         self._is_deposed = False
         self._is_resigning = False
         self._successor: Peer | None = None
-        """To whom this one has handed over: it may not hear any more that he leads."""
+        """The target of a leadership transfer. This member may exit before it learns the result."""
         self._known: tuple[Members, tuple[Stage, int, str]] | None = None
-        """What was told of it last."""
+        """The membership and role that were last acted on."""
 
     def routes(self) -> list[web.RouteDef]:
-        """What the other members ask, for the application that listens at `own.url`; before `run`, too."""
+        """Return the routes that other members call at `own.url`. They may be served before `run`."""
         return [*self._connections.routes(), *self._snapshots.routes()]
 
     # ------------------------------------------------------------------------------------------ the shared log
@@ -117,7 +120,7 @@ class RaftLog:
 
     @property
     def may_answer(self) -> bool:
-        """To be looked at after what was read, before it is sent."""
+        """Check this after a read, and before sending its result."""
         return self._store.is_given.is_set() and self._core.may_answer(self._clock())
 
     async def run(self) -> None:
@@ -127,12 +130,12 @@ class RaftLog:
         async with aiohttp.ClientSession(connector=connector, timeout=aiohttp.ClientTimeout(total=None)) as session:
             self._connections.open(session)
             try:
-                self._spawn(self._pass_time(), "time of the group")
+                self._spawn(self._tick_forever(), "time of the group")
                 self._spawn(self._store.keep(), "commits of the group")
                 self._spawn(self._take_snapshots(session), "snapshots of the group")
                 await self._ended.wait()
             finally:
-                self._end(Deposed("this namenode takes part in its group no more"))
+                self._end(Deposed("this namenode has left its group"))
                 await self._tasks.close()
                 await self._connections.close()
                 await asyncio.to_thread(self._disk_thread.end)
@@ -146,7 +149,7 @@ class RaftLog:
     def append(self, commit: Commit) -> Awaitable[None]:
         entries = self._core.log
         if self._leading is not None and commit.number <= entries.number_at(entries.last):
-            # No member could go on behind a number that comes twice.
+            # No member could apply a commit number twice.
             self._end(Deposed(f"the store of this namenode has gone back: the log has commit {commit.number} already"))
         if self._leading is None or self._is_resigning or not self._leading.takes_entries:
             return self._append_later(commit)
@@ -157,7 +160,7 @@ class RaftLog:
 
     async def _append_later(self, commit: Commit) -> None:
         while self._leading is not None and not self._leading.takes_entries and not self._is_resigning:
-            await self._turn_of_core()
+            await self._next_turn()
         if self._leading is None or self._is_resigning:
             raise Deposed("another namenode may lead the group")
         await self.append(commit)
@@ -177,32 +180,32 @@ class RaftLog:
 
     @property
     def peers(self) -> list[Peer]:
-        """Of all members, and of those who are expected."""
+        """All members, including those that are expected but have not joined."""
         return [member.peer for member in self._core.log.members]
 
     @property
     def voters(self) -> list[str]:
-        """By the names of their folders."""
+        """The voters' names."""
         return self._core.log.voters
 
     @property
     def lacks_store(self) -> bool:
-        """Whether the store lacks what is in the log no more."""
+        """Whether the store lacks commits that the log no longer has."""
         return self._core.lacks_store
 
     def commits_behind(self, number: int) -> list[Commit]:
-        """See Entries."""
+        """Return the commits after `number`, including uncommitted ones."""
         return [Commit(one.number, one.data) for one in self._core.log.commits_behind(number)]
 
     @property
     def is_stranded(self) -> bool:
-        """Whether its log is damaged, and it neither knows nor hears another member that could mend it."""
+        """Whether the log is damaged, and no member that could repair it is known or connected."""
         core = self._core
         knows_others = any(one.name != core.own for one in present(core.log.members))
         return core.state.is_damaged and not knows_others and not self._connections.hears_anybody
 
     def standing(self) -> list[Standing]:
-        """Of all members, and of those who are expected, by their ids. Only who leads knows all of it."""
+        """Return the status of all members, including expected ones, by id. Only the leader knows every field."""
         core, now_s = self._core, self._clock()
         found = []
         for member in core.log.members:
@@ -212,44 +215,51 @@ class RaftLog:
             if core.leading is None and member.name == core.own:
                 lag = max(core.log.committed - self._store.applied, 0)
             silent_s = None if other is None else now_s - other.heard_s
-            leads = core.leader != "" and member.name == core.leader  # who is expected has no name yet
+            leads = core.leader != "" and member.name == core.leader  # an expected member has no name yet
             role: Any = "leader" if leads else "follower" if member.votes else "learner"
             found.append(Standing(member.peer.id, member.peer.url, role, core.term, index, lag, silent_s))
         return sorted(found, key=lambda one: one.id)
 
     async def add(self, peer: Peer) -> None:
-        """Return once it is a learner for good; it becomes a follower by itself when it has caught up. With another url
-        it is reached there from now on. Only who leads may ask this and the next two. Raises InvalidArgument where
-        another member has the id, Unavailable where it is not known whether it happens."""
+        """Add a learner, or change a member's URL, and wait for the commit. A learner votes once it has caught up.
+
+        Only the leader may change members. Raises InvalidArgument if another member has the id, or Unavailable if the
+        outcome is unknown.
+        """
         await self._change(lambda members: with_peer(members, peer))
 
     async def remove(self, id: int) -> None:
-        """Return once it belongs to the group no more. Who leads may remove himself; then another one leads. Raises
-        InvalidArgument where it is the last one, or there is none; Unavailable as above."""
+        """Remove a member and wait for the commit. If it is the leader, another member takes over.
+
+        Raises InvalidArgument for an unknown member or the last voter, or Unavailable if the outcome is unknown.
+        """
         await self._change(lambda members: without(members, id))
 
     async def until_ready_without(self, id: int) -> None:
-        """Return once enough of the others are there to go on without it; changes nothing. Raises as `remove`."""
+        """Wait until enough members are reachable to continue without this one. Raises as `remove`."""
         try:
             async with asyncio.timeout(_CHANGE_S):
                 while not self._require_leading().is_ready_for(without(self._core.log.members, id)):
-                    await self._turn_of_core()
+                    await self._next_turn()
         except TimeoutError:
             raise Unavailable(_TOO_FEW) from None
 
     async def until_voting(self, id: int) -> None:
-        """Return once this member is no learner; changes nothing. Raises Unavailable."""
+        """Wait until the member is no longer a learner. Raises Unavailable."""
         try:
             async with asyncio.timeout(_CHANGE_S):
                 while any(one.peer.id == id and not one.votes for one in self._core.log.members):
                     self._require_leading()
-                    await self._turn_of_core()
+                    await self._next_turn()
         except TimeoutError:
             raise Unavailable(f"namenode {id} is not ready to lead: it has not caught up since it was added") from None
 
     async def transfer(self, id: int) -> None:
-        """Have this member lead. Raises InvalidArgument where it is no follower, Unavailable where it has not caught up
-        in time: then this one leads on."""
+        """Transfer leadership to a member.
+
+        Raises InvalidArgument if it is not a voter, or Unavailable if it does not catch up in time; this member then
+        remains the leader.
+        """
         member = next((one for one in self._core.log.members if one.peer.id == id and one.votes), None)
         if member is None:
             raise InvalidArgument(f"the group has no namenode {id} that could lead")
@@ -268,32 +278,31 @@ class RaftLog:
                 while True:
                     leading = self._require_leading()
                     if leading.may_change_members:
-                        # Anew after each wait: two lists that differ by several voters can each have a leader.
+                        # Recompute after each wait: two lists that differ by several voters could each elect a leader.
                         members = changed(core.log.members)
                         if members == core.log.members:
                             return
                         if leading.is_ready_for(members):
                             break
-                    await self._turn_of_core()
+                    await self._next_turn()
                 index, term = leading.change_members(members), core.term
                 self._turn()
                 while self._leading is leading and core.log.committed < index:
-                    await self._turn_of_core()
+                    await self._next_turn()
         except TimeoutError:
             raise Unavailable(_TOO_FEW) from None
         if core.log.committed < index or core.log.term_at(index) != term:
-            raise Unavailable("another namenode leads the group, and may know of the change")
+            raise Unavailable("the leader has changed, so the change may or may not have been applied")
 
     async def _hand_over(self, name: str) -> None:
-        """Return when another one leads, or this one goes on."""
+        """Transfer leadership, and return when that has succeeded or timed out."""
         self._successor = self._connections.peer_named(name)
         self._require_leading().hand_over_to(name, self._clock())
         self._turn()
         while self._leading is not None and not self._leading.takes_entries:
-            await self._turn_of_core()
+            await self._next_turn()
 
     def _require_leading(self) -> Leading:
-        """Raises Unavailable."""
         if self._leading is None:
             raise Unavailable("another namenode leads the group")
         return self._leading
@@ -304,11 +313,11 @@ class RaftLog:
     def _leading(self) -> Leading | None:
         return None if self._is_deposed or self._ended.is_set() else self._core.leading
 
-    async def _turn_of_core(self) -> None:
+    async def _next_turn(self) -> None:
         self._turned.clear()
         await self._turned.wait()
 
-    async def _pass_time(self) -> None:
+    async def _tick_forever(self) -> None:
         while True:
             self._core.tick(self._clock(), is_connected=self._connections.hears(self._core.leader))
             self._turn()
@@ -328,9 +337,9 @@ class RaftLog:
         self._turn()
 
     def _turn(self) -> None:
-        """Do what the core wants done."""
+        """Send the core's messages, start its write, and complete the committed appends."""
         core = self._core
-        if core.leading is not self._led:  # before all else: others' entries may be where its own were
+        if core.leading is not self._led:  # first, because another leader's entries may have replaced ours
             self._fail_appends()
             self._is_deposed |= self._led is not None and self._store.is_given.is_set()
             self._led = core.leading
@@ -342,7 +351,7 @@ class RaftLog:
                 self._connections.send(message, is_urgent=is_urgent)
         if ready.write is not None:
             write = partial(self._files.take, ready.write)
-            if ready.messages:  # they go first: others have to write that, too, and then to answer
+            if ready.messages:  # send first: followers must write and then reply, which takes longer
                 asyncio.get_running_loop().call_soon(self._disk_thread.do, write, self._written)
             else:
                 self._disk_thread.do(write, self._written)
@@ -354,7 +363,7 @@ class RaftLog:
         self._store.notice()
         if core.snapshot_wanted:
             self._is_behind.set()
-        self._notice()
+        self._handle_changes()
         self._turned.set()
 
     def _written(self, error: Exception | None) -> None:
@@ -364,7 +373,7 @@ class RaftLog:
             self._turn()
 
     def _check(self, error: BaseException | None) -> None:
-        """Without any part of it this member cannot go on."""
+        """Stop this member if one of its tasks or writes has failed."""
         if error is not None:
             self._end(error)
 
@@ -374,33 +383,33 @@ class RaftLog:
 
         self._tasks.spawn(work, name).add_done_callback(ended)
 
-    def _notice(self) -> None:
-        """Who belongs to the group, and who leads."""
+    def _handle_changes(self) -> None:
+        """Act on changes of membership and leadership."""
         core = self._core
         now = core.log.members, (core.stage, core.term, core.leader)
         if self._known is None or now[0] is not self._known[0]:
             self._connections.speak_to([member.peer for member in present(now[0])])
         if self._known is None or now[1] != self._known[1]:
-            self._tell()
+            self._log_role()
         self._known = now
         if core.is_removed:
-            self._end(InputOutput("this namenode was removed from its group: to add it anew, empty its folder"))
-        if self._is_deposed and not core.is_writing:  # others may wait for its vote
+            self._end(InputOutput("this namenode was removed from its group: to add it again, empty its folder"))
+        if self._is_deposed and not core.is_writing:  # finish the write, since a candidate may be waiting for this vote
             self._end(Deposed("another namenode may lead the group"))
 
-    def _tell(self) -> None:
+    def _log_role(self) -> None:
         core = self._core
         match core.stage:
             case Stage.LEADING:
                 log.info(event("elected", id=self._own.id, term=core.term))
             case Stage.FOLLOWING if (leader := self._connections.peer_named(core.leader)) is not None:
-                log.info(event("follows", leader=leader.id, term=core.term))
+                log.info(event("following", leader=leader.id, term=core.term))
             case Stage.FOLLOWING:
-                log.debug(event("nobody is known to lead", term=core.term))
+                log.debug(event("leader unknown", term=core.term))
             case Stage.TRYING:
-                log.info(event("nobody leads", term=core.term))
+                log.info(event("no leader", term=core.term))
             case Stage.ASKING:
-                log.info(event("asks for votes", term=core.term))
+                log.info(event("requesting votes", term=core.term))
 
     def _end(self, failure: BaseException) -> None:
         if not self._ended.is_set():
@@ -422,13 +431,16 @@ class RaftLog:
             await self._is_behind.wait()
             self._is_behind.clear()
             leader = self._connections.peer_named(self._core.leader)
-            if leader is not None and self._core.snapshot_wanted:  # the last one was wanted until it was there
+            # the flag is also set while a snapshot is being installed
+            if leader is not None and self._core.snapshot_wanted:
                 try:
                     with staying_cancelled():
                         await self._snapshots.take(session, leader, self._install)
                 except (DfsError, OSError) as error:
-                    log.warning(event("no snapshot", leader=leader.id, reason=error, again_in_s=_FETCH_AGAIN_S))
-                    await asyncio.sleep(_FETCH_AGAIN_S)
+                    log.warning(
+                        event("cannot fetch a snapshot", leader=leader.id, reason=error, again_in_s=_FETCH_RETRY_S)
+                    )
+                    await asyncio.sleep(_FETCH_RETRY_S)
 
     async def _install(self, path: Path, base: Base) -> None:
         await self._store.install(path, base, self._clock())

@@ -1,4 +1,4 @@
-"""The entries of a member's log, in memory. What is before them is in every store that they are for."""
+"""The entries of a Raft log, in memory."""
 
 from __future__ import annotations
 
@@ -11,12 +11,11 @@ import msgspec
 from dfslib.namenode.log.raft.members import Members, voters
 
 _ENTRY_BYTES: Final = 256
-"""What an entry takes beside its data, about."""
+"""The approximate overhead of an entry."""
 
 
 class Entry(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """`number`, `data`: a commit (port.py); 0 where it has none. `members`: of the group from here on, if they
-    change."""
+    """`number` and `data` are a commit (../port.py), or 0 and empty. `members` is set if the membership changes."""
 
     index: int
     term: int
@@ -30,7 +29,7 @@ class Entry(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
 
 class Base(msgspec.Struct, frozen=True, array_like=True):
-    """An entry, and what came of all up to it: the last commit's number, and the members."""
+    """A position in the log, with the last commit number and the membership at that position."""
 
     index: int = 0
     term: int = 0
@@ -40,16 +39,16 @@ class Base(msgspec.Struct, frozen=True, array_like=True):
 
 class Entries:
     def __init__(self, base: Base, entries: Sequence[Entry] = ()) -> None:
-        """`entries`: those behind `base`, without a gap."""
+        """`entries` follow `base` without a gap."""
         self.base = base
         self.last = base.index
         self._entries: list[Entry] = []
         self._changes: list[tuple[int, Members]] = []
-        """Of the members, behind `base`."""
+        """The membership changes after `base`, with their indexes."""
         self.voters = voters(base.members)
         self.size = 0
         self.committed = base.index
-        """Up to here entries are there for ever."""
+        """The commit index."""
         self.append(entries)
 
     @property
@@ -58,7 +57,7 @@ class Entries:
 
     @property
     def members(self) -> Members:
-        """Those of the last change hold, whether it is there for ever or not."""
+        """The latest membership, which applies whether or not it is committed."""
         return self._changes[-1][1] if self._changes else self.base.members
 
     @property
@@ -66,15 +65,17 @@ class Entries:
         return self._changes[-1][0] if self._changes else self.base.index
 
     def term_at(self, index: int) -> int | None:
-        """None where the entry is not here."""
+        """Return an entry's term, or None if the log does not have it."""
         place = index - self.base.index
         if place == 0:
             return self.base.term
         return self._entries[place - 1].term if 0 < place <= len(self._entries) else None
 
     def after(self, index: int, size_max: int, last: int | None = None) -> list[Entry]:
-        """As many as have `size_max` bytes, and one at least where there is one; up to `last`. `index`: of the base, or
-        behind it."""
+        """Return the entries after `index`, up to `last` and `size_max` bytes, but at least one if there is any.
+
+        `index` must not be before the base.
+        """
         start = index - self.base.index
         end = start
         stop = len(self._entries) if last is None else min(last - self.base.index, len(self._entries))
@@ -84,7 +85,7 @@ class Entries:
         return self._entries[start:end]
 
     def commits_behind(self, number: int) -> list[Entry]:
-        """Those with a later commit of the store than this one, in order; also those that are not there for ever."""
+        """Return the entries whose commit number is above `number`, including uncommitted ones."""
         return [entry for entry in self._entries if entry.number > number]
 
     def append(self, entries: Sequence[Entry]) -> None:
@@ -98,8 +99,8 @@ class Entries:
                 self.voters = voters(entry.members)
 
     def cut(self, index: int) -> None:
-        """Take away this entry and all behind it, none of which is there for ever."""
-        assert index > self.committed, "an entry that was there for ever"
+        """Remove the entry at `index` and all later ones. None of them may be committed."""
+        assert index > self.committed, "the entry is committed"
         place = index - self.base.index - 1
         self.size -= sum(entry.size for entry in self._entries[place:])
         del self._entries[place:]
@@ -109,7 +110,7 @@ class Entries:
         self.voters = voters(self.members)
 
     def forget(self, index: int) -> None:
-        """Take away this entry and all before it, all of which are there for ever."""
+        """Remove the entry at `index` and all earlier ones. All of them must be committed."""
         base = self.base_at(index)
         place = index - self.base.index
         self.size -= sum(entry.size for entry in self._entries[:place])
@@ -118,7 +119,7 @@ class Entries:
         self.base = base
 
     def excess(self, size: int) -> int:
-        """The last entry of those that are more than `size` bytes."""
+        """Return the index up to which entries must be removed to leave at most `size` bytes."""
         index, left = self.base.index, self.size
         for entry in self._entries:
             if left <= size:
@@ -128,23 +129,23 @@ class Entries:
 
     def base_at(self, index: int) -> Base:
         term = self.term_at(index)
-        assert term is not None, "an entry that is not here"
+        assert term is not None, "the log does not have this entry"
         members = next((changed for since, changed in reversed(self._changes) if since <= index), self.base.members)
         return Base(index, term, self.number_at(index), members)
 
     def number_at(self, index: int) -> int:
-        """Of the last commit up to this entry."""
+        """Return the number of the last commit at or before `index`."""
         for place in range(index - self.base.index - 1, -1, -1):
             if number := self._entries[place].number:
                 return number
         return self.base.number
 
     def has_commit_of(self, term: int) -> bool:
-        """Whether the last commit behind the base is of this term."""
+        """Return whether the last commit after the base was made in `term`."""
         return next((entry.term == term for entry in reversed(self._entries) if entry.number), False)
 
     def index_of(self, number: int, last: int) -> int | None:
-        """The last entry, up to `last`, that a store with this commit has; None where that is not here any more."""
+        """Return the last index, up to `last`, that a store at commit `number` covers, or None if it was trimmed."""
         if number < self.base.number:
             return None
         low, high = self.base.index, last
@@ -154,8 +155,10 @@ class Entries:
         return low
 
     def last_before(self, index: int, term: int) -> int:
-        """The last entry up to `index` that is of this term or an earlier one: only up to there can two logs be the
-        same, one of which has such an entry at `index`."""
+        """Return the last index up to `index` whose term is at most `term`.
+
+        A log with an entry of `term` at `index` can match this one only up to there.
+        """
         place = min(index, self.last) - self.base.index
         if place <= 0:
             return min(index, self.base.index)

@@ -1,7 +1,4 @@
-"""What a member does while it leads: it has the others' logs become like its own, and counts who has what.
-
-Part of the core (core.py), and as pure.
-"""
+"""The leader's part of the Raft core: replication, commit index, lease and membership changes. It does no I/O."""
 
 from __future__ import annotations
 
@@ -36,12 +33,12 @@ from dfslib.namenode.log.raft.timing import (
 )
 
 _CAUGHT_UP: Final = 16
-"""A learner becomes a voter when it lacks no more entries than these, which are on their way."""
+"""A learner becomes a voter when it lacks at most this many entries."""
 
 
 class Leading:
     def __init__(self, own: str, term: int, log: Entries, send: Callable[[AnyMessage], None], now_s: float) -> None:
-        """`send`: at once; the term is durable."""
+        """`send` may transmit at once, because the term is already durable."""
         self._own = own
         self._term = term
         self._log = log
@@ -50,20 +47,20 @@ class Leading:
         self._handing_to = ""
         self._hand_over_until_s = math.inf
         self.has_handed_over = False
-        """There may be another one at any moment."""
+        """The successor may be elected at any moment."""
         self.has_begun = False
-        """An entry of its own term is there for ever: so it knows of all others which are."""
+        """An entry of this term is committed, so this leader knows all committed entries."""
         self.sure_until_s = -math.inf
-        """Until then nobody else is elected: most have heard this one, and are true to it for a while."""
+        """The end of the lease. No other leader can be elected before it, because a majority is bound to this one."""
         self.is_over = False
         self.others = {
             member.name: Progress(log.last + 1, now_s) for member in present(log.members) if member.name != own
         }
         self._own_match = 0
         self._changed_at = log.members_since
-        """The entry of the last change of members, while it is not there for ever."""
-        self.add(Entry(log.last + 1, term))  # with it those of earlier terms are counted
-        self._renew()
+        """The index of an uncommitted membership change, or 0."""
+        self.add(Entry(log.last + 1, term))  # committing it commits the entries of earlier terms
+        self._renew_lease()
         self._beat()
 
     # ------------------------------------------------------------------------------------------- entries
@@ -74,8 +71,10 @@ class Leading:
 
     @property
     def may_change_members(self) -> bool:
-        """One change at a time, and none before the own term has begun: else two majorities may have no member in
-        common (Ongaro, 2015: bug in single-server membership changes)."""
+        """Whether a membership change may start: one at a time, and only after a commit in this term.
+
+        Otherwise two majorities could be disjoint (Ongaro, 2015: bug in single-server membership changes).
+        """
         return self.takes_entries and self.has_begun and not self._changed_at
 
     def add(self, entry: Entry) -> None:
@@ -85,30 +84,33 @@ class Leading:
                 self.others[member.name] = Progress(self._log.last, self._now_s)
         if entry.members is not None:
             self._changed_at = entry.index
-            self._renew()
+            self._renew_lease()
         for name in self.others:
             self._fill(name)
 
     def is_durable(self, index: int) -> None:
-        """Entries up to this one are on the own disk."""
+        """Report that the entries up to `index` are on the leader's own disk."""
         self._own_match = index
-        self._count()
+        self._advance_commit()
 
-    def _count(self) -> None:
-        """Entries of an earlier term are never counted by themselves: another leader could still replace them (Raft,
-        figure 8)."""
+    def _advance_commit(self) -> None:
+        """Advance the commit index.
+
+        A majority does not commit an entry of an earlier term, because another leader could still replace it (Raft,
+        figure 8).
+        """
         log = self._log
-        index = int(self._of_most(lambda one: one.match, self._own_match))
+        index = int(self._majority_value(lambda one: one.match, self._own_match))
         if index <= log.committed or log.term_at(index) != self._term:
             return
         log.committed = index
         self.has_begun = True
         if 0 < self._changed_at <= index:
             self._changed_at = 0
-            self._part()
+            self._drop_removed()
 
-    def _of_most(self, what: Callable[[Progress], float], own: float) -> float:
-        """The greatest value that most voters have reached."""
+    def _majority_value(self, what: Callable[[Progress], float], own: float) -> float:
+        """Return the greatest value that a majority of the voters has reached."""
         names = self._log.voters
         return sorted((own if name == self._own else what(self.others[name]) for name in names), reverse=True)[
             len(names) // 2
@@ -116,16 +118,15 @@ class Leading:
 
     @property
     def awaited(self) -> Sequence[str]:
-        """Who makes up most voters with this one: those that have the most entries, and so answer soonest. All, until
-        that is known."""
+        """The followers that complete a majority soonest: those with the most entries. All, before the first commit."""
         others = [name for name in self._log.voters if name != self._own]
         if not self.has_begun:
             return others
         others.sort(key=lambda name: -self.others[name].match)
         return others[: (len(others) + 1) // 2]
 
-    def _part(self) -> None:
-        """With members that were removed for good."""
+    def _drop_removed(self) -> None:
+        """Notify and forget the members whose removal is committed. If the leader is one of them, hand over."""
         log = self._log
         members = log.members
         for name in [name for name in self.others if member_named(members, name) is None]:
@@ -136,11 +137,11 @@ class Leading:
             self._send(HandOver(self._own, following, self._term))
             self.is_over = True
 
-    def _fill(self, name: str, *, is_sign: bool = False) -> None:
-        """Send what the member may lack, as far as it can take it. `is_sign`: something in any case."""
+    def _fill(self, name: str, *, even_if_empty: bool = False) -> None:
+        """Send the entries that a follower may lack, within its window. With `even_if_empty`, always send a message."""
         log, other = self._log, self.others[name]
-        while other.may_send and (other.mode is Mode.PROBE or other.next <= log.last or is_sign):
-            is_sign = False
+        while other.may_send and (other.mode is Mode.PROBE or other.next <= log.last or even_if_empty):
+            even_if_empty = False
             previous = other.next - 1
             term = log.term_at(previous)
             if term is None:
@@ -154,7 +155,7 @@ class Leading:
     # ------------------------------------------------------------------------------------------- answers
 
     def step(self, message: AnyMessage, now_s: float) -> None:
-        """What another member says in this term."""
+        """Handle a follower's message of this term."""
         self._now_s = now_s
         other = self.others.get(message.sender)
         if other is None:
@@ -163,15 +164,15 @@ class Leading:
             case Appended(index=index):
                 other.heard_s = now_s
                 if other.appended(index) and index > self._log.committed:
-                    self._count()
+                    self._advance_commit()
             case Refused(index=index, hint=hint, hint_term=hint_term):
                 other.heard_s = now_s
                 other.refused(index, self._log.last_before(hint, hint_term) + 1)
             case Heard(sent_s=sent_s):
                 other.heard_s = now_s
                 other.beat_s = max(other.beat_s, sent_s)
-                self._renew()
-                self._look_after(message.sender, other, sent_s)
+                self._renew_lease()
+                self._resend_lost(message.sender, other, sent_s)
             case AskLast(index=index, life=life):
                 other.match = 0
                 other.probe(min(index, self._log.last) + 1)
@@ -181,8 +182,8 @@ class Leading:
         if self._handing_to:
             self._hand_over()
 
-    def _look_after(self, name: str, other: Progress, beat_s: float) -> None:
-        """Whatever was sent before that beat may be lost: so something is sent that tells."""
+    def _resend_lost(self, name: str, other: Progress, beat_s: float) -> None:
+        """After a heartbeat's reply, send again: anything unanswered from before that heartbeat may be lost."""
         if other.asked_s < beat_s:
             other.asked_s = -math.inf
         if other.mode is Mode.SNAPSHOT:
@@ -190,7 +191,7 @@ class Leading:
         elif other.match < self._log.last:
             if other.mode is Mode.STREAM and not other.may_send:
                 other.ahead.popleft()
-            self._fill(name, is_sign=True)
+            self._fill(name, even_if_empty=True)
 
     # ---------------------------------------------------------------------------------------------- time
 
@@ -201,7 +202,7 @@ class Leading:
         self._now_s = now_s
         if now_s - self._beaten_s >= BEAT_S:
             self._beat()
-        if self._of_most(lambda one: one.heard_s, math.inf) < now_s - ALONE_S:
+        if self._majority_value(lambda one: one.heard_s, math.inf) < now_s - ALONE_S:
             self.is_over = True
         if now_s >= self._hand_over_until_s:
             self.is_over |= self.has_handed_over
@@ -215,14 +216,14 @@ class Leading:
             committed = min(other.match, self._log.committed)
             self._send(Beat(self._own, name, self._term, self._now_s, committed))
 
-    def _renew(self) -> None:
+    def _renew_lease(self) -> None:
         if not self.has_handed_over:
-            self.sure_until_s = self._of_most(lambda one: one.beat_s, math.inf) + LEASE_S
+            self.sure_until_s = self._majority_value(lambda one: one.beat_s, math.inf) + LEASE_S
 
     # ------------------------------------------------------------------------------------------- members
 
     def _promote(self) -> None:
-        """Have a learner vote that has caught up."""
+        """Make one learner that has caught up a voter."""
         log = self._log
         for member in log.members:
             if not member.votes and self.has_caught_up(member.name):
@@ -230,27 +231,30 @@ class Leading:
                 return
 
     def is_ready_for(self, members: Members) -> bool:
-        """Whether most voters among these are there, and have about all entries. Else the group could neither have them
-        nor go back, once this member is gone."""
+        """Return whether a majority of the voters in `members` is reachable and has caught up.
+
+        Otherwise the group could neither commit nor undo the change after losing this leader.
+        """
         ready = [name for name in voters(members) if name == self._own or self.has_caught_up(name)]
         return len(ready) > len(voters(members)) // 2
 
     def has_caught_up(self, name: str) -> bool:
-        """Whether it is there, and has about all entries."""
+        """Return whether a member is reachable and has nearly all entries."""
         other = self.others.get(name)
         if other is None or other.mode is not Mode.STREAM:
             return False
         return other.match + _CAUGHT_UP >= self._log.last and other.heard_s > self._now_s - SILENCE_S
 
     def change_members(self, members: Members) -> int:
-        """They differ from the present ones in one. Where it `may_change_members`, and `is_ready_for` them; its
-        entry."""
+        """Append a change of one member and return its index. Requires `may_change_members` and `is_ready_for`."""
         self.add(Entry(self._log.last + 1, self._term, members=members))
         return self._log.last
 
     def hand_over_to(self, name: str, now_s: float) -> None:
-        """Have this voter lead, once it has all entries; there are no new ones meanwhile. Where it has not caught up
-        in time, nothing has changed."""
+        """Transfer leadership to a voter once it has all entries, and accept none meanwhile.
+
+        If it does not catch up in time, this member remains the leader.
+        """
         self._now_s = now_s
         self._handing_to = name
         self._hand_over_until_s = now_s + HAND_OVER_S
@@ -260,6 +264,6 @@ class Leading:
         if not self.has_handed_over and not self.is_over:
             other = self.others.get(self._handing_to)
             if other is not None and other.match == self._log.last:
-                self.has_handed_over = True  # first: from now on the others elect whatever they have heard
+                self.has_handed_over = True  # first, because from now on the others vote regardless of the lease
                 self.sure_until_s = -math.inf
                 self._send(HandOver(self._own, self._handing_to, self._term))

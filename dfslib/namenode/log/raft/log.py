@@ -30,8 +30,9 @@ WITHOUT_LOG: Final = (
     "Where no other namenode is left, move the data directory away and keep it, and start without --id and --peers: "
     "the metadata is restored from the datanodes, without the changes of its last seconds"
 )
-"""The way out of a damaged log. The store alone is none: it may lack the last commits by its fixed one, and would have
-their blocks deleted."""
+"""Advice for a damaged log. The store alone will not do: it may lack the last commits, whose blocks would then be
+deleted.
+"""
 
 
 class _Record(msgspec.Struct, frozen=True, array_like=True):
@@ -51,22 +52,25 @@ _decode = msgspec.msgpack.Decoder(_Record).decode
 class _File(NamedTuple):
     path: Path
     base: int
-    """Its entries are behind this one."""
+    """The index before the segment's first entry."""
 
 
 def is_begun(folder: Path) -> bool:
-    """Whether there is a log."""
+    """Return whether the folder holds a log."""
     return bool(segments.segment_paths(folder))
 
 
 def begin(folder: Path, own: str, peers: Sequence[Peer], disk: Disk) -> None:
-    """Make the log of a new group, durably; all of it or none. `own`: this member's name (Peer.folder). `peers`: all
-    members, with empty stores, or this one alone with any store; and who is expected. Without any: of a member that
-    waits until a group adds it. Raises OSError, ValueError where there is a log."""
+    """Create a log, atomically and durably. `own` is this member's name (Peer.folder).
+
+    `peers` lists either all members, whose stores must be empty, or this member alone with any store; it may also list
+    expected members. With no peers, the member waits for a group to add it. Raises OSError, or ValueError if a log
+    exists.
+    """
     if is_begun(folder):
         raise ValueError(f"{folder} has a log")
     members = tuple(Member(peer, votes=bool(peer.folder)) for peer in sorted(peers, key=lambda peer: peer.id))
-    # The first entry stands for what the stores have: so who is added later needs a snapshot.
+    # The first entry stands for what the stores already have, so a member added later needs a snapshot.
     base = Base(1, 1, 0, members) if peers else Base()
     folder.mkdir(exist_ok=True)
     path = folder / "begun"
@@ -80,10 +84,10 @@ def begin(folder: Path, own: str, peers: Sequence[Peer], disk: Disk) -> None:
 
 
 class LogFiles:
-    """For one thread at a time."""
+    """The segments of an open log. Not thread-safe."""
 
     def __init__(self, folder: Path, own: str, disk: Disk) -> None:
-        """Raises OSError, InputOutput where there is nothing to begin with."""
+        """Read the log. Raises OSError, or InputOutput if too little of it is readable."""
         self._folder = folder
         self._disk = disk
         self._mark = _mark(own)
@@ -108,7 +112,7 @@ class LogFiles:
             records = [_decode(stored.payload) for stored in segment.records]
             if not records:
                 if path == paths[-1] and self._number and self._synced <= self._number:
-                    path.unlink()  # it was begun, and the power went
+                    path.unlink()  # a power cut interrupted its first write
                 else:
                     is_damaged = True
                     self._files.append(_File(path, 0))
@@ -122,19 +126,19 @@ class LogFiles:
                 self._number, state = record.number, record.state
                 if not is_damaged:
                     entries = _with(entries, record)
-        if last is None or (entries is None and self._synced > self._number):  # nothing tells for whom it has voted
-            advice = f"remove it from the group, and add it anew. {WITHOUT_LOG}"
+        if last is None or (entries is None and self._synced > self._number):  # its last vote is unknown
+            advice = f"remove it from the group, and add it again. {WITHOUT_LOG}"
             raise InputOutput(f"{self._folder} has no log of this member: {advice}")
         if entries is None:
             entries, is_damaged = Entries(Base()), True
         if is_damaged or self._synced > self._number:
-            self._set_aside(state := HardState(state.term, state.vote, is_damaged=True), entries)
+            self._quarantine(state := HardState(state.term, state.vote, is_damaged=True), entries)
         else:
             self._resume(last)
         return state, entries
 
-    def _set_aside(self, state: HardState, entries: Entries) -> None:
-        """Damaged files, once what is whole of them is in another one."""
+    def _quarantine(self, state: HardState, entries: Entries) -> None:
+        """Copy what is intact to a new segment, then rename the damaged segments."""
         log.error(
             event(
                 "the log is damaged",
@@ -156,7 +160,7 @@ class LogFiles:
     # --------------------------------------------------------------------------------------------- writing
 
     def take(self, write: Write) -> None:
-        """Return once it is durable. Raises OSError: then no more may be written, and the process has to end."""
+        """Make a write durable. After an OSError nothing more may be written, and the process must exit."""
         begins = write.is_new or write.before.index < self._files[-1].base or self._writer.is_full
         base = write.before if begins else None
         self._append(_Record(self._number + 1, write.state, base, write.is_new, write.entries))
@@ -166,11 +170,11 @@ class LogFiles:
             self._files.append(_File(self._writer.begin(record.number), record.base.index))
         self._writer.write(segments.encode(self._mark, record))
         self._writer.sync(record.number)
-        self._files[-1].path.stat()  # no restart would find a write to a file that has lost its name
+        self._files[-1].path.stat()  # fail if the file was deleted: a restart would not find this write
         self._number = record.number
 
     def forget(self, index: int) -> None:
-        """Entries up to there are not needed any more. Raises OSError."""
+        """Delete the segments that hold only entries up to `index`. Raises OSError."""
         while len(self._files) > 1 and self._files[1].base <= index:
             self._writer.remove(self._files.pop(0).path)
 
@@ -179,17 +183,19 @@ class LogFiles:
 
 
 def _mark(own: str) -> bytes:
-    """At the beginning of each payload: by it records are found behind a damaged one. Nobody can guess it, and
-    have it in a commit."""
+    """Return the prefix of every payload, by which records are found after a damaged one.
+
+    Clients cannot guess it, so they cannot forge a record inside a commit.
+    """
     return blake2b(own.encode(), person=b"dfs log", digest_size=segments.MARK_BYTES).digest()
 
 
 def _with(entries: Entries | None, record: _Record) -> Entries | None:
-    """The log after one more write. None where that makes none: its first file is missing."""
+    """Apply a record to the entries. Return None if the log's first segment is missing."""
     base = record.base
     if base is not None and (
         record.is_whole or entries is None or entries.term_at(base.index) != base.term
-    ):  # also where an earlier file began with entries that were replaced
+    ):  # also if an earlier segment began with entries that were replaced
         entries = Entries(base)
     if entries is None:
         return None

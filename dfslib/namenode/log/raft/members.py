@@ -1,4 +1,4 @@
-"""Who belongs to a group."""
+"""The membership of a Raft group."""
 
 from __future__ import annotations
 
@@ -12,9 +12,11 @@ Role = Literal["leader", "follower", "learner"]
 
 
 class Peer(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """`id`: chosen by an operator, of 1 and more. `url`: where the others reach it. `folder`: the random id of its data
-    directory, which is its name in the group: with another directory it is another member. Empty of who is expected: it
-    is added as it comes, and is no member before."""
+    """A namenode. The operator chooses `id`, from 1 up, and the other members reach it at `url`.
+
+    `folder` is the random id of its data directory and serves as its name in the group, so a new directory is a new
+    member. It is empty for an expected namenode, which becomes a member when it first answers.
+    """
 
     id: int
     url: str
@@ -22,7 +24,7 @@ class Peer(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
 
 class Member(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """`votes`: it elects, and counts for what is kept for ever. A learner does not, until it has caught up."""
+    """`votes` is false for a learner, which counts in neither elections nor commits until it has caught up."""
 
     peer: Peer
     votes: bool = True
@@ -36,8 +38,11 @@ Members = tuple[Member, ...]
 
 
 class Standing(msgspec.Struct, frozen=True):
-    """`term`: of the group. `index`: how far its log goes; `lag`: entries that it does not have yet, of this member
-    while it follows: in its store. `silent_s`: since it was heard. None where nobody here knows."""
+    """A member's status. A field is None if it is unknown here.
+
+    `index` is the end of its log. `lag` counts the entries that its log lacks, or on a follower those that its own
+    store lacks. `silent_s` is the time since its last message.
+    """
 
     id: int
     url: str
@@ -53,7 +58,7 @@ def voters(members: Members) -> list[str]:
 
 
 def present(members: Members) -> Members:
-    """Without those who are expected."""
+    """Return the members without the expected ones."""
     return tuple(member for member in members if member.name)
 
 
@@ -62,8 +67,7 @@ def member_named(members: Members, name: str) -> Member | None:
 
 
 def with_peer(members: Members, peer: Peer) -> Members:
-    """It learns first; one that is there has its new url from now on. Raises InvalidArgument where another one has its
-    id."""
+    """Return the members with `peer` as a learner, or with its new URL. Raises InvalidArgument if its id is taken."""
     if any(one.peer.id == peer.id and one.name != peer.folder for one in present(members)):
         raise InvalidArgument(f"namenode {peer.id} has another data directory: remove it first")
     if member_named(members, peer.folder) is None:
@@ -72,7 +76,7 @@ def with_peer(members: Members, peer: Peer) -> Members:
 
 
 def without(members: Members, id: int) -> Members:
-    """Raises InvalidArgument where it is none of them, or the last that votes."""
+    """Return the members without this one. Raises InvalidArgument if it is unknown or the last voter."""
     left = tuple(one for one in members if one.peer.id != id)
     if left == members:
         raise InvalidArgument(f"the group has no namenode {id}")

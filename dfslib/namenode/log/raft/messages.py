@@ -1,4 +1,4 @@
-"""What members say to each other. Each knows the others by names (members.py)."""
+"""The Raft messages. Members are addressed by name (members.py)."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from dfslib.namenode.log.raft.entries import Entry
 
 
 class Message(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """`term`: the sender's."""
+    """`term` is the sender's."""
 
     sender: str
     receiver: str
@@ -16,8 +16,10 @@ class Message(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
 
 class AskVote(Message, frozen=True, tag=1):
-    """`index`, `log_term`: the last entry. `is_trial`: whether it would be elected in the next term, which has no
-    consequences. `is_handed`: who leads wants it."""
+    """A request for a vote. `index` and `log_term` describe the candidate's last entry.
+
+    `is_trial` marks a pre-vote, which changes no state. `is_handed` means that the leader has asked for this election.
+    """
 
     index: int
     log_term: int
@@ -26,13 +28,13 @@ class AskVote(Message, frozen=True, tag=1):
 
 
 class Vote(Message, frozen=True, tag=2):
-    """For a trial `term` is that of who asked."""
+    """A granted vote. In a pre-vote, `term` is the candidate's."""
 
     is_trial: bool
 
 
 class Append(Message, frozen=True, tag=3):
-    """`index`, `log_term`: the entry before `entries`. `committed`: up to where entries are there for ever."""
+    """Entries to append after the one at `index` with `log_term`. `committed` is the leader's commit index."""
 
     index: int
     log_term: int
@@ -41,14 +43,13 @@ class Append(Message, frozen=True, tag=3):
 
 
 class Appended(Message, frozen=True, tag=4):
-    """Up to `index` the sender has on its disk what who leads has."""
+    """The sender's disk matches the leader's log up to `index`."""
 
     index: int
 
 
 class Refused(Message, frozen=True, tag=5):
-    """The entry at `index` is another one here, or none. The logs may be the same up to `hint`, where this one has an
-    entry of `hint_term`."""
+    """The sender's entry at `index` is missing or differs. The logs may match up to `hint`, which has `hint_term`."""
 
     index: int
     hint: int
@@ -56,48 +57,48 @@ class Refused(Message, frozen=True, tag=5):
 
 
 class Beat(Message, frozen=True, tag=6):
-    """A sign of life. `sent_s`: by the sender's clock."""
+    """A heartbeat. `sent_s` is by the sender's clock."""
 
     sent_s: float
     committed: int
 
 
 class Heard(Message, frozen=True, tag=7):
-    """Of that beat."""
+    """The reply to the heartbeat sent at `sent_s`."""
 
     sent_s: float
 
 
 class Outdated(Message, frozen=True, tag=8):
-    """There is a later term."""
+    """The receiver's term is over."""
 
 
 class HandOver(Message, frozen=True, tag=9):
-    """The receiver is to lead. The sender's lease has ended for good."""
+    """The receiver should start an election now. The sender has given up its lease."""
 
 
 class TakeSnapshot(Message, frozen=True, tag=10):
-    """The sender's log begins behind `index`: what was before it is in a snapshot."""
+    """The sender's log starts after `index`, so the receiver needs a snapshot."""
 
     index: int
 
 
 class AskLast(Message, frozen=True, tag=11):
-    """The sender's log was damaged, and has `index` as its last entry now. `life`: of the process."""
+    """The sender's log was damaged and now ends at `index`. `life` identifies its process."""
 
     index: int
     life: int
 
 
 class Last(Message, frozen=True, tag=12):
-    """The last entry of who leads, as he was asked in that life."""
+    """The reply to `AskLast`: the leader's last index."""
 
     index: int
     life: int
 
 
 class Removed(Message, frozen=True, tag=13):
-    """By some entry up to `index` the receiver belongs to the group no more."""
+    """An entry at or before `index` has removed the receiver from the group."""
 
     index: int
 
@@ -120,8 +121,8 @@ AnyMessage = (
 
 
 def described(message: AnyMessage) -> str:
-    """For people, without names."""
-    said = {name: getattr(message, name) for name in message.__struct_fields__[2:]}
+    """Format a message for the debug log, without the members' names."""
+    fields = {name: getattr(message, name) for name in message.__struct_fields__[2:]}
     if isinstance(message, Append):
-        said["entries"] = len(message.entries)
-    return " ".join([type(message).__name__, *(f"{name}={value}" for name, value in said.items())])
+        fields["entries"] = len(message.entries)
+    return " ".join([type(message).__name__, *(f"{name}={value}" for name, value in fields.items())])

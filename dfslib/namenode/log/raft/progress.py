@@ -1,4 +1,4 @@
-"""What who leads knows of another member's log, and how much it sends ahead."""
+"""The leader's view of one follower's log, with flow control."""
 
 from __future__ import annotations
 
@@ -11,28 +11,28 @@ from dfslib.namenode.log.raft.timing import AHEAD_MAX, SILENCE_S
 
 class Mode(Enum):
     PROBE = "probe"
-    """One message at a time, until it is known where the logs part."""
+    """One message at a time, until the point where the logs diverge is known."""
     STREAM = "stream"
-    """The next entries go before the last ones are answered."""
+    """Entries are sent without waiting for earlier replies."""
     SNAPSHOT = "snapshot"
-    """The log does not go back to what the member needs."""
+    """The follower needs entries that the leader has trimmed."""
 
 
 class Progress:
     def __init__(self, following: int, now_s: float) -> None:
-        """`following`: the entry to try first."""
+        """`following` is the index of the first entry to try."""
         self.match = 0
-        """Up to here it has the same entries, durably."""
+        """The follower durably has the leader's entries up to this index."""
         self.next = following
         self.mode = Mode.PROBE
         self.asked_s = -math.inf
-        """When the probe was sent that is under way."""
+        """When the outstanding probe was sent."""
         self.ahead: deque[int] = deque()
-        """The last entries of the messages that are not answered."""
+        """The last index of each unacknowledged message."""
         self.heard_s = now_s
-        """When it last said anything."""
+        """When the follower last sent anything."""
         self.beat_s = -math.inf
-        """When the latest beat was sent that it has answered."""
+        """When the newest heartbeat that it has answered was sent."""
 
     @property
     def may_send(self) -> bool:
@@ -41,12 +41,15 @@ class Progress:
         return self.mode is Mode.STREAM and len(self.ahead) < AHEAD_MAX
 
     def index(self, now_s: float) -> int | None:
-        """How far its log is known to go, for people. None where it has confirmed no entry to this leader, and does
-        not answer: it may have all of them. One that answers and has confirmed none is being filled."""
+        """Return the follower's last known index, for operators.
+
+        None if it is silent and has acknowledged nothing to this leader: it may have every entry. A follower that
+        answers but has acknowledged nothing is being filled, and reports 0.
+        """
         return self.match if self.match or self.beat_s > now_s - SILENCE_S else None
 
     def sent(self, last: int, now_s: float) -> None:
-        """A message with entries up to there."""
+        """Record that entries up to `last` were sent."""
         if self.mode is Mode.STREAM:
             self.ahead.append(last)
             self.next = last + 1
@@ -54,7 +57,7 @@ class Progress:
             self.asked_s = now_s
 
     def appended(self, index: int) -> bool:
-        """Whether that is news."""
+        """Record an acknowledgement. Return whether `match` has advanced."""
         is_new = index > self.match
         self.match = max(self.match, index)
         self.next = max(self.next, index + 1)
@@ -67,7 +70,7 @@ class Progress:
         return is_new
 
     def refused(self, index: int, following: int) -> None:
-        """The entry at `index` did not fit; `following` is to be tried next."""
+        """Record that the entry at `index` did not match. `following` is the next one to try."""
         if self.mode is Mode.STREAM:
             if index > self.match:
                 self.probe(self.match + 1)

@@ -1,9 +1,9 @@
-"""How members of a group show one another that they have its key, and that nothing was changed on the way.
+"""Mutual authentication of members with the group's key, and integrity of their frames.
 
-who is connected to     Greeting: a nonce, and its name
-who connects            Hello: another nonce, who it is, and a proof that it has the key
-who is connected to     its proof
-both                    frames, each with a MAC that depends on how many were before it in this direction
+server    Greeting: a nonce and its name
+client    Hello: another nonce, its identity, and a proof that it has the key
+server    its own proof
+both      frames, each with a MAC that covers its sequence number in that direction
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ class Greeting(msgspec.Struct, frozen=True, array_like=True):
 
 
 class Hello(msgspec.Struct, frozen=True, array_like=True):
-    """`to`: the name that the sender wants to speak to."""
+    """`to` is the name of the member that the sender expects."""
 
     nonce: Nonce
     peer: Peer
@@ -51,27 +51,27 @@ decode_hello = msgspec.msgpack.Decoder(Hello).decode
 
 
 class Secret:
-    """What two members know of one connection, and nobody else."""
+    """The session key of one connection."""
 
     def __init__(self, key: bytes, purpose: Purpose, greeting: Greeting, hello: Hello) -> None:
-        said = joined(greeting.nonce, greeting.name, hello.nonce, encode(hello.peer), hello.to)
-        self._key = mac(derived(key, "group", purpose), said)
+        transcript = joined(greeting.nonce, greeting.name, hello.nonce, encode(hello.peer), hello.to)
+        self._key = mac(derived(key, "group", purpose), transcript)
 
     def proof(self, side: Literal["connects", "answers"]) -> bytes:
         return derived(self._key, "proof", side)
 
     def require(self, side: Literal["connects", "answers"], proof: bytes) -> None:
-        """Raises Unproven."""
+        """Raise Unproven unless `proof` is that side's."""
         if not hmac.compare_digest(proof, self.proof(side)):
-            raise Unproven("another member has another key: they need the same DFS_SECRET_FILE or cluster.key")
+            raise Unproven("the other namenode has a different key: both need the same DFS_SECRET_FILE or cluster.key")
 
     def seal(self, side: Literal["connects", "answers"]) -> Seal:
-        """For what this side sends."""
+        """Return the seal for the frames that this side sends."""
         return Seal(derived(self._key, "frames", side))
 
 
 def recognised(keys: Sequence[bytes], purpose: Purpose, greeting: Greeting, hello: Hello) -> Secret:
-    """By whichever of these keys who connects has. Raises Unproven where he has none."""
+    """Return the session key for whichever of `keys` the client has used. Raises Unproven if it has none."""
     secrets = [Secret(key, purpose, greeting, hello) for key in keys]
     for secret in secrets[:-1]:
         with suppress(Unproven):
@@ -82,7 +82,7 @@ def recognised(keys: Sequence[bytes], purpose: Purpose, greeting: Greeting, hell
 
 
 class Seal:
-    """The frames of one direction, in their order."""
+    """Adds or checks the MACs of one direction's frames, in order."""
 
     def __init__(self, key: bytes) -> None:
         self._key = key
@@ -96,8 +96,8 @@ class Seal:
         return self._mac(data) + data
 
     def open(self, frame: bytes) -> memoryview:
-        """Raises Unproven."""
+        """Return the frame's data. Raises Unproven if its MAC is wrong."""
         data = memoryview(frame)[MAC_BYTES:]
         if not hmac.compare_digest(frame[:MAC_BYTES], self._mac(data)):
-            raise Unproven("a message of another member was changed on its way")
+            raise Unproven("a message from another namenode was changed in transit")
         return data

@@ -1,4 +1,4 @@
-"""Snapshots of the store, for members that need what is in the log no more: each is made when one asks for it."""
+"""Sends and receives snapshots of the store, for members that need trimmed entries. Each is made on request."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ from dfslib.wire.undecodable import UNDECODABLE
 log = logging.getLogger("dfs.group")
 
 _MADE_S: Final = 600.0
-"""Until the other member has written its snapshot: a large store takes minutes."""
+"""How long writing or installing a snapshot may take: minutes for a large store."""
 _PIECE_S: Final = 10.0
 
 
@@ -42,8 +42,10 @@ _decode = msgspec.msgpack.Decoder(_Head).decode
 
 class Snapshots:
     def __init__(self, folder: Path, identity: Identity, make: Callable[[Path], Awaitable[Base]], disk: Disk) -> None:
-        """`folder`: for what is under way, nothing else is in it. `make` writes a snapshot, and tells how far it goes;
-        it raises DfsError, OSError."""
+        """`folder` holds only the files in transit.
+
+        `make` writes a snapshot and returns its position in the log; it raises DfsError or OSError.
+        """
         self._folder = folder
         self._identity = identity
         self._make = make
@@ -51,10 +53,10 @@ class Snapshots:
         self._turn = asyncio.Lock()
         self._names = itertools.count()
         self.under_way = 0
-        """Who takes a snapshot needs the entries behind it."""
+        """The number of snapshots being sent. Their receivers will need the entries that follow."""
 
     def clear(self) -> None:
-        """Delete what was left. Raises OSError."""
+        """Delete the files of interrupted transfers. Raises OSError."""
         with contextlib.suppress(FileNotFoundError):
             shutil.rmtree(self._folder)
         self._folder.mkdir()
@@ -67,20 +69,20 @@ class Snapshots:
         if sealed is None:
             return response
         folder = self._folder / f"sent-{next(self._names)}"
-        """Its own: the making of a snapshot that is broken off leaves more than the file."""
+        """A folder of its own, because an interrupted snapshot leaves more than one file."""
         self.under_way += 1
         sending = asyncio.create_task(self._make_and_send(sealed, folder / "store"), name="snapshot")
         has_gone = asyncio.ensure_future(sealed.receive())
-        """The other one says nothing, and ends the connection once it has taken all."""
+        """The receiver sends nothing, and closes the connection when it has finished."""
         try:
             await asyncio.wait({sending, has_gone}, return_when=asyncio.FIRST_COMPLETED)
-            if not sending.done():  # else snapshots would be made for nobody, one after the other
-                raise Unavailable("the other namenode wants it no more")
+            if not sending.done():  # or abandoned snapshots would queue up
+                raise Unavailable("the receiver has disconnected")
             await sending
             async with asyncio.timeout(_MADE_S):
                 await has_gone
         except (DfsError, OSError, TimeoutError) as error:
-            log.warning(event("a snapshot was not sent", id=sealed.peer.id, reason=error))
+            log.warning(event("cannot send a snapshot", id=sealed.peer.id, reason=error))
         finally:
             self.under_way -= 1
             for task in (sending, has_gone):
@@ -108,7 +110,7 @@ class Snapshots:
                 await sealed.send(piece)
 
     async def take(self, session: PeerSession, peer: Peer, install: Callable[[Path, Base], Awaitable[None]]) -> None:
-        """Have `install` take a snapshot of this member. Raises DfsError, OSError."""
+        """Fetch a snapshot from `peer` and pass it to `install`. Raises DfsError or OSError."""
         path = self._folder / "taken"
         address = peer.url.rstrip("/") + routes.GROUP_SNAPSHOT
         try:
@@ -116,13 +118,13 @@ class Snapshots:
                 base = await _receive(sealed, path, self._disk)
                 await install(path, base)
         except TimeoutError:
-            raise Unavailable(f"{peer.url} goes on with no snapshot") from None
+            raise Unavailable(f"the snapshot from {peer.url} timed out") from None
         finally:
             path.unlink(missing_ok=True)
 
 
 async def _receive(sealed: Sealed, path: Path, disk: Disk) -> Base:
-    """Raises DfsError, OSError, TimeoutError."""
+    """Save a snapshot durably, and return its position. Raises DfsError, OSError or TimeoutError."""
     async with asyncio.timeout(_MADE_S):
         data = await sealed.receive()
     if data is None:
@@ -130,18 +132,18 @@ async def _receive(sealed: Sealed, path: Path, disk: Disk) -> Base:
     try:
         head = _decode(data)
     except UNDECODABLE as error:
-        raise InputOutput(f"what is said of a snapshot cannot be read: {error}") from error
+        raise InputOutput(f"the snapshot's header cannot be read: {error}") from error
     left = head.size
     with await asyncio.to_thread(path.open, "wb") as file:
         while left > 0:
             async with asyncio.timeout(_PIECE_S):
                 data = await sealed.receive()
             if data is None:
-                raise Unavailable("the other namenode has broken off its snapshot")
+                raise Unavailable("the other namenode disconnected during the snapshot")
             left -= len(data)
             await asyncio.to_thread(file.write, data)
         if left < 0:
-            raise InputOutput("a snapshot is longer than it was said to be", str(path))
+            raise InputOutput("the snapshot is longer than its header says", str(path))
         await asyncio.to_thread(file.flush)
         await asyncio.to_thread(disk.sync_file, file.fileno())
     return head.base

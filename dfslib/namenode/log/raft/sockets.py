@@ -1,4 +1,4 @@
-"""WebSockets between members, once both have shown that they have the group's key (sealing.py)."""
+"""Authenticated WebSockets between members (sealing.py)."""
 
 from __future__ import annotations
 
@@ -35,18 +35,19 @@ from dfslib.wire.undecodable import UNDECODABLE
 from dfslib.wire.versions import require_protocol
 
 PIECE_BYTES: Final = 256 << 10
-"""Of a frame at most: what is urgent waits for no more than that."""
+"""The most data in one frame, which bounds how long a heartbeat waits behind entries."""
 _FRAME_MAX: Final = PIECE_BYTES + MAC_BYTES + 64
 _OTHER: Final = "other member"
 _GREETING_S: Final = 2.0
-"""Until both have shown who they are."""
-_UNHEARD_MS: Final = 3000
-"""The connection ends where the other side has acknowledged nothing for so long: the kernel would try for a quarter of
-an hour, at ever longer intervals, also when the network is there again."""
+"""The timeout of the handshake."""
+_USER_TIMEOUT_MS: Final = 3000
+"""Close a connection if the peer acknowledges nothing for this long. By default the kernel retries for 15 minutes, at
+growing intervals, and so is slow to notice that the network is back.
+"""
 
 
 class Identity(NamedTuple):
-    """Who this process is, and how it shows that."""
+    """This member, and what it needs to authenticate itself."""
 
     own: Peer
     keys: Callable[[], Sequence[bytes]]
@@ -54,7 +55,7 @@ class Identity(NamedTuple):
 
 
 class Sealed:
-    """`peer`: who is at the other end."""
+    """An authenticated connection to `peer`."""
 
     def __init__(
         self, raw: web.WebSocketResponse | aiohttp.ClientWebSocketResponse, peer: Peer, sending: Seal, receiving: Seal
@@ -65,11 +66,11 @@ class Sealed:
         self._receiving = receiving
 
     async def send(self, data: bytes) -> None:
-        """Up to PIECE_BYTES and some. Raises ConnectionError."""
+        """Send at most PIECE_BYTES and a short header. Raises ConnectionError."""
         await self._raw.send_bytes(self._sending.close(data))
 
     async def receive(self) -> memoryview | None:
-        """None at the end. Raises Unproven."""
+        """Return the next frame, or None once the connection is closed. Raises Unproven."""
         message = await self._raw.receive()
         return self._receiving.open(message.data) if message.type is WSMsgType.BINARY else None
 
@@ -80,14 +81,16 @@ class Sealed:
 async def accept(
     request: web.Request, identity: Identity, purpose: Purpose
 ) -> tuple[web.StreamResponse, Sealed | None]:
-    """The answer to the request, and what is to be used; None where the other side has not shown who it is. Raises
-    InvalidArgument."""
+    """Accept a member's WebSocket. Return the response and the connection, which is None if authentication fails.
+
+    Raises InvalidArgument if the request is not for a WebSocket.
+    """
     raw = web.WebSocketResponse(max_msg_size=_FRAME_MAX, compress=False, timeout=1.0)
     if not raw.can_prepare(request).ok:
         raise InvalidArgument("this address is for the other namenodes of the group")
     await raw.prepare(request)
     if request.transport is not None:
-        _watch(request.transport.get_extra_info("socket"))
+        _set_timeout(request.transport.get_extra_info("socket"))
     greeting = Greeting(identity.chance.randbytes(NONCE_BYTES), identity.own.folder, PROTOCOL_VERSION)
     try:
         async with asyncio.timeout(_GREETING_S):
@@ -96,7 +99,7 @@ async def accept(
             require_protocol(_OTHER, hello.protocol)
             secret = recognised(identity.keys(), purpose, greeting, hello)
             if hello.to != greeting.name:
-                raise Unproven("it wants to speak to another member")
+                raise Unproven("the client expects a different member")
             await raw.send_bytes(secret.proof("answers"))
     except VersionMismatch:  # logged once by our own connection to that member; it retries ten times a second
         await raw.close()
@@ -112,7 +115,7 @@ async def accept(
 async def connect(
     session: PeerSession, address: str, identity: Identity, to: Peer, purpose: Purpose
 ) -> AsyncIterator[Sealed]:
-    """Raises Unavailable where nobody answers, Unproven where it is another one, VersionMismatch."""
+    """Connect to a member. Raises Unavailable if it does not answer, Unproven if it is another, or VersionMismatch."""
     try:
         async with asyncio.timeout(_GREETING_S):
             raw = await session.ws_connect(
@@ -121,30 +124,30 @@ async def connect(
     except (TimeoutError, aiohttp.ClientError, OSError) as error:
         raise Unavailable(f"{to.url}: {why_no_answer(error)}") from error
     try:
-        yield await _introduce(raw, identity, to, purpose)
+        yield await _handshake(raw, identity, to, purpose)
     finally:
         await raw.close()
 
 
-async def _introduce(raw: aiohttp.ClientWebSocketResponse, identity: Identity, to: Peer, purpose: Purpose) -> Sealed:
-    _watch(raw.get_extra_info("socket"))
+async def _handshake(raw: aiohttp.ClientWebSocketResponse, identity: Identity, to: Peer, purpose: Purpose) -> Sealed:
+    _set_timeout(raw.get_extra_info("socket"))
     try:
         async with asyncio.timeout(_GREETING_S):
             greeting = decode_greeting(await raw.receive_bytes())
             require_protocol(_OTHER, greeting.protocol)
             if greeting.name != to.folder:
                 raise Unproven(
-                    f"{to.url} has not the data directory of namenode {to.id}: remove that, and add this one"
+                    f"{to.url} has a different folder than namenode {to.id} had: remove namenode {to.id}, then add it"
                 )
             hello = Hello(identity.chance.randbytes(NONCE_BYTES), identity.own, to.folder, protocol=PROTOCOL_VERSION)
             secret = Secret(identity.keys()[0], purpose, greeting, hello)
             await raw.send_bytes(encode(msgspec.structs.replace(hello, proof=secret.proof("connects"))))
             secret.require("answers", await raw.receive_bytes())
     except (TimeoutError, TypeError, *UNDECODABLE, ConnectionError, aiohttp.ClientError) as error:
-        raise Unavailable(f"{to.url} does not say who it is: {error}") from error
+        raise Unavailable(f"{to.url} did not complete the handshake: {error}") from error
     return Sealed(raw, to, secret.seal("connects"), secret.seal("answers"))
 
 
-def _watch(connection: socket.socket | None) -> None:
+def _set_timeout(connection: socket.socket | None) -> None:
     if connection is not None:
-        connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, _UNHEARD_MS)
+        connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, _USER_TIMEOUT_MS)

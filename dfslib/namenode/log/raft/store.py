@@ -1,4 +1,4 @@
-"""A member's store beside its log: it gets what is there for ever, until this member leads and an engine has it."""
+"""Applies committed Raft entries to the replica, until this member leads and the engine takes over the store."""
 
 from __future__ import annotations
 
@@ -18,8 +18,8 @@ from dfslib.runtime.logs import event
 log = logging.getLogger("dfs.group")
 
 _APPLIED_BYTES: Final = 8 << 20
-"""At a time."""
-_REST_S: Final = 0.25
+"""The size of one batch."""
+_APPLY_DELAY_S: Final = 0.25
 """A follower applies commits this much later, many in one LMDB transaction. Nobody reads them there, and each flush
 competes with the log for the disk."""
 
@@ -30,18 +30,18 @@ class Store:
         self._replica = replica
         self._turn = asyncio.Lock()
         self.applied = 0
-        """Up to here the replica has the log; changed by who has `_turn`."""
+        """The replica has the log up to this index. `_turn` guards it."""
         self._has_news = asyncio.Event()
         self._later: asyncio.TimerHandle | None = None
         self.is_given = asyncio.Event()
-        """Set once it is the engine's."""
+        """Set once the store belongs to the engine."""
         self.fixed = 0
-        """The last commit that the engine has for good."""
+        """The last commit that is durable in the engine's store."""
 
     def look(self) -> None:
-        """Raises InputOutput where the store lacks commits that nobody else can have."""
+        """Compare the store with the log at start. Raises InputOutput if it lacks commits that no other member has."""
         entries = self._core.log
-        # A group that began with a namenode's metadata has commits before its first one that no base tells of.
+        # A group founded on a single namenode's store has earlier commits that the base does not record.
         first = next((one.number for one in entries.commits_behind(0)), 0)
         if self._replica.number < max(entries.base.number, first - 1):
             # A damaged log may end before the others were added.
@@ -53,18 +53,18 @@ class Store:
         self.applied = entries.base.index
 
     def notice(self) -> None:
-        """To be called with every turn of the core."""
+        """Schedule the next batch. Call this after every turn of the core."""
         if self._core.leading is not None:
             self._has_news.set()
         elif self._core.settled > self.applied and self._later is None:
-            self._later = asyncio.get_running_loop().call_later(_REST_S, self._notice_later)
+            self._later = asyncio.get_running_loop().call_later(_APPLY_DELAY_S, self._notice_later)
 
     def _notice_later(self) -> None:
         self._later = None
         self._has_news.set()
 
     async def keep(self) -> None:
-        """Until it is the engine's. Raises InputOutput."""
+        """Apply entries until the store belongs to the engine. Raises InputOutput."""
         while not self.is_given.is_set():
             await self._has_news.wait()
             self._has_news.clear()
@@ -84,7 +84,7 @@ class Store:
             self.is_given.set()
 
     async def install(self, path: Path, base: Base, now_s: float) -> None:
-        """A snapshot. Raises InputOutput, OSError."""
+        """Install a snapshot. Raises InputOutput or OSError."""
         async with self._turn:
             if self.is_given.is_set():
                 return
@@ -95,7 +95,7 @@ class Store:
             self.applied = max(base.index, self._core.log.base.index)
 
     async def write_snapshot(self, path: Path) -> Base:
-        """How far it goes. Raises DfsError, OSError."""
+        """Write a snapshot and return its position in the log. Raises DfsError or OSError."""
         number = await self._replica.write_snapshot(path)
         entries = self._core.log
         index = entries.index_of(number, entries.committed)
@@ -105,7 +105,7 @@ class Store:
 
     @property
     def kept(self) -> int:
-        """The last entry that is needed for this store no more, also if a power cut takes its last commits back."""
+        """The last entry that this store no longer needs, even after a power cut."""
         if self.is_given.is_set():
             return self._core.log.index_of(self.fixed, self._core.settled) or 0
         return self._core.log.index_of(self._replica.fixed, self.applied) or 0

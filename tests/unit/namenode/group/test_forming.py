@@ -56,7 +56,7 @@ def test_an_answer_that_is_told_again_is_not_believed(tmp_path: Path) -> None:
         try:
             await web.TCPSite(runner, "127.0.0.1", port).start()
             assert (await one.presence_of(peers[1])).state == "empty"
-            with pytest.raises(AccessDenied, match="another secret"):
+            with pytest.raises(AccessDenied, match="different secret"):
                 await one.presence_of(peers[1])
         finally:
             await runner.cleanup()

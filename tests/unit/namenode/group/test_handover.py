@@ -28,9 +28,9 @@ def leave_beside_a_change(timeout_s: float, *, hurry: list[str], take_time: list
 
 def test_nobody_takes_back_the_hurry_of_another(caplog: pytest.LogCaptureFixture) -> None:
     leave_beside_a_change(DEADLINE_S / 10, hurry=["log", "disk"], take_time=["disk", "disk"])
-    assert "changes are broken off" not in caplog.text, "it has waited until its time was over"
+    assert "changes abandoned" not in caplog.text, "it has waited until its time was over"
 
 
 def test_changes_are_waited_for_again_once_nobody_hurries(caplog: pytest.LogCaptureFixture) -> None:
     leave_beside_a_change(SHORT_S, hurry=["disk", "disk"], take_time=["disk"])
-    assert "changes are broken off" in caplog.text
+    assert "changes abandoned" in caplog.text

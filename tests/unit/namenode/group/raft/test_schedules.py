@@ -43,12 +43,12 @@ def test_a_member_that_forgets_its_vote_is_found(monkeypatch: pytest.MonkeyPatch
 
 
 def test_a_member_that_elects_whoever_asks_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
-    asked = Core._asked
+    asked = Core._handle_vote_request
 
     def friendly(core: Core, message: AskVote) -> None:
         asked(core, replace(message, log_term=1000))
 
-    monkeypatch.setattr(Core, "_asked", friendly)
+    monkeypatch.setattr(Core, "_handle_vote_request", friendly)
     find("leads without entry")
 
 
