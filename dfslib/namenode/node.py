@@ -151,7 +151,7 @@ class NameNode:
             files.sessions.load()  # before anybody changes what mounts of before may rely on still
 
         durability = Durability(context, store, peers, opened)
-        blocks = Blocks(context, store, peers, durability, clients.needs_token, self._namenodes.standing)
+        blocks = Blocks(context, store, peers, durability, clients.needs_token, self._namenodes.status)
         files = Files(context, store, peers, durability, blocks, clients, limits)
         control = ControlPlane(context, store, peers, durability, blocks, files, clients, self._policy, self._namenodes)
         self._keeper, self._trust = durability.keeper, peers.trust

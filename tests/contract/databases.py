@@ -17,9 +17,9 @@ from typing import Final, Protocol
 import psycopg
 import redis
 
-from dfslib.namenode.log.database import Database
-from dfslib.namenode.log.postgres_log import PostgresDatabase
-from dfslib.namenode.log.redis_log import RedisDatabase
+from dfslib.namenode.log.database.backend import Database
+from dfslib.namenode.log.database.postgres import PostgresDatabase
+from dfslib.namenode.log.database.redis import RedisDatabase
 from tests.cluster.real_cluster import free_ports, wait_until
 from tests.suites import require
 

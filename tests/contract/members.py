@@ -8,12 +8,12 @@ from collections.abc import Callable
 from pathlib import Path
 from types import TracebackType
 
-from dfslib.namenode.group.leading import GroupCommitLog
 from dfslib.namenode.group.replica import StoreReplica
-from dfslib.namenode.log.database import Database
-from dfslib.namenode.log.database_log import DatabaseLog
-from dfslib.namenode.log.postgres_log import PostgresDatabase
-from dfslib.namenode.log.redis_log import RedisDatabase
+from dfslib.namenode.log.database.backend import Database
+from dfslib.namenode.log.database.driver import DatabaseLog
+from dfslib.namenode.log.database.postgres import PostgresDatabase
+from dfslib.namenode.log.database.redis import RedisDatabase
+from dfslib.namenode.log.shared import SharedCommitLog
 from dfslib.namenode.metadata.engine import KEY_MAX
 from dfslib.namenode.store.lmdb_engine import Leader, LmdbEngine
 from dfslib.runtime.system import CHANCE, CLOCK, DISK, EXECUTOR, SYSTEM
@@ -49,7 +49,7 @@ class Member:
             leading.cancel()
             await self.life
         self.replica.close()
-        leader = Leader(GroupCommitLog(self.log, EXECUTOR), lambda: self.log.may_answer)
+        leader = Leader(SharedCommitLog(self.log, EXECUTOR), lambda: self.log.may_answer)
         self.engine = LmdbEngine(self.folder, SYSTEM, leader=leader, on_failed=self.failures.append)
         return self.engine
 

@@ -13,9 +13,10 @@ from urllib.parse import urlsplit
 import pytest
 import redis
 
-from dfslib.namenode.log import database_log, redis_log
-from dfslib.namenode.log.postgres_log import PostgresDatabase
-from dfslib.namenode.log.redis_log import RedisDatabase
+from dfslib.namenode.log.database import driver
+from dfslib.namenode.log.database import redis as redis_log
+from dfslib.namenode.log.database.postgres import PostgresDatabase
+from dfslib.namenode.log.database.redis import RedisDatabase
 from tests.contract.databases import PostgresServer, RedisServer
 from tests.contract.members import Member, keys, keys_of, put, until
 from tests.deadline import DEADLINE_S
@@ -110,13 +111,13 @@ async def commit(pair: ReplicatedRedis, folder: Path, names: list[bytes]) -> Non
             await put(engine, key)
 
 
-@pytest.mark.parametrize(("before", "call", "many"), [("seat", 1, 1000), ("read", 1, 1000), ("read", 2, 5)])
+@pytest.mark.parametrize(("before", "call", "many"), [("state", 1, 1000), ("read", 1, 1000), ("read", 2, 5)])
 def test_who_stands_by_takes_no_commit_that_the_replica_of_redis_lacks(
     pair: ReplicatedRedis, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, before: str, call: int, many: int
 ) -> None:
     """That commit comes just `before` that `call` of the database; with `many`, while a new store is filled. Its leader
     is gone at the failover, and repeats nothing."""
-    monkeypatch.setattr(database_log, "_MANY", many)
+    monkeypatch.setattr(driver, "_MANY", many)
     monkeypatch.setattr(redis_log, "_ANSWER_S", DEADLINE_S)
     database = RedisDatabase(pair.primary.url)
     ask, calls, is_committed = getattr(database, before), itertools.count(1), asyncio.Event()
@@ -162,9 +163,9 @@ def test_a_seat_is_not_that_of_a_redis_which_has_just_been_replaced(
         await asyncio.to_thread(pair.pause_replica)
         await commit(pair, tmp_path / "a", [b"on the primary alone"])
         monkeypatch.setattr(database, "_look_for_replicas", look_behind_a_failover)
-        seat = await database.seat()
+        state = await database.state()
         await database.close()
-        assert seat is not None
-        assert seat.number == 20
+        assert state is not None
+        assert state.number == 20
 
     asyncio.run(run())

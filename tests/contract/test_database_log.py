@@ -18,10 +18,10 @@ import redis
 
 from dfslib.errors import InputOutput, Unavailable
 from dfslib.namenode.group.replica import ReadCommits
-from dfslib.namenode.log import database_log
-from dfslib.namenode.log.database import Away, Checkpoint, Seat
+from dfslib.namenode.log.database import driver
+from dfslib.namenode.log.database.backend import Checkpoint, DatabaseUnavailable, LogState
+from dfslib.namenode.log.database.redis import RedisDatabase
 from dfslib.namenode.log.port import Deposed
-from dfslib.namenode.log.redis_log import RedisDatabase
 from dfslib.runtime.checkout import command_of
 from tests.children import child
 from tests.cluster.real_cluster import free_ports
@@ -81,8 +81,8 @@ def test_a_folder_may_be_deleted_between_two_starts(
     server: DatabaseServer, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """With a checkpoint, and with commits behind it, of which some before it are kept."""
-    monkeypatch.setattr(database_log, "_CHECKPOINT_COMMITS", 10)
-    monkeypatch.setattr(database_log, "_KEPT", 3)
+    monkeypatch.setattr(driver, "_CHECKPOINT_COMMITS", 10)
+    monkeypatch.setattr(driver, "_KEPT", 3)
 
     async def start(first: int, end: int) -> None:
         async with Member(tmp_path / "a", server.connect()) as member:
@@ -101,7 +101,7 @@ def test_a_folder_may_be_deleted_between_two_starts(
 def test_who_was_away_for_long_catches_up(
     one_server: RedisServer, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(database_log, "_MANY", 5)
+    monkeypatch.setattr(driver, "_MANY", 5)
 
     async def start(name: str, first: int, end: int) -> None:
         async with Member(tmp_path / name, one_server.connect()) as member:
@@ -119,8 +119,8 @@ def test_who_was_away_for_long_catches_up(
 def test_a_new_store_takes_what_has_come_while_it_was_filled_unless_that_is_little(
     server: DatabaseServer, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, more: int, installed: int
 ) -> None:
-    monkeypatch.setattr(database_log, "_MANY", 10)
-    monkeypatch.setattr(database_log, "_FEW", 2)
+    monkeypatch.setattr(driver, "_MANY", 10)
+    monkeypatch.setattr(driver, "_FEW", 2)
     numbers: list[int] = []
 
     async def run() -> None:
@@ -279,8 +279,8 @@ def test_a_commit_that_has_waited_in_vain_fails_at_once(
     async def run() -> None:
         async with Member(tmp_path / "a", one_server.connect()) as leader:
             engine = await leader.lead()
-            monkeypatch.setattr(database_log, "_COMMIT_TIMEOUT_S", -1.0)
-            monkeypatch.setattr(database_log, "_RETRY_S", 10 * DEADLINE_S)
+            monkeypatch.setattr(driver, "_COMMIT_TIMEOUT_S", -1.0)
+            monkeypatch.setattr(driver, "_RETRY_S", 10 * DEADLINE_S)
             one_server.stop()
             with pytest.raises(Unavailable, match="the database is unavailable"):
                 await asyncio.wait_for(put(engine, b"a"), DEADLINE_S)
@@ -406,7 +406,7 @@ def test_a_redis_that_was_made_a_replica_is_left(one_server: RedisServer, tmp_pa
 
     async def run() -> None:
         database = one_server.connect()
-        assert await database.begin(Seat("log", 1, 0, "http://a", 0, b"", None), "")
+        assert await database.begin(LogState("log", 1, 0, "http://a", 0, b"", None), "")
         elsewhere, nowhere = free_ports(2)
         with redis.Redis.from_url(one_server.url) as former, redis.Redis.from_url(promoted.url) as new:
             former.replicaof("127.0.0.1", str(nowhere))
@@ -414,7 +414,7 @@ def test_a_redis_that_was_made_a_replica_is_left(one_server: RedisServer, tmp_pa
             new.config_set("port", one_server.port)
         write = partial(database.beat, 1, "http://a") if is_leading else partial(database.note, "http://b", 0)
         try:
-            with pytest.raises(Away, match="read only replica"):
+            with pytest.raises(DatabaseUnavailable, match="read only replica"):
                 await write()
             await write()
         finally:
@@ -475,10 +475,10 @@ def test_who_has_an_epoch_that_was_given_twice_leads_no_more(server: DatabaseSer
         database = server.connect()
         async with Member(tmp_path / "a", server.connect()) as member:
             await member.lead()
-            seat = await database.seat()
-            assert seat is not None
+            state = await database.state()
+            assert state is not None
             # as after a database was put back to before this epoch, which another one has then taken
-            assert await database.begin(seat._replace(url="http://b"), seat.log)
+            assert await database.begin(state._replace(url="http://b"), state.log)
             await until(member.life.done)
             assert not member.log.may_answer
         await database.close()
@@ -510,7 +510,7 @@ def test_the_mark_of_a_loss_outlasts_a_new_beginning_that_is_broken_off(
 def test_large_commits_are_not_kept_before_a_checkpoint(
     one_server: RedisServer, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(database_log, "_CHECKPOINT_BYTES", 100_000)
+    monkeypatch.setattr(driver, "_CHECKPOINT_BYTES", 100_000)
 
     async def run() -> None:
         database = one_server.connect()

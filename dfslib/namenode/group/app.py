@@ -6,7 +6,7 @@ from aiohttp import web
 
 from dfslib.config import parse_peer
 from dfslib.errors import InvalidArgument
-from dfslib.namenode.log.port import Members
+from dfslib.namenode.group.members import Members
 from dfslib.transfer.answers import answer_json
 from dfslib.wire import routes
 from dfslib.wire.api import allowed
@@ -28,11 +28,11 @@ class NamenodeRoutes:
             web.post(routes.CLUSTER_NAMENODES_TRANSFER, self.transfer),
         ]
 
-    def standing(self) -> GroupBody:
-        return GroupBody() if self._members is None else self._members.standing()
+    def status(self) -> GroupBody:
+        return GroupBody() if self._members is None else self._members.status()
 
     async def namenodes(self, _: web.Request) -> web.Response:
-        return answer_json(self.standing())
+        return answer_json(self.status())
 
     async def add(self, request: web.Request) -> web.Response:
         text = _named(request, routes.CLUSTER_NAMENODES_ADD)

@@ -16,8 +16,8 @@ from dfslib.namenode.access.policy import OWN_NAME, Policy
 from dfslib.namenode.group.handover import Handover
 from dfslib.namenode.group.leaving import leave_group
 from dfslib.namenode.group.replica import StoreReplica
-from dfslib.namenode.log.database import Database
-from dfslib.namenode.log.database_log import NOTE, DatabaseLog
+from dfslib.namenode.log.database.backend import Database
+from dfslib.namenode.log.database.driver import NOTE, DatabaseLog
 from dfslib.namenode.log.port import Commit
 from dfslib.runtime.own_address import Addresses, advertised_url
 from dfslib.runtime.ports import Ports
@@ -41,7 +41,7 @@ class DatabaseMembers:
     def __init__(self, log: DatabaseLog) -> None:
         self._log = log
 
-    def standing(self) -> GroupBody:
+    def status(self) -> GroupBody:
         url, lag = self._log.leader_url, 0 if self._log.may_answer else None
         if url is None:
             return GroupBody()
@@ -64,10 +64,10 @@ class DatabaseMembers:
     async def give_way(self, successor: NamenodeBody) -> None:
         await self._log.resign()
 
-    async def who_is_away(self) -> str:
+    async def explain_no_leader(self) -> str:
         return "the database of their log (DFS_LOG_URL) does not answer, or a namenode is about to take over"
 
-    def commits_behind(self, number: int) -> list[Commit]:
+    def commits_after(self, number: int) -> list[Commit]:
         return []
 
     async def go_on_alone(self) -> None:
@@ -169,10 +169,10 @@ def _by_scheme(url: str) -> Database:
     kind = urlsplit(url).scheme
     try:
         if kind in ("postgresql", "postgres"):
-            from dfslib.namenode.log.postgres_log import PostgresDatabase
+            from dfslib.namenode.log.database.postgres import PostgresDatabase
 
             return PostgresDatabase(url)
-        from dfslib.namenode.log.redis_log import RedisDatabase
+        from dfslib.namenode.log.database.redis import RedisDatabase
 
         return RedisDatabase(url)
     except ImportError as error:

@@ -15,10 +15,10 @@ from dfslib.namenode.access.policy import Policy
 from dfslib.namenode.access.root_key import open_root
 from dfslib.namenode.group.alone import go_on_alone
 from dfslib.namenode.group.directory import Directory
+from dfslib.namenode.group.eviction import Eviction, require_not_evicted
 from dfslib.namenode.group.forming import Forming
 from dfslib.namenode.group.handover import Handover
 from dfslib.namenode.group.leaving import require_no_database
-from dfslib.namenode.group.parting import Parting, require_wanted
 from dfslib.namenode.group.raft_members import STRANDED, RaftMembers
 from dfslib.namenode.group.replica import StoreReplica
 from dfslib.namenode.log.raft.driver import RaftLog
@@ -47,7 +47,7 @@ class ByRaft:
     """`join` sets both."""
     _directory: Directory
     _forming: Forming
-    _parting: Parting
+    _eviction: Eviction
 
     def __init__(self, settings: Mapping[str, Any], credentials: Credentials, ports: Ports) -> None:
         """Raises ConfigError if the settings are inconsistent or unsafe."""
@@ -78,7 +78,7 @@ class ByRaft:
     async def open(self, folder: Path) -> None:
         require_no_database(folder)
         directory = Directory.open(folder, self._ports.chance, self._ports.disk)
-        require_wanted(directory)
+        require_not_evicted(directory)
         self._directory = directory = await go_on_alone(directory, self._own, self._ports)
         self._forming = Forming(
             self._own.id,
@@ -106,7 +106,7 @@ class ByRaft:
         await replica.open()
         own = Peer(self._own.id, self._own.url, self._directory.id)
         keys = open_root(self._directory.path, self._secret, self._ports.chance, self._ports.disk).of_namenodes
-        self._parting = Parting(self._directory, Identity(own, keys, self._ports.chance), self._tls)
+        self._eviction = Eviction(self._directory, Identity(own, keys, self._ports.chance), self._tls)
         self.log = RaftLog(self._directory.log, own, replica, keys, self._ports, self._tls.for_aiohttp)
         if known := [one.id for one in self.log.peers if one.folder == own.folder and one.id != own.id]:
             raise InvalidArgument(
@@ -115,7 +115,7 @@ class ByRaft:
                 str(self._directory.path),
             )
         self.members = RaftMembers(self.log, self._forming, self._directory, handover, self._scheme)
-        self._handlers.update(self._parting.handlers())
+        self._handlers.update(self._eviction.handlers())
         self._handlers.update({route.path: route.handler for route in self.log.routes()})
         return self.log
 
@@ -124,11 +124,11 @@ class ByRaft:
         root = "" if self._secret is not None else (self._directory.path / ROOT_FILE).read_text().strip()
         try:
             async with asyncio.TaskGroup() as tasks:
-                tasks.create_task(self.members.take_in())
+                tasks.create_task(self.members.add_expected())
                 tasks.create_task(self._forming.invite(self._members_known, root))
                 tasks.create_task(self.members.until_alone())
-                tasks.create_task(self._parting.tell())
-                tasks.create_task(self._parting.until_given_up())
+                tasks.create_task(self._eviction.notify_all())
+                tasks.create_task(self._eviction.until_given_up())
                 tasks.create_task(self._report_if_stranded())
         except BaseExceptionGroup as errors:
             raise errors.exceptions[0] from None

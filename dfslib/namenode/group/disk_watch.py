@@ -17,7 +17,8 @@ import aiohttp
 from dfslib.errors import DfsError, Unavailable
 from dfslib.namenode.group.disk_probe import HANGS_S, DiskProbe
 from dfslib.namenode.group.handover import Handover
-from dfslib.namenode.log.port import Members, SharedLog
+from dfslib.namenode.group.members import Members
+from dfslib.namenode.log.shared import SharedLog
 from dfslib.namenode.store.failures import free_bytes
 from dfslib.runtime.logs import event
 from dfslib.runtime.ports import Ports
@@ -54,7 +55,7 @@ class DiskWatch:
         """At the last check, space was low and no other member could lead."""
         self._is_over = False
 
-    async def told_room(self) -> int:
+    async def reported_free_bytes(self) -> int:
         """Return the free bytes for a leader's query, capped at what it needs, since the route needs no token."""
         await asyncio.wait([self._probe.renew()], timeout=HANGS_S)
         return min(self._free_bytes(), _SHORT_BYTES + _MORE_BYTES)
@@ -155,7 +156,7 @@ class DiskWatch:
 
     async def _ask_followers(self, members: Members) -> dict[NamenodeBody, int]:
         """Return the free bytes of the followers that are ready and can write."""
-        followers = [one for one in members.standing().namenodes if one.role == "follower"]
+        followers = [one for one in members.status().namenodes if one.role == "follower"]
         connector, timeout = aiohttp.TCPConnector(ssl=self._tls.for_aiohttp), aiohttp.ClientTimeout(total=_ASK_S)
         async with aiohttp.ClientSession(connector=connector, timeout=timeout) as session:
             free = await asyncio.gather(*(_free_bytes_of(session, one.url) for one in followers))

@@ -7,11 +7,13 @@ import shutil
 from collections.abc import Callable
 from pathlib import Path
 from queue import SimpleQueue
-from typing import Final, NamedTuple
+from typing import NamedTuple
 
 from dfslib.namenode.events.feed import FOLDER as EVENTS
 from dfslib.namenode.group.disk_watch import DiskWatch
-from dfslib.namenode.log.port import Commit, Deposed, Members, Record, SharedLog
+from dfslib.namenode.group.members import Members
+from dfslib.namenode.log.port import Deposed
+from dfslib.namenode.log.shared import SharedLog
 from dfslib.runtime.executor import Executor
 
 
@@ -21,40 +23,6 @@ class Leadership(NamedTuple):
     shared: SharedLog
     members: Members
     disk_watch: DiskWatch
-
-
-class GroupCommitLog:
-    """The `CommitLog` of a leader. Create it on the event loop that runs the shared log."""
-
-    is_shared = True
-
-    def __init__(self, shared: SharedLog, executor: Executor) -> None:
-        self._shared = shared
-        self._loop = asyncio.get_running_loop()
-        # A queue takes half as long as `asyncio.run_coroutine_threadsafe`, and every commit waits for it.
-        self._outcomes: SimpleQueue[asyncio.Future[None]] = executor.queue()
-        self._on_fixed = shared.on_fixed
-        self.is_replayed: Final = self._on_fixed is not None
-
-    def continues(self, record: Record) -> bool:
-        return True
-
-    def reserve(self, record: Record, header: Callable[[], bytes]) -> bool:
-        return True
-
-    def append(self, record: Record, written: Callable[[], None]) -> None:
-        self._loop.call_soon_threadsafe(self._propose, Commit(record.head.number, record.data))
-        outcome = self._outcomes.get()
-        if outcome.cancelled():
-            raise Deposed("this namenode has left its group")
-        outcome.result()
-
-    def _propose(self, commit: Commit) -> None:
-        asyncio.ensure_future(self._shared.append(commit)).add_done_callback(self._outcomes.put)
-
-    def trim(self, number: int) -> None:
-        if self._on_fixed is not None:
-            self._on_fixed(number)
 
 
 def giving_way(disk_watch: DiskWatch, executor: Executor) -> Callable[[], Deposed | None]:

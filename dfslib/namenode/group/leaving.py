@@ -14,7 +14,7 @@ from typing import Final
 
 from dfslib.errors import InputOutput, InvalidArgument
 from dfslib.namenode.group.directory import LOG, Directory
-from dfslib.namenode.log.database_log import NOTE
+from dfslib.namenode.log.database.driver import NOTE
 from dfslib.namenode.log.encoding import decode_writes
 from dfslib.namenode.log.raft.entries import Entries
 from dfslib.namenode.log.raft.log import WITHOUT_LOG, LogFiles, is_begun
@@ -90,7 +90,7 @@ def _complete_store(folder: Path, entries: Entries, ports: Ports) -> None:
     store = FollowerStore(folder, ports.disk, ports.executor)
     try:
         store.open()
-        for entry in entries.commits_behind(store.history.head.number):
+        for entry in entries.commits_after(store.history.head.number):
             store.apply(entry.number, decode_writes(entry.data))
     finally:
         store.close()

@@ -32,13 +32,14 @@ from dfslib.namenode.cluster import Cluster
 from dfslib.namenode.group.arrivals import within_lease
 from dfslib.namenode.group.disk_watch import DiskWatch
 from dfslib.namenode.group.handover import Handover
+from dfslib.namenode.group.leaderless import Leaderless, LoggedStore, answer_waiting
 from dfslib.namenode.group.leading import Leadership
-from dfslib.namenode.group.logged_store import LoggedStore
+from dfslib.namenode.group.members import Members
 from dfslib.namenode.group.metrics import text_of_follower
-from dfslib.namenode.group.relay import Relay, known_again
+from dfslib.namenode.group.relay import Relay, restore_client_address
 from dfslib.namenode.group.replica import StoreReplica
-from dfslib.namenode.group.unled import Unled, answer_waiting
-from dfslib.namenode.log.port import Deposed, Members, SharedLog
+from dfslib.namenode.log.port import Deposed
+from dfslib.namenode.log.shared import SharedLog
 from dfslib.namenode.metadata.engine import DamagedMetadata
 from dfslib.namenode.page.app import static_handler
 from dfslib.runtime.hangup import Rereads
@@ -157,7 +158,7 @@ class GroupMember:
         self._folder: Path = settings["DFS_DB_PATH"]
         self._replica: StoreReplica
         self._relay: Relay
-        self._leaderless: Unled | None = None
+        self._leaderless: Leaderless | None = None
         """Set once there is a log."""
         self._leader: Leader | None = None
         self._leads = asyncio.Event()
@@ -185,7 +186,7 @@ class GroupMember:
 
     async def _close_streams(self, _: web.Application) -> None:
         """Close relayed streams, which would otherwise delay the shutdown while no request is answered."""
-        await self._relay.end_the_endless()
+        await self._relay.close_streams()
 
     async def _life(self, _: web.Application) -> AsyncIterator[None]:
         await self._group.open(self._folder)
@@ -218,7 +219,7 @@ class GroupMember:
     async def _take_part(self) -> None:
         shared = await self._group.join(self._replica, self._handover)
         self._taking_part = asyncio.create_task(shared.run(), name="group")
-        self._taking_part.add_done_callback(lambda _: self._relay.hears_no_more())
+        self._taking_part.add_done_callback(lambda _: self._relay.stop_waiting())
         self._taking_part.add_done_callback(lambda _: self._handover.hurry(shared))
         self._log.set_result(shared)
         self._leaderless = self._make_leaderless()
@@ -240,14 +241,14 @@ class GroupMember:
                 task.cancel()
             await asyncio.gather(*background, return_exceptions=True)
 
-    def _make_leaderless(self) -> Unled:
+    def _make_leaderless(self) -> Leaderless:
         secret, demanded = self._credentials.secret, self._policy.needs_token
         root = open_root(self._folder, secret, self._ports.chance, self._ports.disk)
         clock = self._ports.clock
         store = LoggedStore(self._replica, self._group.members)
         clients = Clients(store, root, clock.wall_ns, demanded=demanded, has_secret=secret is not None)
         authenticator = Authenticator(self._policy, clients, Cluster(), None)
-        return Unled(self._settings, self._group.members, store, self._leader_url, authenticator, clock)
+        return Leaderless(self._settings, self._group.members, store, self._leader_url, authenticator, clock)
 
     async def _check_replica(self) -> None:
         while True:
@@ -270,7 +271,7 @@ class GroupMember:
         self._leader = self._lead(Leadership(shared, self._group.members, self._disk_watch))
         app = self._leader.app()
         app.on_shutdown.append(self._close_streams)
-        app.middlewares.insert(0, known_again(self._keys))
+        app.middlewares.insert(0, restore_client_address(self._keys))
         app.middlewares.insert(0, self._leader_middleware)
         self._leads.set()
         return app
@@ -279,7 +280,7 @@ class GroupMember:
         """Hand over leadership before the process stops."""
         if self._log.done():
             async with self._handover.leaving():
-                members = self._group.members.standing().namenodes
+                members = self._group.members.status().namenodes
                 # else there is no successor to wait for
                 self._handover.is_leaving = any(one.role == "follower" for one in members)
                 await self._log.result().resign()
@@ -317,7 +318,7 @@ class GroupMember:
                 self._require_ready()
             answer = answer_json(messages.HealthBody("ok"))
             if routes.ROOM in request.query:
-                answer.headers[routes.HEADER_ROOM] = str(await self._disk_watch.told_room())
+                answer.headers[routes.HEADER_ROOM] = str(await self._disk_watch.reported_free_bytes())
             return answer
         if (of_page := _handler_of_page(request)) is not None:
             return await self._guarded(request, of_page)
@@ -344,7 +345,7 @@ class GroupMember:
             if self._leaderless is None or self._leader is not None:  # this member's store is not open
                 raise Unavailable(_NOT_JOINED)
             self._leaderless.admit(request)
-        text = text_of_follower(self._group.members.standing() if self._log.done() else GroupBody())
+        text = text_of_follower(self._group.members.status() if self._log.done() else GroupBody())
         return web.Response(body=text, headers={"Content-Type": CONTENT_TYPE_LATEST})
 
     async def _answer_unformed(self, _: web.Request) -> web.Response:
@@ -366,7 +367,7 @@ class GroupMember:
         """Raise Unavailable unless another namenode can be stopped safely, because this one follows a leader."""
         if not self._log.done():
             raise Unavailable(_NOT_JOINED)
-        namenodes = self._group.members.standing().namenodes
+        namenodes = self._group.members.status().namenodes
         if self._leader_url() is None:
             raise Unavailable("no namenode of the group leads")
         if any(one.role == "learner" and one.index is not None for one in namenodes):

@@ -16,7 +16,7 @@ from dfslib.namenode.group.handover import Handover
 from dfslib.namenode.log.port import Commit, Deposed
 from dfslib.namenode.log.raft.driver import RaftLog
 from dfslib.namenode.log.raft.log import WITHOUT_LOG
-from dfslib.namenode.log.raft.members import Peer, Standing
+from dfslib.namenode.log.raft.members import MemberStatus, Peer
 from dfslib.runtime.logs import event
 from dfslib.server_urls import with_scheme
 from dfslib.wire.group import GroupBody, NamenodeBody, WarningBody
@@ -44,8 +44,8 @@ class RaftMembers:
         self._handover = handover
         self._is_alone = asyncio.Event()
 
-    def standing(self) -> GroupBody:
-        found = self._log.standing()
+    def status(self) -> GroupBody:
+        found = self._log.status()
         namenodes = [NamenodeBody(one.id, one.url, one.role, one.term, one.index, one.lag) for one in found]
         return GroupBody(namenodes, _warnings(found))
 
@@ -99,9 +99,9 @@ class RaftMembers:
         return self._handover.leaving() if self._has_role(id, role) else contextlib.nullcontext()
 
     def _has_role(self, id: int, role: str) -> bool:
-        return any((one.id, one.role) == (id, role) for one in self._log.standing())
+        return any((one.id, one.role) == (id, role) for one in self._log.status())
 
-    async def who_is_away(self) -> str:
+    async def explain_no_leader(self) -> str:
         if self._log.is_stranded:
             return STRANDED
         away = await self._away()
@@ -129,8 +129,8 @@ class RaftMembers:
     def _others(self) -> list[Peer]:
         return [one for one in self._log.peers if one.folder not in ("", self._directory.id)]
 
-    def commits_behind(self, number: int) -> list[Commit]:
-        return [] if self._log.lacks_store else self._log.commits_behind(number)
+    def commits_after(self, number: int) -> list[Commit]:
+        return [] if self._log.lacks_store else self._log.commits_after(number)
 
     async def go_on_alone(self) -> None:
         if self._log.is_stranded:
@@ -155,7 +155,7 @@ class RaftMembers:
         await self._is_alone.wait()
         raise Deposed("this namenode goes on alone")
 
-    async def take_in(self) -> None:
+    async def add_expected(self) -> None:
         """While leading, add the expected members as they start."""
         while True:
             for peer in [one for one in self._log.peers if not one.folder and self._log.may_answer]:
@@ -168,7 +168,7 @@ class RaftMembers:
             await asyncio.sleep(_RETRY_S)
 
 
-def _warnings(members: Sequence[Standing]) -> list[WarningBody]:
+def _warnings(members: Sequence[MemberStatus]) -> list[WarningBody]:
     found = []
     voters = [one for one in members if one.role != "learner"]
     for one in members:

@@ -37,7 +37,7 @@ from dfslib.wire.session import FRAME_MAX
 
 log = logging.getLogger("dfs.group")
 
-PATIENCE_S: Final = 10.0
+LEADER_TIMEOUT_S: Final = 10.0
 """How long a request waits for a leader. An election takes less than two seconds."""
 _RETRY_S: Final = (0.005, 0.05)
 """The first and the longest delay between attempts. A handover takes a few milliseconds."""
@@ -110,11 +110,11 @@ class Relay:
         await asyncio.gather(self._looking, return_exceptions=True)
         await self._session.close()
 
-    def hears_no_more(self) -> None:
+    def stop_waiting(self) -> None:
         """Stop waiting for leaders, because the log has stopped. Only an already known successor gets a moment."""
         self._ends_s = asyncio.get_running_loop().time() + (_LAST_S if self._leader_url() is not None else 0)
 
-    async def end_the_endless(self) -> None:
+    async def close_streams(self) -> None:
         """Close relayed WebSockets and event streams at shutdown, so that their clients move to another namenode.
 
         Later ones are refused: a socket would not be read, and a stream would delay the shutdown.
@@ -164,7 +164,7 @@ class Relay:
                 except _Retry as error:
                     reason = f"the leader at {url} does not answer: {error}"
             began_s = min(began_s, loop.time())  # only now, since a leader holds an upload during its handover
-            if loop.time() >= min(began_s + PATIENCE_S, self._ends_s):
+            if loop.time() >= min(began_s + LEADER_TIMEOUT_S, self._ends_s):
                 return _no_leader_response(f"{reason}; try again in a moment")
             least_s, most_s = _RETRY_S
             await asyncio.sleep(min(least_s + (loop.time() - began_s) / 4, most_s))
@@ -346,7 +346,7 @@ def _may_be_repeated(request: web.Request) -> bool:
     return request.method in ("PUT", "DELETE") and routes.HEADER_REQUEST_ID in request.headers
 
 
-def known_again(keys: Callable[[], Sequence[bytes]]) -> Middleware:
+def restore_client_address(keys: Callable[[], Sequence[bytes]]) -> Middleware:
     """Return the leader's middleware that restores the client's address in a request relayed by a member."""
 
     @web.middleware

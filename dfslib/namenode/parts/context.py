@@ -6,7 +6,7 @@ from collections.abc import Awaitable, Callable, Mapping
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from dfslib.namenode.log.port import SharedLog
+from dfslib.namenode.log.shared import SharedLog
 from dfslib.runtime.ports import Ports
 from dfslib.runtime.stamps import Stamps
 from dfslib.runtime.tasks import Tasks

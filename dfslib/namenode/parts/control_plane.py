@@ -78,7 +78,7 @@ class ControlPlane:
             clients.had_token,
         )
         monitor = Monitor(
-            context, store, peers, durability, blocks, files.sessions, acceptance.count_waiting, namenodes.standing
+            context, store, peers, durability, blocks, files.sessions, acceptance.count_waiting, namenodes.status
         )
         self.setup: Final = SetupCode(clients, keeper.cluster, context.ports.chance, monotonic_s)
         self.authenticator: Final = Authenticator(policy, clients, keeper.cluster, self.setup)
@@ -122,7 +122,7 @@ class ControlPlane:
             status.df,
             status.metadata,
             durability.shipper,
-            namenodes.standing,
+            namenodes.status,
             files.sessions,
             files.traffic,
         )

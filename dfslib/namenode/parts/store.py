@@ -6,8 +6,9 @@ from collections.abc import Callable
 from typing import Final
 
 from dfslib.namenode.group.disk_watch import DiskWatch
-from dfslib.namenode.group.leading import GroupCommitLog, giving_way
+from dfslib.namenode.group.leading import giving_way
 from dfslib.namenode.log.port import Deposed
+from dfslib.namenode.log.shared import SharedCommitLog
 from dfslib.namenode.namespace import records
 from dfslib.namenode.parts.context import NodeContext
 from dfslib.namenode.recovery.guard import Guard
@@ -42,7 +43,7 @@ class Store:
 
         leader = None
         if shared is not None and disk_watch is not None:
-            leader = Leader(GroupCommitLog(shared, ports.executor), may_read, giving_way(disk_watch, ports.executor))
+            leader = Leader(SharedCommitLog(shared, ports.executor), may_read, giving_way(disk_watch, ports.executor))
         # The dependency is mutual: the verifier opens the engine, and the engine reports damage to the verifier.
         self.guard: Final = Guard(
             folder,

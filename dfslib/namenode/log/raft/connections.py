@@ -73,7 +73,7 @@ class Connections:
         for sealed in list(self._incoming.values()):
             await sealed.close()
 
-    def speak_to(self, members: Sequence[Peer]) -> None:
+    def set_members(self, members: Sequence[Peer]) -> None:
         """Keep connections to `members`, and to any member that connects: it may lead a group not yet known here."""
         self._members = members
         self._connect()
@@ -85,12 +85,12 @@ class Connections:
             incoming.peer if incoming is not None else next((one for one in self._members if one.folder == name), None)
         )
 
-    def hears(self, name: str) -> bool:
+    def is_connected_to(self, name: str) -> bool:
         """Return whether a connection from this member is open. One from a lost host stays open for a while."""
         return name in self._incoming
 
     @property
-    def hears_anybody(self) -> bool:
+    def has_connections(self) -> bool:
         return bool(self._incoming)
 
     def _connect(self) -> None:

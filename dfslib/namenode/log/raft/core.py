@@ -145,7 +145,7 @@ class Core:
 
     def may_answer(self, now_s: float) -> bool:
         """Return whether this member leads and its lease excludes any other leader."""
-        return self.leading is not None and self.leading.has_begun and now_s < self.leading.sure_until_s
+        return self.leading is not None and self.leading.has_begun and now_s < self.leading.lease_until_s
 
     def propose(self, number: int, data: bytes) -> int:
         """Append an entry and return its index. Only a leader that `takes_entries` may call this."""

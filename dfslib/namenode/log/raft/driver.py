@@ -20,19 +20,20 @@ import aiohttp
 from aiohttp import web
 
 from dfslib.errors import DfsError, InputOutput, InvalidArgument, Unavailable
-from dfslib.namenode.log.port import Commit, Deposed, Replica
+from dfslib.namenode.log.port import Commit, Deposed
 from dfslib.namenode.log.raft.connections import Connections
 from dfslib.namenode.log.raft.core import Core, Stage
 from dfslib.namenode.log.raft.disk_thread import DiskThread
 from dfslib.namenode.log.raft.entries import Base
 from dfslib.namenode.log.raft.leading import Leading
 from dfslib.namenode.log.raft.log import LogFiles
-from dfslib.namenode.log.raft.members import Members, Peer, Standing, present, with_peer, without
+from dfslib.namenode.log.raft.members import Members, MemberStatus, Peer, present, with_peer, without
 from dfslib.namenode.log.raft.messages import AnyMessage, Append, Beat, Heard, described
 from dfslib.namenode.log.raft.snapshots import Snapshots
 from dfslib.namenode.log.raft.sockets import Identity
 from dfslib.namenode.log.raft.store import Store
 from dfslib.namenode.log.raft.timing import BEAT_S, SILENCE_MAX_S, SILENCE_S
+from dfslib.namenode.log.shared import Replica
 from dfslib.runtime.logs import event
 from dfslib.runtime.ports import Ports
 from dfslib.runtime.tasks import Tasks, staying_cancelled
@@ -165,7 +166,7 @@ class RaftLog:
             raise Deposed("another namenode may lead the group")
         await self.append(commit)
 
-    def on_fixed(self, number: int) -> None:
+    def on_durable(self, number: int) -> None:
         self._store.fixed = number
 
     async def resign(self) -> None:
@@ -193,18 +194,18 @@ class RaftLog:
         """Whether the store lacks commits that the log no longer has."""
         return self._core.lacks_store
 
-    def commits_behind(self, number: int) -> list[Commit]:
+    def commits_after(self, number: int) -> list[Commit]:
         """Return the commits after `number`, including uncommitted ones."""
-        return [Commit(one.number, one.data) for one in self._core.log.commits_behind(number)]
+        return [Commit(one.number, one.data) for one in self._core.log.commits_after(number)]
 
     @property
     def is_stranded(self) -> bool:
         """Whether the log is damaged, and no member that could repair it is known or connected."""
         core = self._core
         knows_others = any(one.name != core.own for one in present(core.log.members))
-        return core.state.is_damaged and not knows_others and not self._connections.hears_anybody
+        return core.state.is_damaged and not knows_others and not self._connections.has_connections
 
-    def standing(self) -> list[Standing]:
+    def status(self) -> list[MemberStatus]:
         """Return the status of all members, including expected ones, by id. Only the leader knows every field."""
         core, now_s = self._core, self._clock()
         found = []
@@ -217,7 +218,7 @@ class RaftLog:
             silent_s = None if other is None else now_s - other.heard_s
             leads = core.leader != "" and member.name == core.leader  # an expected member has no name yet
             role: Any = "leader" if leads else "follower" if member.votes else "learner"
-            found.append(Standing(member.peer.id, member.peer.url, role, core.term, index, lag, silent_s))
+            found.append(MemberStatus(member.peer.id, member.peer.url, role, core.term, index, lag, silent_s))
         return sorted(found, key=lambda one: one.id)
 
     async def add(self, peer: Peer) -> None:
@@ -319,7 +320,7 @@ class RaftLog:
 
     async def _tick_forever(self) -> None:
         while True:
-            self._core.tick(self._clock(), is_connected=self._connections.hears(self._core.leader))
+            self._core.tick(self._clock(), is_connected=self._connections.is_connected_to(self._core.leader))
             self._turn()
             self._trim()
             await asyncio.sleep(BEAT_S / 2)
@@ -388,7 +389,7 @@ class RaftLog:
         core = self._core
         now = core.log.members, (core.stage, core.term, core.leader)
         if self._known is None or now[0] is not self._known[0]:
-            self._connections.speak_to([member.peer for member in present(now[0])])
+            self._connections.set_members([member.peer for member in present(now[0])])
         if self._known is None or now[1] != self._known[1]:
             self._log_role()
         self._known = now

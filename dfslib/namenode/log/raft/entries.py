@@ -84,7 +84,7 @@ class Entries:
             end += 1
         return self._entries[start:end]
 
-    def commits_behind(self, number: int) -> list[Entry]:
+    def commits_after(self, number: int) -> list[Entry]:
         """Return the entries whose commit number is above `number`, including uncommitted ones."""
         return [entry for entry in self._entries if entry.number > number]
 

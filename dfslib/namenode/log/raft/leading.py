@@ -50,7 +50,7 @@ class Leading:
         """The successor may be elected at any moment."""
         self.has_begun = False
         """An entry of this term is committed, so this leader knows all committed entries."""
-        self.sure_until_s = -math.inf
+        self.lease_until_s = -math.inf
         """The end of the lease. No other leader can be elected before it, because a majority is bound to this one."""
         self.is_over = False
         self.others = {
@@ -218,7 +218,7 @@ class Leading:
 
     def _renew_lease(self) -> None:
         if not self.has_handed_over:
-            self.sure_until_s = self._majority_value(lambda one: one.beat_s, math.inf) + LEASE_S
+            self.lease_until_s = self._majority_value(lambda one: one.beat_s, math.inf) + LEASE_S
 
     # ------------------------------------------------------------------------------------------- members
 
@@ -265,5 +265,5 @@ class Leading:
             other = self.others.get(self._handing_to)
             if other is not None and other.match == self._log.last:
                 self.has_handed_over = True  # first, because from now on the others vote regardless of the lease
-                self.sure_until_s = -math.inf
+                self.lease_until_s = -math.inf
                 self._send(HandOver(self._own, self._handing_to, self._term))

@@ -37,7 +37,7 @@ class Member(msgspec.Struct, frozen=True, array_like=True, gc=False):
 Members = tuple[Member, ...]
 
 
-class Standing(msgspec.Struct, frozen=True):
+class MemberStatus(msgspec.Struct, frozen=True):
     """A member's status. A field is None if it is unknown here.
 
     `index` is the end of its log. `lag` counts the entries that its log lacks, or on a follower those that its own

@@ -10,9 +10,10 @@ from typing import Final
 from msgspec.structs import replace
 
 from dfslib.errors import InputOutput, Unavailable
-from dfslib.namenode.log.port import Commit, Replica
+from dfslib.namenode.log.port import Commit
 from dfslib.namenode.log.raft.core import Core
 from dfslib.namenode.log.raft.entries import Base
+from dfslib.namenode.log.shared import Replica
 from dfslib.runtime.logs import event
 
 log = logging.getLogger("dfs.group")
@@ -42,7 +43,7 @@ class Store:
         """Compare the store with the log at start. Raises InputOutput if it lacks commits that no other member has."""
         entries = self._core.log
         # A group founded on a single namenode's store has earlier commits that the base does not record.
-        first = next((one.number for one in entries.commits_behind(0)), 0)
+        first = next((one.number for one in entries.commits_after(0)), 0)
         if self._replica.number < max(entries.base.number, first - 1):
             # A damaged log may end before the others were added.
             if entries.voters == [self._core.own] and not self._core.state.is_damaged:

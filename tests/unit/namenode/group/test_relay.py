@@ -153,7 +153,7 @@ def test_one_that_stops_sends_mounts_elsewhere() -> None:
         members.leader = await members.serve(listen)
         async with client.ws_connect(members.url) as socket:
             assert await socket.receive_str() == "welcome"
-            closing = asyncio.create_task(members.relay.end_the_endless())
+            closing = asyncio.create_task(members.relay.close_streams())
             assert (await socket.receive()).type is aiohttp.WSMsgType.CLOSE
             await closing
 
@@ -162,10 +162,10 @@ def test_one_that_stops_sends_mounts_elsewhere() -> None:
 
 def test_one_that_has_left_the_log_waits_for_no_leader(monkeypatch: pytest.MonkeyPatch) -> None:
     """It stops, and would be held up by requests for a leader of which it never hears."""
-    monkeypatch.setattr(relay_module, "PATIENCE_S", 1e9)
+    monkeypatch.setattr(relay_module, "LEADER_TIMEOUT_S", 1e9)
 
     async def scenario(members: Members, client: aiohttp.ClientSession) -> None:
-        members.relay.hears_no_more()
+        members.relay.stop_waiting()
         async with client.get(members.url) as answer:
             assert answer.status == 503
 
@@ -199,7 +199,7 @@ def test_a_socket_that_is_made_while_a_namenode_stops_is_refused() -> None:
 
     async def scenario(members: Members, client: aiohttp.ClientSession) -> None:
         async def accept(request: web.Request) -> web.StreamResponse:
-            await members.relay.end_the_endless()
+            await members.relay.close_streams()
             theirs = web.WebSocketResponse()
             await theirs.prepare(request)
             await theirs.receive()

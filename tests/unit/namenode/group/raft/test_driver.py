@@ -83,7 +83,7 @@ class Member:
             commit = Commit(self.replica.number + 1, text.encode())
             await self.log.append(commit)
             self.replica.commits.append(commit)
-            self.log.on_fixed(self.replica.fixed)
+            self.log.on_durable(self.replica.fixed)
 
     @property
     def texts(self) -> list[str]:
@@ -129,7 +129,7 @@ async def test_all_members_have_what_was_appended(tmp_path: Path) -> None:
         await until(lambda: all(member.texts == ["a", "b", "c"] for member in members))
         assert leader.log.may_answer
         assert {member.log.leader_url for member in members} == {leader.peer.url}
-        assert [one.role for one in leader.log.standing()].count("leader") == 1
+        assert [one.role for one in leader.log.status()].count("leader") == 1
 
 
 @in_a_loop
@@ -187,7 +187,7 @@ async def test_a_single_one_becomes_three_and_one_again(tmp_path: Path) -> None:
             begin(added.folder, added.peer.folder, [], DISK)
             added.start()
             await first.log.add(added.peer)
-        await until(lambda: [one.role for one in first.log.standing()] == ["leader", "follower", "follower"])
+        await until(lambda: [one.role for one in first.log.status()] == ["leader", "follower", "follower"])
         await first.put("c")
         await until(lambda: all(member.texts == ["a", "b", "c"] for member in members))
         with pytest.raises(InvalidArgument):
@@ -195,7 +195,7 @@ async def test_a_single_one_becomes_three_and_one_again(tmp_path: Path) -> None:
         await first.log.remove(2)
         await first.log.remove(3)
         await first.put("d")
-        assert [one.role for one in first.log.standing()] == ["leader"]
+        assert [one.role for one in first.log.status()] == ["leader"]
 
 
 @in_a_loop
@@ -206,9 +206,9 @@ async def test_who_is_expected_never_leads(tmp_path: Path) -> None:
     begin(member.folder, member.peer.folder, [member.peer, Peer(2, "http://127.0.0.1:9/", "")], DISK)
     member.start()
     try:
-        assert [one.role for one in member.log.standing()] == ["follower", "learner"]
+        assert [one.role for one in member.log.status()] == ["follower", "learner"]
         await member.log.until_leading()
-        assert [one.role for one in member.log.standing()] == ["leader", "learner"]
+        assert [one.role for one in member.log.status()] == ["leader", "learner"]
     finally:
         await member.close()
 

@@ -16,7 +16,7 @@ PART_BYTES = 1 << 20
 """The size of a checkpoint's part before compression."""
 
 
-class Away(Exception):
+class DatabaseUnavailable(Exception):
     """The database is unreachable or refuses writes for now. The request may or may not have been applied."""
 
 
@@ -28,7 +28,7 @@ class Checkpoint(msgspec.Struct, frozen=True):
     parts: int
 
 
-class Seat(NamedTuple):
+class LogState(NamedTuple):
     """The leader lease and the end of the log.
 
     `log` is the log's random id. `epoch` grows with each new leader, and `beat` with each write of that leader. `url`
@@ -46,24 +46,24 @@ class Seat(NamedTuple):
 
 
 class Database(Protocol):
-    """Every method raises Away, or InputOutput if retrying cannot help."""
+    """Every method raises DatabaseUnavailable, or InputOutput if retrying cannot help."""
 
     async def check(self) -> str:
         """Return the settings with which the database may lose acknowledged writes, or an empty string."""
         ...
 
-    async def seat(self) -> Seat | None:
+    async def state(self) -> LogState | None:
         """Return the state, or None if there is no log. Its last commit is as well replicated as after `append`."""
         ...
 
-    async def begin(self, seat: Seat, instead_of: str) -> bool:
+    async def begin(self, state: LogState, instead_of: str) -> bool:
         """Create a log without commits in the place of the log `instead_of`, which is empty if there is none.
 
         Return False, and change nothing, if the database holds a different log.
         """
         ...
 
-    async def take(self, seen: Seat, url: str) -> bool:
+    async def take(self, seen: LogState, url: str) -> bool:
         """Take the lease in the epoch after `seen`. Return False if the state has changed since it was seen."""
         ...
 

@@ -34,9 +34,10 @@ from random import Random
 from typing import Final, TypeVar
 
 from dfslib.errors import DfsError, InputOutput
-from dfslib.namenode.log.database import PART_BYTES, Away, Checkpoint, Database, Seat
+from dfslib.namenode.log.database.backend import PART_BYTES, Checkpoint, Database, DatabaseUnavailable, LogState
 from dfslib.namenode.log.encoding import decode_writes
-from dfslib.namenode.log.port import Commit, DatabaseReplica, Deposed
+from dfslib.namenode.log.port import Commit, Deposed
+from dfslib.namenode.log.shared import DatabaseReplica
 from dfslib.namenode.metadata.lineage import LINEAGE, decode_lineage
 from dfslib.runtime.clocks import Clock
 from dfslib.runtime.disk import Disk
@@ -82,7 +83,7 @@ _LOST: Final = "lost: "
 
 
 class DatabaseLog:
-    on_fixed = None
+    on_durable = None
 
     def __init__(
         self,
@@ -167,31 +168,35 @@ class DatabaseLog:
 
     # ------------------------------------------------------------------------------------------------- standing by
 
-    async def _join(self) -> Seat:
+    async def _join(self) -> LogState:
         """Find or create the log, and check that the store matches it. Raises InputOutput."""
         danger = await self._retry(self._database.check)
         if danger and not self._accept_unsafe:
             raise InputOutput(
                 f"the database may lose acknowledged changes: {danger}. Change those settings, or set DFS_LOG_UNSAFE=1"
             )
-        seat = await self._retry(self._database.seat)
+        state = await self._retry(self._database.state)
         note = self._folder / NOTE
         known = note.read_text().strip() if note.exists() else ""
-        fault = self._fault(seat, known)
+        fault = self._fault(state, known)
         if fault and not self._begin_anew:
-            if seat is not None and (seat.log, seat.url) == (known, self._url) and seat.number < self._replica.number:
-                await self._retry(partial(self._mark_loss, seat, self._replica.number))
+            if (
+                state is not None
+                and (state.log, state.url) == (known, self._url)
+                and state.number < self._replica.number
+            ):
+                await self._retry(partial(self._mark_loss, state, self._replica.number))
             raise InputOutput(f"{fault}: {_ADVICE}", str(self._folder))
         # the operator may have chosen a namenode that is behind the log
-        if seat is not None and seat.url.startswith(_LOST):
-            await self._catch_up(seat)
-        if fault or seat is None:
-            seat = await self._begin(seat)
-        if seat.log != known:
-            self._disk.replace_file(note, f"{seat.log}\n".encode())
-        return seat
+        if state is not None and state.url.startswith(_LOST):
+            await self._catch_up(state)
+        if fault or state is None:
+            state = await self._begin(state)
+        if state.log != known:
+            self._disk.replace_file(note, f"{state.log}\n".encode())
+        return state
 
-    async def _begin(self, old: Seat | None) -> Seat:
+    async def _begin(self, old: LogState | None) -> LogState:
         """Create a log from the store, unless another process creates one first."""
         name = self._chance.randbytes(_LOG_BYTES).hex()
         head = self._replica.history.head
@@ -201,112 +206,114 @@ class DatabaseLog:
         elif head.number:
             checkpoint = await self._write_parts(name)
         epoch = old.epoch + 1 if old is not None else 0
-        begun = Seat(name, epoch, 0, "", head.number, head.chain, checkpoint)
+        begun = LogState(name, epoch, 0, "", head.number, head.chain, checkpoint)
         is_ours = await self._retry(lambda: self._database.begin(begun, old.log if old is not None else ""))
         log.warning(event("shared log created", log=name, commits=head.number, was_first=is_ours))
-        seat = await self._retry(self._database.seat)
-        if seat is None:
+        state = await self._retry(self._database.state)
+        if state is None:
             raise InputOutput("the database has lost the log that was just created: start this namenode again")
-        return seat
+        return state
 
-    async def _write_while_leading(self, seat: Seat, name: str) -> tuple[Seat, Checkpoint | None]:
+    async def _write_while_leading(self, state: LogState, name: str) -> tuple[LogState, Checkpoint | None]:
         """Take the lease, then write a checkpoint. Another leader would delete its parts."""
         while True:
-            url = seat.url if seat.url.startswith(_LOST) else self._url  # keep the marker, in case this is interrupted
-            if not await self._retry(partial(self._database.take, seat, url)):
-                found = await self._retry(self._database.seat)
+            url = (
+                state.url if state.url.startswith(_LOST) else self._url
+            )  # keep the marker, in case this is interrupted
+            if not await self._retry(partial(self._database.take, state, url)):
+                found = await self._retry(self._database.state)
                 if found is None:
                     raise InputOutput("the database was emptied meanwhile: start this namenode again")
-                seat = found
+                state = found
                 continue
-            seat = seat._replace(epoch=seat.epoch + 1, url=url)
-            renewing = asyncio.create_task(self._hold(seat), name="lease")
+            state = state._replace(epoch=state.epoch + 1, url=url)
+            renewing = asyncio.create_task(self._hold(state), name="lease")
             try:
                 checkpoint = await self._write_parts(name) if self._replica.number else None
             finally:
                 renewing.cancel()
                 await asyncio.gather(renewing, return_exceptions=True)
-            if await self._retry(partial(self._database.beat, seat.epoch, url)):
-                return seat, checkpoint
+            if await self._retry(partial(self._database.beat, state.epoch, url)):
+                return state, checkpoint
 
-    async def _hold(self, seat: Seat) -> None:
+    async def _hold(self, state: LogState) -> None:
         """Renew a lease until another process has it."""
         while True:
-            if not await self._retry(partial(self._database.beat, seat.epoch, seat.url)):
+            if not await self._retry(partial(self._database.beat, state.epoch, state.url)):
                 return
             await asyncio.sleep(_RENEW_S)
 
-    async def _stand_by(self, seat: Seat) -> None:
+    async def _stand_by(self, state: LogState) -> None:
         """Follow the log until this namenode has taken the lease."""
         seen_s = self._clock.monotonic_s()
         noted_s = -math.inf
         while True:
-            self._require_match(seat)
-            self._seen_epoch = seat.epoch
+            self._require_match(state)
+            self._seen_epoch = state.epoch
             # our own URL was left by an earlier process
-            self._leader_url = seat.url if seat.url not in ("", self._url) else None
+            self._leader_url = state.url if state.url not in ("", self._url) else None
             outages = self._outages
-            await self._catch_up(seat)
-            if (not seat.url or self._clock.monotonic_s() - seen_s >= LEASE_S) and await self._take(seat):
+            await self._catch_up(state)
+            if (not state.url or self._clock.monotonic_s() - seen_s >= LEASE_S) and await self._take(state):
                 return
             if self._clock.monotonic_s() - noted_s >= _NOTE_S:
                 noted_s = self._clock.monotonic_s()
                 await self._retry(partial(self._database.note, self._url, self._replica.number))
             await asyncio.sleep(_POLL_S)
-            last, found = seat, await self._retry(self._database.seat)
+            last, found = state, await self._retry(self._database.state)
             if found is None:
                 raise InputOutput(f"the database has lost the log: {_ADVICE}")
-            seat = found
-            self.is_newest |= seat[:2] == last[:2] and seat.number > last.number
+            state = found
+            self.is_newest |= state[:2] == last[:2] and state.number > last.number
             # The leader could not renew its lease during an outage, so it gets a full lease period afterwards.
-            if seat[:3] != last[:3] or self._outages != outages:
+            if state[:3] != last[:3] or self._outages != outages:
                 seen_s = self._clock.monotonic_s()
 
-    async def _take(self, seat: Seat) -> bool:
+    async def _take(self, state: LogState) -> bool:
         sent_s = self._clock.monotonic_s()
         try:
-            is_ours = await self._database.take(seat, self._url)
-        except Away as error:
+            is_ours = await self._database.take(state, self._url)
+        except DatabaseUnavailable as error:
             await self._wait_for_database(error)
             return False
         if is_ours:
-            self._log = seat.log
-            self._epoch = self._seen_epoch = seat.epoch + 1
+            self._log = state.log
+            self._epoch = self._seen_epoch = state.epoch + 1
             self._leader_url = self._url
             self._extend_lease(sent_s)
         return is_ours
 
-    def _fault(self, seat: Seat | None, known: str) -> str:
+    def _fault(self, state: LogState | None, known: str) -> str:
         """Return why the store, which belongs to log `known`, cannot follow this log, or an empty string.
 
         If the log is longer than the store, the replica checks the commits and checkpoints as it applies them.
         """
         head = self._replica.history.head
-        if seat is None:
+        if state is None:
             return (
                 f"the database has no log, and this store of {head.number} commits belongs to log {known}"
                 if known
                 else ""
             )
-        if head.number > seat.number:
-            return f"the log ends with commit {seat.number}, and commit {head.number} is here"
-        if head.number == seat.number and head.number and head.chain != seat.chain:
+        if head.number > state.number:
+            return f"the log ends with commit {state.number}, and commit {head.number} is here"
+        if head.number == state.number and head.number and head.chain != state.chain:
             return f"commit {head.number} in the log differs from the one here"
-        if seat.url.startswith(_LOST):
-            return f"the log ends with commit {seat.number}, and {seat.url.removeprefix(_LOST)}"
+        if state.url.startswith(_LOST):
+            return f"the log ends with commit {state.number}, and {state.url.removeprefix(_LOST)}"
         return ""
 
-    def _require_match(self, seat: Seat) -> None:
-        if fault := self._fault(seat, ""):
+    def _require_match(self, state: LogState) -> None:
+        if fault := self._fault(state, ""):
             raise InputOutput(f"{fault}: {_ADVICE}", str(self._folder))
 
-    async def _catch_up(self, seat: Seat) -> None:
-        """Apply the commits up to `seat`, or as many as a failover has left."""
-        while (number := self._replica.number) < seat.number:
-            commits = await self._read(number, seat.number)
+    async def _catch_up(self, state: LogState) -> None:
+        """Apply the commits up to `state`, or as many as a failover has left."""
+        while (number := self._replica.number) < state.number:
+            commits = await self._read(number, state.number)
             is_missing = not commits or commits[0].number != number + 1
-            if is_missing or seat.number - number > _MANY:
-                await self._start_over(seat.number, is_missing=is_missing)
+            if is_missing or state.number - number > _MANY:
+                await self._start_over(state.number, is_missing=is_missing)
             else:
                 await self._replica.apply(commits)
 
@@ -322,8 +329,8 @@ class DatabaseLog:
 
         async def read(after: int) -> list[Commit]:
             nonlocal last
-            if after >= last and (seat := await self._retry(self._database.seat)) and seat.number - after > _FEW:
-                last = seat.number
+            if after >= last and (state := await self._retry(self._database.state)) and state.number - after > _FEW:
+                last = state.number
             return await self._read(after, last)
 
         checkpoint = await self._newest_checkpoint()
@@ -348,8 +355,8 @@ class DatabaseLog:
                 raise
 
     async def _newest_checkpoint(self) -> Checkpoint | None:
-        seat = await self._retry(self._database.seat)
-        return None if seat is None else seat.checkpoint
+        state = await self._retry(self._database.state)
+        return None if state is None else state.checkpoint
 
     async def _fetch(self, checkpoint: Checkpoint, path: Path) -> bool:
         with path.open("wb") as file:
@@ -382,7 +389,7 @@ class DatabaseLog:
                     await self._look_for_loss()
                     self._depose("another namenode has taken over")
                     return
-            except Away as error:
+            except DatabaseUnavailable as error:
                 await self._wait_for_database(error)
                 continue
             self._found_database()
@@ -392,21 +399,21 @@ class DatabaseLog:
     async def _look_for_standbys(self) -> None:
         looks: deque[dict[str, int]] = deque(maxlen=_NOTED_LOOKS)
         while True:
-            with suppress(Away):  # `_renew` logs the outage
+            with suppress(DatabaseUnavailable):  # `_renew` logs the outage
                 looks.append(await self._database.noted())
             self.standbys = {url: number for found in looks for url, number in found.items() if url != self._url}
             await asyncio.sleep(_NOTED_S)
 
     async def _serve(self) -> None:
         """Catch up with the log, start leading, and then write checkpoints when they are due."""
-        seat = await self._retry(self._database.seat)
-        if seat is None or seat.epoch != self._epoch:
+        state = await self._retry(self._database.state)
+        if state is None or state.epoch != self._epoch:
             self._depose("another namenode has taken over")
             return
-        await self._catch_up(seat)
-        self._require_match(seat)
-        self._last, self._checkpoint = seat.number, seat.checkpoint
-        log.warning(event("this namenode leads", epoch=self._epoch, commits=seat.number))
+        await self._catch_up(state)
+        self._require_match(state)
+        self._last, self._checkpoint = state.number, state.checkpoint
+        log.warning(event("this namenode leads", epoch=self._epoch, commits=state.number))
         self._leading.set()
         begun_s = -_CHECKPOINT_EVERY_S
         while True:
@@ -461,7 +468,7 @@ class DatabaseLog:
                     return
                 await self._look_for_loss()
                 self._depose("another namenode has taken over")
-            except Away as error:
+            except DatabaseUnavailable as error:
                 if sent_s > until_s:  # without another sleep: the process exits soon, and callers need their answer
                     self._depose(f"the database is unavailable: {error}")
                 else:
@@ -474,23 +481,23 @@ class DatabaseLog:
         That attempt may have ended before the commit was replicated, so this renews the lease, which waits for
         replication.
         """
-        seat = await self._database.seat()
-        is_there = seat is not None and (seat.epoch, seat.number, seat.chain) == (self._epoch, commit.number, chain)
+        state = await self._database.state()
+        is_there = state is not None and (state.epoch, state.number, state.chain) == (self._epoch, commit.number, chain)
         return is_there and await self._database.beat(self._epoch, self._url)
 
     async def _look_for_loss(self) -> None:
-        """Step down if the log lacks an acknowledged commit. Raises Away."""
+        """Step down if the log lacks an acknowledged commit. Raises DatabaseUnavailable."""
         last = self._last  # before the query, since it may grow meanwhile
-        while (seat := await self._database.seat()) is not None and seat.log == self._log and seat.number < last:
-            if seat.url.startswith(_LOST) or await self._mark_loss(seat, last):
-                self._depose(f"the database has lost commits: the log ends with {seat.number}, and not {last}")
+        while (state := await self._database.state()) is not None and state.log == self._log and state.number < last:
+            if state.url.startswith(_LOST) or await self._mark_loss(state, last):
+                self._depose(f"the database has lost commits: the log ends with {state.number}, and not {last}")
                 return
-        if seat is None:
+        if state is None:
             self._depose("the database has lost the log")
 
-    async def _mark_loss(self, seat: Seat, number: int) -> bool:
+    async def _mark_loss(self, state: LogState, number: int) -> bool:
         """Stop all namenodes from leading, since those that lack the same commits cannot notice. Returns as `take`."""
-        return await self._database.take(seat, f"{_LOST}the namenode at {self._url} has commit {number}")
+        return await self._database.take(state, f"{_LOST}the namenode at {self._url} has commit {number}")
 
     async def resign(self) -> None:
         if not self._epoch or self._deposed:
@@ -498,7 +505,7 @@ class DatabaseLog:
         self._deposed, self._lease_until_s = "this namenode has resigned", 0.0
         try:
             await self._database.give_up(self._epoch)
-        except Away as error:
+        except DatabaseUnavailable as error:
             log.warning(event("cannot release the lease", reason=error, action="it will expire", seconds=LEASE_S))
         finally:
             self._ended.set()  # only now, because `run` then closes the database
@@ -520,13 +527,13 @@ class DatabaseLog:
         while True:
             try:
                 answer = await request()
-            except Away as error:
+            except DatabaseUnavailable as error:
                 await self._wait_for_database(error)
             else:
                 self._found_database()
                 return answer
 
-    async def _wait_for_database(self, error: Away) -> None:
+    async def _wait_for_database(self, error: DatabaseUnavailable) -> None:
         if not self._is_unavailable:
             self._is_unavailable = True
             self._outages += 1

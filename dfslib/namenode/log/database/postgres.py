@@ -20,7 +20,7 @@ from psycopg.conninfo import make_conninfo
 from psycopg.errors import DuplicateObject, DuplicateTable
 
 from dfslib.errors import InputOutput
-from dfslib.namenode.log.database import Away, Checkpoint, Seat
+from dfslib.namenode.log.database.backend import Checkpoint, DatabaseUnavailable, LogState
 from dfslib.namenode.log.port import Commit
 from dfslib.runtime.tasks import staying_cancelled
 
@@ -45,7 +45,7 @@ CREATE TABLE IF NOT EXISTS dfs_parts (name text, part bigint, data bytea NOT NUL
 CREATE UNLOGGED TABLE IF NOT EXISTS dfs_standbys (url text PRIMARY KEY, number bigint NOT NULL)
 """,
 )
-_SEAT: Final = "SELECT log, epoch, beat, url, number, chain, checkpoint FROM dfs_state"
+_STATE: Final = "SELECT log, epoch, beat, url, number, chain, checkpoint FROM dfs_state"
 _BEGIN: Final = """
 WITH begun AS (
     INSERT INTO dfs_state (log, epoch, beat, url, number, chain, checkpoint) VALUES (%s, %s, %s, %s, %s, %s, %s)
@@ -105,17 +105,17 @@ class PostgresDatabase:
         )
         return ", ".join(f"{name} is {value}, not on" for name, value in found)
 
-    async def seat(self) -> Seat | None:
-        for found in await self._others.query(_SEAT):
-            seat = Seat(*found)
+    async def state(self) -> LogState | None:
+        for found in await self._others.query(_STATE):
+            state = LogState(*found)
             checkpoint = msgspec.json.decode(found[-1], type=Checkpoint) if found[-1] else None
-            return seat._replace(checkpoint=checkpoint)
+            return state._replace(checkpoint=checkpoint)
         return None
 
-    async def begin(self, seat: Seat, instead_of: str) -> bool:
-        return bool(await self._others.query(_BEGIN, *seat[:-1], _encoded(seat.checkpoint), instead_of))
+    async def begin(self, state: LogState, instead_of: str) -> bool:
+        return bool(await self._others.query(_BEGIN, *state[:-1], _encoded(state.checkpoint), instead_of))
 
-    async def take(self, seen: Seat, url: str) -> bool:
+    async def take(self, seen: LogState, url: str) -> bool:
         return bool(await self._others.query(_TAKE, url, seen.log, seen.epoch, seen.beat))
 
     async def beat(self, epoch: int, url: str) -> bool:
@@ -169,7 +169,7 @@ class _Connection:
         self._connection: AsyncConnection | None = None
 
     async def query(self, statement: str, *arguments: str | int | bytes | None) -> list[Any]:
-        """Run one statement and return its rows. Raises Away or InputOutput."""
+        """Run one statement and return its rows. Raises DatabaseUnavailable or InputOutput."""
         async with self._turn:
             try:
                 async with asyncio.timeout(_ANSWER_S):
@@ -180,15 +180,17 @@ class _Connection:
                         cursor = await self._connection.execute(statement, arguments, binary=True)
                         return await cursor.fetchall() if cursor.description is not None else []
             except (DuplicateTable, DuplicateObject) as error:  # in spite of IF NOT EXISTS
-                raise Away(f"another namenode is creating the tables: {error}") from error
+                raise DatabaseUnavailable(f"another namenode is creating the tables: {error}") from error
             except (ProgrammingError, DataError) as error:  # foreign tables, or missing privileges
                 raise InputOutput(f"PostgreSQL refuses this namenode: {error.diag.message_primary or error}") from error
             except TimeoutError as error:
                 await self._drop()
-                raise Away(f"the server or its synchronous standby did not answer in {_ANSWER_S:g} s") from error
+                raise DatabaseUnavailable(
+                    f"the server or its synchronous standby did not answer in {_ANSWER_S:g} s"
+                ) from error
             except (Error, OSError) as error:
                 await self._drop()
-                raise Away(str(error) or repr(error)) from error
+                raise DatabaseUnavailable(str(error) or repr(error)) from error
             except BaseException:
                 await self._drop()
                 raise

@@ -30,7 +30,7 @@ _RETRY_S: Final = 0.3
 """The retry interval. It is just shorter than the time that members started together need to elect a leader."""
 
 
-class Parting:
+class Eviction:
     def __init__(self, directory: Directory, identity: Identity, tls: ClientTls) -> None:
         self._directory = directory
         self._identity = identity
@@ -57,9 +57,9 @@ class Parting:
         while True:
             await self._is_given_up.wait()
             self._is_given_up.clear()
-            require_wanted(self._directory)
+            require_not_evicted(self._directory)
 
-    async def tell(self) -> None:
+    async def notify_all(self) -> None:
         """Notify the evicted members, and return when all have answered. Raises InputOutput or OSError."""
         connector = aiohttp.TCPConnector(ssl=self._tls.for_aiohttp)
         async with aiohttp.ClientSession(connector=connector) as session:
@@ -84,7 +84,7 @@ class Parting:
         return answered
 
 
-def require_wanted(directory: Directory) -> None:
+def require_not_evicted(directory: Directory) -> None:
     """Raise InputOutput if the directory was evicted."""
     if directory.is_given_up:
         raise InputOutput(

@@ -31,7 +31,7 @@ from redis.exceptions import (
 )
 
 from dfslib.errors import InputOutput
-from dfslib.namenode.log.database import Away, Checkpoint, Seat
+from dfslib.namenode.log.database.backend import Checkpoint, DatabaseUnavailable, LogState
 from dfslib.namenode.log.port import Commit
 from dfslib.runtime.logs import event
 from dfslib.runtime.tasks import staying_cancelled
@@ -131,7 +131,7 @@ class RedisDatabase:
             found["maxmemory-policy"], wanted["maxmemory-policy"] = info.get("maxmemory_policy", ""), "noeviction"
         try:
             settings = await self._call("CONFIG GET", "*appendfsync*")  # Redis 6.2 takes only one pattern
-        except (Away, InputOutput) as error:
+        except (DatabaseUnavailable, InputOutput) as error:
             if not isinstance(error.__cause__, ResponseError):
                 raise
             needed = " and ".join(f"{name} {value}" for name, value in _SYNCING.items())
@@ -142,23 +142,23 @@ class RedisDatabase:
         wrong = [name for name, value in wanted.items() if found.get(name) != value]
         return ", ".join(f"{name} is {found.get(name) or 'not known'}, not {wanted[name]}" for name in wrong)
 
-    async def seat(self) -> Seat | None:
+    async def state(self) -> LogState | None:
         """Wait for the replica too, because Redis shows a commit before its replica has it."""
-        seat = _decode_state(await self._call("HGETALL", _STATE))
-        if seat is not None and seat.chain != self._last_chain:
+        state = _decode_state(await self._call("HGETALL", _STATE))
+        if state is not None and state.chain != self._last_chain:
             await self._look_for_replicas()
             write = [("SET", _WAIT, "")] if self._has_replicas else []
             # read again: a failover may have happened
-            seat = _decode_state(await self._call_replicated(("HGETALL", _STATE), *write))
-        self._last_chain = None if seat is None else seat.chain
-        return seat
+            state = _decode_state(await self._call_replicated(("HGETALL", _STATE), *write))
+        self._last_chain = None if state is None else state.chain
+        return state
 
-    async def begin(self, seat: Seat, instead_of: str) -> bool:
-        checkpoint = msgspec.json.encode(seat.checkpoint) if seat.checkpoint is not None else b""
-        fields = {**seat._asdict(), "checkpoint": checkpoint}
+    async def begin(self, state: LogState, instead_of: str) -> bool:
+        checkpoint = msgspec.json.encode(state.checkpoint) if state.checkpoint is not None else b""
+        fields = {**state._asdict(), "checkpoint": checkpoint}
         return await self._run(_BEGIN, instead_of, *(text for field in fields.items() for text in field))
 
-    async def take(self, seen: Seat, url: str) -> bool:
+    async def take(self, seen: LogState, url: str) -> bool:
         return await self._run(_TAKE, seen.log, seen.epoch, seen.beat, url)
 
     async def beat(self, epoch: int, url: str) -> bool:
@@ -250,7 +250,7 @@ class RedisDatabase:
         return await self._result(self._redis.execute_command(*command))  # type: ignore[no-untyped-call]
 
     async def _result(self, answer: Awaitable[Any]) -> Any:
-        """Await a reply, and map errors to Away or InputOutput."""
+        """Await a reply, and map errors to DatabaseUnavailable or InputOutput."""
         try:
             with staying_cancelled():  # redis-py sends within asyncio.wait_for
                 return await answer
@@ -260,16 +260,16 @@ class RedisDatabase:
             if isinstance(error, ResponseError):
                 # The URL may lead to a new primary by now. Redis 6.2 reports READONLY in a script as a generic error.
                 await self._redis.connection_pool.disconnect(inuse_connections=False)
-            raise Away(str(error) or repr(error)) from error
+            raise DatabaseUnavailable(str(error) or repr(error)) from error
 
 
-def _decode_state(found: dict[bytes, bytes]) -> Seat | None:
+def _decode_state(found: dict[bytes, bytes]) -> LogState | None:
     """Decode the state's hash. Raises InputOutput."""
     if not found:
         return None
     try:
         checkpoint = found[b"checkpoint"]
-        return Seat(
+        return LogState(
             found[b"log"].decode(),
             int(found[b"epoch"]),
             int(found[b"beat"]),

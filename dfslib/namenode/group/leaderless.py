@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Mapping
-from typing import Any, Final
+from typing import Any, Final, TypeVar
 
 from aiohttp import web
 from msgspec.structs import replace
@@ -12,12 +12,16 @@ from msgspec.structs import replace
 from dfslib.errors import DfsError, InvalidArgument
 from dfslib.namenode.access.admission import Authenticator, name_of
 from dfslib.namenode.access.app import LEADERLESS, answer_login
-from dfslib.namenode.group.logged_store import LoggedStore
+from dfslib.namenode.group.members import Members
+from dfslib.namenode.group.replica import StoreReplica
 from dfslib.namenode.health.facts import Facts
 from dfslib.namenode.health.rules import assess
-from dfslib.namenode.log.port import Members
+from dfslib.namenode.log.encoding import decode_writes
+from dfslib.namenode.log.port import Commit
+from dfslib.namenode.metadata.engine import ReadTxn
 from dfslib.namenode.metadata.lineage import lineage_of
 from dfslib.namenode.namespace import records
+from dfslib.namenode.store.memtable import Overlay
 from dfslib.runtime.audit import log_request
 from dfslib.runtime.clocks import Clock, format_utc
 from dfslib.transfer.answers import answer_json
@@ -34,7 +38,38 @@ _POLL_S: Final = 0.05
 _OWN: Final = frozenset({("GET", routes.CLUSTER), ("GET", routes.LOGIN), ("POST", routes.CLUSTER_OPEN)})
 
 
-class Unled:
+T = TypeVar("T")
+
+
+class LoggedStore:
+    """A MetadataReader of a follower's store plus the commits that only its log has. Use it on the event loop.
+
+    Only a leader makes a follower apply its log. So without one, the store alone may lack the last changes, such as the
+    cluster's record and its tokens.
+    """
+
+    def __init__(self, replica: StoreReplica, members: Members) -> None:
+        self._replica = replica
+        self._members = members
+        self._commits: list[Commit] = []
+        self._writes: dict[bytes, bytes | None] = {}
+        self._keys: list[bytes] = []
+        """The writes of `_commits`, and their sorted keys. They are cached, because unauthenticated requests read them.
+        """
+
+    def read(self, fn: Callable[[ReadTxn], T]) -> T:
+        """Return `fn`'s result. Raises what `fn` raises, or InputOutput."""
+        return self._replica.read(lambda store: fn(self._over(store)))
+
+    def _over(self, store: ReadTxn) -> ReadTxn:
+        commits = self._members.commits_after(store.number)
+        if commits != self._commits:
+            self._writes = {key: value for commit in commits for key, value in decode_writes(commit.data).items()}
+            self._keys, self._commits = sorted(self._writes), commits
+        return Overlay(store, commits[-1].number, self._writes, self._keys) if commits else store
+
+
+class Leaderless:
     def __init__(
         self,
         settings: Mapping[str, Any],
@@ -86,7 +121,7 @@ class Unled:
         cluster = self._store.read(records.get_cluster)
         cluster_id = "" if cluster is None else cluster.cluster_id
         uptime_s = self._clock.monotonic_s() - self._started_s
-        return answer_waiting(self._settings, uptime_s, await self._detail(), self._members.standing(), cluster_id)
+        return answer_waiting(self._settings, uptime_s, await self._detail(), self._members.status(), cluster_id)
 
     async def _go_on_alone(self, request: web.Request) -> None:
         """Handle `dfs namenode open`. Raises InvalidArgument without `force`, or as `Members.go_on_alone`."""
@@ -100,7 +135,7 @@ class Unled:
         head = self._store.read(lineage_of)
         time_ns, number = (0, 0) if head is None else (head.time_ns, head.number)
         return (
-            f"no namenode of the group leads: {await self._members.who_is_away()}. This one has all changes up to "
+            f"no namenode of the group leads: {await self._members.explain_no_leader()}. This one has all changes up to "
             f"{format_utc(time_ns)}, number {number}; others may have acknowledged later ones"
         )
 

@@ -1,0 +1,153 @@
+"""The log of a group (raft/, database/): followers, leadership, and the adapter to the port (port.py).
+
+    leader      SharedCommitLog.append ─► SharedLog.append ─► its store
+    followers   SharedLog ─► Replica.apply ─► their stores
+
+A store receives only committed records. So all stores of a group have the same commit numbers, hash chain and keys,
+and each is a valid store for a single namenode.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Sequence
+from pathlib import Path
+from queue import SimpleQueue
+from typing import Final, Protocol
+
+from dfslib.namenode.log.port import Commit, Deposed, Record
+from dfslib.namenode.metadata.history import History
+from dfslib.runtime.executor import Executor
+
+
+class Replica(Protocol):
+    """A follower's store."""
+
+    @property
+    def number(self) -> int:
+        """The number of its last commit."""
+        ...
+
+    @property
+    def fixed(self) -> int:
+        """The last commit that survives a power cut. The log must keep the later ones."""
+        ...
+
+    async def apply(self, commits: Sequence[Commit]) -> None:
+        """Apply commits in order, skipping those that it has.
+
+        Raises InputOutput if one is missing or the store fails, after which the member must exit. Raises
+        DamagedMetadata if the store was damaged and is now quarantined, after which the member must restart.
+        """
+        ...
+
+    async def write_snapshot(self, path: Path) -> int:
+        """Copy the store to a file durably, and return the copy's last commit number. Raises OSError or InputOutput.
+
+        A child process reads the store, so this also works while the engine has it open.
+        """
+        ...
+
+    async def install(self, path: Path, number: int) -> None:
+        """Verify a snapshot on the same disk, and atomically move it into the place of the store.
+
+        Raises InputOutput if it is damaged or lacks a commit of this store, OSError, or RestartProcess if no store is
+        open afterwards.
+        """
+        ...
+
+
+class DatabaseReplica(Replica, Protocol):
+    """The additional methods that a log in a database needs."""
+
+    @property
+    def history(self) -> History: ...
+
+    async def install_with(
+        self, snapshot: tuple[Path, int] | None, read: Callable[[int], Awaitable[Sequence[Commit]]]
+    ) -> None:
+        """Like `install`, or start from an empty store, and then apply all later commits.
+
+        `read` returns some of the commits after a number, and none at the end.
+        """
+        ...
+
+
+class SharedLog(Protocol):
+    """One member's access to the log. It leads at most once: a deposed leader restarts its process."""
+
+    @property
+    def on_durable(self) -> Callable[[int], object] | None:
+        """Takes the last commit that is durable in the leader's store, in any thread, so that the log can be trimmed.
+
+        None if the log is not in the store's folder, in which case the store must not rely on it after a crash.
+        """
+        ...
+
+    @property
+    def leader_url(self) -> str | None:
+        """The leader's URL, or None if no leader is known."""
+        ...
+
+    @property
+    def is_newest(self) -> bool:
+        """Whether this member has seen another leader commit, and so knows that the log is not an old copy."""
+        ...
+
+    @property
+    def may_answer(self) -> bool:
+        """Whether this member holds the leader lease, so that what it reads is up to date."""
+        ...
+
+    async def run(self) -> None:
+        """Take part until cancelled. Raises Deposed after losing leadership, and InputOutput or OSError on failure."""
+        ...
+
+    async def until_leading(self) -> None:
+        """Wait until this member leads and its replica has every commit. The replica receives none after that."""
+        ...
+
+    def append(self, commit: Commit) -> Awaitable[None]:
+        """Append a commit, and complete once it is committed. Raises Deposed.
+
+        Only the leader may call this, in order and for one commit at a time.
+        """
+        ...
+
+    async def resign(self) -> None:
+        """Hand over leadership, if another member can take it within about a second. Later appends raise Deposed."""
+        ...
+
+
+class SharedCommitLog:
+    """The `CommitLog` of a group's leader. Create it on the event loop that runs the shared log."""
+
+    is_shared = True
+
+    def __init__(self, shared: SharedLog, executor: Executor) -> None:
+        self._shared = shared
+        self._loop = asyncio.get_running_loop()
+        # A queue takes half as long as `asyncio.run_coroutine_threadsafe`, and every commit waits for it.
+        self._outcomes: SimpleQueue[asyncio.Future[None]] = executor.queue()
+        self._on_durable = shared.on_durable
+        self.is_replayed: Final = self._on_durable is not None
+
+    def continues(self, record: Record) -> bool:
+        return True
+
+    def reserve(self, record: Record, header: Callable[[], bytes]) -> bool:
+        return True
+
+    def append(self, record: Record, written: Callable[[], None]) -> None:
+        self._loop.call_soon_threadsafe(self._propose, Commit(record.head.number, record.data))
+        outcome = self._outcomes.get()
+        if outcome.cancelled():
+            raise Deposed("this namenode has left its group")
+        outcome.result()
+
+    def _propose(self, commit: Commit) -> None:
+        asyncio.ensure_future(self._shared.append(commit)).add_done_callback(self._outcomes.put)
+
+    def trim(self, number: int) -> None:
+        if self._on_durable is not None:
+            self._on_durable(number)
