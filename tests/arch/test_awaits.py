@@ -16,7 +16,7 @@ PACKAGE = sorted((ROOT / "dfslib").rglob("*.py"))
 EXCEPTIONS = {
     ("dfslib/mount/exports/connection.py", "ExporterConnection._connected"): "it has the connection's turn",
     ("dfslib/mount/volumes/driver.py", "Driver.mount"): "whoever changes a volume has the driver's lock",
-    ("dfslib/namenode/log/postgres_log.py", "_Connection.ask"): "it has the connection's turn",
+    ("dfslib/namenode/log/database/postgres.py", "_Connection.query"): "it has the connection's turn",
     ("dfslib/mount/volumes/driver.py", "Driver.remove"): "the catalog removes only the definition that was seen",
     ("dfslib/namenode/log/raft/store.py", "Store._apply"): "its caller has the store's lock",
 }

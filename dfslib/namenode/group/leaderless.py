@@ -135,8 +135,8 @@ class Leaderless:
         head = self._store.read(lineage_of)
         time_ns, number = (0, 0) if head is None else (head.time_ns, head.number)
         return (
-            f"no namenode of the group leads: {await self._members.explain_no_leader()}. This one has all changes up to "
-            f"{format_utc(time_ns)}, number {number}; others may have acknowledged later ones"
+            f"no namenode of the group leads: {await self._members.explain_no_leader()}. This one has all changes "
+            f"up to {format_utc(time_ns)}, number {number}; others may have acknowledged later ones"
         )
 
 
