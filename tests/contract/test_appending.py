@@ -6,7 +6,6 @@ import asyncio
 from contextlib import closing
 from pathlib import Path
 from tempfile import TemporaryDirectory
-from unittest.mock import Mock
 
 import lmdb
 import pytest
@@ -14,14 +13,15 @@ from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
 from dfslib.errors import Unavailable
-from dfslib.namenode.metadata.engine import CHECKSUMS, FORMAT, KEY_MAX, UNCOUNTED, Follower, ReadTxn, Summed, Writes
+from dfslib.namenode.metadata.engine import CHECKSUMS, FORMAT, KEY_MAX, UNCOUNTED, ReadTxn, Summed, Writes
 from dfslib.namenode.metadata.lineage import LINEAGE, OWN_KEYS, RUNS, Digest, scan_digest
 from dfslib.namenode.store.environment import DATA
+from dfslib.namenode.store.follower import FollowerStore
 from dfslib.namenode.store.lmdb_engine import LmdbEngine
 from dfslib.namenode.store.lmdb_file import verify_at_rest
 from dfslib.namenode.store.lmdb_txn import APPENDED_KEYS, LmdbTxn
-from dfslib.namenode.store.repeated_store import RepeatedStore
 from dfslib.runtime.system import DISK, EXECUTOR, SYSTEM
+from tests.fixtures.logs import FakeSharedLog, writes_after
 
 VALUE = bytes(100)
 IN_THE_WAY = {b"a00007 between": b"1", FORMAT: b"2", b"z": bytes(30_000)}
@@ -90,9 +90,9 @@ def test_a_damaged_key_in_the_way_gets_no_new_checksum(tmp_path: Path) -> None:
 
 
 def test_another_namenode_repeats_them(tmp_path: Path) -> None:
-    with closing(RepeatedStore(tmp_path / "other", DISK, EXECUTOR)) as other:
+    with closing(FollowerStore(tmp_path / "other", DISK, EXECUTOR)) as other:
         other.open()
-        with closing(LmdbEngine(tmp_path / "leader", SYSTEM, agree=other.repeat)) as engine:
+        with closing(FakeSharedLog(other.apply).lead(tmp_path / "leader")) as engine:
             for writes in ({CHECKSUMS: b""}, many(b"a"), many(b"b")):
                 asyncio.run(engine.transact(summed(writes)))
             assert (other.history, other.doubts) == (engine.history, 0)
@@ -100,33 +100,16 @@ def test_another_namenode_repeats_them(tmp_path: Path) -> None:
 
 def test_new_keys_whose_sum_is_told_are_not_hashed(tmp_path: Path) -> None:
     told = in_pairs([(b"a", b"1"), (b"b", b"")], b"sixteen bytes, 1")
-    journal: dict[int, Writes] = {}
     with closing(LmdbEngine(tmp_path, SYSTEM)) as engine:
         commit(engine, {CHECKSUMS: b""})
         wanted = Digest(engine.history.head.digest)
         wanted.add(told.digest)
-        engine.journal(journal.__setitem__)
+        cursor = engine.tail.cursor(1)
         asyncio.run(engine.transact(told))
         assert engine.history.head.digest == wanted.value
-        assert journal == {2: {b"a": b"1", b"b": b"", LINEAGE: engine.read(lambda txn: txn.get(LINEAGE))}}
-
-
-def test_whoever_waits_for_lmdb_is_told_of_them_behind_the_journal(tmp_path: Path) -> None:
-    told: list[object] = []
-    with closing(LmdbEngine(tmp_path, SYSTEM, on_stored=lambda: told.append("stored"))) as engine:
-        engine.journal(lambda number, _: told.append(number))
-        commit(engine, {CHECKSUMS: b""})
-        asyncio.run(engine.transact(summed({b"a": b"new"})))
-        assert told == [1, "stored", 2, "stored"]
-
-
-def test_a_follower_is_told_of_keys_whose_sum_is_told(tmp_path: Path) -> None:
-    follower = Mock(Follower)
-    with closing(LmdbEngine(tmp_path, SYSTEM)) as engine:
-        commit(engine, {CHECKSUMS: b""})
-        engine.follow(follower)
-        asyncio.run(engine.transact(summed({b"a": b"new"})))
-    assert follower.upcoming.call_args.args[0].transactions == [{b"a": b"new"}]
+        assert dict(writes_after(cursor)) == {
+            2: {b"a": b"1", b"b": b"", LINEAGE: engine.read(lambda txn: txn.get(LINEAGE))}
+        }
 
 
 def test_a_long_read_sees_no_keys_whose_sum_is_told(tmp_path: Path) -> None:

@@ -20,13 +20,14 @@ from dfslib.namenode.metadata.engine import CHECKSUMS, FORMAT, KEY_MAX, DamagedM
 from dfslib.namenode.metadata.lineage import OWN_KEYS, scan_digest
 from dfslib.namenode.namespace.records import ClusterRecord, decode_cluster, put_cluster
 from dfslib.namenode.store.environment import DATA
+from dfslib.namenode.store.follower import FollowerStore
 from dfslib.namenode.store.lmdb_engine import LmdbEngine
 from dfslib.namenode.store.lmdb_file import verify_at_rest
 from dfslib.namenode.store.lmdb_txn import LmdbTxn
 from dfslib.namenode.store.read_cache import ReadCache
-from dfslib.namenode.store.repeated_store import RepeatedStore
 from dfslib.namenode.store.write_buffer import WriteBuffer
 from dfslib.runtime.system import DISK, EXECUTOR, SYSTEM
+from tests.fixtures.logs import FakeSharedLog
 
 # Some pages of them, so that there is a page that leads to the others.
 RECORDS = {b"key%03d" % number: b"value%03d" % number + bytes(400) for number in range(0, 60, 2)}
@@ -107,7 +108,7 @@ def test_what_has_changed_is_neither_read_nor_replaced_nor_given_to_others(tmp_p
         told.append(reason)
         return False
 
-    engine = LmdbEngine(tmp_path, SYSTEM, on_damage=on_damage, agree=lambda number, _: agreed.append(number))
+    engine = FakeSharedLog(lambda number, _: agreed.append(number)).lead(tmp_path, on_damage=on_damage)
     with closing(engine):
         commit(engine, RECORDS | {CHECKSUMS: b""})
         with flipped(tmp_path, (tmp_path / DATA).read_bytes().index(b"value010")):
@@ -132,9 +133,9 @@ def test_checksums_come_and_go_with_their_key_and_change_nothing_else(tmp_path: 
     wanted: dict[bytes, bytes] = {}
     for writes, longer in steps:
         wanted = {key: value for key, value in {**wanted, **writes}.items() if value is not None}
-        with closing(RepeatedStore(tmp_path / "repeats", DISK, EXECUTOR)) as repeats:
+        with closing(FollowerStore(tmp_path / "repeats", DISK, EXECUTOR)) as repeats:
             repeats.open()
-            with closing(LmdbEngine(tmp_path / "leads", SYSTEM, agree=repeats.repeat)) as engine:
+            with closing(FakeSharedLog(repeats.apply).lead(tmp_path / "leads")) as engine:
                 commit(engine, writes)
                 assert engine.read(everything) == repeats.read(everything) == wanted
                 assert engine.read(scan_digest) == engine.history.head.digest
@@ -160,7 +161,7 @@ def test_no_bit_of_the_clusters_record_changes_unseen() -> None:
 def test_checksums_do_not_come_where_they_would_fill_the_disk(tmp_path: Path) -> None:
     with closing(LmdbEngine(tmp_path, SYSTEM)) as engine:
         commit(engine, {b"%d" % number: bytes(1000) for number in range(2000)})
-        little = patch("dfslib.namenode.store.lmdb_engine.free_bytes", return_value=2 << 20)
+        little = patch("dfslib.namenode.store.applier.free_bytes", return_value=2 << 20)
         with little, pytest.raises(NoSpace):
             commit(engine, {CHECKSUMS: b""})
         commit(engine, {CHECKSUMS: b""})

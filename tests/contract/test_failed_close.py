@@ -12,6 +12,7 @@ import pytest
 from dfslib.errors import InputOutput
 from dfslib.namenode.store.lmdb_engine import LmdbEngine
 from dfslib.runtime.system import SYSTEM, SystemDisk
+from tests.fixtures.logs import FakeSharedLog
 
 
 class Disk(SystemDisk):
@@ -23,13 +24,11 @@ class Disk(SystemDisk):
         super().sync_store(env)
 
 
-@pytest.mark.parametrize("has_log", [False, True])
-def test_the_folder_is_given_up(tmp_path: Path, has_log: bool) -> None:
+def test_the_folder_is_given_up(tmp_path: Path) -> None:
     disk = Disk()
 
     def opened() -> LmdbEngine:
-        on_fixed = (lambda _: None) if has_log else None
-        return LmdbEngine(tmp_path, SYSTEM._replace(disk=disk), agree=lambda *_: None, on_fixed=on_fixed)
+        return FakeSharedLog().lead(tmp_path, SYSTEM._replace(disk=disk))
 
     engine = opened()
     asyncio.run(engine.transact(lambda txn: txn.put(b"key", b"value")))

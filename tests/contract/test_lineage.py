@@ -33,6 +33,7 @@ from dfslib.namenode.store import lmdb_engine
 from dfslib.namenode.store.lmdb_engine import LmdbEngine
 from dfslib.namenode.store.lmdb_txn import LmdbTxn
 from dfslib.runtime.system import EXECUTOR, SYSTEM
+from tests.fixtures.logs import writes_after
 from tests.fixtures.memory_engine import MemoryEngine
 from tests.interleaving import memory_engine
 
@@ -141,15 +142,14 @@ def test_every_commit_has_a_number_and_a_chain_and_one_that_changes_nothing_none
         assert engine.read(runs_of) == engine.history.runs
 
 
-@KINDS
-def test_listeners_are_told_the_records_and_watchers_are_not(kind: str) -> None:
-    told: list[tuple[int, Writes]] = []
+def test_the_log_has_the_records_and_watchers_do_not(tmp_path: Path) -> None:
     watched: list[Writes] = []
-    with opened(kind) as engine:
-        engine.journal(lambda number, writes: told.append((number, writes)))
+    with closing(LmdbEngine(tmp_path, SYSTEM)) as engine:
+        cursor = engine.tail.cursor(0)
         engine.watch(lambda each: watched.extend(writes for _, writes in each))
         write(engine, {b"a": b"1"})
         write(engine, {b"b": b"1"})
+        told = writes_after(cursor)
         assert [set(writes) for _, writes in told] == [{b"a", *OWN_KEYS}, {b"b", LINEAGE}]
         assert watched == [{b"a": b"1"}, {b"b": b"1"}]
         record = told[-1][1][LINEAGE]
@@ -220,7 +220,7 @@ def test_a_restart_begins_a_run_with_its_first_commit(tmp_path: Path) -> None:
 def test_two_copies_that_go_on_have_parted(tmp_path: Path) -> None:
     engine = LmdbEngine(tmp_path / "a", SYSTEM)
     write(engine, {b"k": b"1"})
-    engine._env.copy(str(made(tmp_path / "b")))
+    engine._applier._env.copy(str(made(tmp_path / "b")))
     common = engine.history.head
     engine.close()
     heads = []
@@ -285,8 +285,8 @@ def test_a_compacted_copy_whose_numbers_begin_anew_has_no_known_past(tmp_path: P
     engine = LmdbEngine(tmp_path / "a", SYSTEM)
     for number in range(5):
         write(engine, {b"k": b"%d" % number})
-    asyncio.run(engine.transact(lmdb_engine._store_all))
-    engine._env.copy(str(made(tmp_path / "b")), compact=True)
+    asyncio.run(engine.transact(lmdb_engine._flush_request))
+    engine._applier._env.copy(str(made(tmp_path / "b")), compact=True)
     head = engine.history.head
     engine.close()
     copy = LmdbEngine(tmp_path / "b", SYSTEM)

@@ -6,14 +6,13 @@ import asyncio
 import errno
 from functools import partial
 from pathlib import Path
-from unittest.mock import Mock, patch
+from unittest.mock import patch
 
 import pytest
 
 from dfslib.errors import DfsError, NoSpace, Unavailable
 from dfslib.namenode.metadata.engine import Txn
 from dfslib.namenode.store.lmdb_engine import LmdbEngine
-from dfslib.namenode.store.local_log import LOG
 from dfslib.runtime.system import DISK, SYSTEM
 from tests.cluster.sick_disk import AVAILABLE, SickDisk
 
@@ -50,7 +49,7 @@ class Committing:
     def kill(self) -> None:
         """Leave the files, and what the kernel has of them, as the end of the process would."""
         self.engine._failure = "killed"
-        with patch.object(self.engine, "_forget_pages"):
+        with patch("os.posix_fadvise"):
             self.engine.close()
 
     def found(self) -> list[bytes]:
@@ -108,9 +107,8 @@ def test_what_fails_for_a_moment_is_not_believed_later(disk: SickDisk) -> None:
     store.engine.close()
 
 
-@pytest.mark.parametrize("has_room", [True, False], ids=["room", "no room"])
 def test_a_record_whose_sync_has_failed_is_on_disk_before_it_is_served(
-    disk: SickDisk, monkeypatch: pytest.MonkeyPatch, has_room: bool
+    disk: SickDisk, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(LmdbEngine, "due_in_s", lambda _: None)  # the power goes before LMDB is given the log
     store = Committing(disk.mount / "db")
@@ -121,16 +119,11 @@ def test_a_record_whose_sync_has_failed_is_on_disk_before_it_is_served(
     assert isinstance(store.commit(), Unavailable)
     store.kill()
     disk.heal()
-    place = (store.folder / LOG).stat().st_ino
-    if not has_room:
-        monkeypatch.setattr(DISK, "replace_file", Mock(side_effect=OSError(errno.ENOSPC, "full")))
     store.open()
-    has_moved = (store.folder / LOG).stat().st_ino != place
     served = store.found()
     found = store.found_after_power_cut(disk)
     assert found == served
-    assert (found[:3], len(found)) == (store.acknowledged, 4 if has_room else 3)
-    assert has_moved == has_room, "the old place may be bad for good"
+    assert found[:3] == store.acknowledged
 
 
 def test_a_store_whose_first_sync_has_failed_keeps_what_the_next_process_commits(disk: SickDisk) -> None:

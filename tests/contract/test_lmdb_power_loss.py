@@ -23,6 +23,7 @@ from dfslib.namenode.namespace.fsck.check import check
 from dfslib.namenode.namespace.unlink import unlink
 from dfslib.namenode.store.lmdb_engine import LmdbEngine
 from dfslib.runtime.system import SYSTEM
+from tests.fixtures.logs import UNBUFFERED
 
 PAGE = 4096
 FILE = NewInode(type=FileType.FILE, mode=0o644)
@@ -52,7 +53,7 @@ def contents(engine: LmdbEngine) -> Store:
 @pytest.fixture
 def commits(tmp_path: Path) -> list[tuple[bytes, Store]]:
     """The file and what it holds after each of some acknowledged commits."""
-    engine = LmdbEngine(tmp_path / "db", SYSTEM, may_lag=lambda _: False)
+    engine = LmdbEngine(tmp_path / "db", SYSTEM, schema=UNBUFFERED)
     asyncio.run(engine.transact(lambda txn: make_root(txn, 1)))
     found = []
     for number in range(6):

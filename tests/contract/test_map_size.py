@@ -11,10 +11,11 @@ import pytest
 from dfslib.namenode.events.kept import Kept
 from dfslib.namenode.store import map_size
 from dfslib.namenode.store.environment import DATA, Syncs
+from dfslib.namenode.store.follower import FollowerStore
 from dfslib.namenode.store.lmdb_engine import LmdbEngine
-from dfslib.namenode.store.repeated_store import RepeatedStore
 from dfslib.runtime.system import SYSTEM
 from tests.deadline import DEADLINE_S
+from tests.fixtures.logs import FakeSharedLog
 
 SPARE = 4 << 20
 VALUE = b"v" * 400_000
@@ -34,12 +35,11 @@ def count_values(txn):
     return sum(value == VALUE for _, value in txn.scan(b"k", b"l"))
 
 
-@pytest.mark.parametrize("syncs", [Syncs.ALL_BUT_LAST, Syncs.FIXED])
+@pytest.mark.parametrize("syncs", [Syncs.ALL_BUT_LAST, Syncs.ALL])
 def test_a_leader_and_a_follower_grow(tmp_path, syncs):
-    follower = RepeatedStore(tmp_path / "follower", SYSTEM.disk, SYSTEM.executor, syncs)
+    follower = FollowerStore(tmp_path / "follower", SYSTEM.disk, SYSTEM.executor, syncs)
     follower.open()
-    on_fixed = (lambda _: None) if syncs is Syncs.FIXED else None
-    leader = LmdbEngine(tmp_path / "leader", SYSTEM, agree=follower.repeat, on_fixed=on_fixed)
+    leader = FakeSharedLog(follower.apply, is_replayed=syncs is Syncs.ALL).lead(tmp_path / "leader")
     asyncio.run(fill(leader, 60))
     assert (leader.read(count_values), follower.read(count_values)) == (60, 60)
     leader.close()
@@ -102,7 +102,7 @@ def test_a_child_keeps_its_snapshot_when_the_store_outgrows_its_map(tmp_path):
 def test_the_event_index_grows(tmp_path, monkeypatch):
     monkeypatch.setattr("dfslib.namenode.events.kept._FILL_NAMES", 1000)
     kept = Kept(tmp_path, SYSTEM.disk, SYSTEM.executor)
-    kept.fill(((ino, (1, b"n" * 200)) for ino in range(2, 80_000)), 7)
+    kept.fill(((ino, (1, b"n" * 200)) for ino in range(2, 80_000)), 7, b"chain")
     assert kept.done == 7
     kept.close(sync=False)
     assert (tmp_path / DATA).stat().st_size > 3 * SPARE

@@ -9,9 +9,8 @@ import subprocess
 import sys
 import tempfile
 import threading
-from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Sequence
+from collections.abc import AsyncIterator, Callable, Iterable, Iterator
 from contextlib import asynccontextmanager, contextmanager
-from itertools import pairwise
 from pathlib import Path
 from typing import TypeVar
 from unittest.mock import Mock
@@ -27,8 +26,6 @@ from dfslib.namenode.metadata.engine import (
     MetadataEngine,
     ReadTxn,
     Txn,
-    Upcoming,
-    Writes,
     prefix_end,
 )
 from dfslib.namenode.metadata.lineage import OWN_KEYS
@@ -153,11 +150,8 @@ def test_many_writes_at_once_are_as_one_after_the_other(engine: MetadataEngine) 
         txn.write_all({b"b": None, b"a": b""})
         assert list(txn.scan(b"a", b"d")) == [(b"a", b""), (b"c", b"1")]
 
-    follower = Mock()
-    engine.follow(follower)
     asyncio.run(engine.transact(fn))
     assert everything(engine) == {b"a": b"", b"c": b"1"}
-    assert follower.upcoming.call_args.args[0].transactions == [{b"c": b"1", b"b": b"2"}, {b"b": None, b"a": b""}]
 
 
 @pytest.mark.parametrize("key", [b"", bytes(KEY_MAX + 1), UNCOUNTED, *sorted(OWN_KEYS)], ids=len)
@@ -226,48 +220,22 @@ def apply(txn: Txn, model: dict[bytes, bytes], operations: list[tuple[str, bytes
         assert all(txn.get(key) == model.get(key) for key in (one, other) if key)
 
 
-class _Follower:
-    """Notes what it is told, and fails at every third commit."""
+def test_a_record_is_annotated_with_each_step_and_the_replaced_values(lmdb: LmdbEngine) -> None:
+    def two_steps(txn: Txn) -> None:
+        txn.write_all({b"c": b"1", b"b": b"2"})
+        txn.end_step()
+        txn.write_all({b"b": None, b"a": b"new"})
 
-    def __init__(self) -> None:
-        self.upcoming_commits: list[Upcoming] = []
-        self.told: list[object] = []
-
-    def upcoming(self, commit: Upcoming) -> None:
-        self.upcoming_commits.append(commit)
-        self.told.append(("upcoming", commit.head.number))
-        if commit.head.number % 3 == 0:
-            raise ValueError("no room")
-
-    def committed(self, number: int) -> None:
-        self.told.append(("committed", number))
-
-
-def test_a_follower_is_told_before_and_after(engine: MetadataEngine) -> None:
-    """With what was there before, so that it can do the same elsewhere; whatever it does, the commit stands."""
-    follower = _Follower()
-
-    async def change() -> None:
-        await engine.transact(putting(b"a", b"1"))
-        engine.follow(follower)
-        for number in range(5):
-            await asyncio.gather(
-                engine.transact(putting(b"a", b"%d" % number)), engine.transact(putting(b"b%d" % number, b""))
-            )
-        await engine.transact(lambda txn: txn.get(b"a"))
-
-    asyncio.run(change())
-    last = engine.history.head.number
-    assert follower.told == [(what, number) for number in range(2, last + 1) for what in ("upcoming", "committed")]
-    state: dict[bytes, bytes | None] = {b"a": b"1"}
-    for before, after in pairwise(follower.upcoming_commits):
-        assert before.head == after.before
-    assert follower.upcoming_commits[-1].head == engine.history.head
-    for commit in follower.upcoming_commits:
-        assert commit.was == {key: state.get(key) for writes in commit.transactions for key in writes}
-        for writes in commit.transactions:
-            state.update(writes)
-    assert state == dict(users(everything(engine).items()))
+    annotate = Mock(return_value=b"changes")
+    asyncio.run(lmdb.transact(putting(b"a", b"old")))
+    cursor, lmdb.tail.annotate = lmdb.tail.cursor(1), annotate
+    before = lmdb.history.head
+    asyncio.run(lmdb.transact(two_steps))
+    asyncio.run(lmdb.transact(getting(b"a")))
+    steps = [{b"c": b"1", b"b": b"2"}, {b"b": None, b"a": b"new"}]
+    annotate.assert_called_once_with(steps, {b"a": b"old", b"b": None, b"c": None})
+    (record,) = cursor.read()
+    assert (record.head, record.before, record.changes) == (lmdb.history.head, before.chain, b"changes")
 
 
 def test_a_scan_ends_before_its_end_and_ranges_may_be_empty(engine: MetadataEngine) -> None:
@@ -431,41 +399,19 @@ def test_a_read_that_runs_ends_well_though_the_engine_is_closed(engine: Metadata
     assert asyncio.run(run()) == [b"1", (b"a", b"1")]
 
 
-# Those who are told of commits
+# Listeners
 
 
-def test_one_who_fails_takes_nothing_from_the_other_nor_from_the_caller(
+def test_a_failing_listener_affects_neither_the_others_nor_the_caller(
     engine: MetadataEngine, caplog: pytest.LogCaptureFixture
 ) -> None:
-    told: list[object] = []
-
-    def failing(*_: object) -> None:
-        told.append("failing")
-        raise OSError("this listener is broken")
-
-    def journal(number: int, writes: Writes) -> None:
-        told.append((number, {key: value for key, value in writes.items() if key not in OWN_KEYS}))
-
-    def watch(transactions: Sequence[tuple[object, Writes]]) -> None:
-        told.extend((by, dict(writes)) for by, writes in transactions)
-
-    def logged() -> list[str]:
-        found = [record.getMessage() for record in caplog.records if record.exc_info and record.levelname == "ERROR"]
-        caplog.clear()
-        return found
-
-    engine.journal(failing)
-    engine.watch(watch)
+    seen: list[object] = []
+    engine.watch(Mock(side_effect=OSError("this listener is broken")))
+    engine.watch(seen.extend)
     assert asyncio.run(engine.transact(putting(b"a"), "one")) == b"a"
-    assert told == ["failing", ("one", {b"a": b""})]
-    assert [text.split(" of ")[0] for text in logged()] == ["the journal"]
-    told.clear()
-    engine.journal(journal)
-    engine.watch(failing)
-    assert asyncio.run(engine.transact(putting(b"b"), "two")) == b"b"
-    assert told == [(engine.read(lambda txn: txn.number), {b"b": b""}), ("two", {b"b": b""}), "failing"]
-    assert [text.split(" of ")[0] for text in logged()] == ["the watch"]
-    assert everything(engine) == {b"a": b"", b"b": b""}
+    assert seen == [("one", {b"a": b""})]
+    assert "listener failed" in caplog.text
+    assert everything(engine) == {b"a": b""}
 
 
 def test_who_watches_is_told_before_who_waits_is_answered(engine: MetadataEngine) -> None:
@@ -591,7 +537,7 @@ def test_a_folder_that_cannot_be_opened_is_let_go_of(tmp_path: Path) -> None:
 
 def test_commits_are_synced_to_the_disk(lmdb: LmdbEngine) -> None:
     """What SIGKILL cannot show, since the kernel keeps what a process wrote: only losing power could."""
-    flags = lmdb._env.flags()
+    flags = lmdb._applier._env.flags()
     assert flags["sync"] and flags["metasync"] and not flags["writemap"] and not flags["map_async"]
 
 

@@ -18,6 +18,7 @@ from dfslib.namenode.store.lmdb_engine import LmdbEngine
 from dfslib.namenode.store.lmdb_txn import LmdbTxn
 from dfslib.namenode.store.read_cache import ReadCache
 from dfslib.runtime.system import SYSTEM
+from tests.fixtures.logs import UNBUFFERED
 
 # Few, so that they meet the ends of gaps; some lie before and behind all keys of the store's own.
 KEYS = st.builds(
@@ -63,7 +64,7 @@ def test_a_gap_ends_with_its_commit(tmp_path: Path) -> None:
     def put(key: bytes) -> None:
         asyncio.run(engine.transact(lambda txn: txn.put(key, b"")))
 
-    with closing(LmdbEngine(tmp_path, SYSTEM, may_lag=lambda _: False)) as engine:
+    with closing(LmdbEngine(tmp_path, SYSTEM, schema=UNBUFFERED)) as engine:
         put(CHECKSUMS)
         assert engine.read(lambda txn: txn.get(b"ia1")) is None
         put(b"ia2")

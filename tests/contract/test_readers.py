@@ -13,8 +13,8 @@ import pytest
 
 from dfslib.errors import NotFound
 from dfslib.namenode.metadata.engine import CHECKSUMS, ReadTxn, Txn
+from dfslib.namenode.store.follower import FollowerStore
 from dfslib.namenode.store.lmdb_engine import LmdbEngine
-from dfslib.namenode.store.repeated_store import RepeatedStore
 from dfslib.runtime.system import DISK, EXECUTOR, SYSTEM
 
 Read = Callable[[Callable[[ReadTxn], NoReturn]], object]
@@ -54,6 +54,6 @@ def test_refusals_of_an_engine_hold_no_reader(folder: Path, way: str) -> None:
 
 
 def test_refusals_of_a_follower_hold_no_reader(folder: Path) -> None:
-    with closing(RepeatedStore(folder, DISK, EXECUTOR)) as store:
+    with closing(FollowerStore(folder, DISK, EXECUTOR)) as store:
         store.open()
         keep_refusals(store.read)

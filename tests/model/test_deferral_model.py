@@ -276,7 +276,9 @@ def test_a_move_writes_the_new_block_once_and_deletes_only_what_is_there(monkeyp
         changed = Mock(wraps=holders.change_block)
         monkeypatch.setattr(holders, "change_block", changed)
         deleted: set[bytes] = set()
-        tree.engine.journal(lambda _, writes: deleted.update(key for key, value in writes.items() if value is None))
+        tree.engine.watch(
+            lambda each: deleted.update(key for _, writes in each for key in writes if writes[key] is None)
+        )
         before = tree.engine.read(lambda txn: dict(txn.scan(b"", b"\xff")))
         await tree.deferral.run_once()
         tree.audit()

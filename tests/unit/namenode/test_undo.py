@@ -16,13 +16,15 @@ from hypothesis import strategies as st
 from dfslib.errors import DfsError
 from dfslib.namenode.metadata.engine import KEY_MAX, ReadTxn, Txn, Writes
 from dfslib.namenode.namespace.records import RestoringRecord, put_restoring
-from dfslib.namenode.store import lmdb_engine, undo
+from dfslib.namenode.store import applier, undo
 from dfslib.namenode.store.checker import Checker
+from dfslib.namenode.store.committer import Schema
 from dfslib.namenode.store.environment import DATA
 from dfslib.namenode.store.lmdb_engine import LmdbEngine
 from dfslib.namenode.store.lmdb_txn import LmdbTxn
 from dfslib.namenode.store.store_check import PROGRESS_KEYS, Verdict
 from dfslib.runtime.system import SYSTEM
+from tests.fixtures.logs import UNBUFFERED
 from tests.unit.namenode.stores import CLUSTER, everything
 
 END = b"\xff" * KEY_MAX
@@ -49,7 +51,7 @@ def numbered(count: int, value: bytes = b"old") -> Writes:
 @pytest.fixture
 def engine(tmp_path: Path) -> Iterator[LmdbEngine]:
     """LMDB is given each commit."""
-    with closing(LmdbEngine(tmp_path / "db", SYSTEM, may_lag=lambda _: False)) as opened:
+    with closing(LmdbEngine(tmp_path / "db", SYSTEM, schema=UNBUFFERED)) as opened:
         yield opened
 
 
@@ -83,7 +85,7 @@ def test_a_long_read_sees_one_commit(first: dict[bytes, bytes], later: list[Writ
     ):
         patch.setattr(undo, "SNAPSHOT_KEYS", 1)
         patch.setattr(undo, "UNDONE_BYTES", room)
-        patch.setattr(lmdb_engine, "_MEMTABLE_KEYS", lagging)
+        patch.setattr(applier, "_MEMTABLE_KEYS", lagging)
         commit(engine, first)
         commit(engine, {b"00": b"in the memtable"})
         number, wanted = engine.read(everything)
@@ -116,7 +118,7 @@ def test_a_read_that_begins_within_a_commit_does_not_see_it(
     wanted = engine.read(everything)
 
     def begin() -> Iterator[tuple[int, dict[bytes, bytes]] | None]:
-        with engine.undo.kept() as file, undo.past_commit(engine._env, file) as txn:
+        with engine.undo.kept() as file, undo.past_commit(engine._applier._env, file) as txn:
             yield None
             yield everything(txn)
 
@@ -156,8 +158,8 @@ def test_a_process_checks_a_store_that_changes_all_the_time(
 ) -> None:
     """What it reads has to add up to what its commit says, and the pages of that commit are used again meanwhile. LMDB
     is given some commits at a time."""
-    monkeypatch.setattr(engine, "_may_lag", lambda _: True)
-    monkeypatch.setattr(lmdb_engine, "_MEMTABLE_KEYS", 20)
+    monkeypatch.setattr(engine._committer, "_schema", Schema())
+    monkeypatch.setattr(applier, "_MEMTABLE_KEYS", 20)
     count = PROGRESS_KEYS + 50_000
     commit(engine, numbered(count))
     asyncio.run(engine.transact(lambda txn: put_restoring(txn, RestoringRecord(CLUSTER))))

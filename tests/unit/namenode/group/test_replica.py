@@ -17,18 +17,19 @@ from dfslib.errors import InputOutput, Unavailable
 from dfslib.namenode.group.replica import StoreReplica
 from dfslib.namenode.log.encoding import decode_writes, encode_writes
 from dfslib.namenode.log.port import Commit
+from dfslib.namenode.log.segments import segment_paths
 from dfslib.namenode.metadata import lineage
-from dfslib.namenode.metadata.engine import KEY_MAX, DamagedMetadata, Txn, Writes
+from dfslib.namenode.metadata.engine import KEY_MAX, DamagedMetadata, Txn
 from dfslib.namenode.metadata.history import Lineage
 from dfslib.namenode.store.checker import Checker
 from dfslib.namenode.store.environment import DATA
 from dfslib.namenode.store.lmdb_engine import LmdbEngine
-from dfslib.namenode.store.local_log import LOG
 from dfslib.namenode.store.marker import Marker, read_marker, write_marker
 from dfslib.namenode.store.quarantine import PREFIX
 from dfslib.namenode.store.store_check import check_store
 from dfslib.runtime.system import CLOCK, DISK, EXECUTOR, SYSTEM
 from dfslib.version import FORMAT_VERSION
+from tests.fixtures.logs import FakeSharedLog
 from tests.unit.namenode.stores import make_store
 
 KEYS = [b"%d" % number for number in range(50)]
@@ -40,17 +41,15 @@ class Leader:
 
     def __init__(self, folder: Path) -> None:
         self.folder = folder
-        self.commits: list[Commit] = []
+        self._log = FakeSharedLog()
+        self.commits = self._log.commits
         self.states: dict[int, State] = {}
         self._chance = random.Random(7)
         self.open()
 
     def open(self) -> None:
-        self.engine = LmdbEngine(self.folder, SYSTEM, agree=self._agree)
+        self.engine = self._log.lead(self.folder)
         self.states[self.engine.history.head.number] = state_of(self.engine)
-
-    def _agree(self, number: int, writes: Writes) -> None:
-        self.commits.append(Commit(number, encode_writes(writes)))
 
     def work(self, times: int) -> None:
         """Commits of one function, and of several that wait together."""
@@ -282,7 +281,7 @@ def test_a_snapshot_that_lacks_what_is_here_is_refused(leader: Leader, folder: P
     other.work(number - 2)
     other.engine.close()
     replica = replica_of(folder)
-    with pytest.raises(InputOutput, match="which is here"):
+    with pytest.raises(InputOutput, match="lacks this store's commit"):
         asyncio.run(replica.install(snapshot, number))
     replica.close()
     assert state_in(folder) == state_of_last(other)
@@ -319,7 +318,7 @@ def test_a_suspect_store_is_opened_on_a_full_disk(
     suspect = Marker(begun=True, suspect="a bad page")
     write_marker(folder, suspect, DISK)
     with patch.object(DISK, "replace_file", side_effect=OSError(errno.ENOSPC, "No space left on device")):
-        replica_of(folder, has_log=False).close()  # beside a log, a store needs room for its fixed commit
+        replica_of(folder).close()
     assert "is not noted" in caplog.text
     assert read_marker(folder) == suspect
     replica = StoreReplica(folder, CLOCK.wall_ns, DISK, EXECUTOR, has_log=False)
@@ -348,7 +347,7 @@ def test_a_damaged_store_is_set_aside_and_filled_by_the_others(leader: Leader, f
 
 def test_a_store_of_a_newer_format_is_refused_and_not_set_aside(tmp_path: Path) -> None:
     make_store(tmp_path, 8, format=FORMAT_VERSION + 1)
-    (tmp_path / LOG).write_bytes(b"of a form to come")
+    segment_paths(tmp_path / "log")[-1].write_bytes(b"of a form to come")
     replica = StoreReplica(tmp_path, CLOCK.wall_ns, DISK, EXECUTOR, has_log=True)
     with closing(replica), pytest.raises(Unavailable, match="start the version"):
         asyncio.run(replica.open())

@@ -14,10 +14,10 @@ import pytest
 
 from dfslib.namenode.metadata.engine import Txn, Writes
 from dfslib.namenode.store.environment import DATA
-from dfslib.namenode.store.lmdb_engine import LmdbEngine
+from dfslib.namenode.store.follower import FollowerStore
 from dfslib.namenode.store.lmdb_file import verify_at_rest
-from dfslib.namenode.store.repeated_store import RepeatedStore
-from dfslib.runtime.system import DISK, EXECUTOR, SYSTEM
+from dfslib.runtime.system import DISK, EXECUTOR
+from tests.fixtures.logs import FakeSharedLog
 
 CALLS = ["close", "fsync", "open", "rename", "unlink"]
 
@@ -31,13 +31,10 @@ def commits(tmp_path: Path) -> list[tuple[int, Writes]]:
     """Of the store in `newer`."""
     made: list[tuple[int, Writes]] = []
 
-    def agree(number: int, writes: Writes) -> None:
-        made.append((number, writes))
-
     def write(txn: Txn) -> None:
         txn.put(b"%d" % txn.number, bytes(5000))
 
-    engine = LmdbEngine(tmp_path / "newer", SYSTEM, agree=agree)
+    engine = FakeSharedLog(lambda *commit: made.append(commit)).lead(tmp_path / "newer")
     for _ in range(9):
         asyncio.run(engine.transact(write))
     engine.close()
@@ -59,10 +56,10 @@ def test_a_store_or_the_one_that_takes_its_place_is_there_at_any_moment(
     found = []
     for calls in range(100):
         folder, incoming = tmp_path / f"{calls}", tmp_path / f"{calls}" / "incoming"
-        store = RepeatedStore(folder, DISK, EXECUTOR)
+        store = FollowerStore(folder, DISK, EXECUTOR)
         store.open()
         for commit in commits[:3]:
-            store.repeat(*commit)
+            store.apply(*commit)
         incoming.mkdir()
         shutil.copy(tmp_path / "newer" / DATA, incoming)
         done: list[None] = []
@@ -83,11 +80,11 @@ def test_a_store_or_the_one_that_takes_its_place_is_there_at_any_moment(
                 is_broken_off = False
         store.close()
         verify_at_rest(folder)
-        again = RepeatedStore(folder, DISK, EXECUTOR)
+        again = FollowerStore(folder, DISK, EXECUTOR)
         again.open()
         found.append(again.history.head.number)
         for commit in commits[found[-1] :]:
-            again.repeat(*commit)
+            again.apply(*commit)
         again.close()
         if not is_broken_off:
             break

@@ -1,4 +1,4 @@
-"""An engine whose commits others have, too: nothing becomes durable here before they are bound to have it."""
+"""A leader's engine: a commit is applied only after the shared log has it."""
 
 from __future__ import annotations
 
@@ -11,38 +11,30 @@ from pathlib import Path
 import pytest
 
 from dfslib.errors import InvalidArgument, Unavailable
-from dfslib.namenode.log.encoding import decode_writes, encode_writes
 from dfslib.namenode.log.port import Deposed
 from dfslib.namenode.metadata.engine import KEY_MAX, ReadTxn, Txn, Writes
 from dfslib.namenode.metadata.lineage import LINEAGE, RUNS
 from dfslib.namenode.store.lmdb_engine import LmdbEngine
 from dfslib.runtime.system import SYSTEM
+from tests.fixtures.logs import FakeSharedLog
 
 
 class Others:
-    """Who else has the store."""
+    """A leader, and the log that it shares with the other namenodes."""
 
     def __init__(self, folder: Path) -> None:
         self.commits: list[tuple[int, Writes]] = []
         self.failures: list[Exception] = []
-        self.deposed = False
         self.asked = threading.Event()
         self.answers = threading.Event()
         self.answers.set()
-        self.engine = LmdbEngine(
-            folder,
-            SYSTEM,
-            on_failed=self.failures.append,
-            agree=self.agree,
-            may_read=lambda: not self.deposed,
-        )
+        self.log = FakeSharedLog(self._wait)
+        self.engine = self.log.lead(folder, on_failed=self.failures.append)
 
-    def agree(self, number: int, writes: Writes) -> None:
+    def _wait(self, number: int, writes: Writes) -> None:
         self.asked.set()
         self.answers.wait()
-        if self.deposed:
-            raise Deposed("another leads")
-        self.commits.append((number, decode_writes(encode_writes(writes))))
+        self.commits.append((number, writes))
 
 
 @pytest.fixture
@@ -88,15 +80,15 @@ def test_a_commit_is_seen_once_others_have_it(others: Others) -> None:
 
 def test_who_is_deposed_commits_and_tells_nothing_more(others: Others, tmp_path: Path) -> None:
     asyncio.run(others.engine.transact(partial(put, key=b"a")))
-    others.deposed = True
+    others.log.is_deposed = True
     with pytest.raises(Unavailable, match="taken over"):
         asyncio.run(others.engine.transact(get(b"a")))  # which may be old
-    with pytest.raises(Unavailable, match="may be done or not"):
+    with pytest.raises(Unavailable, match="outcome unknown"):
         asyncio.run(others.engine.transact(partial(put, key=b"b")))
     with pytest.raises(Unavailable, match="taken over"):
         others.engine.read(get(b"a"))
-    others.deposed = False
-    with pytest.raises(Unavailable, match="another leads"):
+    others.log.is_deposed = False
+    with pytest.raises(Unavailable, match="another namenode leads"):
         asyncio.run(others.engine.transact(partial(put, key=b"c")))
     assert others.engine.read(lambda txn: [txn.get(key) for key in (b"a", b"b", b"c")]) == [b"1", None, None]
     (failure,) = others.failures
@@ -132,3 +124,17 @@ def test_a_function_that_fails_alone_fails_alone(others: Others) -> None:
     with pytest.raises(InvalidArgument):
         asyncio.run(others.engine.transact(wrong))
     assert others.commits == []
+
+
+def test_a_replayed_log_keeps_the_commits_that_lmdb_lacks(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("dfslib.namenode.store.applier._MEMTABLE_KEYS", 5)
+    monkeypatch.setattr("dfslib.namenode.store.committer._FLUSH_AFTER_S", 1e6)
+    log, lags = FakeSharedLog(is_replayed=True), set()
+    engine = log.lead(tmp_path)
+    for number in range(20):
+        asyncio.run(engine.transact(partial(put, key=b"%d" % number)))
+        stored, last = engine.positions
+        assert log.trimmed <= stored
+        lags.add(last - stored)
+    engine.close()
+    assert (max(lags), log.trimmed) == (4, 16)
