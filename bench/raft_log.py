@@ -67,8 +67,8 @@ async def run_member(folder: Path, port: int, ports: Sequence[int]) -> None:
     own = peers[ports.index(port)]
     replica = StoreReplica(folder, CLOCK.wall_ns, DISK, EXECUTOR, has_log=True)
     await replica.open()
-    begin(folder / "log", own.folder, peers, DISK)
-    log = RaftLog(folder / "log", own, replica, lambda: [bytes(32)], SYSTEM)
+    begin(folder / "raft", own.folder, peers, DISK)
+    log = RaftLog(folder / "raft", own, replica, lambda: [bytes(32)], SYSTEM)
     app = web.Application()
     app.add_routes(log.routes())
     runner = web.AppRunner(app)

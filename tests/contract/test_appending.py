@@ -85,7 +85,7 @@ def test_a_damaged_key_in_the_way_gets_no_new_checksum(tmp_path: Path) -> None:
     with closing(LmdbEngine(tmp_path, SYSTEM)) as engine:
         commit(engine, {CHECKSUMS: b"", b"x": b"", b"y": b"as written", b"z": b""})
     (tmp_path / DATA).write_bytes((tmp_path / DATA).read_bytes().replace(b"as written", b"as changed"))
-    with closing(LmdbEngine(tmp_path, SYSTEM)) as engine, pytest.raises(Unavailable, match="damaged"):
+    with closing(LmdbEngine(tmp_path, SYSTEM)) as engine, pytest.raises(Unavailable, match="not what was written"):
         commit(engine, many(b"a"))
 
 

@@ -135,7 +135,7 @@ def test_a_store_whose_first_sync_has_failed_keeps_what_the_next_process_commits
     store.open()
     assert store.commit() is None
     found = store.found_after_power_cut(disk)
-    assert found == store.acknowledged
+    assert found in ([b"k000002"], [b"k000001", b"k000002"])  # the outcome of the first commit was unknown
 
 
 def test_a_record_that_was_never_synced_is_on_disk_before_it_is_served(

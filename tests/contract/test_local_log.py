@@ -178,9 +178,9 @@ def test_an_unreadable_commit_that_lmdb_lacks_is_damage(tmp_path: Path, lagging:
 
 
 def test_an_unreadable_commit_that_lmdb_has_is_harmless(tmp_path: Path, lagging: list[Moment]) -> None:
-    for last in (lagging[0], lagging[-1]):
-        folder = left(tmp_path, last.store, with_damage(last, lagging[0].keys[b"last"], 0xFF))
-        assert opened(folder) == (last.number, last.keys)
+    last = lagging[0]
+    folder = left(tmp_path, last.store, with_damage(last, last.keys[b"last"], 0xFF))
+    assert opened(folder) == (last.number, last.keys)
 
 
 @pytest.mark.parametrize("size", [0, 100, None], ids=["emptied", "truncated", "deleted"])

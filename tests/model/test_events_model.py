@@ -13,7 +13,7 @@ import pytest
 from dfslib.errors import DfsError
 from dfslib.model import ROOT, Attr, FileType, InodeId
 from dfslib.namenode.events.app import concerns
-from dfslib.namenode.events.changes import Changes
+from dfslib.namenode.events.changes import decode_changes, encode_changes
 from dfslib.namenode.events.kept import LAST, EventCursor, Kept
 from dfslib.namenode.events.telling import Event, Kind
 from dfslib.namenode.metadata.engine import ReadTxn, Txn
@@ -23,8 +23,8 @@ from dfslib.namenode.namespace.create import NewInode, create, make_root
 from dfslib.namenode.namespace.link import link
 from dfslib.namenode.namespace.rename import Name, exchange, rename
 from dfslib.namenode.namespace.unlink import detach, free_orphans, reap, rmdir, unlink
-from dfslib.runtime.system import DISK, EXECUTOR
-from tests.fixtures.memory_engine import MemoryEngine
+from dfslib.namenode.store.lmdb_engine import LmdbEngine
+from dfslib.runtime.system import DISK, EXECUTOR, SYSTEM
 
 NAMES = [b"a", b"b", b"c\n", b"\xff"]
 ROUNDS = 300
@@ -93,8 +93,7 @@ def follow(found: Tree, event: Event) -> None:
 @pytest.mark.parametrize("seed", range(30))
 def test_events_lead_from_one_tree_to_the_next(tmp_path: Path, seed: int) -> None:
     random = Random(seed)
-    engine = MemoryEngine(EXECUTOR, random if seed % 2 else None)
-    changes, kept = Changes(tmp_path / "changes", DISK, EXECUTOR), Kept(tmp_path / "kept", DISK, EXECUTOR)
+    engine, kept = LmdbEngine(tmp_path / "db", SYSTEM), Kept(tmp_path / "kept", DISK, EXECUTOR)
     now = iter(range(1, 1 << 30))
 
     def steps(txn: Txn) -> None:
@@ -110,10 +109,9 @@ def test_events_lead_from_one_tree_to_the_next(tmp_path: Path, seed: int) -> Non
         await engine.transact(lambda txn: make_root(txn, 1))
         for _ in range(20):
             await change()
-        changes.begin()
-        engine.follow(changes)
+        cursor, engine.tail.annotate = engine.tail.cursor(engine.history.head.number), encode_changes
         names = engine.read(lambda txn: [(d.ino, (parent, name)) for parent, name, d in records.scan_all_dentries(txn)])
-        kept.fill(names, engine.history.head.number)
+        kept.fill(names, engine.history.head.number, engine.history.head.chain)
         place = EventCursor(engine.history.head.number, LAST)
         mirror = engine.read(tree)
         corner = {path: value for path, value in mirror.items() if path.startswith(b"/a/b")}
@@ -122,7 +120,7 @@ def test_events_lead_from_one_tree_to_the_next(tmp_path: Path, seed: int) -> Non
             await asyncio.gather(*(change() for _ in range(random.randint(1, 9))))
             if engine.history.head.number == before:
                 continue
-            kept.add(changes.take(1000))
+            kept.add([decode_changes(record) for record in cursor.read(after=before)])
             from_nowhere = False
             while page := kept.read(place, random.randint(1, 5)):
                 for _, event in page.events:
@@ -143,4 +141,4 @@ def test_events_lead_from_one_tree_to_the_next(tmp_path: Path, seed: int) -> Non
 
     asyncio.run(main())
     kept.close(sync=False)
-    changes.end()
+    engine.close()

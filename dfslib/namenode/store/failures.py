@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import struct
 from pathlib import Path
 from typing import Final
@@ -11,7 +12,7 @@ import msgspec
 
 from dfslib.errors import DfsError, InputOutput, NoSpace
 from dfslib.namenode.metadata.engine import DamagedMetadata
-from dfslib.runtime.disk import Disk
+from dfslib.runtime.disk import NO_DESCRIPTORS, Disk
 
 FULL_BYTES: Final = 1 << 20
 """Less is free on a disk on which a write has just been cut short."""
@@ -33,8 +34,12 @@ DAMAGE: Final = (lmdb.Error, msgspec.DecodeError, struct.error, DamagedMetadata)
 
 
 def is_of_the_disk(error: Exception) -> bool:
-    """Whether it is what the system said to LMDB, as EIO or EROFS: what has no class of its own there. ENOSPC, too:
-    where the disk is not full, what was written before has failed."""
+    """Return whether an error means that the disk has failed, such as EIO or EROFS from LMDB or from the log.
+
+    LMDB's ENOSPC counts too: unless the disk is really full, it reports an earlier write that failed.
+    """
+    if isinstance(error, OSError):
+        return error.errno not in (None, errno.ENOMEM, *NO_DESCRIPTORS)
     return type(error) in (lmdb.Error, lmdb.ReadonlyError, lmdb.DiskError)
 
 

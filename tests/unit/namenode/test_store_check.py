@@ -20,8 +20,7 @@ from dfslib.namenode.namespace.records import RestoringRecord, Totals
 from dfslib.namenode.store import checkpoint_check as checking
 from dfslib.namenode.store import checkpoint_format as files
 from dfslib.namenode.store.checkpoint_format import Header, name_of
-from dfslib.namenode.store.environment import DATA
-from dfslib.namenode.store.fixed_commit import LOCKS
+from dfslib.namenode.store.environment import DATA, LOCKS
 from dfslib.namenode.store.lmdb_txn import LmdbTxn
 from dfslib.namenode.store.store_check import check_store
 from dfslib.runtime.system import DISK

@@ -9,6 +9,7 @@ from collections.abc import Callable, Iterator
 from contextlib import closing
 from pathlib import Path
 
+import lmdb
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
@@ -140,11 +141,12 @@ def test_a_commit_that_has_failed_is_not_taken_for_the_next_one(
     wanted = engine.read(everything)
 
     def fail(_: LmdbTxn) -> None:
-        raise OSError("the disk is full")
+        raise lmdb.DiskError("the disk is full")
 
     def read(txn: ReadTxn) -> tuple[int, dict[bytes, bytes]]:
         with monkeypatch.context() as patch, pytest.raises(DfsError):
             patch.setattr(LmdbTxn, "finish", fail)
+            patch.setattr(applier, "free_bytes", lambda *_: 0)
             commit(engine, {b"k0000001": b"never"})
         commit(engine, numbered(50, b"new"))
         return everything(txn)
