@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import errno
+import shutil
 from asyncio import sleep
 from pathlib import Path
 from typing import Any
@@ -11,6 +12,7 @@ from unittest.mock import patch
 
 import pytest
 
+from dfslib.namenode.log.local import LocalLog
 from dfslib.namenode.recovery import guard
 from dfslib.namenode.store.checker import Checker
 from dfslib.namenode.store.store_check import Verdict
@@ -103,16 +105,21 @@ async def change(scene: Scene, files: dict[str, bytes], number: int) -> None:
     files[f"/renamed{number}"] = files.pop(renamed)
 
 
-async def require_restored(scene: Scene, files: dict[str, bytes], number: int) -> None:
-    """And copied, so that nothing is kept beside the store any longer."""
+async def require_archived(scene: Scene) -> None:
+    await sleep(15)
+    metadata = (await scene.status()).metadata
+    assert metadata.copied == metadata.logged
+
+
+async def require_restored(scene: Scene, files: dict[str, bytes], number: int, *, is_replayed: bool) -> None:
+    """`is_replayed`: the log may repair the store, which is then not quarantined."""
     scene.namenode.set("DFS_CHECKPOINT_EVERY", "5")
     scene.namenode.start()
     await require_open(scene, files)
     for path in (f"/d0/f{5 * number}", f"/d1/f{5 * number + 1}"):
         assert (await scene.call("GET", f"/fs{path}")).status == 404
-    assert len(aside(scene)) == number + 1
-    await sleep(15)
-    assert list(scene.namenode.folder.glob("db/recent/*")) == []
+    assert len(aside(scene)) in ((number, number + 1) if is_replayed else (number + 1,))
+    await require_archived(scene)
 
 
 @scenario(2, DFS_LOG_COPIES="0")
@@ -127,7 +134,7 @@ async def test_what_was_acknowledged_since_the_last_copy_is_not_lost(scene: Scen
         await change(scene, files, number)
         scene.kill(scene.namenode)
         harm_store(scene.namenode, HARMS[harm])
-        await require_restored(scene, files, number)
+        await require_restored(scene, files, number, is_replayed=harm == "go back one commit")
 
 
 async def lose_what_was_never_copied(scene: Scene, harm: str) -> None:
@@ -135,7 +142,7 @@ async def lose_what_was_never_copied(scene: Scene, harm: str) -> None:
     await change(scene, files, 0)
     scene.kill(scene.namenode)
     harm_store(scene.namenode, HARMS[harm])
-    await require_restored(scene, files, 0)
+    await require_restored(scene, files, 0, is_replayed=harm == "go back one commit")
 
 
 @scenario(2, DFS_CHECKPOINT_EVERY="3600", DFS_LOG_COPIES="0")
@@ -181,14 +188,13 @@ async def test_damaged_again_before_what_was_restored_is_copied(scene: Scene) ->
     scene.namenode.set("DFS_CHECKPOINT_EVERY", "5")
     scene.namenode.start()
     await require_open(scene, files)
-    await sleep(15)
-    assert list(scene.namenode.folder.glob("db/recent/*")) == []
+    await require_archived(scene)
 
 
 @scenario(2)
 async def test_meta_pages_that_have_changed_their_order(scene: Scene) -> None:
     """By one bit LMDB goes on from its commit before the last, and the two numbers still follow one another. Where the
-    newer one was lowered, the store is right in itself: `recent` or the datanodes know that it is not the newest."""
+    newer one was lowered, the store is right in itself: the log or the datanodes know that it is not the newest."""
     files = await write_files(scene)
     for harm in (raise_the_older, lower_the_newer):
         for number in range(3):
@@ -212,6 +218,7 @@ async def test_a_store_that_has_gone_back_is_not_served_on_the_word_of_a_datanod
     await scene.stop(scene.namenode)
     scene.kill(ahead)
     harm_store(scene.namenode, lower_the_newer)
+    shutil.rmtree(scene.namenode.folder / "db" / "log")
     behind.start()
     scene.namenode.start()
     await sleep(20)
@@ -302,7 +309,7 @@ async def test_a_store_that_cannot_be_opened_behind_its_check_ends_the_process(s
     await sleep(12)
     await scene.stop(scene.namenode)
     (scene.namenode.folder / "db" / "crash.txt").write_text("Fatal Python error: Bus error\n")
-    with patch("dfslib.namenode.store.lmdb_engine.open_durably", side_effect=OSError(errno.EIO, "the disk fails")):
+    with patch.object(LocalLog, "open", side_effect=OSError(errno.EIO, "the disk fails")):
         scene.namenode.start()
         ended = asyncio.Event()
         scene.namenode.process.on_death.append(ended.set)

@@ -61,13 +61,13 @@ async def test_the_folder_is_from_before_the_last_start(scene: Scene) -> None:
 @scenario(DFS_LOG_COPIES="1")
 async def test_the_change_was_made_before_that_datanode_began_to_follow(scene: Scene) -> None:
     """It came with the files that the datanode is brought first, and nothing came behind it."""
-    older, is_made, bring = await copy_folder(scene), asyncio.Event(), Standby._bring
+    older, is_made, bring = await copy_folder(scene), asyncio.Event(), Standby._feed
 
     async def bring_late(standby: Standby, node: Datanode) -> None:
         await is_made.wait()
         await bring(standby, node)
 
-    with patch.object(Standby, "_bring", bring_late):
+    with patch.object(Standby, "_feed", bring_late):
         scene.namenode.start()
         await sleep(5)
         await make(scene, "made")

@@ -8,7 +8,6 @@ from contextlib import suppress
 
 import aiohttp
 
-from dfslib.namenode.store.local_log import LOG
 from tests.simulation.scenario import scenario
 from tests.simulation.scene import Scene
 
@@ -51,10 +50,11 @@ async def test_a_bit_that_changes_in_any_record_is_found_and_mended(scene: Scene
             assert (await scene.call("POST", f"/fs/{name}?op=mkdir")).status == 201
         made += names
         scene.kill(scene.namenode)
-        path = scene.namenode.folder / "db" / LOG
+        path = max(scene.namenode.folder.glob("db/log/*.log"))
         log = bytearray(path.read_bytes())
         log[log.index(names[harmed].encode())] ^= 1
         path.write_bytes(log)
         scene.namenode.start()
         await require_all(scene, made)
-        assert len(list((scene.namenode.folder / "db").glob(f"damaged-*/{LOG}"))) == harmed + 1
+        assert sum("repaired a flipped bit" in line for line in scene.world.warnings) == harmed + 1
+        assert not list(scene.namenode.folder.glob("db/damaged-*"))

@@ -11,7 +11,7 @@ from unittest.mock import patch
 from dfslib.cli.status import lines
 from dfslib.client.results import status_of_body
 from dfslib.errors import NoSpace
-from dfslib.namenode.store.lmdb_engine import LmdbEngine
+from dfslib.namenode.store.committer import Committer
 from dfslib.wire.messages import MetadataBody
 from tests.simulation.cluster import Server
 from tests.simulation.scenario import scenario
@@ -301,7 +301,7 @@ async def test_files_are_read_behind_a_start_without_room_for_any_commit(scene: 
     await scene.write("/file", bytes(100_000))
     await sleep(_COPIED_S)
     scene.kill(scene.namenode)
-    with patch.object(LmdbEngine, "_make_durable", side_effect=NoSpace("the namenode's disk is full")):
+    with patch.object(Committer, "commit", side_effect=NoSpace("the namenode's disk is full")):
         scene.namenode.start()
         await begun_again(scene)
         assert await scene.read("/file") == bytes(100_000)

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import errno
 import itertools
+import shutil
 from asyncio import sleep
 from collections.abc import Awaitable, Callable, Coroutine
 from typing import Any
@@ -19,11 +19,12 @@ from dfslib.errors import Unavailable
 from dfslib.model import ROOT
 from dfslib.mount.vfs import VFS
 from dfslib.namenode.heartbeats.reporting import ReportHandler
+from dfslib.namenode.log import tail
+from dfslib.namenode.log.local import LocalLog
+from dfslib.namenode.log.tail import LogTail
 from dfslib.namenode.membership.signed_requests import SignedRequest
-from dfslib.namenode.recovery import batches, fetching, journal, log_files, sender
-from dfslib.namenode.recovery import standby as standby
+from dfslib.namenode.recovery import batches, fetching, sender, standby_files, standby_stream
 from dfslib.namenode.recovery.guard import Guard
-from dfslib.namenode.recovery.recent import Recent
 from dfslib.transfer.log_connection import LogConnection
 from dfslib.transfer.metadata_files import get_log, list_files, put_file
 from dfslib.wire.frames import read_frames
@@ -162,7 +163,7 @@ def losing_an_answer(ask: Callable[..., Awaitable[Any]], of: Server) -> Callable
 async def test_a_restore_asks_again_for_a_log_that_has_not_come(scene: Scene) -> None:
     await sleep(16)
     await make(scene, "made")
-    with patch.object(log_files, "get_log", losing_an_answer(get_log, await followed(scene))):
+    with patch.object(standby_files, "get_log", losing_an_answer(get_log, await followed(scene))):
         await require_restored(scene, "made")
 
 
@@ -191,7 +192,7 @@ async def test_a_part_of_what_has_filled_a_store_is_not_restored(scene: Scene) -
     with (
         patch.object(batches, "_BATCH_KEYS", 20),
         patch.object(batches, "_TIMES_ALONE", 1),
-        patch.object(standby, "BATCH_BYTES", 1),
+        patch.object(standby_stream, "BATCH_BYTES", 1),
         patch.object(LogConnection, "send", send_slowly),
     ):
         scene.restart_on()
@@ -201,11 +202,14 @@ async def test_a_part_of_what_has_filled_a_store_is_not_restored(scene: Scene) -
 
 
 @scenario()
-async def test_nobody_follows_behind_a_commit_that_is_neither_kept_nor_logged(scene: Scene) -> None:
+async def test_nothing_is_lost_after_the_log_was_deleted(scene: Scene) -> None:
     await sleep(16)
-    with patch.object(Recent, "make_good"):
-        await kill_within_a_commit(scene)
-        await require_kept_once_followed(scene)
+    await make(scene, "before")
+    await sleep(1.5)
+    scene.kill(scene.namenode)
+    shutil.rmtree(scene.namenode.folder / "db" / "log")
+    scene.namenode.start()
+    await require_kept_once_followed(scene, "before")
 
 
 @scenario(DFS_CHECKPOINT_EVERY="30")
@@ -221,7 +225,7 @@ async def test_nothing_is_lost_with_the_folder_right_after_a_kill_within_a_commi
 
 
 async def kill_within_a_commit(scene: Scene) -> None:
-    with patch.object(Recent, "append", lambda *_: scene.namenode.kill()), contextlib.suppress(aiohttp.ClientError):
+    with patch.object(LogTail, "append", lambda *_: scene.namenode.kill()), contextlib.suppress(aiohttp.ClientError):
         await make(scene, "unanswered")
 
 
@@ -263,7 +267,6 @@ async def test_a_namenode_that_is_stopped_before_it_serves_keeps_its_log(scene: 
     await sleep(70)
     with without_checkpoints():
         await make(scene, "before")
-        max(scene.namenode.folder.glob("db/recent/*")).unlink()  # as a power cut may
         for datanode in scene.datanodes:
             scene.cluster.cut_off(datanode)
         scene.namenode.kill()
@@ -313,8 +316,8 @@ async def test_zeros_behind_commits_take_none_of_them_away(scene: Scene) -> None
     with without_checkpoints():
         await make(scene, "first")
         await sleep(2)
-        await make(scene, "second")  # over the first one, in the local log
-        append_zeros(scene.namenode, "recent")
+        await make(scene, "second")
+        append_zeros(scene.namenode, "log")
         scene.namenode.kill()
         await sleep(0.3)
         await scene.until(scene.all_alive, "the namenode is back", every_s=0.1)
@@ -327,7 +330,7 @@ async def test_zeros_behind_commits_take_none_of_them_away(scene: Scene) -> None
 async def test_nobody_follows_a_restored_store_whose_filling_was_not_kept(scene: Scene) -> None:
     await sleep(16)
     await make(scene, "made")
-    with patch.object(journal, "PENDING_MAX_BYTES", 500):
+    with patch.object(tail, "BYTES_MAX", 500):
         await require_restored(scene, "made")
     await require_kept_once_followed(scene, "made")
 
@@ -335,7 +338,7 @@ async def test_nobody_follows_a_restored_store_whose_filling_was_not_kept(scene:
 @scenario()
 async def test_nobody_follows_before_all_commits_are_copied_that_a_full_disk_has_left_out(scene: Scene) -> None:
     await sleep(16)
-    with patch.object(Recent, "_write", side_effect=OSError(errno.ENOSPC, "No space left on device")):
+    with patch.object(LocalLog, "reserve", return_value=False):
         await make(scene, "first")
     is_shipping = asyncio.Event()
 

@@ -66,6 +66,7 @@ class Durability:
         self.keeper: Final = Keeper(
             peers.session,
             engine,
+            engine.tail,
             store.guard,
             registry,
             folder,

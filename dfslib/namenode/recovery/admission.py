@@ -12,6 +12,7 @@ from typing import Final, NamedTuple
 from dfslib.errors import Unavailable
 from dfslib.model import NodeId
 from dfslib.namenode.cluster import Cluster
+from dfslib.namenode.log.tail import LogTail
 from dfslib.namenode.metadata.engine import MetadataEngine, ReadTxn
 from dfslib.namenode.metadata.history import UNKNOWN_RUN, Kinship
 from dfslib.namenode.namespace import records
@@ -45,13 +46,14 @@ class Admission:
         self,
         session: PeerSession,
         engine: MetadataEngine,
+        tail: LogTail,
         cluster: Cluster,
         folder: Path,
         monotonic: Callable[[], float],
     ) -> None:
         self._engine = engine
         self._cluster = cluster
-        self._comparing = Comparing(session, engine, cluster, folder)
+        self._comparing = Comparing(session, engine, tail, cluster, folder)
         self._monotonic = monotonic
         self._quorum: Quorum | None = None
         self._others_s = 0.0

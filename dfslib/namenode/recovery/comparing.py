@@ -8,12 +8,14 @@ from __future__ import annotations
 
 import asyncio
 import logging
+from contextlib import closing
 from pathlib import Path
 from typing import Final, NamedTuple
 
 from dfslib.errors import DfsError, Unavailable
 from dfslib.model import NodeId
 from dfslib.namenode.cluster import Cluster, State
+from dfslib.namenode.log.tail import LogTail
 from dfslib.namenode.metadata.engine import MetadataEngine
 from dfslib.namenode.metadata.history import Kinship, place_of, place_of_history, place_of_unknown, was_dropped
 from dfslib.namenode.recovery.branches import described, described_commit
@@ -54,11 +56,14 @@ class _Asked(NamedTuple):
 
 
 class Comparing:
-    def __init__(self, session: PeerSession, engine: MetadataEngine, cluster: Cluster, folder: Path) -> None:
+    def __init__(
+        self, session: PeerSession, engine: MetadataEngine, tail: LogTail, cluster: Cluster, folder: Path
+    ) -> None:
         """`folder` takes downloads."""
         self._folder = folder
         self._session = session
         self._engine = engine
+        self._tail = tail
         self._cluster = cluster
         self._asked: dict[NodeId, _Asked] = {}
 
@@ -126,9 +131,16 @@ class Comparing:
         """Of a commit of which no more is known than a datanode remembers."""
         if position.epoch != self._cluster.epoch:
             return Kinship.LATER if position.epoch > self._cluster.epoch else Kinship.PAST
-        if position.run == self._engine.run:  # this process has sent it, perhaps just before its own sync
+        if self._is_syncing(position):  # checked first: the history has it by the time the sync ends
             return Kinship.PAST
         return place_of(position.run, position.number, position.chain, self._engine.history)
+
+    def _is_syncing(self, position: Position) -> bool:
+        """Return whether this process has sent this commit to the standby and is still making it durable."""
+        if position.number <= (committed := self._tail.committed):
+            return False
+        with closing(self._tail.cursor(committed, is_early=True)) as cursor:
+            return any(record.head.chain == position.chain for record in cursor.read_available(committed))
 
     async def close(self) -> None:
         tasks = [asked.task for asked in self._asked.values()]

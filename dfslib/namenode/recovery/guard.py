@@ -366,7 +366,9 @@ class Guard:
 
     def _fault(self, verdict: Verdict) -> str:
         """Why a store is not to be opened; empty where it is."""
-        return verdict.damage or self._misplaced(verdict) or self._behind(verdict)
+        if verdict.damage and not verdict.cluster_id:
+            return verdict.damage
+        return self._misplaced(verdict) or verdict.damage or self._behind(verdict)
 
     def _behind(self, verdict: Verdict) -> str:
         """Why a store that is right is not all of it; empty where it is."""

@@ -22,6 +22,7 @@ from typing import Final
 from dfslib.errors import DfsError, InputOutput, InvalidArgument, Unavailable
 from dfslib.migrations import too_new
 from dfslib.namenode.cluster import Cluster, State
+from dfslib.namenode.log.tail import LogTail
 from dfslib.namenode.membership.registry import Registry
 from dfslib.namenode.metadata.engine import MetadataEngine, Txn
 from dfslib.namenode.namespace import records
@@ -64,6 +65,7 @@ class Keeper:
         self,
         session: PeerSession,
         engine: MetadataEngine,
+        tail: LogTail,
         gate: Gate,
         registry: Registry,
         folder: Path,
@@ -99,7 +101,7 @@ class Keeper:
         self._clock = clock
         self._chance = chance
         self._opening = Opening(new_cluster=new_cluster)
-        self._admission = Admission(session, engine, self.cluster, folder, clock.monotonic_s)
+        self._admission = Admission(session, engine, tail, self.cluster, folder, clock.monotonic_s)
         self._reason = ""
         """Why the last attempt to restore failed; told once."""
         self._doubted: set[FileName] = set()

@@ -127,15 +127,15 @@ def check_store(
         if error.errno not in UNREADABLE:
             raise
         return Verdict(f"{DATA} cannot be read: {error.strerror}")
-    newer_format = None
+    cluster_id, newer_format = "", None
     try:
         if at_rest:
             verify_at_rest(folder)
-            newer_format = _newer_format(folder)
+            cluster_id, newer_format = _identify(folder)
         with reading(folder, undo, with_log=at_rest) as txn:
             return replace(_check(txn, progress, checkpoint, disk), newer_format=newer_format)
     except DamagedStore as error:
-        return Verdict(str(error), newer_format=newer_format)
+        return Verdict(str(error), cluster_id, newer_format=newer_format)
 
 
 def copy_store(folder: Path, path: Path, disk: Disk, progress: Progress = lambda _: None) -> Verdict:
@@ -159,17 +159,21 @@ def copy_store(folder: Path, path: Path, disk: Disk, progress: Progress = lambda
 def look_at_store(folder: Path) -> Verdict:
     """Read what opening a store reads. No more is known of the rest afterwards than before; for the process, see
     `reading`."""
-    return replace(_look(folder), newer_format=_newer_format(folder))
+    verdict, (cluster_id, newer_format) = _look(folder), _identify(folder)
+    return replace(verdict, cluster_id=verdict.cluster_id or cluster_id, newer_format=newer_format)
 
 
-def _newer_format(folder: Path) -> int | None:
-    """Without the log, whose form may be another one: LMDB is given a change of the format at once."""
+def _identify(folder: Path) -> tuple[str, int | None]:
+    """Return the store's cluster ID, and its format if that is newer than this build's.
+
+    This ignores the log, which may have a newer format too or belong to another cluster. LMDB gets both values at once.
+    """
     try:
         with reading(folder, with_log=False) as txn:
-            format = records.get_format(txn)
+            record, format = records.get_cluster(txn), records.get_format(txn)
     except (DamagedStore, *UNREADABLE_RECORD):
-        return None
-    return format if format > FORMAT_VERSION else None
+        return "", None
+    return "" if record is None else record.cluster_id, format if format > FORMAT_VERSION else None
 
 
 def _look(folder: Path) -> Verdict:

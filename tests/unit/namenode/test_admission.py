@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-import time
+import shutil
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
 from pathlib import Path
@@ -21,14 +21,12 @@ from dfslib.namenode.namespace import holders, records
 from dfslib.namenode.namespace.create import NewInode, create, make_root
 from dfslib.namenode.namespace.records import BlockRecord, ClusterRecord, NodeRecord
 from dfslib.namenode.recovery import comparing
-from dfslib.namenode.recovery.journal import Journal
 from dfslib.namenode.recovery.keeper import Keeper
 from dfslib.namenode.recovery.opening import Joiner
-from dfslib.namenode.recovery.recent import Recent, last_kept
 from dfslib.namenode.store.checkpoint import write_snapshot
 from dfslib.namenode.store.checkpoint_format import Encoder, Header, name_of
 from dfslib.namenode.store.lmdb_engine import LmdbEngine
-from dfslib.runtime.system import CHANCE, CLOCK, DISK, EXECUTOR, SYSTEM
+from dfslib.runtime.system import CHANCE, CLOCK, DISK, SYSTEM
 from dfslib.transfer.peer_session import PeerSession, open_peer_session
 from dfslib.version import FORMAT_VERSION
 from dfslib.wire.messages import JoinRequest
@@ -52,8 +50,7 @@ class Store:
         return self
 
     def copy(self, folder: Path) -> Store:
-        folder.mkdir()
-        self.engine._env.copy(str(folder))
+        shutil.copytree(self.folder, folder, ignore=shutil.ignore_patterns("*lock*"))
         return Store(folder)
 
     def reopened(self) -> Store:
@@ -99,9 +96,19 @@ class Namenode:
         self.registry = Registry(5, 60)
         clock = CLOCK._replace(monotonic_s=lambda: self.now_s)
         self.keeper = Keeper(
-            session, store.engine, OpenGate(), self.registry, store.folder, clock, CHANCE, DISK, no_migration,
-            new_cluster=False, on_open=lambda: self.on_open(),
-        )  # fmt: skip
+            session,
+            store.engine,
+            store.engine.tail,
+            OpenGate(),
+            self.registry,
+            store.folder,
+            clock,
+            CHANCE,
+            DISK,
+            no_migration,
+            new_cluster=False,
+            on_open=lambda: self.on_open(),
+        )
         self.on_open: Callable[[], None] = lambda: None
         self.datanodes: dict[str, FakeDatanode] = {}
 
@@ -199,7 +206,7 @@ def test_without_any_datanode_it_opens_at_once(tmp_path: Path) -> None:
 def test_a_later_commit_of_its_own_run_makes_it_out_of_date_without_a_question(tmp_path: Path) -> None:
     store = begun(tmp_path / "a", 3)
     old = store.copy(tmp_path / "b")
-    later = store.write("x").position
+    later = store.write("x").write("y").position
     store.engine.close()
 
     async def scenario(namenode: Namenode) -> None:
@@ -291,28 +298,16 @@ def test_who_has_parted_is_refused_once_it_is_open_until_a_person_says_so(tmp_pa
     run(store, scenario, n1=files)
 
 
-def test_what_is_committed_after_an_opening_by_force_is_kept_in_the_epoch_that_it_began(tmp_path: Path) -> None:
-    """For a store that turns out to be damaged later: the datanodes' copies are of that epoch from then on."""
+def test_a_forced_open_reports_its_epoch_to_the_archive(tmp_path: Path) -> None:
     store, position, files = parted(tmp_path, 2)
-    recent = tmp_path / "recent"
 
     async def scenario(namenode: Namenode) -> None:
-        journal = Journal(time.time_ns, Recent(recent, DISK, EXECUTOR), EXECUTOR)
-        namenode.engine.journal(journal.committed)
-
-        def keep() -> None:
-            record = namenode.engine.read(records.get_cluster)
-            assert record is not None
-            journal.keep(record.cluster_id, record.epoch, record.format, namenode.engine.history)
-
-        namenode.on_open = keep
+        epochs = []
+        namenode.on_open = lambda: epochs.append(namenode.engine.read(records.get_cluster).epoch)
         await namenode.join(0, store.position)
         await namenode.refused(1, position)
         await namenode.keeper.open_by_force()
-        copied = namenode.engine.history.head.number
-        journal.copied(EPOCH + 1, copied)
-        await namenode.engine.transact(lambda txn: create(txn, ROOT, b"later", FILE, 1))
-        assert last_kept(recent, CLUSTER) == (EPOCH + 1, copied + 1)
+        assert epochs == [EPOCH, EPOCH + 1]
 
     run(store, scenario, n1=files)
 
@@ -346,14 +341,15 @@ def test_who_has_parted_and_is_brought_back_is_not_refused_any_more(tmp_path: Pa
     run(store, scenario, n1=files)
 
 
-def test_a_machine_set_back_with_its_memory_is_out_of_date_while_it_serves(tmp_path: Path) -> None:
+@pytest.mark.parametrize("commits", [1, 3])
+def test_a_machine_set_back_with_its_memory_is_out_of_date_while_it_serves(tmp_path: Path, commits: int) -> None:
     """Its run goes on, and the datanodes were brought later commits of that very run."""
     store = begun(tmp_path / "a", 1).write("x")
 
     async def scenario(namenode: Namenode) -> None:
         await namenode.join(0, store.position)
         head = namenode.engine.history.head
-        later = str(Position(EPOCH, head.number + 3, head.run, bytes(16)))
+        later = str(Position(EPOCH, head.number + commits, head.run, bytes(16)))
         assert not namenode.keeper.agrees(later)
         assert "behind the end" in await namenode.refused(0, later)
         assert namenode.is_outdated
@@ -367,6 +363,7 @@ def without_lineage(store: Store) -> Store:
     with lmdb.open(str(store.folder), map_size=1 << 30) as env, env.begin(write=True) as txn:
         for key in OWN_KEYS:
             assert txn.delete(key)
+    shutil.rmtree(store.folder / "log")
     return Store(store.folder)
 
 

@@ -14,7 +14,7 @@ from dfslib.errors import Unavailable
 from dfslib.model import ROOT, FileType, NodeId
 from dfslib.namenode.cluster import State
 from dfslib.namenode.membership.registry import Registry
-from dfslib.namenode.metadata.engine import CHECKSUMS, KEY_MAX, Follower, Journal, MetadataEngine, ReadTxn, Txn, Watch
+from dfslib.namenode.metadata.engine import CHECKSUMS, KEY_MAX, MetadataEngine, ReadTxn, Txn, Watch
 from dfslib.namenode.metadata.history import History
 from dfslib.namenode.metadata.lineage import OWN_KEYS
 from dfslib.namenode.namespace import keys, records
@@ -28,13 +28,12 @@ from dfslib.namenode.recovery.fetching import Fetched
 from dfslib.namenode.recovery.keeper import Keeper
 from dfslib.namenode.recovery.opening import Joiner
 from dfslib.namenode.recovery.restoring import apply, clear, mark, unfinished
+from dfslib.namenode.recovery.stretches import decode_commit
 from dfslib.namenode.store.checkpoint import write_snapshot
 from dfslib.namenode.store.checkpoint_format import (
-    Commit,
     Encoder,
     FileName,
     Header,
-    commit_of,
     lineage_in,
     name_of,
     read_header,
@@ -63,6 +62,7 @@ class Mortal:
 
     def __init__(self, engine: LmdbEngine, left: int) -> None:
         self._engine = engine
+        self.tail = engine.tail
         self.left = left
 
     def read(self, fn: Callable[[ReadTxn], T]) -> T:
@@ -77,14 +77,8 @@ class Mortal:
         self.left -= 1
         return await self._engine.transact(fn, by)
 
-    def journal(self, listener: Journal | None) -> None:
-        self._engine.journal(listener)
-
     def watch(self, listener: Watch) -> None:
         self._engine.watch(listener)
-
-    def follow(self, follower: Follower) -> None:
-        self._engine.follow(follower)
 
     @property
     def positions(self) -> tuple[int, int]:
@@ -130,14 +124,13 @@ def make_copy(folder: Path) -> tuple[Fetched, dict[bytes, bytes]]:
     """A checkpoint and a journal that overlaps it, and what they lead to."""
     folder.mkdir()
     engine = LmdbEngine(folder / "store", SYSTEM)
-    commits: list[Commit] = []
-    engine.journal(lambda number, writes: commits.append(commit_of(number, writes)))
+    cursor = engine.tail.cursor(0)
     asyncio.run(engine.transact(begin))
     asyncio.run(fill(engine, range(FILES // 2)))
     checkpoint = engine.read(lambda txn: write_snapshot(txn, ABOUT, folder / "new", DISK))
     asyncio.run(fill(engine, range(FILES // 2, FILES)))
     asyncio.run(engine.transact(lambda txn: txn.delete(keys.node(NodeId("none")))))
-    found = engine.read(everything)
+    found, commits = engine.read(everything), [decode_commit(record) for record in cursor.read()]
     history = engine.history
     engine.close()
     before = lineage_in(commits[FILES // 4 - 1])
@@ -158,7 +151,17 @@ def make_copy(folder: Path) -> tuple[Fetched, dict[bytes, bytes]]:
 
 def keeper_of(engine: MetadataEngine, folder: Path, *, new_cluster: bool = False) -> Keeper:
     return Keeper(
-        NOBODY, engine, OpenGate(), Registry(5, 60), folder, CLOCK, CHANCE, DISK, no_migration, new_cluster=new_cluster
+        NOBODY,
+        engine,
+        engine.tail,
+        OpenGate(),
+        Registry(5, 60),
+        folder,
+        CLOCK,
+        CHANCE,
+        DISK,
+        no_migration,
+        new_cluster=new_cluster,
     )
 
 

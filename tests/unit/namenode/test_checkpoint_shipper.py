@@ -16,24 +16,24 @@ import pytest
 from dfslib.errors import Unavailable
 from dfslib.model import NodeId
 from dfslib.namenode.cluster import Cluster
+from dfslib.namenode.log import tail
 from dfslib.namenode.membership.registry import Registry
 from dfslib.namenode.metadata.engine import KEY_MAX, ReadTxn, Txn
 from dfslib.namenode.metadata.history import Lineage
 from dfslib.namenode.metadata.lineage import Digest
 from dfslib.namenode.namespace import records
-from dfslib.namenode.recovery import journal as journal_module
 from dfslib.namenode.recovery import sender as sender_module
 from dfslib.namenode.recovery import shipper as shipper_module
+from dfslib.namenode.recovery.archive_cursor import ArchiveCursor
 from dfslib.namenode.recovery.chains import best_chain
 from dfslib.namenode.recovery.generations import AGES_NS, HOUR_NS
-from dfslib.namenode.recovery.journal import Journal
-from dfslib.namenode.recovery.recent import Recent
 from dfslib.namenode.recovery.shipper import Shipper
+from dfslib.namenode.store import committer
 from dfslib.namenode.store.checkpoint import write_snapshot
 from dfslib.namenode.store.checkpoint_check import check
 from dfslib.namenode.store.checkpoint_format import Header, parse_name, read_commits, read_header
 from dfslib.namenode.store.lmdb_engine import LmdbEngine
-from dfslib.runtime.system import DISK, EXECUTOR, SYSTEM
+from dfslib.runtime.system import DISK, SYSTEM
 from dfslib.transfer.peer_session import PeerSession, open_peer_session
 from dfslib.version import FORMAT_VERSION
 from dfslib.wire.messages import JoinRequest
@@ -63,13 +63,12 @@ class Shipped:
         self.history: dict[int, State] = {0: {}}
         self.heads: dict[int, Lineage] = {0: self.engine.history.head}
         self.folder = folder / "copies"
-        self.recent = folder / "recent"
+        self.archived = folder / "store" / "log" / "archived"
         self.start()
 
     def start(self) -> None:
-        self.journal = Journal(time.time_ns, Recent(self.recent, DISK, EXECUTOR), EXECUTOR)
-        self.journal.keep("c1", self.cluster.epoch, 1, self.engine.history)
-        self.engine.journal(self.journal.committed)
+        cursor = ArchiveCursor(self.engine.tail, self.archived, DISK)
+        cursor.opened(self.cluster.epoch)
         self.may_write = asyncio.Event()
         self.may_write.set()
         self.shipper = Shipper(
@@ -77,12 +76,13 @@ class Shipped:
             self.engine,
             self.registry,
             self.cluster,
-            self.journal,
+            cursor,
             self.write_checkpoint,
             self.folder,
             self.wall_ns,
             time.monotonic,
         )
+        self.shipper.opened()
 
     def wall_ns(self) -> int:
         """Now, or a while later."""
@@ -442,7 +442,7 @@ def test_generations_are_kept_over_restarts(tmp_path: Path, monkeypatch: pytest.
 def test_what_grows_too_large_to_be_kept_is_replaced_by_a_checkpoint(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(journal_module, "PENDING_MAX_BYTES", 1000)
+    monkeypatch.setattr(tail, "BYTES_MAX", 2000)
 
     async def scenario(made: Shipped) -> None:
         await made.commit(a="0")
@@ -496,7 +496,7 @@ def test_a_checkpoint_that_makes_up_for_a_gap_is_waited_for_at_the_end(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Journals behind the gap lead nowhere."""
-    monkeypatch.setattr(journal_module, "PENDING_MAX_BYTES", 1000)
+    monkeypatch.setattr(tail, "BYTES_MAX", 2000)
 
     async def scenario(made: Shipped) -> None:
         node = made.nodes[0]
@@ -517,39 +517,14 @@ def test_a_checkpoint_that_makes_up_for_a_gap_is_waited_for_at_the_end(
     run(tmp_path, 1, scenario)
 
 
-@pytest.mark.parametrize("how", ["the journal fails", "nobody tells the journal"])
-def test_a_commit_that_the_journal_misses_is_made_up_for(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture, how: str
-) -> None:
-    async def scenario(made: Shipped) -> None:
-        node = made.nodes[0]
+def test_a_commit_that_bypasses_the_log_is_covered_by_a_checkpoint(tmp_path, monkeypatch):
+    monkeypatch.setattr(committer, "_RECORD_BYTES_MAX", 1000)
 
-        async def missed() -> None:
-            with monkeypatch.context() as patch:
-                if how == "the journal fails":
-                    patch.setattr(journal_module, "commit_of", raising)
-                else:
-                    made.engine.journal(raising)
-                await made.commit(a="missed")
-            made.engine.journal(made.journal.committed)
-
-        await made.commit(a="0")
-        await made.shipper.run_once()
-        await made.commit(b="1")
-        await missed()
-        if how == "the journal fails":  # it knows at once, though nothing follows
+    async def scenario(made):
+        for values in ({"a": "0"}, {"a": "x" * 2000}, {"b": "1"}):
+            await made.commit(**values)
             await made.shipper.run_once()
-            assert made.reach(node) == made.number()
-        await made.commit(b="2")
-        await made.shipper.run_once()
-        assert made.reach(node) == made.number()
-        await made.commit(b="3")
-        await made.shipper.run_once()
-        assert made.reach(node) == made.number()
-        assert "the journal of commits failed" in caplog.text
-
-    def raising(*_: object) -> None:
-        raise OSError("no memory")
+            assert made.reach(made.nodes[0]) == made.number()
 
     run(tmp_path, 1, scenario)
 

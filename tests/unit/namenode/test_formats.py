@@ -59,7 +59,17 @@ class Namenode:
         self.engine, self.disk = LmdbEngine(folder, SYSTEM), FullDisk()
         migrate = Migration(self.engine, folder, self._write_checkpoint, self.disk, CLOCK.wall_ns).run
         self.keeper = Keeper(
-            session, self.engine, OpenGate(), Registry(5, 60), folder, CLOCK, CHANCE, DISK, migrate, new_cluster=False
+            session,
+            self.engine,
+            self.engine.tail,
+            OpenGate(),
+            Registry(5, 60),
+            folder,
+            CLOCK,
+            CHANCE,
+            DISK,
+            migrate,
+            new_cluster=False,
         )
 
     async def _write_checkpoint(self, about, path):

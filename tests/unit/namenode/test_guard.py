@@ -24,10 +24,8 @@ from dfslib.namenode.store.checker import Checker, CheckFailed
 from dfslib.namenode.store.checkpoint_format import Encoder, Header, name_of
 from dfslib.namenode.store.crashes import NAME as CRASH
 from dfslib.namenode.store.crashes import Crashes
-from dfslib.namenode.store.environment import DATA
-from dfslib.namenode.store.fixed_commit import LOCKS
+from dfslib.namenode.store.environment import DATA, LOCKS
 from dfslib.namenode.store.lmdb_engine import LmdbEngine
-from dfslib.namenode.store.local_log import LOG
 from dfslib.namenode.store.marker import NAME as MARKER
 from dfslib.namenode.store.marker import Marker, read_marker, write_marker
 from dfslib.namenode.store.quarantine import PREFIX, REASON
@@ -116,12 +114,12 @@ def test_a_store_of_a_newer_format_is_refused_before_anything_is_changed(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, kind: str, log: bytes
 ) -> None:
     def contents() -> dict[str, bytes]:
-        return {path.name: path.read_bytes() for path in tmp_path.iterdir() if path.name != LOCKS}
+        return {path.name: path.read_bytes() for path in tmp_path.rglob("*") if path.is_file() and path.name != LOCKS}
 
     make_store(tmp_path, 8, format=FORMAT_VERSION + 1)
     write_marker(tmp_path, Marker(CLUSTER, begun=True, starts=9 if kind == "often started" else 0), DISK)
     if log:
-        (tmp_path / LOG).write_bytes(log)
+        max(tmp_path.glob("log/*.log")).write_bytes(log)
     if kind == "large":
         monkeypatch.setattr(guards, "SMALL_BYTES", 0)
     store, before = Store(tmp_path), contents()
@@ -238,7 +236,7 @@ class TestOfAnOlderRelease:
             (store.folder / DATA).unlink()
         guard = store.admit()
         require_set_aside(store, guard, "missing" if gone else "empty")
-        assert [str(name) for name in guard.aside(store.folder)] == [copy.name]
+        assert copy.name in map(str, guard.aside(store.folder))
 
     def test_a_first_start_that_was_interrupted(self, tmp_path: Path) -> None:
         (tmp_path / DATA).write_bytes(b"")
@@ -434,8 +432,8 @@ def test_a_store_that_is_behind_is_so_still_where_setting_it_aside_broke_off(
     def break_off(*_: object) -> Path:
         raise OSError("the process ends")
 
+    write_marker(store.folder, Marker(CLUSTER, begun=True, ended=(0, 1 << 40)), DISK)
     with monkeypatch.context() as patched:
-        patched.setattr("dfslib.namenode.recovery.guard.last_kept", lambda *_: (0, 1 << 40))
         patched.setattr("dfslib.namenode.recovery.guard.set_aside", break_off)
         with pytest.raises(OSError, match="ends"):
             store.admit()

@@ -26,6 +26,7 @@ from dfslib.namenode.recovery.branches import Branch
 from dfslib.namenode.recovery.fetching import survey
 from dfslib.namenode.recovery.opening import Joiner
 from dfslib.namenode.recovery.recovery import recover
+from dfslib.namenode.recovery.stretches import decode_commit
 from dfslib.namenode.store import checkpoint_check as checking
 from dfslib.namenode.store.checkpoint import write_snapshot
 from dfslib.namenode.store.checkpoint_format import (
@@ -35,13 +36,10 @@ from dfslib.namenode.store.checkpoint_format import (
     FileName,
     Frame,
     Header,
-    commit_of,
-    lineage_in,
     name_of,
     parse_name,
     read_commits,
     read_header,
-    run_begun_in,
 )
 from dfslib.namenode.store.frame_sums import FrameSum, sum_of
 from dfslib.namenode.store.lmdb_engine import LmdbEngine
@@ -67,13 +65,11 @@ class Source:
     def __init__(self, folder: Path) -> None:
         self.folder = folder
         self.files: dict[str, bytes] = {}
-        self._commits: list[Commit] = []
-        self._before = b""
         self._open()
 
     def _open(self) -> None:
         self.engine = LmdbEngine(self.folder / "store", SYSTEM)
-        self.engine.journal(lambda number, writes: self._commits.append(commit_of(number, writes)))
+        self._cursor = self.engine.tail.cursor(self.engine.history.head.number)
 
     def begin(self) -> Source:
         def first(txn: Txn) -> None:
@@ -109,16 +105,14 @@ class Source:
         return str(name_of(header))
 
     def journal(self) -> str:
-        commits, self._commits = self._commits, []
-        head = lineage_in(commits[-1])
-        begun = run_begun_in(commits[0])
+        logged = self._cursor.read()
+        head = logged[-1].head
+        self._cursor.advance(head.number)
         header = replace(
-            self._about("journal"), first=commits[0][0], last=commits[-1][0], head=head,
-            runs=self.engine.history.runs[-RUNS_KEPT:], before=begun.before if begun else self._before,
+            self._about("journal"), first=logged[0].head.number, last=head.number, head=head,
+            runs=self.engine.history.runs[-RUNS_KEPT:], before=logged[0].before,
         )  # fmt: skip
-        assert head is not None
-        self._before = head.chain
-        return self.put(header, commits)
+        return self.put(header, [decode_commit(record) for record in logged])
 
     def put(self, header: Header, commits: list[Commit]) -> str:
         encoder = Encoder()
