@@ -150,7 +150,7 @@ def _confirm_open(invocation: Invocation, before: MetadataState) -> bool:
         invocation.line(line)
     if invocation.confirmed("Serve this namenode's metadata? Changes that only other nodes have will be lost. [y/N] "):
         return True
-    invocation.complain("nothing was opened")
+    invocation.complain("cancelled: the metadata was not opened")
     return False
 
 

@@ -583,7 +583,7 @@ def _configure(parser: argparse.ArgumentParser) -> None:
 def _run(args: argparse.Namespace, invocation: Invocation) -> None:
     plans = plan(args)
     if max(item.port for item in plans) > 65535:
-        invocation.complain(f"--port {args.port} keeps_state no ports for {args.datanodes} datanodes")
+        invocation.complain(f"--port {args.port} leaves no ports for {args.datanodes} datanodes")
         raise SystemExit(2)
     copies = args.replication or os.environ.get("DFS_REPLICATION", "all")
     if copies.isdigit() and int(copies) > args.datanodes:

@@ -1,4 +1,4 @@
-"""Guards for the connections of urllib3, which `requests` has no settings for.
+"""Makes urllib3 connections detect hung servers and truncated headers, for which `requests` has no settings.
 
 - http.client takes the end of the connection for the end of the headers, so it would accept a size without its last
   digits.

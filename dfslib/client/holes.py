@@ -1,4 +1,4 @@
-"""Where sparse files have data, in DFS and on local disks."""
+"""Finds the data ranges of sparse files, in DFS and on local disks."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What a datanode shares with others: its failure domain and its file system."""
+"""Identifies a datanode's failure domain and its file system, which other datanodes may share."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Recheck quarantined blocks and restore those that schedule out to be intact.
+"""Recheck quarantined blocks and restore those that turn out to be intact.
 
 A network disk or a loose cable can fail every read for a while without losing data. Blocks read during that time are
 quarantined. If all datanodes share the fault, that includes every replica.

@@ -1,1 +1,1 @@
-"""Two trees side by side, each local or of DFS: what differs, and how one becomes equal to the other."""
+"""Compares and copies directory trees, each of which is local or in DFS."""

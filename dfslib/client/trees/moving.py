@@ -54,7 +54,7 @@ def require_no_link(a: Side, b: Side) -> None:
         pairs = compare(a, b, Options(on_error=lambda _: None)).pairs.values()  # the copy reports what is unreadable
         links = [one.path for one in pairs if one.a and one.b and _is_link(one.b) and not _is_link(one.a)]
     if links:
-        raise FileExistsError(errno.EEXIST, "not moved, a link is in the way", b.place(links[0]))
+        raise FileExistsError(errno.EEXIST, "not moved, a symbolic link is in the way", b.place(links[0]))
 
 
 def _is_link(found: Status) -> bool:
