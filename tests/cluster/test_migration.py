@@ -14,11 +14,14 @@ from pathlib import Path
 
 import pytest
 
+from dfslib.namenode.namespace import records
+from dfslib.namenode.store.lmdb_file import reading
 from dfslib.version import FORMAT_VERSION
 from tests.children import stands_still
 from tests.cluster.real_cluster import ROOT, wait_until
 from tests.deadline import DEADLINE_S
-from tests.fixtures.stored import unpacked
+from tests.fixtures.old_builds import check_out_or_skip
+from tests.fixtures.stored import RECIPES, unpacked
 
 PAUSE = ROOT / "tests" / "fixtures" / "pause_in_migration.py"
 AFTER = b"the first write after the migration"
@@ -36,7 +39,9 @@ def lose_namenode_after_a_write(cluster):
     assert cluster.differences() == []
 
 
-@pytest.mark.parametrize("name", [pytest.param("format1", marks=pytest.mark.smoke), "level1", "level3", "format6"])
+@pytest.mark.parametrize(
+    "name", [pytest.param("format1", marks=pytest.mark.smoke), "level1", "level3", "format6", "format7"]
+)
 def test_a_killed_and_upgraded_cluster_survives_the_loss_of_its_namenode(name, tmp_path):
     with unpacked(name, "killed", tmp_path) as cluster:
         for server in cluster.servers:
@@ -103,6 +108,59 @@ def test_a_crash_at_any_step_loses_nothing(name, tmp_path):
             assert cluster.status()["metadata"]["restored_until"] is None
             assert logged_backups(cluster)[-1].exists()
             lose_namenode_after_a_write(cluster)
+
+
+def check_round_trip(cluster, previous):
+    """The previous build serves everything and takes a write, which survives a kill and the next upgrade."""
+    cluster.start(previous)
+    assert cluster.status()["metadata"]["restored_until"] is None
+    assert cluster.differences() == []
+    with cluster.client() as dfs:
+        dfs.tee("/meanwhile", b"by the previous build")
+    cluster.kill()
+    cluster.start()
+    assert cluster.status()["metadata"]["restored_until"] is None
+    assert cluster.differences() == []
+    assert cluster.read("/meanwhile") == b"by the previous build"
+    assert not list(cluster.folder.glob("namenode*/damaged-*"))
+
+
+def stored_format(cluster):
+    with reading(cluster.folder / cluster.namenode.name, with_log=False) as txn:
+        return records.get_format(txn)
+
+
+def test_the_previous_release_opens_the_folder_until_the_migration_is_committed(tmp_path):
+    previous = check_out_or_skip(RECIPES["format6"].last_run_by, tmp_path / "previous")
+    with contextlib.closing(every_step("format6", tmp_path)) as steps:
+        for cluster, step in steps:
+            start_and_pause(cluster, step)
+            cluster.kill()
+            if stored_format(cluster) == FORMAT_VERSION:
+                assert step > 4
+                break
+            check_round_trip(cluster, previous)
+
+
+@pytest.mark.parametrize(
+    ("name", "ending"),
+    [
+        ("format6", "stop"),
+        ("format7", "kill"),
+        ("format6-raft", "stop"),
+        ("format7-raft", "kill"),
+        pytest.param("format6-redis", "stop", marks=pytest.mark.database),
+        pytest.param("format7-postgres", "kill", marks=pytest.mark.database),
+    ],
+)
+def test_a_namenode_that_waits_for_its_cluster_can_be_downgraded(name, ending, tmp_path):
+    previous = check_out_or_skip(RECIPES[name].last_run_by, tmp_path / "previous")
+    with unpacked(name, "killed", tmp_path) as cluster:
+        cluster.namenode.start()
+        awaited = " serving " if RECIPES[name].log == "raft" else "waiting for datanodes"
+        wait_until(lambda: awaited in cluster.namenode.log.read_text(), "it has opened its folder")
+        getattr(cluster, ending)()
+        check_round_trip(cluster, previous)
 
 
 def test_the_next_leader_finishes_the_migration_of_a_group(tmp_path):

@@ -6,10 +6,14 @@ import shutil
 
 import pytest
 
+from dfslib.namenode.store.format_7 import OLD_FILES
+from dfslib.namenode.store.lmdb_file import reading
 from tests.fixtures.stored import ENDINGS, RECIPES, unpacked
 
 QUICK = {("format1", "killed"), ("format6", "killed"), ("format6-raft", "killed")}
 WITH_BACKUP = [name for name in RECIPES if name != "format1"]
+GROUPS = [name for name in RECIPES if RECIPES[name].log != "single"]
+ON_A_DATABASE = [name for name in GROUPS if RECIPES[name].log != "raft"]
 NEW_FILES = {"/new/small": b"small", "/new/large": bytes(range(256)) * 400}
 
 
@@ -65,7 +69,10 @@ def test_opens_whole_accepts_writes_and_survives_a_kill(name, ending, tmp_path):
         check_access_rules(cluster)
         cluster.wait_healthy()
         write_new_files(cluster)
+        if len(cluster.namenodes) > 1:
+            cluster.wait_all_ready()
         cluster.kill()
+        assert [path for old in OLD_FILES for path in tmp_path.glob(f"namenode*/{old}")] == []
 
         cluster.start()
         assert cluster.differences() == []
@@ -76,7 +83,31 @@ def test_opens_whole_accepts_writes_and_survives_a_kill(name, ending, tmp_path):
         assert not list(tmp_path.glob("data*/quarantine/*"))
 
 
-@stored(["format6-raft", "level1-raft", "format6-redis", "format6-postgres", "level1-redis"])
+def last_commit(folder, *, with_log):
+    with reading(folder, with_log=with_log) as txn:
+        return txn.number
+
+
+@pytest.mark.parametrize("name", ["format6", "format7"])
+@pytest.mark.parametrize("lost", [None, "recent", "commits.wal", "data.mdb"])
+def test_commits_that_only_the_old_log_files_have_are_kept(name, lost, tmp_path):
+    """No standby has them, and one of the namenode's files is lost too."""
+    folder = tmp_path / "namenode1"
+    with unpacked(name, "killed", tmp_path) as cluster:
+        assert last_commit(folder, with_log=False) < last_commit(folder, with_log=True)
+        for path in tmp_path.glob("data*/log/*"):
+            path.unlink()
+        if lost == "recent":
+            shutil.rmtree(folder / lost)
+        elif lost:
+            (folder / lost).write_bytes(bytes(8192))
+        cluster.start()
+        assert cluster.differences() == []
+        write_new_files(cluster)
+        cluster.wait_healthy()
+
+
+@stored(GROUPS)
 def test_every_member_of_a_group_can_lead(name, ending, tmp_path):
     with unpacked(name, ending, tmp_path) as cluster:
         cluster.start()
@@ -92,7 +123,7 @@ def test_every_member_of_a_group_can_lead(name, ending, tmp_path):
             leader.start()
 
 
-@stored(["format6-redis", "format6-postgres", "level1-redis"])
+@stored(ON_A_DATABASE)
 def test_the_database_alone_fills_emptied_namenodes(name, ending, tmp_path):
     with unpacked(name, ending, tmp_path) as cluster:
         for namenode in cluster.namenodes:
@@ -110,7 +141,7 @@ def test_the_datanodes_alone_restore_an_emptied_namenode(name, ending, tmp_path)
         cluster.start()
         assert cluster.status()["metadata"]["restored_until"] is not None
         # Only a single namenode of a finalized cluster sent each commit to a datanode before it answered.
-        had_log_copy = RECIPES[name].log == "single" and RECIPES[name].format == 6
+        had_log_copy = RECIPES[name].log == "single" and RECIPES[name].format >= 6
         assert cluster.differences(may_lack_last=not had_log_copy) == []
         check_access_rules(cluster)
         write_new_files(cluster)

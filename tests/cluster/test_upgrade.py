@@ -12,10 +12,10 @@ from pathlib import Path
 
 import pytest
 
-from dfslib.version import PROTOCOL_VERSION, VERSION
+from dfslib.version import FORMAT_VERSION, PROTOCOL_VERSION, VERSION
 from tests.cluster.real_cluster import ROOT, wait_until
 from tests.deadline import DEADLINE_S
-from tests.fixtures.old_builds import RELEASED, check_out, environment_of, is_in_history, run_cli
+from tests.fixtures.old_builds import FORMAT_7, RELEASED, check_out_or_skip, environment_of, run_cli
 from tests.fixtures.stored import unpacked
 
 OLD_CLIENT = """
@@ -48,9 +48,7 @@ with HttpNameNode(sys.argv[1], token=sys.argv[2]) as dfs:
 
 @pytest.fixture(scope="session")
 def released(tmp_path_factory):
-    if not is_in_history(RELEASED):
-        pytest.skip(f"commit {RELEASED} is not in the git history")
-    return check_out(RELEASED, tmp_path_factory.mktemp("released"))
+    return check_out_or_skip(RELEASED, tmp_path_factory.mktemp("released"))
 
 
 def update(server):
@@ -206,6 +204,45 @@ def test_namenodes_on_a_database_are_updated_one_by_one(name, leader_first, rele
         cluster.wait_healthy()
 
 
+@pytest.mark.parametrize(
+    "name",
+    [
+        "format7",
+        "format7-raft",
+        pytest.param("format7-redis", marks=pytest.mark.database),
+        pytest.param("format7-postgres", marks=pytest.mark.database),
+    ],
+)
+@pytest.mark.parametrize("order", ["leader first", "datanodes first"])
+def test_a_rolling_update_within_one_protocol_keeps_serving(name, order, tmp_path):
+    """Builds of two formats share a cluster. A namenode that exits is restarted with its build, as Swarm would."""
+    with unpacked(name, "stopped", tmp_path) as cluster:
+        cluster.start(check_out_or_skip(FORMAT_7, tmp_path / "previous"))
+        cluster.wait_all_ready()
+        leader = cluster.leader()
+        servers = [leader, *(one for one in cluster.servers if one is not leader)]
+        for server in servers if order == "leader first" else servers[::-1]:
+            update(server)
+            wait_until(lambda: is_healthy_for_docker(server), f"{server.name} is healthy", pause_s=0.3)  # noqa: B023
+            for namenode in cluster.namenodes:
+                if not namenode.running():
+                    assert namenode.sources != ROOT
+                    namenode.start()
+            with cluster.client() as dfs:
+                dfs.tee(f"/after-{server.name}", server.name.encode() * 20_000)
+
+        cluster.wait_all_ready()
+        cluster.wait_serving()
+        assert cluster.call("GET", "/cluster/upgrade").json()["level"] == FORMAT_VERSION
+        cluster.kill()
+        cluster.start()
+        assert cluster.status()["metadata"]["restored_until"] is None
+        assert cluster.differences() == []
+        assert all(cluster.read(f"/after-{one.name}") == one.name.encode() * 20_000 for one in servers)
+        assert not list(tmp_path.glob("namenode*/damaged-*"))
+        cluster.wait_healthy()
+
+
 @pytest.mark.database
 def test_an_old_namenode_cannot_take_over_a_migrated_database(released, tmp_path):
     with unpacked("format6-redis", "stopped", tmp_path) as cluster:
@@ -217,7 +254,7 @@ def test_an_old_namenode_cannot_take_over_a_migrated_database(released, tmp_path
         new.stop()
         old.sources = released
         old.start()
-        wait_until(lambda: not old.running() or f"level {PROTOCOL_VERSION}" in old.log.read_text(), "it gives up")
+        wait_until(lambda: not old.running() or f"level {FORMAT_VERSION}" in old.log.read_text(), "it gives up")
 
         update(old)
         cluster.start()

@@ -119,7 +119,8 @@ def damaged_store(stage: Stage, _: Server) -> None:
         namenode.kill()
     else:
         assert namenode.stop() == 0
-    name, harm = stage.random.choice([("data.mdb", ""), ("data.mdb", ""), ("store.json", ""), ("recent", "")])
+    # After a kill, the log may have the only copy of the last commits.
+    name, harm = stage.random.choice(["data.mdb", "data.mdb", "store.json", *["log"] * (how == "terminate")]), ""
     if name == "data.mdb":
         harm = _damage_store(stage, store(namenode) / name)
     elif name == "store.json":

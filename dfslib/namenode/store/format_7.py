@@ -65,11 +65,15 @@ def read_recent(folder: Path) -> list[Stretch]:
 def remove_old_log(folder: Path, disk: Disk) -> None:
     """Raises OSError."""
     if has_old_log(folder):
-        if (folder / _RECENT).exists():  # first: without the WAL it could make the store look damaged
-            shutil.rmtree(folder / _RECENT)
-            disk.sync_directory(folder)
+        _remove_recent(folder, disk)  # first: without the WAL it could make the store look damaged
         for name in (f"{_RECENT}.copied", _WAL):
             (folder / name).unlink(missing_ok=True)
+        disk.sync_directory(folder)
+
+
+def _remove_recent(folder: Path, disk: Disk) -> None:
+    if (folder / _RECENT).exists():
+        shutil.rmtree(folder / _RECENT)
         disk.sync_directory(folder)
 
 
@@ -85,6 +89,7 @@ def roll_back_unsynced(store: Path, locks: Path, disk: Disk) -> str:
         metas = next(read_frames(BytesIO(data := path.read_bytes()), len(data)), None)
         if metas is None:
             return f"{_FIXED} is damaged, so the store may lack any part of its last commits"
+        _remove_recent(path.parent, disk)  # a leader's has later commits, so the store would look damaged
         locks.unlink(missing_ok=True)  # LMDB also notes the last commit there
         with store.open("r+b") as file:
             file.write(metas)
