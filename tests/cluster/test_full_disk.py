@@ -7,11 +7,13 @@ import os
 import shutil
 import subprocess
 from collections.abc import Iterator
+from itertools import count
 from pathlib import Path
 from typing import Any
 
 import pytest
 
+from dfslib.namenode.namespace import records
 from dfslib.namenode.namespace.deferred import scan_deferred
 from dfslib.namenode.store.lmdb_file import reading
 from tests.cluster.leave import leave
@@ -136,10 +138,18 @@ def database(cluster: Cluster) -> Path:
 
 def fill(cluster: Cluster) -> Path:
     filler = database(cluster) / "filler"
-    with contextlib.suppress(OSError), filler.open("wb", buffering=0) as file:
+    with contextlib.suppress(OSError), filler.open("ab", buffering=0) as file:
         while file.write(bytes(4096)):
             pass
     return filler
+
+
+def fill_for_a_start(cluster: Cluster) -> Path:
+    """Fill the disk of a stopped namenode, including the space that its next start would free."""
+    shutil.rmtree(database(cluster) / "copies", ignore_errors=True)
+    for segment in database(cluster).glob("log/*.log"):
+        os.truncate(segment, len(segment.read_bytes().rstrip(b"\0")) + 8)  # a record's checksum may end with zeros
+    return fill(cluster)
 
 
 def put_until_refused(cluster: Cluster) -> dict[str, bytes]:
@@ -178,7 +188,7 @@ def leave_free_pages(cluster: Cluster) -> None:
     """A store that was in use has some."""
 
     def has_deferred() -> bool:
-        with reading(database(cluster)) as txn:
+        with reading(database(cluster), with_log=False) as txn:
             return any(scan_deferred(txn))
 
     assert call(cluster.url, "PUT", "/fs/moved", bytes(60_000)).status == 201
@@ -193,12 +203,11 @@ def test_a_namenode_starts_on_a_full_disk(full_namenode: Cluster, upgraded: bool
     assert call(cluster.url, "PUT", "/fs/before", b"before").status == 201
     leave_free_pages(cluster)
     cluster.namenode.kill()
-    if upgraded:  # what lies beside the store is younger than the first release
-        for name in ("recent", "copies"):
-            shutil.rmtree(folder / name, ignore_errors=True)  # made where it is first needed
+    if upgraded:  # the first release wrote nothing but the store
+        shutil.rmtree(folder / "log")
         for name in ("store.json", "crash.txt"):
             (folder / name).unlink()
-    filler = fill(cluster)
+    filler = fill_for_a_start(cluster)
     cluster.namenode.start()
     cluster.wait_alive()
     assert read_file(cluster.url, "/fs/before").body == b"before"
@@ -210,6 +219,44 @@ def test_a_namenode_starts_on_a_full_disk(full_namenode: Cluster, upgraded: bool
     cluster.wait_alive()
     kept |= {"/fs/before": b"before", "/fs/after": b"after"}
     assert {path: read_file(cluster.url, path).body for path in kept} == kept
+    assert "Traceback" not in cluster.namenode.log.read_text()
+
+
+def test_restarted_datanodes_join_a_namenode_that_can_commit_nothing(full_namenode: Cluster) -> None:
+    """Files stay readable, and the joins are committed when space returns."""
+    cluster, data = full_namenode, os.urandom(MIB)
+    cluster.start()
+    assert call(cluster.url, "PUT", "/fs/before", data).status == 201
+    leave_free_pages(cluster)
+    for server in cluster.servers:
+        server.kill()
+
+    def admitted() -> list[records.AdmittedRecord]:
+        with reading(database(cluster), with_log=False) as txn:
+            return list(records.scan_admitted(txn))
+
+    before = admitted()
+    # LMDB reuses no page that a reader may see, so each commit must grow the file once the free ones are used up.
+    with reading(database(cluster), with_log=False):
+        filler = fill_for_a_start(cluster)
+        cluster.namenode.start()
+        cluster.datanodes[0].start()
+        cluster.wait_alive(1)
+        for number in count():
+            fill(cluster)
+            if call(cluster.url, "POST", f"/fs/before?op=setattr&uid={number}", b"").status == 507:
+                break
+        for server in cluster.servers:
+            if server.running():
+                server.kill()
+        fill_for_a_start(cluster)
+        cluster.start()
+        assert read_file(cluster.url, "/fs/before").body == data
+        assert call(cluster.url, "POST", "/fs/refused?op=mkdir", b"").status == 507
+
+    filler.unlink()
+    wait_until(lambda: not any(one in before for one in admitted()), "the joins are committed")
+    assert call(cluster.url, "PUT", "/fs/after", data).json()["replicas"] == 2
     assert "Traceback" not in cluster.namenode.log.read_text()
 
 

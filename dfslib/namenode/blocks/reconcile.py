@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Sequence
 from typing import NamedTuple
 
 from msgspec.structs import replace
@@ -32,9 +32,8 @@ def reconcile(txn: Txn, node: NodeId, page: Page, in_flight: InFlight, *, is_ind
     Blocks in flight are left alone. A block that may have been in flight when the page was built does not count as
     missing. `is_indexed` says that the per-datanode block index is complete; otherwise all blocks are scanned.
     """
-    end = BlockId(keys.MAX_ID if page.last else page.blocks[-1])
     held = {BlockId(block) for block in page.blocks}
-    noted = set(holders.scan_held(txn, node, page.after, end) if is_indexed else _noted(txn, node, page.after, end))
+    noted = _noted(txn, node, page, is_indexed=is_indexed)
     unknown: list[int] = []
     for block in sorted(held - noted):
         record = records.find_block(txn, block)
@@ -50,8 +49,16 @@ def reconcile(txn: Txn, node: NodeId, page: Page, in_flight: InFlight, *, is_ind
     return unknown
 
 
-def _noted(txn: ReadTxn, node: NodeId, after: int, last: BlockId) -> Iterator[BlockId]:
-    return (block for block, record in records.scan_blocks(txn, after, last) if node in record.nodes)
+def has_every_block(txn: ReadTxn, node: NodeId, page: Page, *, is_indexed: bool) -> bool:
+    """Return whether a page lists every block in its range that the metadata places on `node`."""
+    return _noted(txn, node, page, is_indexed=is_indexed).issubset(page.blocks)
+
+
+def _noted(txn: ReadTxn, node: NodeId, page: Page, *, is_indexed: bool) -> set[BlockId]:
+    end = BlockId(keys.MAX_ID if page.last else page.blocks[-1])
+    if is_indexed:
+        return set(holders.scan_held(txn, node, page.after, end))
+    return {block for block, record in records.scan_blocks(txn, page.after, end) if node in record.nodes}
 
 
 def deletable(txn: ReadTxn, node: NodeId, blocks: Iterable[BlockId]) -> list[BlockId]:

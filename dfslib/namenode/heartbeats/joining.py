@@ -8,6 +8,7 @@ from __future__ import annotations
 import logging
 import re
 from collections.abc import Callable
+from functools import partial
 from typing import Final
 
 from msgspec.structs import replace
@@ -136,12 +137,13 @@ class JoinHandler:
         self._orders.forget(node.id)
         self._repair.joined(node.id)
         self._on_joined(node.id)
-        record, standing = node.record(), self._acceptance.joined(node.id)
+        standing = self._acceptance.joined(node.id)
         try:
-            await self._engine.transact(lambda txn: _commit_join(txn, record, admitted, standing))
-        except NoSpace:  # reads must keep working on a full disk, and they need datanodes
-            if standing is not None or not self._engine.read(lambda txn: _is_join_committed(txn, admitted)):
+            await self._engine.transact(partial(put_join, node.record(), admitted, standing))
+        except NoSpace:  # reads must keep working on a full disk, and they need the datanodes that have blocks
+            if standing is not None or not self._engine.read(partial(_is_recorded, node.id)):
                 raise
+            node.is_join_pending = True
         log.info(event("datanode joined", node=node.id, url=node.url, public_url=node.public_url, blocks=node.blocks))
         node.answered_s = self._monotonic()
         readings = self._trust.readings_for(by)
@@ -181,8 +183,8 @@ class JoinHandler:
         return decision
 
 
-def _commit_join(
-    txn: Txn, node: records.NodeRecord, admitted: records.AdmittedRecord, standing: StandingRecord | None
+def put_join(
+    node: records.NodeRecord, admitted: records.AdmittedRecord, standing: StandingRecord | None, txn: Txn
 ) -> None:
     records.put_node(txn, node)
     if standing is not None:
@@ -190,10 +192,8 @@ def _commit_join(
     records.put_admitted(txn, admitted)
 
 
-def _is_join_committed(txn: ReadTxn, admitted: records.AdmittedRecord) -> bool:
-    """Return whether the metadata already records this exact process, and does not list its datanode as dead."""
-    counts = any(node.node_id == admitted.node_id and not node.dead for node in records.scan_nodes(txn))
-    return counts and admitted in records.scan_admitted(txn)
+def _is_recorded(node: NodeId, txn: ReadTxn) -> bool:
+    return any(record.node_id == node for record in records.scan_nodes(txn))
 
 
 def _node_id(text: str) -> NodeId:

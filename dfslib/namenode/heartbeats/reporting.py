@@ -5,13 +5,15 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
 from functools import partial
 from typing import Final
 
-from dfslib.errors import InvalidArgument, UnknownNode
+from dfslib.errors import InvalidArgument, NoSpace, UnknownNode
 from dfslib.model import NodeId
 from dfslib.namenode.blocks.in_flight import InFlight
-from dfslib.namenode.blocks.reconcile import Page, deletable, reconcile
+from dfslib.namenode.blocks.reconcile import Page, deletable, has_every_block, reconcile
+from dfslib.namenode.heartbeats.joining import put_join
 from dfslib.namenode.membership.acceptance import Acceptance
 from dfslib.namenode.membership.orders import Orders
 from dfslib.namenode.membership.readiness import Other, is_ready
@@ -84,10 +86,7 @@ class ReportHandler:
                 "a report's blocks must be sorted and follow 'after'; only its last page may be empty"
             )
         page = Page(message.after, ids, message.last, node.answered_s)
-        is_indexed = self._survey.is_kept
-        unknown = await self._engine.transact(
-            lambda txn: reconcile(txn, node.id, page, self._in_flight, is_indexed=is_indexed)
-        )
+        unknown = await self._reconcile(node.id, page)
         self._require_current(node)
         if self._keeper.safe_mode.held:
             self._finder.found(unknown, node.id)
@@ -100,6 +99,30 @@ class ReportHandler:
         node.answered_s = self._monotonic()
         return messages.ReportAnswer(unknown)
 
+    async def _reconcile(self, node: NodeId, page: Page) -> list[int]:
+        """Commit the replica locations of one page, and return its unknown blocks.
+
+        On a full disk the datanode serves reads anyway and reports again later. One that has lost blocks must wait:
+        repair would count those replicas, and might delete real ones as surplus.
+        """
+        is_indexed = self._survey.is_kept
+        try:
+            return await self._engine.transact(
+                lambda txn: reconcile(txn, node, page, self._in_flight, is_indexed=is_indexed)
+            )
+        except NoSpace:
+            if not await self._engine.transact(lambda txn: has_every_block(txn, node, page, is_indexed=is_indexed)):
+                raise
+            self._registry.schedule_report(node)
+            return []
+
+    async def _commit_pending_join(self, node: Datanode) -> None:
+        known = self._registry.admitted(node.id, self._monotonic())
+        if known is not None and self._registry.get(node.id) is node:
+            with suppress(NoSpace):  # the engine has logged it
+                await self._engine.transact(partial(put_join, node.record(), known.record, None))
+                node.is_join_pending = False
+
     async def heartbeat(self, signed: SignedRequest) -> messages.HeartbeatAnswer:
         message = messages.decode(signed.body, messages.HeartbeatRequest)
         self._sender(signed, message.node_id, message.incarnation)
@@ -108,6 +131,8 @@ class ReportHandler:
         self._on_downloads(message.downloaded)
         self._record_keys(node, message.readings)
         await self._acceptance.note_key(signed.by)
+        if node.is_join_pending:
+            await self._commit_pending_join(node)
         if not self._keeper.agrees(message.position):
             self._registry.dismiss(node.id)
             raise UnknownNode(f"datanode {node.id} has received metadata from another namenode and must rejoin")

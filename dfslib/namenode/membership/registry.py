@@ -70,6 +70,8 @@ class Datanode:
     """It has sent a complete block report since it joined. Until then it gets no new blocks."""
     present: bool = False
     """Has joined since this namenode started."""
+    is_join_pending: bool = False
+    """Its join is not committed yet, because the namenode's disk was full. Each heartbeat retries the commit."""
     leaving: bool = False
     ready: bool = False
     """The cluster has been fully replicated at some point since its process started (readiness.py)."""
