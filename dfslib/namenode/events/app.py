@@ -1,7 +1,7 @@
-"""`GET /events`: the changes below a path, as they are made.
+"""`GET /events`: a stream of the changes below a path.
 
-Nobody has a queue: each connection reads on from its place in what is kept (kept.py), as fast as the client takes it.
-One that falls behind what is kept is told to begin anew.
+Watchers have no queues. Each connection reads the event store from its own position, as fast as its client receives.
+One that falls behind the stored events gets a reset.
 """
 
 from __future__ import annotations
@@ -39,17 +39,17 @@ from dfslib.wire.params import Params
 from dfslib.wire.paths import encode_path, split_path
 
 WATCHERS_MAX: Final = 1000
-"""Connections at once. Each change wakes all of them."""
+"""The most concurrent connections. Each change wakes all of them."""
 _QUIET_S: Final = 10.0
-"""Proxies end connections on which nothing comes for a minute, or less."""
+"""The keep-alive interval. Proxies close connections that are idle for a minute or less."""
 _STALLED_S: Final = 60.0
-"""Who takes nothing for so long is cut off, and may come again where it was."""
+"""A client that reads nothing for this long is disconnected. It may resume from its position."""
 _OPENS_S: Final = 1.0
-"""How often it is looked whether the metadata is open."""
+"""How often a waiting connection checks whether the metadata is open."""
 _PAGE: Final = 200
 """Events read at once: a few milliseconds."""
 _RETRY: Final = b"retry: 1000\n\n"
-"""A browser comes back so soon, in milliseconds: a namenode that starts again takes about a second."""
+"""A browser's reconnect delay, in milliseconds. A namenode restarts in about a second."""
 
 
 class EventRoutes:
@@ -67,13 +67,13 @@ class EventRoutes:
         prefix = _prefix(params.raw("path") or b"/")
 
         def bounds() -> bytes:
-            """The directory to which who asks is bound. Raises NoToken, AccessDenied."""
-            who = reauthenticate(self._clients, request)
-            if who.user is not None:
-                raise AccessDenied("events tell of all files, whatever their modes: this takes a token without a user")
-            within = who.within
+            """Return the directory that the caller's token is scoped to. Raises NoToken or AccessDenied."""
+            caller = reauthenticate(self._clients, request)
+            if caller.user is not None:
+                raise AccessDenied("events reveal all files regardless of permissions: use a token without a user")
+            within = caller.within
             if within and not _is_below(prefix, within):
-                raise AccessDenied("this is outside of what the token is for")
+                raise AccessDenied("the watched path is outside the token's directory")
             return within
 
         if self._cluster.state is State.OPEN:
@@ -87,7 +87,7 @@ class EventRoutes:
             return answer
         with self._feed.watching() as count:
             if count > WATCHERS_MAX:
-                raise Unavailable(f"{WATCHERS_MAX} others watch already")
+                raise Unavailable(f"the limit of {WATCHERS_MAX} watchers is reached: try again later")
             if self._cluster.state is State.OPEN:
                 await self._feed.begin()
             await answer.prepare(request)
@@ -101,19 +101,20 @@ class EventRoutes:
                     await self._feed.begin()
                     await watcher.run(after)
             except TimeoutError:
-                raise ConnectionResetError("it takes nothing") from None
-            except (Unavailable, NoToken, AccessDenied):  # it has begun: the client comes again, and is told then
+                raise ConnectionResetError("the watcher has stopped reading") from None
+            # the response has begun; the client gets the error on reconnect
+            except (Unavailable, NoToken, AccessDenied):
                 pass
             return answer
 
 
 class _Watcher:
-    """One connection. Each method that writes raises TimeoutError where the client takes nothing."""
+    """One connection. Methods that write raise TimeoutError if the client stops reading."""
 
     def __init__(
         self, feed: Feed, engine: MetadataEngine, answer: web.StreamResponse, prefix: bytes, bounds: Callable[[], bytes]
     ) -> None:
-        """`bounds`: the directory that who watches is bound to, if any; raises where he may watch no more."""
+        """`bounds` returns the token's directory, if it has one, and raises once the token is no longer accepted."""
         self._bounds = bounds
         self._feed = feed
         self._engine = engine
@@ -128,51 +129,51 @@ class _Watcher:
         self._quiet_until_s = self._loop.time() + _QUIET_S
 
     async def run(self, after: Position | None) -> None:
-        """Until the process stops. Raises Unavailable."""
+        """Send events until the process stops. Raises Unavailable."""
         if after is None:
             place = self._feed.now()
-            await self._tell_place(POSITION, place)
+            await self._send_position(POSITION, place)
         elif after.is_of(self._engine.history):
             place = after.place
             if self._feed.read(place, 1) is not None:
-                await self._tell_place(POSITION, place)
+                await self._send_position(POSITION, place)
         else:
-            place = await self._reset("it is of another past than this metadata has")
-        told = place
+            place = await self._reset("the position belongs to another history of the metadata")
+        sent = place
         while not self._feed.stopping:
             await self._feed.begin()
             news = self._feed.told
             page = self._feed.read(place, _PAGE)
             if page is None:
-                place = told = await self._reset("the events behind it are not kept any more")
+                place = sent = await self._reset("the events after the position are no longer stored")
                 continue
             found = [(at, event) for at, event in page.events if concerns(event, self._prefix)]
             within = self._bounds()
             if found:
                 await self.write(b"".join(self._message(at, event, within) for at, event in found))
-                told = found[-1][0]
+                sent = found[-1][0]
             place = page.until
             try:
                 async with asyncio.timeout_at(self._quiet_until_s):
-                    # Who is far behind waits for nothing else, and would keep the event loop from all others.
+                    # A watcher that is far behind never waits, so it must yield to other tasks.
                     await (asyncio.sleep(0) if page.events else news.wait())
                 is_due = self._loop.time() >= self._quiet_until_s
             except TimeoutError:
                 is_due = True
             if is_due:
-                # How far it has come, also where all that happened was elsewhere: else it would be too old one day.
-                await self.write(b":\n\n" if place == told else b"id: %b\n\n" % self._position(place))
-                told = place
+                # Advance the client's position even if no event concerned it, or that position would expire.
+                await self.write(b":\n\n" if place == sent else b"id: %b\n\n" % self._position(place))
+                sent = place
 
     async def _reset(self, reason: str) -> EventCursor:
         place = self._feed.now()
-        await self._tell_place(RESET, place, reason)
+        await self._send_position(RESET, place, reason)
         return place
 
-    async def _tell_place(self, event: str, place: EventCursor, reason: str = "") -> None:
-        await self.write(self._of_place(event, place, reason))
+    async def _send_position(self, event: str, place: EventCursor, reason: str = "") -> None:
+        await self.write(self._position_message(event, place, reason))
 
-    def _of_place(self, event: str, place: EventCursor, reason: str) -> bytes:
+    def _position_message(self, event: str, place: EventCursor, reason: str) -> bytes:
         position = self._position(place).decode()
         return format_message(event, position, PositionBody(position, reason))
 
@@ -182,24 +183,27 @@ class _Watcher:
     def _message(self, place: EventCursor, event: Event, within: bytes) -> bytes:
         seen = seen_from(event, within) if within else event
         if seen is None:
-            return self._of_place(RESET, place, "something was exchanged with what the token is not for")
+            return self._position_message(RESET, place, "a name was exchanged with one outside the token's directory")
         message = format_message(seen.kind, self._position(place).decode(), _body(seen))
-        return message if len(message) <= MESSAGE_MAX else self._of_place(RESET, place, "a path is too long to be told")
+        return (
+            message
+            if len(message) <= MESSAGE_MAX
+            else self._position_message(RESET, place, "an event's path is too long")
+        )
 
 
 def _prefix(path: bytes) -> bytes:
-    """The path as events have it: without a slash at its end, that of the root empty. Raises InvalidArgument,
-    NameTooLong."""
+    """Normalize a path as in events: no trailing slash, and empty for the root. Raises InvalidArgument, NameTooLong."""
     if not path.startswith(b"/"):
         raise InvalidArgument("parameter 'path' must be an absolute path")
     names, _ = split_path(encode_path(path))
     if b".." in names:
-        raise InvalidArgument("parameter 'path' must be without '..'")
+        raise InvalidArgument("parameter 'path' must not contain '..'")
     return b"".join(b"/" + name for name in names)
 
 
 def concerns(event: Event, prefix: bytes) -> bool:
-    """Whether something at the prefix or below it is another one now."""
+    """Return whether an event affects `prefix` or anything below it."""
     for path in (event.path, event.old_path):
         if path is None:
             continue
@@ -211,15 +215,17 @@ def concerns(event: Event, prefix: bytes) -> bool:
 
 
 def seen_from(event: Event, within: bytes) -> Event | None:
-    """What somebody sees who is bound to a directory that it concerns: nothing is said of where something came from, or
-    went. None where the event does not tell what is there now."""
+    """Return an event as a token scoped to `within` may see it, without any path outside that directory.
+
+    Return None if the event cannot describe the new state without such a path.
+    """
     is_new, is_old = (path is not None and _is_below(path, within) for path in (event.path, event.old_path))
     if is_new and (is_old or event.old_path is None):
         return event
     kind = event.kind
     if kind is Kind.EXCHANGED:
         return None
-    if is_new:  # what is created is empty
+    if is_new:  # `created` would imply an empty directory
         return replace(event, kind=kind if event.has_below else Kind.CREATED, old_path=None)
     if is_old:
         kind = Kind.DELETED

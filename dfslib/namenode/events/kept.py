@@ -1,13 +1,13 @@
-"""The events of the last hours, and the index of names that they are made with, in a small store of their own.
+"""A small LMDB store with the events of the last day and the index of names that they are derived from.
 
-It can be lost: then it is made anew, and whoever watches is told to begin anew, too. So it is never synced but at the
-end of the process, and costs no write of the metadata an fsync. All of a round of commits is one transaction here.
+If it is lost, it is rebuilt and watchers get a reset. So it is synced only when the process stops, and adds no fsync to
+a metadata write.
 
-| key                | value | |
-|---|---|---|
-| `n` ino parent name | (empty) | names.py |
-| `v` commit number   | Event | number: in its commit, from 1 on |
-| `m`                | _About | |
+| key | value |
+|---|---|
+| `n` ino parent name | empty (names.py) |
+| `v` commit index | `Event`; the index starts at 1 in each commit |
+| `m` | `_About` |
 """
 
 from __future__ import annotations
@@ -32,9 +32,9 @@ from dfslib.runtime.disk import Disk
 from dfslib.runtime.executor import Executor
 
 KEEP_BYTES: Final = 64 << 20
-"""Of events: some 500,000."""
+"""The total size of stored events: about 500,000 of them."""
 KEEP_S: Final = 24 * 3600.0
-"""So long after it happened an event may be asked for."""
+"""How long an event is stored."""
 _FILL_NAMES: Final = 50_000
 """Per commit of `fill`: the map can grow only between commits."""
 _ABOUT: Final = b"m"
@@ -43,7 +43,7 @@ _EVENTS: Final = b"v"
 
 
 class EventCursor(NamedTuple):
-    """Behind event `nth` of commit `number`; behind all of them where it is LAST."""
+    """The point after event `nth` of commit `number`, or after the whole commit if `nth` is LAST."""
 
     number: int
     nth: int
@@ -53,8 +53,9 @@ LAST: Final = (1 << 32) - 1
 
 
 class _About(msgspec.Struct, frozen=True, array_like=True):
-    """`done`: all commits up to this one have become events. `since_number`, `since_index`: those behind this place
-    are here. `size`: of all events, in bytes."""
+    """The store's state. Commits up to `done`, whose hash chain is `chain`, have become events. The events after
+    (`since_number`, `since_index`) are still stored, and take `size` bytes.
+    """
 
     done: int
     since_number: int
@@ -64,7 +65,7 @@ class _About(msgspec.Struct, frozen=True, array_like=True):
 
 
 class Page(NamedTuple):
-    """Events in order, and how far they lead: there are none between the last one and `until`."""
+    """Consecutive events. There are no others between the last one and `until`."""
 
     events: list[tuple[EventCursor, Event]]
     until: EventCursor
@@ -92,7 +93,7 @@ class _Index:
 
 
 class Kept:
-    """One thread writes, any may read. Raises OSError, and lmdb's errors, where the disk fails."""
+    """One thread writes, and any thread may read. Methods raise OSError or lmdb.Error if the disk fails."""
 
     def __init__(self, folder: Path, disk: Disk, executor: Executor) -> None:
         self._disk = disk
@@ -109,7 +110,7 @@ class Kept:
 
     @property
     def done(self) -> int | None:
-        """All commits up to this one have become events; None before the index is made."""
+        """The last commit that has become events, or None until the names are indexed."""
         return None if self._about is None else self._about.done
 
     @property
@@ -131,14 +132,14 @@ class Kept:
         self._about = about
 
     def add(self, commits: Sequence[Commit]) -> bool:
-        """Make events of them; whether there are any. Those that are known are passed over."""
+        """Store the events of the commits after `done`. Return whether there were any."""
         about = self._about
         assert about is not None
         commits = [commit for commit in commits if commit.number > about.done]
         if not commits:
             return False
         size = about.size
-        any_told = False
+        has_events = False
         with self._write() as txn:
             names = Names(_Index(txn), self._paths)
             for commit in commits:
@@ -147,12 +148,12 @@ class Kept:
                     data = _encode(event)
                     txn.put(_EVENT.pack(_EVENTS, commit.number, index), data)
                     size += len(data)
-                any_told |= bool(events)
+                has_events |= bool(events)
             about = msgspec.structs.replace(about, done=commits[-1].number, size=size, chain=commits[-1].chain)
-            about = _without_old(txn, about, commits[-1].time_ns - int(KEEP_S * 1e9))
+            about = _expire(txn, about, commits[-1].time_ns - int(KEEP_S * 1e9))
             txn.put(_ABOUT, _encode(about))
         self._about = about
-        return any_told
+        return has_events
 
     def _write(self) -> Any:
         """Begin a write transaction, in a map that is large enough."""
@@ -162,7 +163,7 @@ class Kept:
         return self._env.begin(write=True)
 
     def read(self, after: EventCursor, most: int) -> Page | None:
-        """The next events, up to `most`; None where some behind `after` are not kept any more."""
+        """Return up to `most` events after a cursor, or None if some of them are no longer stored."""
         with self._lock:
             return None if self._closed else self._read(after, most)
 
@@ -189,8 +190,8 @@ class Kept:
             self._env.close()
 
 
-def _without_old(txn: Any, about: _About, until_ns: int) -> _About:
-    """Forget the oldest events while there are too many, or they are from before this time."""
+def _expire(txn: Any, about: _About, until_ns: int) -> _About:
+    """Delete the oldest events while they exceed the size limit or are older than `until_ns`."""
     with txn.cursor() as cursor:
         found = cursor.set_range(_EVENTS)
         while found and cursor.key()[:1] == _EVENTS:

@@ -1,6 +1,6 @@
-"""Which names every inode has: what the metadata itself does not tell, and events need.
+"""An index from inodes to their names. Events need paths, and the metadata only maps names to inodes.
 
-It is as the tree was at one commit, and goes on commit by commit, so that the path of a change is that of its moment.
+The index advances commit by commit, so each event has the path that was valid when the change was made.
 """
 
 from __future__ import annotations
@@ -15,16 +15,16 @@ PREFIX: Final = b"n"
 _KEY: Final = struct.Struct(">cQQ")
 _INODE: Final = struct.Struct(">cQ")
 _PATHS_MAX: Final = 10_000
-"""Directories whose paths are remembered."""
+"""The most directory paths that are cached."""
 _PATH_BYTES_MAX: Final = 4096
-"""Of a directory in which others are remembered: renames nest them without any bound."""
+"""Paths below a longer one are not cached, because renames can nest directories without limit."""
 
 Place = tuple[InodeId, bytes]
 """A directory and a name in it."""
 
 
 class Index(Protocol):
-    """Where the names are kept: keys in the order of their bytes."""
+    """The storage of the index: keys in byte order."""
 
     def put(self, key: bytes, value: bytes) -> object: ...
 
@@ -39,7 +39,7 @@ def key_of(ino: InodeId, place: Place) -> bytes:
 
 class Names:
     def __init__(self, index: Index, paths: dict[InodeId, bytes]) -> None:
-        """`paths`: of directories, as they were found before; to be handed on with the index."""
+        """`paths` caches the paths of directories. It must be reused with the same index."""
         self._index = index
         self._paths = paths
 
@@ -48,11 +48,11 @@ class Names:
 
     def remove(self, ino: InodeId, place: Place, *, is_dir: bool) -> None:
         self._index.delete(key_of(ino, place))
-        if is_dir:  # the paths of all below it are others now
+        if is_dir:  # this invalidates the paths of everything below it
             self._paths.clear()
 
     def of(self, ino: InodeId) -> Iterator[Place]:
-        """All names of an inode, sorted by directory."""
+        """Yield all names of an inode, sorted by directory."""
         prefix = _INODE.pack(PREFIX, ino)
         for key in self._index.keys_from(prefix):
             if not key.startswith(prefix):
@@ -60,12 +60,12 @@ class Names:
             yield InodeId(_KEY.unpack_from(key)[2]), key[_KEY.size :]
 
     def path(self, place: Place) -> bytes | None:
-        """The path from the root, with a slash before each name; None in a directory that is cut off from the tree."""
+        """Return the absolute path of a name, or None if its directory is detached from the tree."""
         directory = self.directory(place[0])
         return None if directory is None else b"%b/%b" % (directory, place[1])
 
     def directory(self, ino: InodeId) -> bytes | None:
-        """The path of a directory, empty for the root; None where it is cut off from the tree."""
+        """Return the path of a directory (empty for the root), or None if it is detached from the tree."""
         passed: list[Place] = []
         path = b""
         while ino != ROOT:

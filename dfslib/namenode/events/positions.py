@@ -1,9 +1,10 @@
-"""A place in the order of events as one word, which also says of which past it is.
+"""The text form of a position in the event stream, which also identifies the history that it belongs to.
 
-    NUMBER-RUN, NUMBER.INDEX-RUN      behind all of a commit, and behind one event of it
+    NUMBER-TIMELINE          after every event of a commit
+    NUMBER.INDEX-TIMELINE    after one event of it
 
-The run is the random id of the time in which the store was open (metadata/history.py): a store that was restored, or
-put back, has other ones from there on, whatever its numbers are.
+A store gets a new random timeline id each time it is opened (metadata/history.py). So the later positions of a restored
+or rolled-back store differ from the lost ones, even if the commit numbers are equal.
 """
 
 from __future__ import annotations
@@ -27,12 +28,12 @@ class Position(NamedTuple):
         return f"{number}{'' if index == LAST else f'.{index}'}-{self.run.hex()}"
 
     def is_of(self, history: History) -> bool:
-        """Whether the history has come by here."""
+        """Return whether this position is part of `history`."""
         return self.place.number <= history.head.number and self == position_of(self.place, history)
 
 
 def position_of(place: EventCursor, history: History) -> Position:
-    """Of a place that the history has come by."""
+    """Return the position of a cursor that is part of `history`."""
     run = next((run.id for run in reversed(history.runs) if run.first <= place.number), UNKNOWN_RUN)
     return Position(place, run)
 
@@ -41,6 +42,6 @@ def parse_position(text: str) -> Position:
     """Raises InvalidArgument."""
     match = _FORM.fullmatch(text)
     if match is None:
-        raise InvalidArgument(f"{text[:64]!r} is no position of an event")
+        raise InvalidArgument(f"{text[:64]!r} is not an event position: use the id of an earlier event")
     index = LAST if match[2] is None else int(match[2])
     return Position(EventCursor(int(match[1]), index), bytes.fromhex(match[3] or ""))

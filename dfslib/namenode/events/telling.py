@@ -1,13 +1,13 @@
-"""From what a transaction changed to what is told of it. Pure but for the index of names, which it brings up to date.
+"""Derives events from the changes of a transaction. Its only side effect is to update the index of names.
 
-| a transaction                                  | events |
+| a transaction | events |
 |---|---|
-| makes a name                                   | `created`, also of a hard link, and of each directory made above it |
-| changes content or attributes                  | `changed`, of each name that the file has |
-| gives a file or a directory another name       | `moved`; what had that name before is gone without a word |
-| swaps two names                                | `exchanged` |
-| removes a name, of a directory with all in it  | `deleted` |
-| moves bytes to other blocks, notes an access   | none |
+| creates a name | `created`, also for a hard link and for each new parent directory |
+| changes content or attributes | `changed`, for each name of the file |
+| renames a file or a directory | `moved`; an entry that it replaces gets no event |
+| swaps two names | `exchanged` |
+| removes a name or a whole tree | `deleted` |
+| moves data between blocks, updates atime | none |
 """
 
 from __future__ import annotations
@@ -35,11 +35,11 @@ class Kind(enum.StrEnum):
 
 
 class Event(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """Paths begin with a slash; the root's is empty. `old_path`: of what was moved, or the other one of two.
-    A directory that was moved without one was in a directory that is deleted.
+    """One change to the tree. Paths start with a slash; the root's is empty.
 
-    `has_below`: it was a directory that may have had something in it, so that this concerns all paths below.
-    `size`, `version` and `mtime_ns` are None where it is gone. `time_ns`: of the commit.
+    `old_path` is the source of a move or the other name of an exchange. It is None for a directory that was moved out
+    of a deleted tree. `has_below` marks a directory that may have had entries, so the event concerns all paths below
+    it. `size`, `version` and `mtime_ns` are None after a deletion. `time_ns` is the time of the commit.
     """
 
     kind: Kind
@@ -55,7 +55,7 @@ class Event(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
 
 class _Named(NamedTuple):
-    """A name that came or went. `path`: None where it is in no directory of the tree."""
+    """A name that was added or removed. `path` is None if its directory is detached from the tree."""
 
     place: Place
     ino: InodeId
@@ -68,10 +68,9 @@ _decode_attr: Final = msgspec.msgpack.Decoder(Attr).decode
 
 
 def tell(names: Names, changes: Sequence[Change], time_ns: int) -> list[Event]:
-    """What is told of a transaction, in an order in which it can be done again. `names` are as before it, and then as
-    after it."""
-    gone: list[tuple[Place, Dentry]] = []
-    come: list[tuple[Place, Dentry]] = []
+    """Return the events of one transaction, in an order in which they can be replayed, and apply it to `names`."""
+    removed_names: list[tuple[Place, Dentry]] = []
+    added_names: list[tuple[Place, Dentry]] = []
     inodes: dict[InodeId, tuple[Attr | None, Attr | None]] = {}
     for key, old, new in changes:
         if key[:1] == keys.INODES:
@@ -82,30 +81,32 @@ def tell(names: Names, changes: Sequence[Change], time_ns: int) -> list[Event]:
         if was is not None and now is not None and was.ino == now.ino:
             continue
         if was is not None:
-            gone.append((place, was))
+            removed_names.append((place, was))
         if now is not None:
-            come.append((place, now))
-    left = [_Named(place, was.ino, was.type, names.path(place)) for place, was in gone]
-    for place, was in gone:
+            added_names.append((place, now))
+    left = [_Named(place, was.ino, was.type, names.path(place)) for place, was in removed_names]
+    for place, was in removed_names:
         names.remove(was.ino, place, is_dir=was.type is FileType.DIRECTORY)
-    for place, now in come:
+    for place, now in added_names:
         names.add(now.ino, place)
-    made = [_Named(place, now.ino, now.type, names.path(place)) for place, now in come]
-    told = list(_of_names(left, made, inodes))
+    made = [_Named(place, now.ino, now.type, names.path(place)) for place, now in added_names]
+    events = list(_name_events(left, made, inodes))
     moved = {one.ino for one in made}
-    touched = {place[0] for place, _ in (*gone, *come)}
+    touched = {place[0] for place, _ in (*removed_names, *added_names)}
     for ino, (before, after) in inodes.items():
         if before is None or after is None or ino in moved or not _is_changed(before, after, ino in touched):
             continue
-        told += [_event(Kind.CHANGED, path, ino, after.type, after) for path in _paths(names, after)]
-    return [replace(event, time_ns=time_ns) for event in told]
+        events += [_event(Kind.CHANGED, path, ino, after.type, after) for path in _paths(names, after)]
+    return [replace(event, time_ns=time_ns) for event in events]
 
 
-def _of_names(
+def _name_events(
     left: Iterable[_Named], made: Sequence[_Named], inodes: dict[InodeId, tuple[Attr | None, Attr | None]]
 ) -> Iterator[Event]:
-    """Removals first, but for what gives way to something that was moved there. What has a name in a directory that is
-    cut off from the tree, where a program may still be at work, has none to us."""
+    """Yield the events for removed and added names: deletions first, except of names that a move replaces.
+
+    Names in a detached directory, which a program may still use, count as absent.
+    """
     sources: dict[InodeId, list[_Named]] = {}
     for one in left:
         sources.setdefault(one.ino, []).append(one)
@@ -115,7 +116,7 @@ def _of_names(
     removed += [source for source, one in pairs if source and one.path is None]
     for one in removed:
         if one.path is not None and one.place not in moves.values():
-            was_empty = one.ino in inodes and inodes[one.ino][1] is None  # else all below is still to be given up
+            was_empty = one.ino in inodes and inodes[one.ino][1] is None  # otherwise its entries are deleted later
             yield _event(Kind.DELETED, one.path, one.ino, one.type, has_below=not was_empty)
     swapped: set[Place] = set()
     for source, one in pairs:
@@ -147,8 +148,9 @@ def _event(
 
 
 def _is_changed(before: Attr, after: Attr, entries: bool) -> bool:
-    """Whether more than an access was noted, or what another event tells: a name more or less of the file, `entries` of
-    the directory."""
+    """Return whether an inode has changed in more than its atime and what other events already report: its link count
+    or, with `entries`, the entries of a directory.
+    """
     if entries:
         before = replace(before, mtime_ns=after.mtime_ns, ctime_ns=after.ctime_ns, nlink=after.nlink)
     elif before.nlink != after.nlink:

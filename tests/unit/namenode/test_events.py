@@ -1,4 +1,4 @@
-"""What is kept of events: over ends of the process that leave anything, and no longer and no more than is said."""
+"""The event feed: what survives a stop or a crash, and the limits on age and size."""
 
 from __future__ import annotations
 
@@ -15,12 +15,13 @@ import pytest
 
 from dfslib.errors import InvalidArgument, NoSpace, Unavailable
 from dfslib.model import ROOT, FileType, InodeId
-from dfslib.namenode.events import app, changes, feed, kept
+from dfslib.namenode.events import app, feed, kept
 from dfslib.namenode.events.feed import Feed
 from dfslib.namenode.events.kept import LAST, EventCursor
 from dfslib.namenode.events.positions import parse_position, position_of
 from dfslib.namenode.events.telling import Event, Kind
-from dfslib.namenode.metadata.engine import Upcoming
+from dfslib.namenode.log import tail
+from dfslib.namenode.log.local import LocalLog
 from dfslib.namenode.namespace.create import NewInode, create, make_root
 from dfslib.namenode.recovery.restoring import clear, mark
 from dfslib.namenode.store.lmdb_engine import LmdbEngine
@@ -37,7 +38,7 @@ class Process:
         self.folder = folder
         self.now_s = 0.0
         self.engine = LmdbEngine(folder / "db", SYSTEM, opened=False)
-        self.feed = Feed(self.engine, folder / "events", lambda: self.now_s, DISK, EXECUTOR)
+        self.feed = Feed(self.engine, self.engine.tail, folder / "events", lambda: self.now_s, DISK, EXECUTOR)
         self.feed.resume()
         self.engine.open()
 
@@ -109,7 +110,6 @@ async def go_on(after: EventCursor, process: Process) -> list[str] | None:
 
 @pytest.mark.parametrize("how", ["stopped", "killed", "killed before the commit", "killed after the commit"])
 def test_a_process_goes_on_where_the_last_one_was(tmp_path: Path, how: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(changes, "_FILE_BYTES", 300)
     left = tmp_path / "a"
 
     async def first(process: Process) -> EventCursor:
@@ -120,17 +120,19 @@ def test_a_process_goes_on_where_the_last_one_was(tmp_path: Path, how: str, monk
         if how == "killed":
             left = process.killed()
         if how.startswith("killed "):
-            method = "upcoming" if "before" in how else "committed"
-            original = getattr(process.feed._changes, method)
+            append = LocalLog.append
 
-            def told(what: Any) -> None:
+            def append_and_copy(log: LocalLog, *arguments: Any) -> None:
                 nonlocal left
-                if method == "upcoming":
-                    original(what)
-                left = process.killed()
+                if "before" in how:
+                    left = process.killed()
+                append(log, *arguments)
+                if "after" in how:
+                    left = process.killed()
 
-            monkeypatch.setattr(process.feed._changes, method, told)
+            monkeypatch.setattr(LocalLog, "append", append_and_copy)
             await process.mkdir("last")
+            monkeypatch.undo()
         return place
 
     place = run(tmp_path / "a", first)
@@ -146,14 +148,11 @@ def test_a_commit_that_fails_is_none(tmp_path: Path, monkeypatch: pytest.MonkeyP
         await process.mkdir("a")
 
         def broken(*_: object) -> None:
-            raise OSError("the log cannot be begun")
+            raise NoSpace("the namenode's disk is full")
 
-        follower = process.feed._changes
-        head = process.engine.history.head
-        follower.upcoming(Upcoming(head, head.__class__(head.run, head.number + 1, b"x" * 16, head.digest, 0), [], {}))
         with monkeypatch.context() as patch:
-            patch.setattr(process.engine._log, "record", broken)
-            with pytest.raises(Exception, match="metadata"):
+            patch.setattr(LocalLog, "reserve", broken)
+            with pytest.raises(NoSpace):
                 await process.mkdir("fails")
         await process.mkdir("b")
         assert await process.names(place) == ["a", "b"]
@@ -232,8 +231,6 @@ async def begin_indexed(process: Process) -> EventCursor:
 def test_after_an_end_in_order_a_power_cut_takes_no_event(
     tmp_path: Path, synced: dict[Path, bytes], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(changes, "_FILE_BYTES", 1)
-
     async def first(process: Process) -> EventCursor:
         place = await begin_indexed(process)
         process.feed.stop()
@@ -242,8 +239,6 @@ def test_after_an_end_in_order_a_power_cut_takes_no_event(
         return place
 
     place = run(tmp_path, first)
-    for path in tmp_path.glob("events/changes/*"):
-        path.write_bytes(synced.get(path, b""))
     boot = tmp_path / "events/boot"
     boot.write_bytes(synced.get(boot.with_name("boot.new"), b""))
     monkeypatch.setattr(feed, "boot_id", lambda: "another")
@@ -323,7 +318,7 @@ def test_more_changes_than_can_wait(tmp_path: Path, monkeypatch: pytest.MonkeyPa
 
     async def use(process: Process) -> None:
         place = await begin(process)
-        monkeypatch.setattr(changes, "WAITING_MAX_BYTES", 10)
+        monkeypatch.setattr(tail, "BYTES_MAX", 10)
         await process.mkdir("a")
         monkeypatch.undo()
         await given_up(process)
@@ -368,7 +363,7 @@ def test_a_disk_that_takes_no_events(tmp_path: Path, monkeypatch: pytest.MonkeyP
         monkeypatch.setattr(kept.Kept, "fill", full)
         await process.feed.begin()
         await given_up(process)
-        with pytest.raises(Unavailable, match="cannot be kept"):
+        with pytest.raises(Unavailable, match="cannot be stored"):
             await process.feed.begin()
         await process.mkdir("a")
         monkeypatch.undo()
