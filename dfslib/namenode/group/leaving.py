@@ -1,14 +1,15 @@
-"""How a folder of a group becomes that of a single namenode again.
+"""Turns a group member's folder back into a single namenode's.
 
-group/       the log of a member; while it names others, a single namenode does not start here
-group.left   the same, given up: what the store lacks of it goes there
-group.gone   the same, of which the store has all: it is removed
+group/       the Raft log; while it names other members, a single namenode does not start here
+group.gone   the log after the store has received all of it, while it is being deleted
+group.left   a log that an earlier release has renamed before it was applied
 """
 
 from __future__ import annotations
 
 import logging
 import shutil
+from contextlib import closing
 from pathlib import Path
 from typing import Final
 
@@ -30,7 +31,7 @@ _GONE: Final = "group.gone"
 
 
 def require_no_database(folder: Path) -> None:
-    """Raises InvalidArgument where the folder is a copy of what a database has: it would go another way than that."""
+    """Raise InvalidArgument if the folder is a cache of a database's log, from which it would diverge."""
     if (folder / NOTE).exists():
         raise InvalidArgument(
             f"{folder} is a copy of metadata that lies in a database: start this namenode with DFS_LOG_URL. To go on "
@@ -40,57 +41,64 @@ def require_no_database(folder: Path) -> None:
 
 
 def leave_group(folder: Path, ports: Ports) -> None:
-    """Does nothing where the folder is in no group. Raises InvalidArgument where it is with others, Unavailable where
-    another process has it, InputOutput, OSError."""
-    if is_begun(group := folder / LOG):
-        directory = Directory.open(folder, ports.chance, ports.disk)
-        files = _read(group, directory)
-        if files.state.is_damaged:  # the store would lack what it has lost, and have the blocks of that deleted
-            raise InputOutput(
-                "this log is damaged: start this namenode with --id and --peers, and the others give it what it has "
-                f"lost. {WITHOUT_LOG}",
-                str(group),
-            )
-        members = present(files.entries.members)
-        if others := sorted(one.peer.id for one in members if one.name != directory.id):
-            raise InvalidArgument(
-                f"{folder} belongs to a group of namenodes: start this one with --id and --peers. To go on with it "
-                f"alone, first remove the others (dfs namenode remove {others[0]}), or where they are lost for good: "
-                "dfs namenode open --force"
-            )
-    if give_up_log(folder, ports):
-        log.warning(event("this namenode is in no group any more", folder=folder))
+    """Give up the log of a group that has no other member. Do nothing if the folder has no such log.
+
+    Raises InvalidArgument if there are other members, and otherwise as `give_up_log`.
+    """
+    if give_up_log(folder, ports, must_be_alone=True):
+        log.warning(event("this namenode has left its group", folder=folder))
 
 
-def give_up_log(folder: Path, ports: Ports) -> bool:
-    """Have the store alone, with all that the log has; whether there was one. Ends the same wherever it is broken off.
-    Raises Unavailable where another process has the folder, InputOutput, OSError."""
-    group, left, gone = folder / LOG, folder / _LEFT, folder / _GONE
-    if is_begun(group):
-        group.rename(left)
-        ports.disk.sync_directory(folder)
-    if is_there := left.exists():
-        _complete_store(folder, _read(left, Directory.open(folder, ports.chance, ports.disk)).entries, ports)
-        shutil.rmtree(gone, ignore_errors=True)
-        left.rename(gone)  # at once: a part of a log is none
-        ports.disk.sync_directory(folder)
+def give_up_log(folder: Path, ports: Ports, *, must_be_alone: bool = False) -> bool:
+    """Apply the whole Raft log to the store, then delete the log. Return whether there was one.
+
+    The log stays in place until the store durably has all of it, so a failed or interrupted call can be repeated.
+    Raises Unavailable if another process has the folder, InputOutput or OSError.
+    """
+    gone = folder / _GONE
+    path = next((path for path in (folder / LOG, folder / _LEFT) if is_begun(path)), None)
+    if path is not None:
+        # Lock the folder first, because even reading a log repairs its files.
+        with closing(FollowerStore(folder, ports.disk, ports.executor)) as store:
+            directory = Directory.open(folder, ports.chance, ports.disk)
+            files = LogFiles(path, directory.id, ports.disk)
+            files.close()
+            if must_be_alone and path == directory.log:
+                _require_alone(files, directory)
+            _complete_store(store, files.entries, folder)
+            shutil.rmtree(gone, ignore_errors=True)
+            path.rename(gone)  # in one step, because a partly deleted log would look damaged
+            ports.disk.sync_directory(folder)
     shutil.rmtree(gone, ignore_errors=True)
-    return is_there
+    return path is not None
 
 
-def _read(path: Path, directory: Directory) -> LogFiles:
-    """They are closed. Raises InputOutput, OSError."""
-    files = LogFiles(path, directory.id, directory.disk)
-    files.close()
-    return files
+def _require_alone(files: LogFiles, directory: Directory) -> None:
+    if files.state.is_damaged:  # the store would lack the lost commits, and their blocks would be deleted
+        raise InputOutput(
+            "this log is damaged: start this namenode with --id and --peers, so that the others can repair it. "
+            + WITHOUT_LOG,
+            str(directory.log),
+        )
+    if others := sorted(one.peer.id for one in present(files.entries.members) if one.name != directory.id):
+        raise InvalidArgument(
+            f"{directory.path} belongs to a group of namenodes: start this one with --id and --peers. To go on with it "
+            f"alone, first remove the others (dfs namenode remove {others[0]}), or if they are lost for good: "
+            "dfs namenode open --force"
+        )
 
 
-def _complete_store(folder: Path, entries: Entries, ports: Ports) -> None:
-    """Also with what nobody has said to be there for ever: it may have been acknowledged."""
-    store = FollowerStore(folder, ports.disk, ports.executor)
-    try:
-        store.open()
-        for entry in entries.commits_after(store.history.head.number):
-            store.apply(entry.number, decode_writes(entry.data))
-    finally:
-        store.close()
+def _complete_store(store: FollowerStore, entries: Entries, folder: Path) -> None:
+    """Apply all entries durably, even those not known to be committed: they may have been acknowledged."""
+    store.open()
+    number = store.history.head.number
+    missing = entries.commits_after(number)
+    if number < entries.base.number or (missing and missing[0].number != number + 1):
+        raise InputOutput(
+            f"the metadata ends with commit {number}, and lacks commits from before the start of its log. "
+            + WITHOUT_LOG,
+            str(folder),
+        )
+    for entry in missing:
+        store.apply(entry.number, decode_writes(entry.data))
+    store.flush()
