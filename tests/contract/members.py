@@ -1,9 +1,8 @@
-"""A store as a member of a group whose log is in a database; as a program, one that commits until it ends."""
+"""A real store as a member of a group whose log is in a database."""
 
 from __future__ import annotations
 
 import asyncio
-import sys
 from collections.abc import Callable
 from pathlib import Path
 from types import TracebackType
@@ -11,8 +10,6 @@ from types import TracebackType
 from dfslib.namenode.group.replica import StoreReplica
 from dfslib.namenode.log.database.backend import Database
 from dfslib.namenode.log.database.driver import DatabaseLog
-from dfslib.namenode.log.database.postgres import PostgresDatabase
-from dfslib.namenode.log.database.redis import RedisDatabase
 from dfslib.namenode.log.shared import SharedCommitLog
 from dfslib.namenode.metadata.engine import KEY_MAX
 from dfslib.namenode.store.lmdb_engine import Leader, LmdbEngine
@@ -77,21 +74,3 @@ def keys(first: int, end: int) -> list[bytes]:
 def keys_of(engine: LmdbEngine) -> set[bytes]:
     """But for the engine's own."""
     return engine.read(lambda txn: {key for key, _ in txn.scan(b"", b"\xff" * KEY_MAX) if not key.startswith(b"sk")})
-
-
-DATABASES: dict[str, Callable[[str], Database]] = {"postgresql": PostgresDatabase, "redis": RedisDatabase}
-
-
-async def commit_for_ever(folder: Path, url: str) -> None:
-    """Print each number once it is acknowledged."""
-    async with Member(folder, DATABASES[url.partition(":")[0]](url)) as member:
-        engine = await member.lead()
-        number = 0
-        while True:
-            await put(engine, b"%d" % number)
-            print(number, flush=True)
-            number += 1
-
-
-if __name__ == "__main__":
-    asyncio.run(commit_for_ever(Path(sys.argv[1]), sys.argv[2]))

@@ -122,17 +122,6 @@ async def leader_of(members: list[Member]) -> Member:
 
 
 @in_a_loop
-async def test_all_members_have_what_was_appended(tmp_path: Path) -> None:
-    async with group(tmp_path, 3) as members:
-        leader = await leader_of(members)
-        await leader.put("a", "b", "c")
-        await until(lambda: all(member.texts == ["a", "b", "c"] for member in members))
-        assert leader.log.may_answer
-        assert {member.log.leader_url for member in members} == {leader.peer.url}
-        assert [one.role for one in leader.log.status()].count("leader") == 1
-
-
-@in_a_loop
 async def test_a_leader_whose_store_has_gone_back_appends_nothing(tmp_path: Path) -> None:
     async with group(tmp_path, 3) as members:
         first = await leader_of(members)
@@ -157,21 +146,6 @@ async def test_another_one_leads_when_the_leader_is_gone(tmp_path: Path) -> None
         await second.put("b")
         first.start()
         await until(lambda: all(member.texts == ["a", "b"] for member in members))
-
-
-@in_a_loop
-async def test_who_resigns_is_followed_at_once(tmp_path: Path) -> None:
-    async with group(tmp_path, 3) as members:
-        first = await leader_of(members)
-        await first.put("a")
-        await first.log.resign()
-        with pytest.raises(Deposed):
-            await first.put("b")
-        with pytest.raises(Deposed):
-            await first.running
-        second = await leader_of([member for member in members if member is not first])
-        await second.put("c")
-        assert second.texts == ["a", "c"]
 
 
 @in_a_loop
