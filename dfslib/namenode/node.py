@@ -128,6 +128,8 @@ class NameNode:
             may_read=may_read,
             when_copied=lambda number, answer: durability.standby.when_copied(number, answer),
         )
+        if leadership is not None:
+            leadership.on_engine(store.engine)
         if shared is None:  # now that the folder is this process's
             remove_id(context.folder, ports.disk)
         peers = Peers(context, self._credentials)

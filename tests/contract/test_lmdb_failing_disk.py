@@ -10,7 +10,7 @@ from unittest.mock import patch
 
 import pytest
 
-from dfslib.errors import DfsError, NoSpace, Unavailable
+from dfslib.errors import DfsError, InputOutput, NoSpace, Unavailable
 from dfslib.namenode.metadata.engine import Txn
 from dfslib.namenode.store.lmdb_engine import LmdbEngine
 from dfslib.runtime.system import DISK, SYSTEM
@@ -132,7 +132,11 @@ def test_a_store_whose_first_sync_has_failed_keeps_what_the_next_process_commits
     assert isinstance(store.commit(), Unavailable)
     store.kill()
     disk.heal()
-    store.open()
+    try:
+        store.open()
+    except InputOutput:  # ext4 is read-only after a failed write of its journal
+        disk.cut_power()
+        store.open()
     assert store.commit() is None
     found = store.found_after_power_cut(disk)
     assert found in ([b"k000002"], [b"k000001", b"k000002"])  # the outcome of the first commit was unknown

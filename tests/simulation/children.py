@@ -93,6 +93,9 @@ class Child(asyncio.SubprocessTransport):
 
     def _check(self, order: child.Order, say: Callable[[bytes], object]) -> None:
         """On a copy: LMDB opens a store once in a process."""
+        if order.source:  # nobody has the new store open
+            child.answer(order, say, self._disk)
+            return
         with tempfile.TemporaryDirectory(dir=Path(order.folder).parent) as copy:
             if (store := Path(order.folder) / DATA).exists():
                 shutil.copyfile(store, Path(copy) / DATA)

@@ -14,6 +14,7 @@ from dfslib.namenode.group.disk_watch import DiskWatch
 from dfslib.namenode.group.members import Members
 from dfslib.namenode.log.port import Deposed
 from dfslib.namenode.log.shared import SharedLog
+from dfslib.namenode.store.lmdb_engine import LmdbEngine
 from dfslib.runtime.executor import Executor
 
 
@@ -23,6 +24,8 @@ class Leadership(NamedTuple):
     shared: SharedLog
     members: Members
     disk_watch: DiskWatch
+    on_engine: Callable[[LmdbEngine], None]
+    """Must be called with the namenode's engine, for the snapshots that the member writes."""
 
 
 def giving_way(disk_watch: DiskWatch, executor: Executor) -> Callable[[], Deposed | None]:

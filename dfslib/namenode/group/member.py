@@ -268,7 +268,7 @@ class GroupMember:
         except DamagedMetadata as error:
             raise RestartProcess(str(error)) from error
         await asyncio.to_thread(self._replica.close)  # it waits for the disk, and heartbeats must go on
-        self._leader = self._lead(Leadership(shared, self._group.members, self._disk_watch))
+        self._leader = self._lead(Leadership(shared, self._group.members, self._disk_watch, self._replica.hand_over))
         app = self._leader.app()
         app.on_shutdown.append(self._close_streams)
         app.middlewares.insert(0, restore_client_address(self._keys))

@@ -8,26 +8,30 @@ a snapshot of others   ─► `incoming/`, checked there by such a process ─�
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import logging
 import shutil
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from functools import partial
 from pathlib import Path
 from typing import Final, TypeVar
 
 from msgspec.structs import replace
 
-from dfslib.errors import InputOutput
+from dfslib.errors import InputOutput, Unavailable
 from dfslib.namenode.log.encoding import decode_writes
 from dfslib.namenode.log.port import Commit
 from dfslib.namenode.metadata.engine import DamagedMetadata, ReadTxn
 from dfslib.namenode.metadata.history import History
 from dfslib.namenode.recovery.guard import SMALL_BYTES
 from dfslib.namenode.store.checker import Checker, CheckFailed
+from dfslib.namenode.store.checkpoint_format import Header
 from dfslib.namenode.store.crashes import Crashes
 from dfslib.namenode.store.environment import DATA, LOCKS, Syncs
 from dfslib.namenode.store.follower import FollowerStore
 from dfslib.namenode.store.format_7 import roll_back_unsynced
+from dfslib.namenode.store.lmdb_engine import LmdbEngine
+from dfslib.namenode.store.lmdb_file import is_lmdb_file
 from dfslib.namenode.store.marker import Marker, read_marker, write_marker
 from dfslib.namenode.store.quarantine import set_aside
 from dfslib.namenode.store.store_check import Verdict, check_store
@@ -58,7 +62,8 @@ class StoreReplica:
         self._executor = executor
         self._incoming = folder / _INCOMING
         self._store = FollowerStore(folder, disk, executor, Syncs.ALL if has_log else Syncs.ALL_BUT_LAST)
-        self._checker = Checker(folder, self._store.forget_dead_readers)
+        self._checker = Checker(folder, self._forget_dead_readers, self._keep_undo)
+        self._engine: LmdbEngine | None = None
         self._is_doubted = asyncio.Event()
         self._ending: RestartProcess | None = None
         self._installed = 0
@@ -159,12 +164,32 @@ class StoreReplica:
         if damage and installed == self._installed:
             self._damage = damage
 
+    def hand_over(self, engine: LmdbEngine) -> None:
+        """Name the engine that uses the store after `close`. Snapshots are still written from here."""
+        self._engine = engine
+
+    @contextlib.asynccontextmanager
+    async def _keep_undo(self) -> AsyncIterator[int | None]:
+        """Keep the store from growing while a child process reads it."""
+        kept = self._store.keep_undo()
+        if self._engine is not None:
+            with contextlib.suppress(Unavailable):  # the engine is not open, so nothing writes
+                kept = self._engine.undo.kept()
+        with kept as undo:
+            yield undo
+
+    def _forget_dead_readers(self) -> None:
+        (self._engine or self._store).forget_dead_readers()
+
     async def write_snapshot(self, path: Path) -> int:
+        header = Header("checkpoint", cluster_id="", epoch=0, first=0, last=0, time_ns=self._wall_ns())
         try:
-            verdict = await self._checker.copy(path)
+            verdict = await self._checker.check(checkpoint=(header, path))
         except CheckFailed as error:
-            raise InputOutput(f"no snapshot can be made: {error}", str(self._folder)) from error
-        return _number_of(verdict, self._folder)
+            raise InputOutput(f"cannot write a snapshot: {error}", str(self._folder)) from error
+        if verdict.damage:
+            raise InputOutput(f"cannot write a snapshot: the metadata is damaged: {verdict.damage}", str(self._folder))
+        return verdict.number
 
     async def install(self, path: Path, number: int) -> None:
         await self.install_with((path, number), _no_commits)
@@ -176,17 +201,30 @@ class StoreReplica:
         self._incoming.mkdir()
         try:
             if snapshot is not None:
-                path, number = snapshot
-                path.rename(self._incoming / DATA)
-                verdict = await _check(self._incoming, self._disk, all_of_large=True)
-                if (found := _number_of(verdict, path)) != number:
-                    raise InputOutput(f"this snapshot ends with commit {found}, and not {number}", str(path))
-                self._require_same_cluster(verdict.cluster_id)
+                await self._unpack(*snapshot)
             await self._go_on(read)
             await self._replace()
             self._installed, self._damage = self._installed + 1, ""
         finally:
             await self._clear_incoming()
+
+    async def _unpack(self, path: Path, number: int) -> None:
+        """Turn a snapshot into a verified store in `incoming/`, and delete the file."""
+        try:
+            if is_lmdb_file(path):  # releases up to 0.2.0 stored a copy of the store's file in the log's database
+                path.rename(self._incoming / DATA)
+                verdict = await _check(self._incoming, self._disk, all_of_large=True)
+            else:
+                verdict = await Checker(self._incoming).build(path)
+        except CheckFailed as error:
+            raise InputOutput(f"cannot install the snapshot: {error}", str(path)) from error
+        finally:
+            path.unlink(missing_ok=True)
+        if verdict.damage:
+            raise InputOutput(f"the snapshot is damaged: {verdict.damage}", str(path))
+        if verdict.number != number:
+            raise InputOutput(f"the snapshot ends with commit {verdict.number} instead of {number}", str(path))
+        self._require_same_cluster(verdict.cluster_id)
 
     async def _replace(self) -> None:
         try:
@@ -245,10 +283,3 @@ async def _check(folder: Path, disk: Disk, *, all_of_large: bool) -> Verdict:
         return await Checker(folder).check(whole=all_of_large, at_rest=True, in_turn=False)
     except CheckFailed as error:
         raise InputOutput(str(error), str(folder)) from error
-
-
-def _number_of(verdict: Verdict, path: Path) -> int:
-    """Of a store's last commit. Raises InputOutput where the store is damaged."""
-    if verdict.damage:
-        raise InputOutput(f"the metadata is damaged: {verdict.damage}", str(path))
-    return verdict.number

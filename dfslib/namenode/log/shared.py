@@ -42,14 +42,14 @@ class Replica(Protocol):
         ...
 
     async def write_snapshot(self, path: Path) -> int:
-        """Copy the store to a file durably, and return the copy's last commit number. Raises OSError or InputOutput.
+        """Write a durable checkpoint of the store, and return its last commit number. Raises OSError or InputOutput.
 
         A child process reads the store, so this also works while the engine has it open.
         """
         ...
 
     async def install(self, path: Path, number: int) -> None:
-        """Verify a snapshot on the same disk, and atomically move it into the place of the store.
+        """Build a store from a snapshot, verify it, and atomically move it into place. The snapshot is deleted.
 
         Raises InputOutput if it is damaged or lacks a commit of this store, OSError, or RestartProcess if no store is
         open afterwards.

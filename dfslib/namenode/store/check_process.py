@@ -17,8 +17,9 @@ from typing import Final
 
 import msgspec
 
-from dfslib.namenode.store.checkpoint_format import Header
-from dfslib.namenode.store.store_check import Verdict, check_store, copy_store, look_at_store
+from dfslib.namenode.store.checkpoint import build_store
+from dfslib.namenode.store.checkpoint_format import Damaged, Header
+from dfslib.namenode.store.store_check import Verdict, check_store, look_at_store
 from dfslib.runtime.disk import Disk
 from dfslib.runtime.parent_death import die_with_parent
 from dfslib.runtime.system import DISK, EXECUTOR
@@ -42,7 +43,7 @@ class Order(msgspec.Struct, frozen=True):
     in_turn: bool
     checkpoint: str = ""
     header: Header | None = None
-    copy: str = ""
+    source: str = ""
     undo: int | None = None
 
 
@@ -97,8 +98,11 @@ def answer(order: Order, say: Callable[[bytes], object], disk: Disk, rest: Calla
 def _carry_out(order: Order, progress: Callable[[int], None], disk: Disk, rest: Callable[[], object]) -> Verdict:
     """Raises OSError."""
     folder = Path(order.folder)
-    if order.copy:
-        return copy_store(folder, Path(order.copy), disk, progress)
+    if order.source:
+        try:
+            build_store(Path(order.source), folder, disk)
+        except Damaged as error:
+            return Verdict(str(error))
     if not order.whole:
         return look_at_store(folder)
     checkpoint = (order.header, Path(order.checkpoint)) if order.header is not None else None

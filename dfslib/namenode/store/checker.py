@@ -23,6 +23,8 @@ from dfslib.runtime.checkout import command_of
 _PATIENCE_S: Final = 300.0
 _SLOWEST_BYTES: Final = 1 << 20
 """A second: a disk on which every page is a seek, and a machine that has other things to do."""
+_COMPRESSION: Final = 20
+"""A generous ratio of a store's size to that of its checkpoint."""
 _LINE_BYTES: Final = 1 << 24
 """A verdict may carry the header of a checkpoint, which names all datanodes."""
 _START_DESCRIPTORS: Final = 12
@@ -68,14 +70,15 @@ class Checker:
         except DfsError as error:
             raise CheckFailed(f"the store cannot be checked: {error}") from error
 
-    async def copy(self, path: Path) -> Verdict:
-        """As `store_check.copy_store`. Raises CheckFailed."""
-        order = Order(str(self._folder), whole=True, at_rest=False, in_turn=True, copy=str(path))
+    async def build(self, checkpoint: Path) -> Verdict:
+        """Create the store from a checkpoint file, and check it. The folder must be empty. Raises CheckFailed."""
+        order = Order(str(self._folder), whole=True, at_rest=True, in_turn=False, source=str(checkpoint))
         return await self._ask(order, lambda _: None)
 
     async def _ask(self, order: Order, progress: Callable[[int], object]) -> Verdict:
         try:
-            patience_s = _PATIENCE_S + (self._folder / DATA).stat().st_size / _SLOWEST_BYTES
+            file, factor = (Path(order.source), _COMPRESSION) if order.source else (self._folder / DATA, 1)
+            patience_s = _PATIENCE_S + file.stat().st_size * factor / _SLOWEST_BYTES
             async with asyncio.timeout(patience_s):
                 return await self._run(order, progress)
         except TimeoutError:

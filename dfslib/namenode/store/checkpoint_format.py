@@ -236,13 +236,22 @@ class PackedFrames:
             raise Damaged("records are missing")
 
 
+def read_records(file: BinaryIO) -> Iterator[list[Record]]:
+    """Yield the records of each frame of a checkpoint whose header has been read. Raises Damaged."""
+    return _read_frames(file, list[Record])
+
+
 def read_commits(file: BinaryIO) -> Iterator[list[Commit]]:
-    """The frames of a journal, behind its header. Raises Damaged."""
+    """Yield the commits of each frame of an archived segment whose header has been read. Raises Damaged."""
+    return _read_frames(file, list[Commit])
+
+
+def _read_frames(file: BinaryIO, kind: type[list[T]]) -> Iterator[list[T]]:
     frames, count = PackedFrames(file), 0
     for frame in frames:
-        commits = _decoded(unpacked(frame), list[Commit])
-        count += len(commits)
-        yield commits
+        items = _decoded(unpacked(frame), kind)
+        count += len(items)
+        yield items
     frames.require_records(count)
 
 

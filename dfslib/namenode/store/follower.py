@@ -131,6 +131,10 @@ class FollowerStore:
             (folder / DATA).rename(self._path / DATA)
             self._open()  # which syncs the folder
 
+    def keep_undo(self) -> contextlib.AbstractContextManager[int | None]:
+        """Keep an undo log for a long read by another process (undo.py). A closed store keeps none."""
+        return self._applier.undo.kept() if self.is_open else contextlib.nullcontext()
+
     def forget_dead_readers(self) -> None:
         with self._lock:
             if self.is_open:

@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from itertools import islice
 from pathlib import Path
-from typing import Any, Final
+from typing import Final
 
 import lmdb
 import lmdb.verify
@@ -24,7 +24,6 @@ from dfslib.namenode.store.map_size import initial_map_bytes
 from dfslib.namenode.store.memtable import Memtable
 from dfslib.namenode.store.replay import read_any_log, replay
 from dfslib.namenode.store.undo import past_commit
-from dfslib.runtime.disk import Disk
 
 UNREADABLE: Final = frozenset({errno.EIO, errno.EBADMSG, getattr(errno, "EUCLEAN", errno.EIO)})
 """What a disk or a file system answers that has lost what it was given."""
@@ -52,6 +51,12 @@ def read_through(path: Path, rest: Callable[[], object]) -> None:
     with path.open("rb", buffering=0) as file:
         while file.read(_READ_BYTES):
             rest()
+
+
+def is_lmdb_file(path: Path) -> bool:
+    """Return whether a file starts like LMDB's data file. Raises OSError."""
+    with path.open("rb") as file:
+        return file.read(_META_AT + 4)[_META_AT:] == struct.pack("=I", _MAGIC)
 
 
 def verify_at_rest(folder: Path) -> None:
@@ -98,7 +103,8 @@ def reading(folder: Path, undo: int | None = None, *, with_log: bool = True) -> 
     page leads nowhere, the process may end instead, by SIGBUS or SIGSEGV.
     """
     try:
-        env = _open_read_only(folder)
+        map_bytes = initial_map_bytes(folder / DATA)
+        env = lmdb.open(str(folder), map_size=map_bytes, readonly=True, create=False, max_spare_txns=1)
         try:
             with past_commit(env, undo) as commit:
                 yield _logged(folder, commit).over(commit) if with_log else commit
@@ -112,11 +118,6 @@ def reading(folder: Path, undo: int | None = None, *, with_log: bool = True) -> 
         raise DamagedStore(str(error)) from error
 
 
-def _open_read_only(folder: Path) -> Any:
-    map_bytes = initial_map_bytes(folder / DATA)
-    return lmdb.open(str(folder), map_size=map_bytes, readonly=True, create=False, max_spare_txns=1)
-
-
 def _logged(folder: Path, store: ReadTxn) -> Memtable:
     try:
         return replay(store, read_any_log(folder))
@@ -126,21 +127,6 @@ def _logged(folder: Path, store: ReadTxn) -> Memtable:
         if error.errno not in UNREADABLE:
             raise
         raise DamagedStore(f"its log cannot be read: {error.strerror}") from error
-
-
-def copy_pages(folder: Path, path: Path, disk: Disk) -> None:
-    """Write a store's last commit to a file, durably, while others go on with it: page by page, since a copy that
-    leaves out the free ones counts its commits anew. For the process, see `reading`. Raises OSError."""
-    with path.open("xb") as file:
-        try:
-            env = _open_read_only(folder)
-            try:
-                env.copyfd(file.fileno(), compact=False)
-            finally:
-                env.close()
-        except lmdb.Error as error:
-            raise OSError(f"{folder} cannot be copied to {path}: {error}") from error
-        disk.sync_file(file.fileno())
 
 
 def scan_checked(txn: ReadTxn) -> Iterator[list[tuple[bytes, bytes]]]:

@@ -76,7 +76,11 @@ class LmdbTxn:
     def number(self) -> int:
         """LMDB counts its commits, those that change something, in the page that makes each of them valid. One of them
         may have many of ours."""
-        return int(self._txn.id()) + int.from_bytes(self.get(UNCOUNTED) or b"")
+        return int(self._txn.id()) + int.from_bytes(self.get(UNCOUNTED) or b"", signed=True)
+
+    def set_number(self, number: int) -> None:
+        """Make this write transaction count as commit `number`."""
+        self.write(UNCOUNTED, (number - self._txn.id()).to_bytes(_NUMBER_BYTES, signed=True))
 
     def replaced(self, key: bytes) -> bytes | None:
         """As `get`, of a key that is going to be written: one that is missing is not asked about any further."""
@@ -109,7 +113,7 @@ class LmdbTxn:
         if self.number != commits.first or self.get(LINEAGE) != commits.base:
             raise DamagedMetadata(OTHER_STORE)
         if commits.last != commits.first:
-            self.write(UNCOUNTED, (commits.last - self._txn.id()).to_bytes(_NUMBER_BYTES))
+            self.set_number(commits.last)
         writes = commits.writes
         if len(commits.keys) >= APPENDED_KEYS and self._append(commits):
             return
@@ -151,13 +155,19 @@ class LmdbTxn:
                 behind = self._take_out_from(first)
             if behind is None or (behind and behind[0][0] <= last):
                 return False
-            # As `_with_checksum`, without a call for each.
+            # Like `_with_checksum`, but without a call for each record.
             stored = ((key, value + _pack_checksum(crc32c(key + value))) for key, value in records)
             if self._put_at_end(stored if self._has_checksums else records) != len(records):
                 return False
         for key, value in behind or ():
             self.write(key, value)
         return behind is not None
+
+    def append(self, records: Sequence[tuple[bytes, bytes]]) -> bool:
+        """Write sorted keys after all existing ones, and return False if they are not. Call `set_number` afterwards."""
+        self._txn.delete(UNCOUNTED)
+        stored = ((key, _with_checksum(key, value)) for key, value in records) if self._has_checksums else records
+        return self._put_at_end(stored) == len(records)
 
     def _take_out_from(self, start: bytes) -> list[tuple[bytes, bytes]] | None:
         """LMDB appends behind its last key only. So delete the few from here on, and return them to be put back; None

@@ -8,7 +8,6 @@ has written, and that has no such sum, the invariants are all that is known.
 
 from __future__ import annotations
 
-import shutil
 import struct
 from collections.abc import Callable, Iterator
 from itertools import chain, islice
@@ -32,7 +31,6 @@ from dfslib.namenode.store.environment import DATA
 from dfslib.namenode.store.lmdb_file import (
     UNREADABLE,
     DamagedStore,
-    copy_pages,
     read_through,
     reading,
     scan_checked,
@@ -136,24 +134,6 @@ def check_store(
             return replace(_check(txn, progress, checkpoint, disk), newer_format=newer_format)
     except DamagedStore as error:
         return Verdict(str(error), cluster_id, newer_format=newer_format)
-
-
-def copy_store(folder: Path, path: Path, disk: Disk, progress: Progress = lambda _: None) -> Verdict:
-    """Write a store to a file as it is after its last commit, and check that: with all numbers, so that an engine goes
-    on with it as with the store. It is durable when this returns, and there only where the verdict names no damage.
-    Raises OSError; for the process, see `reading`."""
-    aside = path.with_name(f"{path.name}.copying")
-    shutil.rmtree(aside, ignore_errors=True)
-    aside.mkdir()
-    try:
-        copy_pages(folder, aside / DATA, disk)
-        verdict = check_store(aside, disk, progress, at_rest=True)
-        if not verdict.damage:
-            (aside / DATA).rename(path)
-            disk.sync_directory(path.parent)
-        return verdict
-    finally:
-        shutil.rmtree(aside)
 
 
 def look_at_store(folder: Path) -> Verdict:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import itertools
+import os
 import tempfile
 from collections.abc import Callable, Iterator
 from contextlib import closing
@@ -146,7 +147,7 @@ def test_a_commit_that_has_failed_is_not_taken_for_the_next_one(
     def read(txn: ReadTxn) -> tuple[int, dict[bytes, bytes]]:
         with monkeypatch.context() as patch, pytest.raises(DfsError):
             patch.setattr(LmdbTxn, "finish", fail)
-            patch.setattr(applier, "free_bytes", lambda *_: 0)
+            patch.setattr(SYSTEM.disk, "space", lambda _: os.statvfs_result((4096, 4096, *(0,) * 8)))
             commit(engine, {b"k0000001": b"never"})
         commit(engine, numbered(50, b"new"))
         return everything(txn)

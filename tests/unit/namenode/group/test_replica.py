@@ -22,15 +22,19 @@ from dfslib.namenode.metadata import lineage
 from dfslib.namenode.metadata.engine import KEY_MAX, DamagedMetadata, Txn
 from dfslib.namenode.metadata.history import Lineage
 from dfslib.namenode.store.checker import Checker
+from dfslib.namenode.store.checkpoint import write_snapshot
+from dfslib.namenode.store.checkpoint_check import check_file
+from dfslib.namenode.store.checkpoint_format import FileName, Header
 from dfslib.namenode.store.environment import DATA
 from dfslib.namenode.store.lmdb_engine import LmdbEngine
 from dfslib.namenode.store.marker import Marker, read_marker, write_marker
+from dfslib.namenode.store.memtable import Overlay
 from dfslib.namenode.store.quarantine import PREFIX
 from dfslib.namenode.store.store_check import check_store
 from dfslib.runtime.system import CLOCK, DISK, EXECUTOR, SYSTEM
 from dfslib.version import FORMAT_VERSION
 from tests.fixtures.logs import FakeSharedLog
-from tests.unit.namenode.stores import make_store
+from tests.unit.namenode.stores import CLUSTER, make_store
 
 KEYS = [b"%d" % number for number in range(50)]
 State = tuple[Lineage, dict[bytes, bytes]]
@@ -246,19 +250,83 @@ def test_a_snapshot_is_gone_on_from(leader: Leader, folder: Path, tmp_path: Path
 
 
 def snapshot_of(leader: Leader, path: Path) -> int:
-    verdict = asyncio.run(Checker(leader.folder).copy(path))
+    verdict = asyncio.run(Checker(leader.folder).check(checkpoint=(Header("checkpoint", "", 0, 0, 0, 0), path)))
     assert verdict.damage == ""
     return verdict.number
 
 
-def test_a_snapshot_that_is_not_whole_takes_nobodys_place(leader: Leader, folder: Path, tmp_path: Path) -> None:
+def test_a_snapshot_is_a_checkpoint_of_its_cluster(folder: Path, tmp_path: Path) -> None:
+    make_store(folder, 30)
+    expected, snapshot = state_in(folder), tmp_path / "snapshot"
+    with closing(replica_of(folder)) as replica:
+        number = asyncio.run(replica.write_snapshot(snapshot))
+    header = check_file(snapshot, FileName("checkpoint", 0, 0, number), CLUSTER)
+    assert header.head == expected[0]
+    with closing(replica_of(tmp_path / "other")) as other:
+        asyncio.run(other.install(snapshot, number))
+    assert state_in(tmp_path / "other") == expected
+
+
+def test_a_snapshot_of_an_older_release_is_installed(leader: Leader, folder: Path, tmp_path: Path) -> None:
+    """It is a copy of LMDB's file."""
+    snapshot, number = tmp_path / "snapshot", leader.engine.history.head.number
+    data = (leader.folder / DATA).read_bytes()
+    with closing(replica_of(folder)) as replica:
+        snapshot.write_bytes(data[: len(data) // 2])
+        with pytest.raises(InputOutput, match="damaged"):
+            asyncio.run(replica.install(snapshot, number))
+        snapshot.write_bytes(data)
+        asyncio.run(replica.install(snapshot, number))
+    assert state_in(folder) == state_of(leader.engine)
+
+
+def test_a_leader_writes_a_snapshot_while_it_commits(leader: Leader, folder: Path, tmp_path: Path) -> None:
+    leader.engine.close()
+    replica, snapshot = replica_of(leader.folder), tmp_path / "snapshot"
+    replica.close()
+    leader.open()
+    replica.hand_over(leader.engine)
+    keeps_undo = []
+
+    async def write() -> int:
+        writing = asyncio.create_task(replica.write_snapshot(snapshot))
+        while not writing.done():
+            await leader.engine.transact(lambda txn: txn.put(b"busy", b"%d" % txn.number))
+            keeps_undo.append(leader.engine.undo.is_kept)
+        return await writing
+
+    number = asyncio.run(write())
+    assert any(keeps_undo)
+    with closing(replica_of(folder)) as other:
+        asyncio.run(other.install(snapshot, number))
+        asyncio.run(other.apply(leader.commits))
+    assert state_in(folder) == state_of(leader.engine)
+
+
+def test_a_damaged_store_gives_no_snapshot(leader: Leader, folder: Path, tmp_path: Path) -> None:
+    asyncio.run(leader.engine.transact(lambda txn: txn.put(b"key", b"as written")))
+    with closing(replica_of(folder)) as replica:
+        asyncio.run(replica.apply(leader.commits))
+        rot(folder)
+        with pytest.raises(InputOutput, match="damaged"):
+            asyncio.run(replica.write_snapshot(tmp_path / "snapshot"))
+    assert not (tmp_path / "snapshot").exists()
+
+
+def test_a_damaged_snapshot_replaces_nothing(leader: Leader, folder: Path, tmp_path: Path) -> None:
     snapshot = tmp_path / "snapshot"
     number = snapshot_of(leader, snapshot)
     data = snapshot.read_bytes()
-    value = next(value for value in leader.states[number][1].values() if len(value) == 9000)
+    wrong = {b"0": b"never written"}  # in a file whose checksums are right
+    leader.engine.read(
+        lambda txn: write_snapshot(
+            Overlay(txn, number, wrong, [b"0"]), Header("checkpoint", "", 0, 0, 0, 0), snapshot, DISK
+        )
+    )
+    forged = snapshot.read_bytes()
     replica = replica_of(folder)
     asyncio.run(replica.apply(leader.commits[:5]))
-    for harmed in (data[: len(data) // 2], data.replace(value[4000:4010], bytes(10))):
+    for harmed in (b"", data[: len(data) // 2], data[:4000] + bytes(10) + data[4010:], forged):
         snapshot.write_bytes(harmed)
         with pytest.raises(InputOutput, match="damaged"):
             asyncio.run(replica.install(snapshot, number))
