@@ -101,8 +101,11 @@ class LocalLog:
     def continues(self, record: Record) -> bool:
         return record.before == self._chain and self._writer.is_in_place()
 
-    def reserve(self, record: Record, header: Callable[[], bytes]) -> bool:
+    def reserve(self, record: Record, header: Callable[[], bytes] | None) -> bool:
         is_first = self._writer.is_full or not self.continues(record)
+        if header is None:
+            self._reserved = segments.encode(self._mark, _Stored(None, record))
+            return not is_first and self._writer.has_space(len(self._reserved))
         mark = self._chance.randbytes(segments.MARK_BYTES) if is_first else self._mark
         self._reserved = segments.encode(mark, _Stored(header() if is_first else None, record))
         try:
@@ -126,6 +129,9 @@ class LocalLog:
             self._disk.sync_directory(self._folder.parent)
         self._paths.append(self._writer.begin(first))
         self._mark, self._is_last_empty = mark, True
+
+    def submit(self, record: Record, done: Callable[[Exception | None], None]) -> bool:
+        return False
 
     def append(self, record: Record, written: Callable[[], None]) -> None:
         self._writer.write(self._reserved)

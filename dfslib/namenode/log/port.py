@@ -64,8 +64,15 @@ class CommitLog(Protocol):
         """Return whether the record follows the last one in the log."""
         ...
 
-    def reserve(self, record: Record, header: Callable[[], bytes]) -> bool:
-        """Prepare to append the record. Return False if there is no space. `header` supplies a segment's header."""
+    def reserve(self, record: Record, header: Callable[[], bytes] | None) -> bool:
+        """Prepare to append the record. Return False if there is no space.
+
+        `header` supplies the header of a new segment. Without it, return False rather than write to the disk.
+        """
+        ...
+
+    def submit(self, record: Record, done: Callable[[Exception | None], None]) -> bool:
+        """Start an `append` on the event loop, and call `done` there. Return False if it needs a thread instead."""
         ...
 
     def append(self, record: Record, written: Callable[[], None]) -> None:

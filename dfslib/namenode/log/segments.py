@@ -147,9 +147,12 @@ class SegmentWriter:
         self._is_new = True
         return path
 
+    def has_space(self, size: int) -> bool:
+        return self._end + size <= self._allocated
+
     def reserve(self, size: int) -> None:
         """Allocate space for a record. A failure leaves only zeros behind."""
-        if self._end + size > self._allocated:
+        if not self.has_space(size):
             wanted = _whole_pages(self._end + size + _AHEAD_BYTES)
             try:
                 write_at(self._fd, bytes(wanted - self._allocated), self._allocated)

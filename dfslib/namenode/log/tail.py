@@ -60,8 +60,10 @@ class LogTail:
             cursor.wake()
 
     def append(self, record: Record) -> None:
-        """Add a record for early cursors. It must be committed next, unless the engine fails."""
+        """Add a record for early cursors, unless it is there. It must be committed next, or the engine fails."""
         with self._lock:
+            if record.head.number <= self.start + len(self._records):
+                return
             self._records.append(record)
             self.size_bytes += _size(record)
         for cursor in self._cursors:
@@ -70,8 +72,7 @@ class LogTail:
 
     def commit(self, record: Record) -> None:
         """Show a durable record to all cursors. It is appended first if it has not been."""
-        if record.head.number > self.start + len(self._records):
-            self.append(record)
+        self.append(record)
         with self._lock:
             self.committed = record.head.number
             if self.size_bytes > BYTES_MAX or not self._cursors:

@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from itertools import chain
-from typing import Final, Protocol, TypeVar
+from typing import Final, Generic, Protocol, TypeVar
 
 from dfslib.errors import Unavailable
 from dfslib.namenode.metadata.history import History
@@ -86,6 +86,21 @@ class Txn(ReadTxn, Protocol):
         """The follower of commits is told what was written up to here apart from what comes: of several changes of
         names, their sum does not tell the order."""
         ...
+
+
+class Short(Generic[T]):
+    """A transaction that usually reads few keys, so the engine may run it on the event loop.
+
+    If it reads many, the engine interrupts it with a BaseException and runs it again in a thread.
+    """
+
+    __slots__ = ("_fn",)
+
+    def __init__(self, fn: Callable[[Txn], T]) -> None:
+        self._fn = fn
+
+    def __call__(self, txn: Txn) -> T:
+        return self._fn(txn)
 
 
 @dataclass(frozen=True)

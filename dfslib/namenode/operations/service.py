@@ -18,7 +18,7 @@ from typing import Final, NamedTuple, Protocol, TypeVar
 
 from dfslib.errors import DfsError, InputOutput, NoSpace, Stale
 from dfslib.model import Attr, Entry, InodeId
-from dfslib.namenode.metadata.engine import MetadataEngine, ReadTxn, Txn
+from dfslib.namenode.metadata.engine import MetadataEngine, ReadTxn, Short, Txn
 from dfslib.namenode.namespace import keys, records
 from dfslib.namenode.operations.context import Context
 from dfslib.namenode.operations.once import Remembered, find_remembered, once
@@ -202,7 +202,7 @@ class Service:
     def transact(self, run: Callable[[Txn], T], by: object = None) -> Awaitable[T]:
         """Run an internal change of the tree, recalling leases but skipping authorisation and retry detection."""
         return (
-            self._engine.transact(run, by)
+            self._engine.transact(Short(run), by)
             if self._recalls is None
             else self._transact_with_recalls(run, by, self._recalls)
         )
@@ -220,7 +220,7 @@ class Service:
         recalls = self._recalls
         try:
             result = await (
-                self._engine.transact(attempt, by)
+                self._engine.transact(Short(attempt), by)
                 if recalls is None
                 else self._transact_with_recalls(attempt, by, recalls, trail)
             )
@@ -251,7 +251,7 @@ class Service:
         try:
             while True:
                 try:
-                    result = await self._engine.transact(attempt, by)
+                    result = await self._engine.transact(Short(attempt), by)
                     break
                 except Held as held:
                     await recalls.recall(held, change)

@@ -1,4 +1,4 @@
-"""The path of one commit through the log to the store, in the commit thread.
+"""The path of one commit through the log to the store, in the commit thread or started on the event loop.
 
     write to the log ─► commit rule met ─► memtable ─► cursors, watchers ─► LMDB, within a second
             └─► standby datanode, while the local disk syncs
@@ -10,6 +10,7 @@ On a nearly full disk a single namenode therefore reverses the order: LMDB first
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 from typing import Final, NamedTuple
 
 import lmdb
@@ -21,6 +22,7 @@ from dfslib.namenode.log.tail import LogTail
 from dfslib.namenode.metadata.engine import CHECKSUMS, ReadTxn, Summed, Writes
 from dfslib.namenode.store.applier import Applier, Prepared
 from dfslib.namenode.store.draft import Draft
+from dfslib.namenode.store.sequencer import InThread
 from dfslib.namenode.store.watchers import Watchers
 
 _FLUSH_AFTER_S: Final = 1.0
@@ -28,6 +30,9 @@ _RECORD_BYTES_MAX: Final = 120 << 20
 """Below the limit of log/encoding.py. A group refuses a larger commit; a single namenode writes it to LMDB alone."""
 _LOADED_BYTES_MAX: Final = 64 << 20
 """So much of a restore is logged. After a larger one, the standby datanode has to wait for a checkpoint."""
+
+Attempt = Callable[[Callable[[], None]], None]
+"""Calls the last step of a commit, and answers the callers according to whether it raises."""
 
 
 class Schema(NamedTuple):
@@ -65,34 +70,56 @@ class Committer:
         """Whether a commit or a flush has failed for lack of space since the last flush."""
 
     def commit(self, draft: Draft) -> None:
-        commit = self._applier.prepare(draft)
-        annotate = self._tail.annotate
-        changes = None if annotate is None else annotate(draft.steps, draft.before)
-        self._watchers.prepare(draft.number, draft.each)
-        converts = CHECKSUMS in draft.written and draft.written[CHECKSUMS] != draft.before[CHECKSUMS]
-        self._commit(commit, draft.size, changes, rewrites_all=converts)
-        self._watchers.notify(draft.number)
+        self._commit(*self._prepare(draft), rewrites_all=_converts_checksums(draft))
+
+    def start(self, draft: Draft, run: Attempt, in_thread: InThread) -> None:
+        """Like `commit`, on the event loop. Whatever may block goes to another thread. `run` performs the last step."""
+        commit, record = self._prepare(draft)
+        if record is None or not (commit.can_stay_in_memory and self._may_buffer() and self._log.reserve(record, None)):
+            in_thread(partial(run, partial(self._commit, commit, record, rewrites_all=_converts_checksums(draft))))
+            return
+
+        def logged(error: Exception | None) -> None:
+            if error is not None:
+                raise error
+            self._apply(commit, record, buffers=True)
+
+        self.is_in_doubt = True
+        if not self._log.submit(record, lambda error: run(partial(logged, error))):
+            # The standby does not get the changes for events, so a commit that has some must be written here first.
+            if record.changes is None:
+                self._tail.append(record)
+            in_thread(partial(run, partial(self._log_then_apply, commit, record, buffers=True)))
 
     def adopt(self, number: int, writes: Writes) -> None:
         """Commit what another copy of the log has as the next record."""
-        self._commit(self._applier.prepare_logged(number, writes), 0, None, rewrites_all=False)
+        commit = self._applier.prepare_logged(number, writes)
+        self._commit(commit, self._record(commit, None), rewrites_all=False)
 
-    def _commit(self, commit: Prepared, size: int, changes: bytes | None, *, rewrites_all: bool) -> None:
-        applier, log = self._applier, self._log
-        record = None
-        if size <= _RECORD_BYTES_MAX:
-            before = applier.recorder.history.head.chain
-            record = Record(commit.step.history.head, before, encode_writes(commit.writes), changes)
-        elif log.is_shared:
-            raise InputOutput(f"a change of {size} bytes exceeds what a group can commit at once")
+    def _prepare(self, draft: Draft) -> tuple[Prepared, Record | None]:
+        """Return the commit, and its record unless it is too large for the log."""
+        commit, annotate = self._applier.prepare(draft), self._tail.annotate
+        self._watchers.prepare(draft.number, draft.each)
+        if draft.size <= _RECORD_BYTES_MAX:
+            return commit, self._record(commit, None if annotate is None else annotate(draft.steps, draft.before))
+        if self._log.is_shared:
+            raise InputOutput(f"a change of {draft.size} bytes exceeds what a group can commit at once")
+        return commit, None
+
+    def _record(self, commit: Prepared, changes: bytes | None) -> Record:
+        before = self._applier.recorder.history.head.chain
+        return Record(commit.step.history.head, before, encode_writes(commit.writes), changes)
+
+    def _commit(self, commit: Prepared, record: Record | None, *, rewrites_all: bool) -> None:
         buffers = commit.can_stay_in_memory and self._may_buffer()
-        has_space = buffers or applier.has_space(commit, rewrites_all=rewrites_all)
-        if not has_space and (log.is_shared or rewrites_all):  # before it fills the disk with a file that never shrinks
+        has_space = buffers or self._applier.has_space(commit, rewrites_all=rewrites_all)
+        if not has_space and (self._log.is_shared or rewrites_all):  # LMDB's file never shrinks again
             raise NoSpace("the namenode's disk is full")
         if record is not None and has_space and self._can_log(record):
             self._log_then_apply(commit, record, buffers=buffers)
         else:
             self._flush(commit)
+            self._watchers.notify(commit.step.history.head.number)
             self._log_flushed(commit.step.history.head.number, record)
 
     def _may_buffer(self) -> bool:
@@ -120,6 +147,9 @@ class Committer:
 
         self.is_in_doubt = True
         self._log.append(record, written)
+        self._apply(commit, record, buffers=buffers)
+
+    def _apply(self, commit: Prepared, record: Record, *, buffers: bool) -> None:
         if buffers:
             if not self._applier.memtable.writes:
                 self.postpone_flush()
@@ -134,6 +164,7 @@ class Committer:
                 self.is_full = True
         self.is_in_doubt = False
         self._tail.commit(record)
+        self._watchers.notify(record.head.number)
 
     def _log_flushed(self, number: int, record: Record | None) -> None:
         """Log a commit that LMDB already has, for the cursors and for a restore of a damaged store."""
@@ -173,3 +204,7 @@ class Committer:
         """Let the log drop the commits that neither the store nor a cursor needs."""
         durable = self._applier.durable
         self._log.trim(durable if self._log.is_shared else min(durable, self._tail.start))
+
+
+def _converts_checksums(draft: Draft) -> bool:
+    return CHECKSUMS in draft.written and draft.written[CHECKSUMS] != draft.before[CHECKSUMS]

@@ -1,12 +1,12 @@
-"""A commit in the making: transactions one after the other, each on what those before it have written."""
+"""Runs transactions one after the other, each seeing the writes of those before it, to form one commit."""
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from itertools import filterfalse
 from typing import Final, TypeVar
 
-from dfslib.namenode.metadata.engine import Txn, Writes
+from dfslib.namenode.metadata.engine import ReadTxn, Txn, Writes
 from dfslib.namenode.metadata.lineage import LINEAGE
 from dfslib.namenode.store.memtable import Memtable, Overlay, add_keys
 from dfslib.namenode.store.read_cache import CachedTxn
@@ -15,24 +15,49 @@ from dfslib.namenode.store.write_buffer import WriteBuffer
 T = TypeVar("T")
 
 _MANY_KEYS: Final = 1000
-"""A restore writes more at a time, each batch into an empty stretch of the store: one look spares one for each key."""
+"""A restore writes larger batches, each into an empty key range: one scan then replaces a lookup for each key."""
+
+
+class TooLong(BaseException):
+    """A transaction has used up its reads. It is no Exception, so that the transaction cannot catch it."""
+
+
+class _Limited:
+    """A `ReadTxn` that raises TooLong after a number of keys."""
+
+    def __init__(self, base: ReadTxn, keys: int) -> None:
+        self.number: Final = base.number
+        self._base = base
+        self._left = keys
+
+    def get(self, key: bytes) -> bytes | None:
+        self._left -= 1
+        if self._left < 0:
+            raise TooLong
+        return self._base.get(key)
+
+    def scan(self, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
+        for item in self._base.scan(start, end):
+            self._left -= 1
+            if self._left < 0:
+                raise TooLong
+            yield item
 
 
 class Draft:
-    """Nothing of it is written anywhere, and nobody else sees it."""
+    """The next commit, in memory and invisible to readers. Every method raises as `LmdbTxn`."""
 
     def __init__(self, store: CachedTxn, memtable: Memtable, number: int) -> None:
-        """Commit `number`, behind those of the memtable. Raises as LmdbTxn."""
         self.number: Final = number
         self.written: Final[dict[bytes, bytes | None]] = {}
         self.before: Final[dict[bytes, bytes | None]] = {}
-        """What the keys of `written` had."""
+        """The previous values of the keys in `written`."""
         self.each: Final[list[tuple[object, Writes]]] = []
-        """Who made each transaction, and what it wrote."""
+        """The author and the writes of each transaction."""
         self.steps: Final[list[Writes]] = []
         """What each transaction wrote, divided at each `end_step`."""
         self.size = 0
-        """Bytes of all that."""
+        """Of all keys and values written, in bytes."""
         self._store = store
         self._below = memtable if memtable.writes else memtable._replace(base=store.get(LINEAGE), first=number)
         self._writes = dict(memtable.writes)
@@ -41,12 +66,12 @@ class Draft:
 
     @property
     def is_change(self) -> bool:
-        """It is none where keys were deleted that were not there."""
+        """False if the transactions only deleted keys that did not exist."""
         return any(value is not None or self.before[key] is not None for key, value in self.written.items())
 
-    def run(self, fn: Callable[[Txn], T], by: object) -> T:
-        """Add a transaction; its result. Raises what it does, and as LmdbTxn: then nothing of it is added."""
-        buffer = WriteBuffer(self._txn)
+    def run(self, fn: Callable[[Txn], T], by: object, reads_max: int | None = None) -> T:
+        """Add a transaction and return its result. If it raises, also TooLong, nothing of it is added."""
+        buffer = WriteBuffer(self._txn if reads_max is None else _Limited(self._txn, reads_max))
         result = fn(buffer)
         writes, known = buffer.writes, self._writes
         stored = self._store.get
@@ -63,7 +88,7 @@ class Draft:
         return result
 
     def finish(self, records: Writes) -> Memtable:
-        """The memtable with this commit, which has these records of its lineage."""
+        """Add the commit's lineage records, and return the memtable that includes it."""
         self._lay(records)
         base, first, _, _, _, size = self._below
         return Memtable(base, first, self.number, self._writes, self._keys, size + self.size)

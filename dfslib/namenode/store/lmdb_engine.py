@@ -1,6 +1,6 @@
 """The metadata engine: LMDB behind a log, with group commit.
 
-One thread (sequencer.py) runs all queued transactions as one commit and makes it durable (committer.py); only then are
+Queued transactions (sequencer.py) run as one commit, which is made durable (committer.py); only then are
 the callers answered. A transaction that raises fails alone. Reads are lock-free snapshots, from any thread.
 
 A write error stops the engine, because the kernel reports it only once and nothing says what the disk holds after it.
@@ -29,12 +29,12 @@ from dfslib.namenode.metadata.history import History
 from dfslib.namenode.metadata.lineage import RUN_BYTES
 from dfslib.namenode.store.applier import DISK_ERRORS, Applier
 from dfslib.namenode.store.committer import Committer, Schema
-from dfslib.namenode.store.draft import Draft
+from dfslib.namenode.store.draft import Draft, TooLong
 from dfslib.namenode.store.environment import DATA, Syncs, own_folder
 from dfslib.namenode.store.failures import DAMAGE, NO_DAMAGE, for_callers, is_full, is_of_the_disk
 from dfslib.namenode.store.follower import open_member_store
 from dfslib.namenode.store.format_7 import has_old_log, read_old_log
-from dfslib.namenode.store.sequencer import Queued, Sequencer, Settlement
+from dfslib.namenode.store.sequencer import Finish, InThread, Queued, Sequencer, Settlement
 from dfslib.namenode.store.store_file import WrittenByOthers
 from dfslib.namenode.store.undo import UndoLog
 from dfslib.namenode.store.watchers import Watchers
@@ -47,6 +47,8 @@ T = TypeVar("T")
 
 _GROUP_BYTES: Final = 8 << 20
 """A commit takes no further transaction once it has written this much."""
+_SHORT_READS: Final = 200
+"""Keys that a transaction may read on the event loop. Creating a file reads about 20."""
 
 
 class Leader(NamedTuple):
@@ -327,7 +329,7 @@ class LmdbEngine:
     def _undecided(self) -> Unavailable:
         return Undecided(f"outcome unknown, try again: nothing more can be committed here: {self._failure}")
 
-    # ------------------------------------------------------------------- in the commit thread: see sequencer.Target
+    # ------------------------------------------------------------------- see sequencer.Target
 
     def due_in_s(self) -> float | None:
         if not self._applier.memtable.writes or self._failure:
@@ -364,18 +366,58 @@ class LmdbEngine:
             return [Settlement(None, None)]
         with self._applier.draft() as draft:
             outcomes = [self._run(draft, request) for request in group if draft.size <= _GROUP_BYTES]
-        if draft.is_change:
-            committer.commit(draft)
-            return outcomes
+        if not draft.is_change:
+            return self._unchanged(outcomes)
+        committer.commit(draft)
+        return outcomes
+
+    def start(self, group: Sequence[Queued], in_thread: InThread, finish: Finish) -> bool:
+        # The commit thread starts each memtable, and so knows when to flush it.
+        if (due_in_s := self.due_in_s()) is None or due_in_s <= 0:
+            return False
+        outcomes: list[Settlement] = []
         try:
-            self._require_leading()  # the log was not involved, so what was read may be stale
+            if not self._applier.file.is_in_place():
+                return False
+            with self._applier.draft() as draft, contextlib.suppress(TooLong):
+                for request in group:
+                    outcomes.append(self._run(draft, request, _SHORT_READS))
+        except (OSError, *DAMAGE):  # `commit` meets it again, and handles it
+            return False
+
+        def fail(error: Exception) -> None:
+            finish([Settlement(None, self._commit_failure(error))] * len(outcomes))
+
+        def attempt(step: Callable[[], None]) -> None:
+            try:
+                step()
+            except Exception as error:  # noqa: BLE001 - the callers get it
+                fail(error)
+            else:
+                finish(outcomes)
+
+        if draft.is_change:
+            try:
+                self._committer.start(draft, attempt, in_thread)
+            except Exception as error:  # noqa: BLE001 - the callers get it
+                in_thread(partial(fail, error))  # which may wait for the event loop
+        elif outcomes:
+            finish(self._unchanged(outcomes))
+        return bool(outcomes)
+
+    def _unchanged(self, outcomes: list[Settlement]) -> list[Settlement]:
+        """The log has not confirmed that this namenode still leads, so what was read may be stale."""
+        try:
+            self._require_leading()
         except Unavailable as stale:
             return [Settlement(None, stale)] * len(outcomes)
         return outcomes
 
-    def _run(self, draft: Draft, request: Queued) -> Settlement:
+    def _run(self, draft: Draft, request: Queued, reads_max: int | None = None) -> Settlement:
         try:
-            return Settlement(draft.run(request.fn, request.by), None)
+            return Settlement(draft.run(request.fn, request.by, reads_max), None)
+        except TooLong:
+            raise
         except StopIteration as error:  # a future cannot hold one (PEP 479)
             wrong = RuntimeError(f"a transaction raised {error!r}")
             wrong.__cause__ = error

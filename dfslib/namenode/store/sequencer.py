@@ -1,25 +1,35 @@
-"""The thread that commits: it takes transactions in the order in which they are asked for, many at a time."""
+"""Orders transactions into groups, and commits one group at a time.
+
+The event loop dispatches a group at the end of its turn, or when the previous one is finished. It runs `Short`
+transactions itself and leaves only the wait for the log to another thread, because each wake-up of a thread costs more
+than such a transaction. All other groups, and the periodic flush, run in the commit thread.
+"""
 
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import logging
 import queue
 from collections.abc import Callable, Sequence
 from functools import partial
+from itertools import takewhile
 from typing import Any, Final, NamedTuple, Protocol, TypeVar
 
-from dfslib.namenode.metadata.engine import Txn
+from dfslib.namenode.metadata.engine import Short, Txn
 from dfslib.runtime.executor import Executor
+from dfslib.runtime.logs import event
 from dfslib.runtime.tasks import settle
 
 log = logging.getLogger("dfs.metadata")
+
 T = TypeVar("T")
 
 _GROUP_MAX: Final = 256
-"""Functions in one commit; bounds the wait of the first one in a group, and how many requests go on in one turn of the
-event loop: some 20 ms."""
+"""Transactions in one commit. It bounds the first one's wait, and the work of one turn of the event loop, to 20 ms."""
+_SHORT_GROUP_MAX: Final = 32
+"""The same on the event loop, which serves nobody else meanwhile."""
+_BUSY_S: Final = 0.005
+"""How soon the commit thread tries again if it has work of its own while the event loop is committing."""
 
 
 class Queued(NamedTuple):
@@ -33,94 +43,134 @@ class Settlement(NamedTuple):
     error: BaseException | None
 
 
+Finish = Callable[[list[Settlement]], None]
+InThread = Callable[[Callable[[], None]], None]
+"""Has a function run in the commit thread."""
+
+
 class Target(Protocol):
-    """Is called in that thread, and raises nothing."""
+    """What the sequencer drives. Calls never overlap, and raise nothing."""
 
     def commit(self, group: Sequence[Queued]) -> list[Settlement]:
-        """What the first ones of them have come to, one at least. With none: what was put off is to be done."""
+        """Commit at least one transaction from the start of `group`, in the commit thread. Flush if it is empty."""
+        ...
+
+    def start(self, group: Sequence[Queued], in_thread: InThread, finish: Finish) -> bool:
+        """Begin the same on the event loop, and call `finish` from either thread. Return False to use `commit`."""
         ...
 
     def due_in_s(self) -> float | None:
-        """How long that may wait; None where nothing was put off."""
+        """Return the time until the next flush, or None if there is nothing to flush."""
         ...
 
     def answering(self, answer: Callable[[], None]) -> Callable[[], object]:
-        """What an event loop is to call, so that those of the last commit are answered in due time."""
+        """Return what the event loop must call to run `answer` once the last commit may be acknowledged."""
         ...
 
 
 class Sequencer:
     def __init__(self, target: Target, executor: Executor) -> None:
         self._target = target
-        self._queue: queue.SimpleQueue[Queued | None] = executor.queue()
+        self._jobs: queue.SimpleQueue[Callable[[], None] | None] = executor.queue()
         self._lock = executor.lock()
-        self._asked: dict[asyncio.AbstractEventLoop, list[Queued]] = {}
-        """What gets into the queue when this turn of its event loop ends. A thread that is woken earlier takes turns
-        with the loop at the interpreter's lock, many times for each request."""
+        """Guards the next four fields."""
+        self._waiting: list[Queued] = []
+        self._scheduled: set[asyncio.AbstractEventLoop] = set()
+        """The event loops that are about to call `_dispatch`."""
+        self._is_busy = False
+        self._is_ending = False
         self.thread: Final = executor.thread(self._run, "metadata-writer", daemon=True)
-        """To be started."""
+        """The commit thread, which the caller starts."""
 
     def ask(self, fn: Callable[[Txn], T], by: object) -> asyncio.Future[T]:
-        """In any event loop; not behind `end`."""
+        """Queue a transaction, from any event loop. Not after `end`."""
         loop = asyncio.get_running_loop()
         future: asyncio.Future[T] = loop.create_future()
         with self._lock:
-            if loop not in self._asked:
-                loop.call_soon(self._hand_over, loop)
-            self._asked.setdefault(loop, []).append(Queued(fn, by, future))
+            self._waiting.append(Queued(fn, by, future))
+            if not self._is_busy and loop not in self._scheduled:
+                self._scheduled.add(loop)
+                loop.call_soon(self._dispatch, loop)
         return future
 
     def end(self) -> None:
-        """The thread ends when all is done that was asked for, or put off."""
+        """Make the thread end once everything is committed and flushed. It needs no event loop for that."""
         with self._lock:
-            loops = list(self._asked)
-        for loop in loops:
-            self._hand_over(loop)
-        self._queue.put(None)
+            self._is_ending = True
+        self._jobs.put(None)
 
-    def _hand_over(self, loop: asyncio.AbstractEventLoop) -> None:
+    def _dispatch(self, loop: asyncio.AbstractEventLoop) -> None:
         with self._lock:
-            for request in self._asked.pop(loop, ()):
-                self._queue.put(request)
+            self._scheduled.discard(loop)
+            if self._is_busy or self._is_ending or not self._waiting:
+                return
+            self._is_busy = True
+            short = list(takewhile(lambda one: isinstance(one.fn, Short), self._waiting[:_SHORT_GROUP_MAX]))
+        if not short or not self._target.start(short, self._jobs.put, self._finish):
+            self._jobs.put(self._commit_waiting)
+
+    def _commit_waiting(self) -> None:
+        self._flush_if_due()
+        with self._lock:
+            group = self._waiting[:_GROUP_MAX]
+        self._finish(self._target.commit(group))
+
+    def _flush_if_due(self) -> None:
+        if (due_in_s := self._target.due_in_s()) is not None and due_in_s <= 0:
+            self._target.commit(())
+
+    def _finish(self, outcomes: Sequence[Settlement]) -> None:
+        """Answer the first waiting transactions, and have the next group dispatched."""
+        ready: dict[asyncio.AbstractEventLoop, list[tuple[asyncio.Future[Any], Settlement]]] = {}
+        with self._lock:
+            for request, outcome in zip(self._waiting, outcomes, strict=False):
+                ready.setdefault(request.future.get_loop(), []).append((request.future, outcome))
+            del self._waiting[: len(outcomes)]
+            answers = {loop: self._target.answering(partial(_settle_all, some)) for loop, some in ready.items()}
+            # Under the lock, so that the next commit's answers cannot overtake these.
+            for loop in dict.fromkeys([*answers, *(request.future.get_loop() for request in self._waiting)]):
+                try:
+                    loop.call_soon_threadsafe(self._continue, loop, answers.get(loop))
+                except RuntimeError:  # nobody waits on a closed loop
+                    if loop in ready:
+                        log.warning(
+                            event("transactions were committed for a closed event loop", count=len(ready[loop]))
+                        )
+            self._is_busy = False
+
+    def _continue(self, loop: asyncio.AbstractEventLoop, answer: Callable[[], object] | None) -> None:
+        if answer is not None:
+            answer()
+        self._dispatch(loop)
 
     def _run(self) -> None:
-        is_over = False
-        while not is_over:
-            group: list[Queued] = []
-            with contextlib.suppress(queue.Empty):
-                request = self._next()
-                while request is not None:
-                    group.append(request)
-                    if len(group) == _GROUP_MAX:
-                        break
-                    request = self._queue.get_nowait()
-                is_over = request is None
-            while group:
-                outcomes = self._target.commit(group)
-                self._deliver(group[: len(outcomes)], outcomes)
-                group = group[len(outcomes) :]
+        while True:
+            try:
+                job = self._jobs.get(timeout=self._idle_timeout_s())
+            except queue.Empty:
+                job = None
+            if job is not None:
+                job()
+            elif self._claim():
+                if self._is_ending:
+                    break
+                self._flush_if_due()
+                self._finish([])
+        while self._waiting:
+            self._commit_waiting()
         if self._target.due_in_s() is not None:
             self._target.commit(())
 
-    def _next(self) -> Queued | None:
-        """Raises Empty where it is time for what was put off."""
-        if (due_in_s := self._target.due_in_s()) is not None and due_in_s <= 0:
-            self._target.commit(())
-            due_in_s = self._target.due_in_s()
-        return self._queue.get(timeout=None if due_in_s is None else max(due_in_s, 0))
+    def _idle_timeout_s(self) -> float | None:
+        due_in_s = 0.0 if self._is_ending else self._target.due_in_s()
+        return None if due_in_s is None else max(due_in_s, _BUSY_S if self._is_busy else 0)
 
-    def _deliver(self, group: Sequence[Queued], outcomes: Sequence[Settlement]) -> None:
-        by_loop: dict[asyncio.AbstractEventLoop, list[tuple[asyncio.Future[Any], Settlement]]] = {}
-        for request, outcome in zip(group, outcomes, strict=True):
-            by_loop.setdefault(request.future.get_loop(), []).append((request.future, outcome))
-        for loop, ready in by_loop.items():
-            try:
-                loop.call_soon_threadsafe(self._target.answering(partial(_settle_all, ready)))
-            except RuntimeError:  # the loop was closed: nobody waits for these any more
-                log.warning("answers to %d transactions have no receiver", len(ready))
+    def _claim(self) -> bool:
+        with self._lock:
+            was_busy, self._is_busy = self._is_busy, True
+        return not was_busy
 
 
 def _settle_all(outcomes: Sequence[tuple[asyncio.Future[Any], Settlement]]) -> None:
-    """In the futures' event loop."""
     for future, (result, error) in outcomes:
         settle(future, result, error)
