@@ -162,7 +162,7 @@ def test_datanodes_have_newer_copies(make_cluster: MakeCluster, cluster: Cluster
     ours.datanodes[1].kill()
     start_empty(ours)
     wait_until(lambda: "names 2 datanodes" in detail(ours), "one has come")
-    assert "the datanodes that have come are of" in refused(ours, "restore", foreign, "--yes")
+    assert "the connected datanodes are of" in refused(ours, "restore", foreign, "--yes")
     with pytest.raises(OSError, match="datanodes have copies up to commit") as error:
         dfs.restore(file=backup)
     assert error.value.errno == errno.EINVAL
@@ -226,7 +226,7 @@ def test_a_file_that_is_not_right_changes_nothing(make_cluster: MakeCluster, clu
             with pytest.raises(OSError, match=reason) as error:
                 call(bad)
             assert error.value.errno == errno.EINVAL, name
-        assert "no datanode has come yet" in detail(empty), name
+        assert "no datanode has connected yet" in detail(empty), name
     assert list((empty.folder / "namenode" / "backups").iterdir()) == []
     assert "names no cluster" in refused(empty, "restore", bad, "--yes")
     dfs.restore(file=backup)

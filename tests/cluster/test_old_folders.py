@@ -163,7 +163,7 @@ def test_a_copy_made_while_it_ran(make_cluster: MakeCluster) -> None:
     cluster.namenode.start()
     wait_open(cluster)
     require(cluster, contents)
-    assert "behind the end of the metadata here" in cluster.namenode.log.read_text()
+    assert "which is ahead of the metadata here" in cluster.namenode.log.read_text()
 
 
 def test_ended_at_any_moment_it_is_given_up_all_the_same(make_cluster: MakeCluster) -> None:
@@ -176,7 +176,7 @@ def test_ended_at_any_moment_it_is_given_up_all_the_same(make_cluster: MakeClust
     contents |= write(cluster, "after")
     cluster.namenode.kill()
     put_back(cluster)
-    for words in ("serving", "waiting for datanodes", "out of date reason", "set aside", "a restore was", "serving"):
+    for words in ("serving", "waiting for datanodes", "out of date reason", "quarantined", "a restore was", "serving"):
         seen = cluster.namenode.log.read_text().count(words)
         cluster.namenode.start()
         wait_until(
@@ -336,7 +336,7 @@ def test_of_two_copies_on_two_machines_the_one_with_most_datanodes_serves(make_c
         wait_copied(cluster)
         for datanode in cluster.datanodes[:2]:  # now the copy meets those who know better
             move(datanode, f"{copy.url}/")
-        wait_until(lambda: "behind the end of" in copy.log.read_text(), "it finds that it is old")
+        wait_until(lambda: "which is ahead of" in copy.log.read_text(), "it finds that it is old")
 
 
 def test_two_that_have_parted_are_a_case_for_a_person(make_cluster: MakeCluster) -> None:
@@ -382,7 +382,7 @@ def refuses_one(cluster: Cluster) -> bool:
     if cluster.alive() < 0:  # it does not answer yet
         return False
     now = metadata(cluster)
-    return "which is not in the past of" in now.detail and now.state == "open"
+    return "which has diverged from" in now.detail and now.state == "open"
 
 
 def test_what_another_namenode_brought_is_noticed_while_it_runs(make_cluster: MakeCluster) -> None:
@@ -445,7 +445,7 @@ def test_a_datanode_that_comes_late_opens_it(make_cluster: MakeCluster) -> None:
     shutil.rmtree(folder(cluster))
     del cluster.namenode.env["DFS_NEW_CLUSTER"]
     cluster.namenode.start()
-    wait_until(lambda: "no datanode has come yet" in detail(cluster), "it waits for the first")
+    wait_until(lambda: "no datanode has connected yet" in detail(cluster), "it waits for the first")
     assert "DFS_NEW_CLUSTER=true" in detail(cluster)
     cluster.datanodes[0].start()
     wait_until(lambda: "names 3 datanodes" in detail(cluster), "it waits for one more")

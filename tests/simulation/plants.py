@@ -35,7 +35,7 @@ from dfslib.namenode.metadata.engine import Txn
 from dfslib.namenode.metadata.history import Kinship
 from dfslib.namenode.operations.mount_requests import Follow
 from dfslib.namenode.operations.operation import Done
-from dfslib.namenode.recovery import admission
+from dfslib.namenode.recovery import decision
 from dfslib.namenode.recovery.comparing import Comparing
 from dfslib.namenode.recovery.standby import Standby
 from dfslib.namenode.sessions.delegations import Delegations
@@ -105,7 +105,7 @@ def stale_backup() -> None:
 
 def early_opening() -> None:
     """A namenode serves as soon as half of the datanodes agree, without the one that has followed its log."""
-    vars(admission)["_OTHERS_S"] = 0.0
+    vars(decision)["STANDBY_S"] = 0.0
 
 
 def second_clone() -> None:

@@ -8,8 +8,8 @@ from pathlib import Path
 from unittest.mock import patch
 
 from dfslib.namenode.membership.registry import Datanode
+from dfslib.namenode.recovery.joiner import Joiner
 from dfslib.namenode.recovery.keeper import Keeper
-from dfslib.namenode.recovery.opening import Joiner
 from dfslib.namenode.recovery.shipper import Shipper
 from dfslib.namenode.recovery.standby import Standby
 from tests.simulation.scenario import scenario

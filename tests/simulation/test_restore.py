@@ -269,7 +269,7 @@ async def test_while_it_waits_it_says_so_and_refuses_everything_else(scene: Scen
     scene.restart_on()
     await sleep(30)
     assert (await metadata(scene)).state == "waiting"
-    assert "no datanode has come" in (await metadata(scene)).detail
+    assert "no datanode has connected" in (await metadata(scene)).detail
     for method, path in (("GET", "/fs/"), ("PUT", "/fs/x"), ("GET", "/healthz"), ("GET", "/cluster/df")):
         answer = await scene.call(method, path, b"x" if method == "PUT" else b"")
         assert (answer.status, answer.error) == (503, "EUNAVAILABLE")

@@ -33,8 +33,8 @@ from dfslib.namenode.membership.trust import Signed, Trust
 from dfslib.namenode.metadata.engine import MetadataEngine, ReadTxn, Txn
 from dfslib.namenode.namespace import records
 from dfslib.namenode.namespace.standing import StandingRecord, put_standing
+from dfslib.namenode.recovery.joiner import Joiner
 from dfslib.namenode.recovery.keeper import Keeper
-from dfslib.namenode.recovery.opening import Joiner
 from dfslib.namenode.repair.worker import Repair
 from dfslib.runtime.logs import event
 from dfslib.server_urls import server_url
@@ -103,7 +103,7 @@ class JoinHandler:
             if cluster.id and self._acceptance.is_doubted(by):
                 if self._trust.is_newcomer(by):  # an unknown server must not delay the start
                     cluster.require_open()
-                await self._keeper.admit_doubted(joiner)
+                await self._keeper.admit(joiner, is_unverified=True)
             else:
                 await self._keeper.admit(joiner)
         except Unavailable as error:

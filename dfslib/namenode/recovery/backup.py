@@ -23,7 +23,7 @@ from dfslib.namenode.recovery.batches import WrongCheckpoint
 from dfslib.namenode.recovery.branches import Branch, described, is_past
 from dfslib.namenode.recovery.chains import Chain
 from dfslib.namenode.recovery.fetching import Fetched, address_here
-from dfslib.namenode.recovery.opening import Joiner, Opening
+from dfslib.namenode.recovery.joiner import Joiner
 from dfslib.namenode.recovery.restoring import NotAsWritten, apply, clear, mark
 from dfslib.namenode.store.checkpoint_check import summed_frames
 from dfslib.namenode.store.checkpoint_format import Damaged, Header, name_of, read_header, records_in, unpacked
@@ -60,20 +60,21 @@ def examine(path: Path) -> Backup:
     return Backup(path, path.stat().st_size, header, totals.files)
 
 
-def members_for(header: Header, opening: Opening) -> list[Joiner]:
-    """The datanodes of a backup's cluster that have come to an empty namenode. Raises InvalidArgument where those that
-    have come, or the namenode's folder, are another cluster's."""
-    known = opening.only or header.cluster_id
-    if known != header.cluster_id:
+def members_for(header: Header, connected: Sequence[Joiner], former_cluster: str | None) -> list[Joiner]:
+    """Return the connected datanodes of a backup's cluster.
+
+    Raises InvalidArgument if the folder, or all of those datanodes, belong to another cluster.
+    """
+    if former_cluster and former_cluster != header.cluster_id:
         raise InvalidArgument(
-            f"the backup is of cluster {header.cluster_id}, and this folder is cluster {known}'s: start a namenode "
-            "with an empty one"
+            f"the backup is of cluster {header.cluster_id}, and this folder is cluster {former_cluster}'s: start a "
+            "namenode with an empty folder"
         )
-    members = [joiner for joiner in opening.members if joiner.cluster_id == header.cluster_id]
-    if opening.members and not members:
+    members = [joiner for joiner in connected if joiner.cluster_id == header.cluster_id]
+    if connected and not members:
         raise InvalidArgument(
-            f"the backup is of cluster {header.cluster_id}, and the datanodes that have come are of "
-            f"{opening.members[0].cluster_id}: where it is the right one, stop them and start this namenode again"
+            f"the backup is of cluster {header.cluster_id}, and the connected datanodes are of "
+            f"{connected[0].cluster_id}: if this is the right backup, stop them and restart this namenode"
         )
     return members
 

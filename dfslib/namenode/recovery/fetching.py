@@ -22,7 +22,7 @@ from dfslib.model import NodeId
 from dfslib.namenode.metadata.history import was_dropped
 from dfslib.namenode.recovery.branches import Branch, branches, described, is_past, joins, parted
 from dfslib.namenode.recovery.chains import Chain, best_chain
-from dfslib.namenode.recovery.opening import Joiner
+from dfslib.namenode.recovery.joiner import Joiner
 from dfslib.namenode.store import checkpoint_format as files
 from dfslib.namenode.store.checkpoint_check import check_file
 from dfslib.namenode.store.checkpoint_format import Damaged, FileName, Header, TooNew

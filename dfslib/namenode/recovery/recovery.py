@@ -15,7 +15,7 @@ from dfslib.errors import InputOutput
 from dfslib.namenode.metadata.engine import MetadataEngine
 from dfslib.namenode.recovery.batches import WrongCheckpoint
 from dfslib.namenode.recovery.fetching import Copy, Fetched, fetch
-from dfslib.namenode.recovery.opening import Joiner
+from dfslib.namenode.recovery.joiner import Joiner
 from dfslib.namenode.recovery.restoring import NotAsWritten, apply, clear, mark
 from dfslib.namenode.recovery.standby_files import bring_logs
 from dfslib.namenode.store.checkpoint_format import FileName

@@ -17,7 +17,7 @@ from msgspec.structs import replace
 from dfslib.errors import InputOutput, Unavailable
 from dfslib.migrations import too_new
 from dfslib.model import InodeId
-from dfslib.namenode.metadata.engine import CHECKSUMS, KEY_MAX, MetadataEngine, ReadTxn, Txn
+from dfslib.namenode.metadata.engine import CHECKSUMS, KEY_MAX, MetadataEngine, Txn
 from dfslib.namenode.metadata.lineage import Digest
 from dfslib.namenode.namespace import keys, records
 from dfslib.namenode.namespace.records import RestoredRecord, RestoringRecord
@@ -173,8 +173,3 @@ def _finish(epoch: int, until_ns: int, make_up: Callable[[Txn], None], txn: Txn)
     begin_epoch(epoch, until_ns, txn)
     make_up(txn)
     records.delete_restoring(txn)
-
-
-def unfinished(txn: ReadTxn) -> RestoringRecord | None:
-    """The mark, if the store has it: it is not whole."""
-    return records.get_restoring(txn)

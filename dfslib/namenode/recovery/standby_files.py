@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import BinaryIO, Final, NamedTuple
 
 from dfslib.errors import DfsError, InputOutput, NotFound
-from dfslib.namenode.recovery.opening import Joiner
+from dfslib.namenode.recovery.joiner import Joiner
 from dfslib.namenode.recovery.stretches import Commits, from_standby, write_archived
 from dfslib.namenode.store.checkpoint_format import Commit, FileName, Header, lineage_in
 from dfslib.runtime.logs import event

@@ -21,8 +21,8 @@ from dfslib.namenode.namespace import holders, records
 from dfslib.namenode.namespace.create import NewInode, create, make_root
 from dfslib.namenode.namespace.records import BlockRecord, ClusterRecord, NodeRecord
 from dfslib.namenode.recovery import comparing
+from dfslib.namenode.recovery.joiner import Joiner
 from dfslib.namenode.recovery.keeper import Keeper
-from dfslib.namenode.recovery.opening import Joiner
 from dfslib.namenode.store.checkpoint import write_snapshot
 from dfslib.namenode.store.checkpoint_format import Encoder, Header, name_of
 from dfslib.namenode.store.lmdb_engine import LmdbEngine
@@ -210,9 +210,9 @@ def test_a_later_commit_of_its_own_run_makes_it_out_of_date_without_a_question(t
     store.engine.close()
 
     async def scenario(namenode: Namenode) -> None:
-        assert "behind the end of the metadata here" in await namenode.refused(0, later)
+        assert "which is ahead of the metadata here" in await namenode.refused(0, later)
         assert namenode.is_outdated
-        assert "behind the end" in await namenode.refused(1, old.position)
+        assert "which is ahead of" in await namenode.refused(1, old.position)
         with pytest.raises(Unavailable):
             await namenode.keeper.open_by_force()
 
@@ -228,7 +228,7 @@ def test_a_copy_tells_that_a_later_run_went_on_from_its_end(tmp_path: Path) -> N
     store.engine.close()
 
     async def scenario(namenode: Namenode) -> None:
-        assert "behind the end of the metadata here" in await namenode.refused(0, later)
+        assert "which is ahead of the metadata here" in await namenode.refused(0, later)
         assert namenode.is_outdated
 
     run(old, scenario, n0=files)
@@ -243,7 +243,7 @@ def test_one_that_does_not_remember_is_asked_for_its_copies(tmp_path: Path) -> N
     async def scenario(namenode: Namenode) -> None:
         await namenode.refused(1)  # it cannot be asked
         assert "(0 so far)" in namenode.keeper.cluster.detail
-        assert "behind the end" in await namenode.refused(0)
+        assert "which is ahead of" in await namenode.refused(0)
         assert namenode.is_outdated
 
     run(old, scenario, n0=files)
@@ -266,7 +266,7 @@ def test_where_they_have_parted_most_have_to_say_so(tmp_path: Path) -> None:
     store, position, files = parted(tmp_path, 3)
 
     async def scenario(namenode: Namenode) -> None:
-        assert "which is not in the past of the metadata here" in await namenode.refused(0, position)
+        assert "which has diverged from the metadata here" in await namenode.refused(0, position)
         assert not namenode.is_outdated
         assert "most of its datanodes have other metadata" in await namenode.refused(1, position)
         assert namenode.is_outdated
@@ -280,9 +280,9 @@ def test_who_has_parted_is_refused_once_it_is_open_until_a_person_says_so(tmp_pa
     async def scenario(namenode: Namenode) -> None:
         await namenode.join(0, store.position)
         for _ in range(2):
-            assert "both gone on" in await namenode.refused(1, position)
+            assert "diverged from another one" in await namenode.refused(1, position)
         assert namenode.state is State.OPEN
-        assert "which is not in the past of" in namenode.keeper.detail
+        assert "which has diverged from" in namenode.keeper.detail
         assert "namenode open --force" in namenode.keeper.detail
         assert not namenode.keeper.agrees(position)
         inode = namenode.engine.read(records.last_inode)
@@ -351,7 +351,7 @@ def test_a_machine_set_back_with_its_memory_is_out_of_date_while_it_serves(tmp_p
         head = namenode.engine.history.head
         later = str(Position(EPOCH, head.number + commits, head.run, bytes(16)))
         assert not namenode.keeper.agrees(later)
-        assert "behind the end" in await namenode.refused(0, later)
+        assert "which is ahead of" in await namenode.refused(0, later)
         assert namenode.is_outdated
 
     run(store, scenario)
@@ -412,7 +412,7 @@ def test_who_is_refused_and_does_not_come_any_more_is_not_told_of(tmp_path: Path
     async def scenario(namenode: Namenode) -> None:
         await namenode.join(0, store.position)
         await namenode.refused(1, position)
-        assert "which is not in the past of" in namenode.keeper.detail
+        assert "which has diverged from" in namenode.keeper.detail
         namenode.now_s += 11
         assert namenode.keeper.detail == ""
 
@@ -456,7 +456,7 @@ def test_one_of_a_release_without_lineage_is_compared_by_numbers(tmp_path: Path,
 
     async def scenario(namenode: Namenode) -> None:
         if ahead:
-            assert "behind the end" in await namenode.refused(0)
+            assert "which is ahead of" in await namenode.refused(0)
         else:
             await namenode.join(0)
         assert (namenode.state, namenode.is_outdated) == (state, bool(ahead))
@@ -470,7 +470,7 @@ def test_one_that_such_a_release_went_on_with_elsewhere_is_not_taken_for_our_pas
 
     async def scenario(namenode: Namenode) -> None:
         await namenode.join(0, store.position)
-        assert "both gone on" in await namenode.refused(1)
+        assert "diverged from another one" in await namenode.refused(1)
         assert namenode.state is State.OPEN
 
     run(store, scenario, n1=copy_without_lineage(store.engine.history.head.number - 1))
@@ -479,36 +479,36 @@ def test_one_that_such_a_release_went_on_with_elsewhere_is_not_taken_for_our_pas
 def test_one_that_takes_long_to_answer_is_heard_when_it_comes_again(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(comparing, "_PATIENCE_S", 0.05)
+    monkeypatch.setattr(comparing, "_ANSWER_S", 0.05)
     store = begun(tmp_path / "a", 1)
 
     async def scenario(namenode: Namenode) -> None:
         datanode = namenode.datanodes["n0"]
         datanode.works.clear()
         for _ in range(3):
-            assert "are being looked at" in await namenode.refused(0)
+            assert "is being inspected" in await namenode.refused(0)
         assert datanode.hanging == 1
         datanode.works.set()
-        monkeypatch.setattr(comparing, "_PATIENCE_S", 30.0)
+        monkeypatch.setattr(comparing, "_ANSWER_S", 30.0)
         await namenode.join(0)
 
     run(store, scenario, n0={})
 
 
 def test_those_that_are_asked_are_bounded(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(comparing, "_PATIENCE_S", 0.01)
-    monkeypatch.setattr(comparing, "_ASKED_MAX", 2)
+    monkeypatch.setattr(comparing, "_ANSWER_S", 0.01)
+    monkeypatch.setattr(comparing, "_INSPECTIONS_MAX", 2)
     store = begun(tmp_path / "a", 5)
 
     async def scenario(namenode: Namenode) -> None:
         for datanode in namenode.datanodes.values():
             datanode.works.clear()
         for number in (0, 1):
-            assert f"datanode n{number} are being" in await namenode.refused(number)
+            assert f"datanode n{number} is being" in await namenode.refused(number)
         assert "many datanodes" in await namenode.refused(2)
         for datanode in namenode.datanodes.values():
             datanode.works.set()
-        monkeypatch.setattr(comparing, "_PATIENCE_S", 30.0)
+        monkeypatch.setattr(comparing, "_ANSWER_S", 30.0)
         assert "(1 so far)" in await namenode.refused(1)
         assert "(2 so far)" in await namenode.refused(0)
         await namenode.join(2)

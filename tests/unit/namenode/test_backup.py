@@ -20,7 +20,7 @@ from dfslib.namenode.recovery.backup import Backup, examine, lacking
 from dfslib.namenode.recovery.backup_files import AT_ONCE, BackupFiles
 from dfslib.namenode.recovery.branches import Branch
 from dfslib.namenode.recovery.guard import Written
-from dfslib.namenode.recovery.opening import Joiner
+from dfslib.namenode.recovery.joiner import Joiner
 from dfslib.namenode.store.checker import CheckFailed
 from dfslib.namenode.store.checkpoint import write_snapshot
 from dfslib.namenode.store.checkpoint_format import HEADER_BYTES, Header

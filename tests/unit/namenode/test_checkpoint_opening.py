@@ -8,18 +8,19 @@ import pytest
 
 from dfslib.model import NodeId
 from dfslib.namenode.recovery.branches import Branch
-from dfslib.namenode.recovery.opening import (
+from dfslib.namenode.recovery.decision import (
     GATHER_S,
     NEW_S,
     SETTLE_S,
     Decision,
-    Joiner,
+    EmptyStore,
     NewCluster,
-    Opening,
     Restore,
     Survey,
     Wait,
+    decide,
 )
+from dfslib.namenode.recovery.joiner import Joiner
 from dfslib.namenode.store.checkpoint_format import Header
 
 
@@ -41,19 +42,19 @@ class Driven:
     def __init__(
         self, *named: Joiner, new_cluster: bool = False, only: str | None = None, found: Sequence[Branch] | None = None
     ) -> None:
-        self.opening = Opening(new_cluster=new_cluster, only=only)
+        self.store = EmptyStore(new_cluster, only)
         everybody = frozenset(one.node for one in (A, B, C, NEW))
         self.found = found if found is not None else [branch(everybody, *named)] if named else []
 
     def join(self, now_s: float, *joiners: Joiner) -> None:
         for one in joiners:
-            self.opening.joined(one, now_s)
+            self.store.add(one, now_s)
 
     def decide(self, now_s: float) -> Decision:
-        decision = self.opening.decide(now_s)
+        decision = decide(self.store, now_s)
         if isinstance(decision, Survey):
-            self.opening.surveyed(decision.sources, self.found)
-            decision = self.opening.decide(now_s)
+            self.store.surveyed, self.store.branches = decision.sources, self.found
+            decision = decide(self.store, now_s)
             assert not isinstance(decision, Survey)
         return decision
 
@@ -62,9 +63,9 @@ def test_new_datanodes_alone_make_a_new_cluster_once_nobody_else_comes() -> None
     driven = Driven()
     assert isinstance(driven.decide(100.0), Wait)
     driven.join(99.0, joiner("x"))
-    assert driven.decide(99.0) == Wait("1 new datanode came, others may be on their way")
+    assert driven.decide(99.0) == Wait("1 new datanode connected; others may follow")
     driven.join(100.0, joiner("y"))
-    assert driven.decide(100.0 + NEW_S - 0.1) == Wait("2 new datanodes came, others may be on their way")
+    assert driven.decide(100.0 + NEW_S - 0.1) == Wait("2 new datanodes connected; others may follow")
     assert isinstance(driven.decide(100.0 + NEW_S), NewCluster)
 
 
@@ -92,7 +93,7 @@ def test_those_that_are_named_and_away_are_waited_for_a_while() -> None:
     driven.join(4.0, B)
     wait = driven.decide(GATHER_S)
     assert isinstance(wait, Wait)
-    assert "1 that the newest copy names" in wait.detail
+    assert "1 more that the newest archive names" in wait.detail
     driven.join(5.0, A)  # it tries again all the time
     assert driven.decide(4.0 + GATHER_S) == Restore([A, B])
 
@@ -149,12 +150,12 @@ def test_without_a_copy_others_are_waited_for_before_the_restore_fails() -> None
 
 
 def test_who_comes_after_the_survey_is_asked_too() -> None:
-    opening = Opening(new_cluster=False)
-    opening.joined(A, 0.0)
-    assert opening.decide(0.0) == Survey([A])
-    opening.joined(B, 0.1)
-    opening.surveyed([A], [branch({A.node}, A)])
-    assert opening.decide(0.2) == Survey([A, B])
+    store = EmptyStore()
+    store.add(A, 0.0)
+    assert decide(store, 0.0) == Survey([A])
+    store.add(B, 0.1)
+    store.surveyed, store.branches = [A], [branch({A.node}, A)]
+    assert decide(store, 0.2) == Survey([A, B])
 
 
 def test_members_of_two_clusters_are_a_case_for_a_person() -> None:

@@ -25,9 +25,9 @@ from dfslib.namenode.recovery import batches, restoring
 from dfslib.namenode.recovery import recovery as recovery_module
 from dfslib.namenode.recovery.chains import Chain
 from dfslib.namenode.recovery.fetching import Fetched
+from dfslib.namenode.recovery.joiner import Joiner
 from dfslib.namenode.recovery.keeper import Keeper
-from dfslib.namenode.recovery.opening import Joiner
-from dfslib.namenode.recovery.restoring import apply, clear, mark, unfinished
+from dfslib.namenode.recovery.restoring import apply, clear, mark
 from dfslib.namenode.recovery.stretches import decode_commit
 from dfslib.namenode.store.checkpoint import write_snapshot
 from dfslib.namenode.store.checkpoint_format import (
@@ -250,7 +250,7 @@ def test_what_is_out_of_date_is_set_aside_whatever_ends_the_process(
     assert keeper.cluster.state is State.WAITING
     engine = LmdbEngine(folder, SYSTEM)
     assert set(engine.read(everything)) == {keys.RESTORING}
-    mark_now = engine.read(unfinished)
+    mark_now = engine.read(records.get_restoring)
     assert mark_now is not None
     assert (mark_now.cluster_id, mark_now.set_aside) == (CLUSTER, False)
     engine.close()

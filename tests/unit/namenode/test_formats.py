@@ -21,9 +21,9 @@ from dfslib.namenode.namespace.fsck.check import check
 from dfslib.namenode.namespace.records import ClusterRecord
 from dfslib.namenode.recovery import keeper
 from dfslib.namenode.recovery.backup import examine
+from dfslib.namenode.recovery.joiner import Joiner
 from dfslib.namenode.recovery.keeper import Keeper
 from dfslib.namenode.recovery.migration import Migration
-from dfslib.namenode.recovery.opening import Joiner
 from dfslib.namenode.store.checkpoint import write_snapshot
 from dfslib.namenode.store.checkpoint_format import Encoder, Header, commit_of, name_of, read_header
 from dfslib.namenode.store.lmdb_engine import LmdbEngine

@@ -24,7 +24,7 @@ from dfslib.namenode.namespace.records import ClusterRecord
 from dfslib.namenode.recovery import batches
 from dfslib.namenode.recovery.branches import Branch
 from dfslib.namenode.recovery.fetching import survey
-from dfslib.namenode.recovery.opening import Joiner
+from dfslib.namenode.recovery.joiner import Joiner
 from dfslib.namenode.recovery.recovery import recover
 from dfslib.namenode.recovery.stretches import decode_commit
 from dfslib.namenode.store import checkpoint_check as checking
