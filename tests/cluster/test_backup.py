@@ -168,7 +168,7 @@ def test_datanodes_have_newer_copies(make_cluster: MakeCluster, cluster: Cluster
     assert error.value.errno == errno.EINVAL
     assert run(ours, "restore", backup).returncode == 2, "needs confirmation"
     assert metadata(ours).state == "waiting"
-    assert "`dfs restore` without a file takes these" in done(ours, "restore", backup, "--yes")
+    assert "`dfs restore` without a file restores it" in done(ours, "restore", backup, "--yes")
     assert dfs.read_text("/file") == "before"
     ours.datanodes[1].start()
     ours.wait_alive(2)
@@ -206,9 +206,9 @@ HARMS: dict[str, tuple[Callable[[bytes], bytes], str]] = {
     **{f"changed at {part}": (changed(part), "damaged") for part in (0, 0.01, 0.3, 0.6, 0.9, 1)},
     "cut off": (lambda data: data[:-1], "cut off"),
     "half": (lambda data: data[: len(data) // 2], "cut off"),
-    "empty": (lambda _: b"", "no backup"),
+    "empty": (lambda _: b"", "not a backup"),
     "longer": (lambda data: data + b"\0", "behind its end"),
-    "something else": (lambda _: bytes(5 << 20), "no backup"),
+    "something else": (lambda _: bytes(5 << 20), "not a backup"),
     "of a later version": (of_a_newer_format, "format 99"),
     "without a cluster": (without_a_cluster, "names no cluster"),
 }

@@ -162,7 +162,7 @@ def damaged_while_open(stage: Stage, _: Server) -> None:
 
     def verdicts() -> int:
         """Damage may hit only bytes that nothing uses. The clients' checks show whether the store was right."""
-        found_right = namenode.log.read_text().count("the metadata was checked, and is right")
+        found_right = namenode.log.read_text().count("the metadata passed its check")
         return found_right + len(list(store(namenode).glob("damaged-*")))
 
     before = verdicts()

@@ -1,4 +1,4 @@
-"""`/cluster/backup`: all of the metadata as one file (GET), and an empty namenode restored from it (POST)."""
+"""The routes of `/cluster/backup`: download the metadata as one file (GET), or restore an empty namenode (POST)."""
 
 from __future__ import annotations
 
@@ -41,13 +41,13 @@ class BackupRoutes:
 
     def routes(self) -> list[web.RouteDef]:
         return [
-            web.get(routes.CLUSTER_BACKUP, self.give, allow_head=False),  # to tell its size, it would have to be made
+            web.get(routes.CLUSTER_BACKUP, self.give, allow_head=False),  # HEAD would have to build the file
             web.post(routes.CLUSTER_BACKUP, self.restore),
             web.post(routes.CLUSTER_BACKUP_CHECK, self.check),
         ]
 
     async def give(self, request: web.Request) -> web.StreamResponse:
-        """Nothing is sent before all of the file was made and found to be right."""
+        """Send a new backup. Nothing is sent until the whole file has been written and checked."""
         Params(request.rel_url.raw_query_string, allowed("GET", routes.CLUSTER_BACKUP))
         self._keeper.cluster.require_open()
         async with self._files.made() as made:
@@ -66,7 +66,7 @@ class BackupRoutes:
         return response
 
     async def check(self, request: web.Request) -> web.Response:
-        """What a restore would bring, and what would be missing. Changes nothing."""
+        """Describe an uploaded backup, and what restoring it would lose. Changes nothing."""
         Params(request.rel_url.raw_query_string, allowed("POST", routes.CLUSTER_BACKUP_CHECK))
         async with self._taken(request) as backup:
             newer = await self._keeper.lacking(backup.header)
@@ -77,8 +77,9 @@ class BackupRoutes:
         async with self._taken(request) as backup:
             newer = await self._keeper.lacking(backup.header)
             if newer and not older:
-                raise InvalidArgument(f"{newer}; `older=true` restores the backup all the same")
-            # To its end, also where the client goes: half of it would be followed by what the datanodes have.
+                raise InvalidArgument(f"{newer}; `older=true` restores the backup anyway")
+            # The restore continues if the client disconnects, or the datanodes' archive would replace the half-filled
+            # store.
             restoring = self._tasks.spawn(self._restored(backup), "restore from a backup")
             if (error := await _outcome(restoring)) is not None:
                 raise error
@@ -91,7 +92,7 @@ class BackupRoutes:
             yield backup
 
     async def _restored(self, backup: Backup) -> DfsError | None:
-        """What it failed with."""
+        """Restore from the backup, and return the error if that fails."""
         try:
             await self._keeper.restore_from(backup)
         except DfsError as error:
@@ -100,7 +101,7 @@ class BackupRoutes:
 
 
 async def _outcome(restoring: asyncio.Task[DfsError | None]) -> DfsError | None:
-    """Once it has ended, also where this is cancelled meanwhile: the file is needed until then."""
+    """Wait until the restore has ended, even if cancelled, because it reads the uploaded file."""
     try:
         return await asyncio.shield(restoring)
     except asyncio.CancelledError:
@@ -114,8 +115,8 @@ async def _send(file: BinaryIO, response: web.StreamResponse) -> None:
             async with asyncio.timeout(PIECE_S):
                 await response.write(piece)
         except TimeoutError as error:
-            # The headers are out: an end before the announced length is what tells the client.
-            raise ConnectionAbortedError("the client takes too long") from error
+            # The headers have been sent, so only a truncated body can signal the error.
+            raise ConnectionAbortedError("the client reads the backup too slowly") from error
 
 
 def _described(header: Header, files: int, size: int, newer: str = "") -> messages.BackupBody:

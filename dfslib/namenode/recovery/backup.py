@@ -1,8 +1,7 @@
-"""Backups: checkpoints that an operator keeps. What one is, what datanodes have that it lacks, and a store filled from
-it.
+"""Checks a backup file, compares it with the datanodes' archives, and fills a store from it.
 
-A backup may be much older than any copy on the datanodes. So a restore from it skips what may have been given out
-since: epochs of other restores, numbers of inodes, and the names of the datanodes' processes.
+A backup is a checkpoint that an operator keeps, and may be much older than the archive. So a restore from it skips the
+epochs and inode numbers that may have been used since, and forgets the datanodes' process IDs.
 """
 
 from __future__ import annotations
@@ -30,15 +29,15 @@ from dfslib.namenode.store.checkpoint_format import Damaged, Header, name_of, re
 from dfslib.wire.positions import parse_position
 
 _EPOCHS_SKIPPED: Final = 100
-"""Restores since the backup, of which no datanode that has come may tell."""
+"""Allows for restores since the backup that no connected datanode knows of."""
 _INODES_A_SECOND: Final = 1000
-"""That may have been made since the backup: more than any namenode makes for hours."""
-_TOLD: Final = frozenset({keys.CLUSTER, keys.TOTALS})
-"""The keys that say what a backup is."""
+"""An upper bound on the average rate of new inodes since the backup."""
+_SUMMARY_KEYS: Final = frozenset({keys.CLUSTER, keys.TOTALS})
+"""The keys that describe a backup."""
 
 
 class Backup(NamedTuple):
-    """A file that was read to its end, and is right; `size` in bytes."""
+    """A backup file that has been checked completely. `size` is in bytes."""
 
     path: Path
     size: int
@@ -47,13 +46,13 @@ class Backup(NamedTuple):
 
 
 def examine(path: Path) -> Backup:
-    """Read all of a file. Raises Damaged, TooNew, OSError."""
+    """Read and check a whole backup file. Raises Damaged, TooNew or OSError."""
     with path.open("rb") as file:
         header = read_header(file)
     if not name_of(header).is_checkpoint:
-        raise Damaged("it has the changes of some seconds only, and no whole metadata")
-    telling = (frame for frame, summed in summed_frames(path, _TOLD) if summed.has_wanted)
-    found = {key: value for frame in telling for key, value in records_in(unpacked(frame)) if key in _TOLD}
+        raise Damaged("it is an archived log segment, not a checkpoint")
+    frames = (frame for frame, summed in summed_frames(path, _SUMMARY_KEYS) if summed.has_wanted)
+    found = {key: value for frame in frames for key, value in records_in(unpacked(frame)) if key in _SUMMARY_KEYS}
     if keys.CLUSTER not in found:
         raise Damaged("it names no cluster")
     totals = msgspec.msgpack.decode(found[keys.TOTALS], type=Totals) if keys.TOTALS in found else Totals()
@@ -80,28 +79,28 @@ def members_for(header: Header, connected: Sequence[Joiner], former_cluster: str
 
 
 def lacking(header: Header, members: Sequence[Joiner], found: Sequence[Branch]) -> str:
-    """What datanodes were brought that a backup has not, for people; empty where that is nothing. `found`: to what
-    their copies lead."""
+    """Describe the commits that datanodes have and a backup lacks, or return "". `found` comes from `survey`."""
     for branch in found:
         if not is_past(branch.newest, header):
-            return f"datanodes have copies up to {described(branch.newest)}: `dfs restore` without a file takes these"
-    told = max((parse_position(joiner.position) for joiner in members if joiner.position), default=None)
-    if told is not None and (told.epoch, told.number) > (header.epoch, header.last):
-        return (
-            f"datanodes were brought changes up to commit {told.number} of epoch {told.epoch}, and have no copy of them"
-        )
+            return (
+                f"the datanodes' archive reaches {described(branch.newest)}: `dfs restore` without a file restores it"
+            )
+    last = max((parse_position(joiner.position) for joiner in members if joiner.position), default=None)
+    if last is not None and (last.epoch, last.number) > (header.epoch, header.last):
+        return f"datanodes have received commits up to {last.number} of epoch {last.epoch}, and have no copy of them"
     return ""
 
 
 async def recover_from(
     engine: MetadataEngine, backup: Backup, members: Sequence[Joiner], now_ns: int, progress: Callable[[str], None]
 ) -> None:
-    """Fill an empty store with a backup, in an epoch later than all that `members`, datanodes of its cluster, may have
-    met. Ended at any moment, it leaves a store that is marked. Raises what `apply` raises, but for NotAsWritten
-    and WrongCheckpoint."""
+    """Fill an empty store from a backup, in a later epoch than any that the datanodes `members` may have seen.
+
+    If interrupted, the store stays marked as incomplete. Raises as `apply`, except NotAsWritten and WrongCheckpoint.
+    """
     header = backup.header
-    told = [parse_position(joiner.position).epoch for joiner in members if joiner.position]
-    epoch = max(header.epoch + _EPOCHS_SKIPPED, 1 + max([0, *told, *(joiner.epoch for joiner in members)]))
+    reported = [parse_position(joiner.position).epoch for joiner in members if joiner.position]
+    epoch = max(header.epoch + _EPOCHS_SKIPPED, 1 + max([0, *reported, *(joiner.epoch for joiner in members)]))
     name = name_of(header)
     copies = [(name, address_here(backup.path))]
     fetched = Fetched(Chain(name, ()), [header], [backup.path], header.epoch, copies)
@@ -113,15 +112,18 @@ async def recover_from(
             fetched,
             epoch,
             lambda done: progress(f"{done} keys written"),
-            make_up=partial(_make_up, max(0, now_ns - header.time_ns) // 10**9 * _INODES_A_SECOND),
+            adjust=partial(_skip_ahead, max(0, now_ns - header.time_ns) // 10**9 * _INODES_A_SECOND),
         )
     except (NotAsWritten, WrongCheckpoint) as error:
-        raise InputOutput("the backup was right when it came, and the store is not what it leads to") from error
+        raise InputOutput("the restored metadata does not match the backup: check the disk and retry") from error
 
 
-def _make_up(inodes: int, txn: Txn) -> None:
-    """`inodes`: how many may have been made since the backup. Datanodes may have started anew more often since than
-    their volumes remember, and would be taken for copies of themselves."""
+def _skip_ahead(inodes: int, txn: Txn) -> None:
+    """Skip `inodes` inode numbers, and forget the datanodes' process IDs.
+
+    A datanode may have restarted more often since the backup than its volume remembers, and would then be taken for a
+    clone of itself.
+    """
     txn.put(keys.LAST_INODE, records.encode(InodeId(records.last_inode(txn) + inodes)))
     for record in list(records.scan_admitted(txn)):
         txn.delete(keys.admitted(record.node_id))

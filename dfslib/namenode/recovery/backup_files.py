@@ -1,7 +1,4 @@
-"""The files of backups while they are given or taken: few at a time, and gone with who asked for them.
-
-What a process leaves that was killed is deleted at the next start.
-"""
+"""Temporary files for backups that are being downloaded or uploaded. Leftovers are deleted at the next start."""
 
 from __future__ import annotations
 
@@ -23,14 +20,14 @@ from dfslib.namenode.store.checkpoint_format import HEADER_BYTES, Damaged, Heade
 
 FOLDER: Final = "backups"
 AT_ONCE: Final = 4
-"""Each may take as much of the disk as the metadata."""
+"""Each file may be as large as the metadata."""
 PIECE_BYTES: Final = 1 << 20
 PIECE_S: Final = 60
-"""A client that sends or takes less than a piece in this time is cut off."""
+"""A client that transfers less than one piece in this time is disconnected."""
 
 
 class Made(NamedTuple):
-    """A backup to be sent; the file has no name any more, and is gone when it is closed."""
+    """A backup that is ready to be sent. The file is unlinked already, so closing it frees its space."""
 
     file: BinaryIO
     size: int
@@ -43,27 +40,26 @@ class BackupFiles:
     def __init__(
         self, folder: Path, about: Callable[[], Header], write: Callable[[Header, Path], Awaitable[Written]]
     ) -> None:
-        """`folder` is this object's own. `about` is what a checkpoint says of itself that `write` writes now; that
-        raises CheckFailed, OSError."""
+        """`folder` belongs to this object. `write` writes a checkpoint with the header that `about` returns."""
         self._folder = folder
         self._about = about
         self._write = write
         self._numbers = count()
-        self._under_way = 0
+        self._active = 0
 
     def begin(self) -> None:
-        """Delete what an earlier process has left. Raises OSError."""
+        """Delete the files of an earlier process. Raises OSError."""
         if self._folder.exists():
             shutil.rmtree(self._folder)
 
     @asynccontextmanager
     async def made(self) -> AsyncIterator[Made]:
-        """A new backup, of all that was acknowledged before. Raises Unavailable, InputOutput, OSError."""
-        with self._place() as path:
+        """Yield a new backup with every acknowledged change. Raises Unavailable, InputOutput or OSError."""
+        with self._temporary_path() as path:
             try:
                 written = await self._write(self._about(), path)
             except CheckFailed as error:
-                raise InputOutput(f"no backup could be made: {error}") from error
+                raise InputOutput(f"cannot create a backup: {error}") from error
             with path.open("rb") as file:
                 path.unlink()
                 digest = await asyncio.to_thread(hashlib.file_digest, file, "sha256")
@@ -73,9 +69,12 @@ class BackupFiles:
 
     @asynccontextmanager
     async def taken(self, body: AsyncIterator[bytes]) -> AsyncIterator[Backup]:
-        """A backup that a client sends, read to its end. Raises InvalidArgument where it is none or damaged,
-        IncompleteBody, Unavailable, OSError, and what `body` raises."""
-        with self._place() as path:
+        """Receive and check an uploaded backup.
+
+        Raises InvalidArgument if it is damaged or not a backup, IncompleteBody, Unavailable, OSError, and the errors of
+        `body`.
+        """
+        with self._temporary_path() as path:
             try:
                 with path.open("wb") as file:
                     await _receive(body, file, path)
@@ -83,30 +82,30 @@ class BackupFiles:
             except TooNew as error:
                 raise InvalidArgument(too_new("the backup", error.format)) from error
             except Damaged as error:
-                raise InvalidArgument(f"the file is damaged, or no backup: {error}") from error
+                raise InvalidArgument(f"the file is damaged, or is not a backup: {error}") from error
             yield backup
 
     @contextmanager
-    def _place(self) -> Iterator[Path]:
-        """A name for a file, which is deleted at the end. Raises Unavailable where there are as many as may be."""
-        if self._under_way >= AT_ONCE:
-            raise Unavailable(f"{self._under_way} backups are made or restored already")
-        self._under_way += 1
+    def _temporary_path(self) -> Iterator[Path]:
+        """Yield a path for a file, and delete the file afterwards. Raises Unavailable if there are too many."""
+        if self._active >= AT_ONCE:
+            raise Unavailable(f"{self._active} backups are being created or restored: try again later")
+        self._active += 1
         path = self._folder / str(next(self._numbers))
         try:
             self._folder.mkdir(exist_ok=True)
             yield path
         finally:
-            self._under_way -= 1
+            self._active -= 1
             path.unlink(missing_ok=True)
 
 
 async def _receive(body: AsyncIterator[bytes], file: BinaryIO, path: Path) -> None:
-    """What begins as no backup does is not taken to its end."""
+    """Write the body to the file. Fails early if it does not start with a valid header."""
     loop = asyncio.get_running_loop()
     size = due = 0
     try:
-        async with asyncio.timeout(PIECE_S) as patience:
+        async with asyncio.timeout(PIECE_S) as timeout:
             async for piece in body:
                 await asyncio.to_thread(file.write, piece)
                 before, size = size, size + len(piece)
@@ -116,6 +115,6 @@ async def _receive(body: AsyncIterator[bytes], file: BinaryIO, path: Path) -> No
                         read_header(begun)
                 if size - due >= PIECE_BYTES:
                     due = size
-                    patience.reschedule(loop.time() + PIECE_S)
+                    timeout.reschedule(loop.time() + PIECE_S)
     except TimeoutError:
-        raise IncompleteBody(f"less than {PIECE_BYTES} bytes of the backup came in {PIECE_S} s") from None
+        raise IncompleteBody(f"less than {PIECE_BYTES} bytes of the backup arrived in {PIECE_S} s") from None

@@ -1,7 +1,7 @@
-"""Files of metadata as the transactions that fill a store. For a thread.
+"""Turns archive files into the transactions that fill a store. Runs in a thread.
 
-A large checkpoint's keys are hashed only while the store is filled, so a store may be given those of a wrong one. It
-has the mark of a restore, is not served, and is cleared for the next copy.
+A large checkpoint is hashed only while the store is filled, so a store may receive the keys of a wrong one. It is
+marked as incomplete meanwhile, is not served, and is cleared for the next attempt.
 """
 
 from __future__ import annotations
@@ -29,23 +29,23 @@ from dfslib.namenode.store.frame_sums import FrameSum
 from dfslib.namenode.store.write_buffer import ENGINES_KEYS
 
 _BATCH_KEYS: Final = 20_000
-"""Keys in one transaction: few fsyncs for millions of keys. A group wants room for 16 KiB with each."""
+"""Keys per transaction, so that millions of keys need few syncs. A group reserves 16 KiB of space for each key."""
 _BATCH_BYTES: Final = 4 << 20
-"""Of a checkpoint's keys and values, with which a transaction is full, too."""
+"""The limit on a checkpoint's bytes per transaction."""
 _TIMES_ALONE: Final = 5
-"""So much more of a checkpoint goes into a transaction that no group repeats: that saves an eighth of the time."""
+"""A single namenode uses transactions this many times larger for a checkpoint, which saves an eighth of the time."""
 KEPT: Final = ENGINES_KEYS | {keys.RESTORING}
-"""Keys of the store itself: neither cleared nor taken over from a copy."""
-_LOOKED_AT: Final = KEPT | {CHECKSUMS, keys.CLUSTER}
+"""The store's own keys, which a restore neither clears nor copies."""
+_SPECIAL_KEYS: Final = KEPT | {CHECKSUMS, keys.CLUSTER}
 """A frame with one of these keys is a transaction of its own."""
 
 
 class WrongCheckpoint(Exception):
-    """Its bytes are those that were written, and what they say cannot be right."""
+    """A checkpoint has valid checksums but inconsistent contents."""
 
 
 class Batch(NamedTuple):
-    """A transaction of so many `keys`, and what the files say of the copied store's own ones."""
+    """A transaction, its number of keys, and the source store's own keys, which it leaves out."""
 
     transaction: Callable[[Txn], None]
     keys: int
@@ -53,7 +53,7 @@ class Batch(NamedTuple):
 
 
 class _Gathered:
-    """Frames of a checkpoint for one transaction, with so many `keys`."""
+    """The frames of a checkpoint that go into one transaction."""
 
     def __init__(self) -> None:
         self.keys = 0
@@ -61,7 +61,7 @@ class _Gathered:
         self._digest = Digest()
 
     def add(self, data: bytes, summed: FrameSum) -> None:
-        """Of a frame that is unpacked."""
+        """Add an unpacked frame."""
         self.keys += summed.records
         self._frames.append(data)
         self._digest.add(summed.digest)
@@ -74,8 +74,10 @@ class _Gathered:
 
 
 def batches_of(paths: Sequence[Path], *, is_shared: bool) -> Generator[Batch, None, None]:
-    """Of files that go on from one another, of which the first one may be a checkpoint. `is_shared`: as the
-    engine's. To be closed. Raises WrongCheckpoint, Damaged, OSError."""
+    """Yield the transactions for consecutive files, of which the first may be a checkpoint.
+
+    `is_shared` is the engine's. The caller must close the generator. Raises WrongCheckpoint, Damaged or OSError.
+    """
     writes: dict[bytes, bytes | None] = {}
     for path in paths:
         with path.open("rb") as file:
@@ -91,12 +93,15 @@ def batches_of(paths: Sequence[Path], *, is_shared: bool) -> Generator[Batch, No
 
 
 def _of_checkpoint(path: Path, times: int) -> Generator[Batch, None, dict[bytes, bytes | None]]:
-    """Returns the cluster's record, to be written now that the file is known to be right: the engine reads it, and with
-    a wrong one would not take the next copy."""
+    """Yield a checkpoint's transactions, and return the cluster record.
+
+    That record is written only once the file is known to be correct, because the engine reads it and a wrong one would
+    make it refuse the next file.
+    """
     last: dict[bytes, bytes | None] = {}
     gathered = _Gathered()
     try:
-        with closing(summed_frames(path, _LOOKED_AT, is_busy=True)) as frames:
+        with closing(summed_frames(path, _SPECIAL_KEYS, is_busy=True)) as frames:
             for frame, summed in frames:
                 if summed.records and not summed.has_wanted:
                     gathered.add(unpacked(frame), summed)
@@ -118,6 +123,6 @@ def _of_checkpoint(path: Path, times: int) -> Generator[Batch, None, dict[bytes,
 
 
 def _batch_of(writes: dict[bytes, bytes | None]) -> Batch:
-    """Takes the keys of the copied store itself out of `writes`: this one's own mark stands until the end."""
+    """Remove the source store's own keys from `writes`, so that this store's restore mark stays until the end."""
     left_out = {key: writes.pop(key) for key in KEPT if key in writes}
     return Batch(lambda txn: txn.write_all(writes), len(writes), left_out)

@@ -1,7 +1,7 @@
-"""Whether the copies that datanodes have lead to one past of the metadata, or to several that have parted. Pure.
+"""Finds out whether the datanodes' archives have one history or have diverged. Pure.
 
-The newest copy of each datanode is looked at. Where two namenodes served copies of one folder, these may have the same
-numbers and be of different commits; a restore follows one of them, and puts together only what belongs together.
+If two namenodes have served copies of one folder, files with the same numbers may hold different commits. A restore
+follows one branch and never mixes files from several.
 """
 
 from __future__ import annotations
@@ -16,8 +16,10 @@ from dfslib.runtime.clocks import format_utc
 
 
 class Branch(NamedTuple):
-    """`newest` is in nobody's past. `holders`: the datanodes whose newest copy is in its past, or is it; `alone`: those
-    of them whose newest copy is in no other branch's past."""
+    """One history. `newest` is its last file.
+
+    `holders` are the datanodes whose newest file is on this branch, and `alone` those whose file is on no other.
+    """
 
     newest: Header
     holders: frozenset[NodeId]
@@ -25,12 +27,12 @@ class Branch(NamedTuple):
 
     @property
     def named(self) -> frozenset[NodeId]:
-        """The datanodes that were to have a copy of it: those that may have a newer one."""
+        """The datanodes that were meant to receive the newest file. These may have a newer one."""
         return frozenset(NodeId(node) for node in self.newest.nodes)
 
 
 def branches(newest: Mapping[NodeId, Header]) -> list[Branch]:
-    """By the newest copy of each datanode; in the order of what they lead to."""
+    """Group datanodes into branches by their newest files. The branch that reaches furthest comes first."""
     tips: list[Header] = []
     for header in sorted(newest.values(), key=lambda header: (header.epoch, header.last), reverse=True):
         if not any(is_past(header, tip) for tip in tips):
@@ -44,8 +46,10 @@ def branches(newest: Mapping[NodeId, Header]) -> list[Branch]:
 
 
 def is_past(header: Header, tip: Header) -> bool:
-    """Whether a file leads to what another one leads to, or to something before it. What is of an earlier epoch is
-    before; files of a release that keeps no lineage are compared by numbers."""
+    """Return whether a file ends at the last commit of `tip`, or at an ancestor of it.
+
+    An earlier epoch counts as an ancestor. Files of a release without a hash chain are compared by commit number.
+    """
     if header.epoch != tip.epoch:
         return header.epoch < tip.epoch
     if header.history is None or tip.history is None:
@@ -54,21 +58,21 @@ def is_past(header: Header, tip: Header) -> bool:
 
 
 def joins(before: Header, after: Header) -> bool:
-    """Whether a journal goes on from what the file before it leads to, as far as the two can tell."""
+    """Return whether a segment continues the file before it, as far as their headers show."""
     if not is_past(before, after):
         return False
     linked = after.first == before.last + 1 and after.before and before.head is not None
     return not linked or (before.head is not None and after.before == before.head.chain)
 
 
-def parted(found: Sequence[Branch]) -> str:
-    """For people: branches, and who has them."""
+def describe_diverged(found: Sequence[Branch]) -> str:
+    """Describe diverged branches and their datanodes for the operator."""
     ends = (f"{described(branch.newest)} on {', '.join(sorted(node[:8] for node in branch.alone))}" for branch in found)
-    return f"the copies on the datanodes are of namenodes that have parted: {'; '.join(ends)}"
+    return f"the metadata archives on the datanodes have diverged: {'; '.join(ends)}"
 
 
 def described(header: Header) -> str:
-    """For people: the commit that a file leads to."""
+    """Describe a file's last commit for the operator."""
     head = header.head
     if head is None:
         return f"commit {header.last} of epoch {header.epoch}"
@@ -76,6 +80,5 @@ def described(header: Header) -> str:
 
 
 def described_commit(epoch: int, head: Lineage) -> str:
-    """For people."""
     when = f" of {format_utc(head.time_ns)}" if head.time_ns else ""
-    return f"commit {head.number}{when} of epoch {epoch} by run {head.run.hex() or 'unknown'}"
+    return f"commit {head.number}{when} of epoch {epoch} in timeline {head.run.hex() or 'unknown'}"

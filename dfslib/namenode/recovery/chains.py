@@ -1,4 +1,4 @@
-"""Which files of metadata lead furthest: a checkpoint, and journals that go on from it without a gap. Pure."""
+"""Picks the checkpoint and the gapless segments after it that reach the latest commit. Pure."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from dfslib.namenode.store.checkpoint_format import FileName
 
 
 class Chain(NamedTuple):
-    """A checkpoint and the journals to apply after it, in this order."""
+    """A checkpoint, and the archived segments to apply after it, in order."""
 
     checkpoint: FileName
     journals: tuple[FileName, ...]
@@ -20,12 +20,12 @@ class Chain(NamedTuple):
 
     @property
     def reach(self) -> tuple[int, int]:
-        """The epoch, and the last commit contained: the greater, the newer."""
+        """The epoch and the number of the last commit."""
         return self.checkpoint.epoch, self.journals[-1].last if self.journals else self.checkpoint.last
 
 
 def best_chain(names: Iterable[FileName]) -> Chain | None:
-    """The chain that leads furthest; of several, the one with the latest checkpoint."""
+    """Return the chain that reaches furthest. On a tie, the later checkpoint wins."""
     known = set(names)
     chains = [_from(checkpoint, known) for checkpoint in known if checkpoint.is_checkpoint]
     return max(chains, key=lambda chain: (chain.reach, chain.checkpoint.last), default=None)

@@ -22,7 +22,7 @@ from typing import Final, NamedTuple
 from dfslib.migrations import too_new
 from dfslib.model import NodeId
 from dfslib.namenode.metadata.history import Kinship
-from dfslib.namenode.recovery.branches import Branch, parted
+from dfslib.namenode.recovery.branches import Branch, describe_diverged
 from dfslib.namenode.recovery.joiner import Joiner
 from dfslib.version import FORMAT_VERSION
 
@@ -243,7 +243,7 @@ def _for_restore(store: EmptyStore, quiet_s: float) -> Decision:
         return Survey(members)
     branch = _choose_branch(store.branches)
     if branch is None and store.branches:
-        return Wait(f"{parted(store.branches)}; choose one with `dfs restore --from URL`")
+        return Wait(f"{describe_diverged(store.branches)}; choose one with `dfs restore --from URL`")
     named = frozenset[NodeId]() if branch is None else branch.named
     absent = named - {joiner.node for joiner in members}
     if 2 * len(absent) >= len(named) > 0:

@@ -1,4 +1,4 @@
-"""Why the process that has the metadata ends or starts again: it is out of date, damaged, or cannot be written."""
+"""Ends or restarts the namenode when its metadata is outdated, damaged or cannot be written."""
 
 from __future__ import annotations
 
@@ -19,7 +19,6 @@ log = logging.getLogger("dfs.checkpoint")
 
 class Ending:
     def __init__(self, engine: MetadataEngine, gate: Gate, cluster: Cluster, folder: Path) -> None:
-        """`folder` is the metadata's."""
         self._engine = engine
         self._gate = gate
         self._cluster = cluster
@@ -28,39 +27,38 @@ class Ending:
         self._failed = asyncio.Event()
         self._loop: asyncio.AbstractEventLoop | None = None
         self._error: BaseException | None = None
-        """What the process is to end with."""
+        """The error that the process ends with."""
 
     @property
     def has_begun(self) -> bool:
-        """Whether this metadata was given up: nothing is decided about it any more."""
+        """Whether this metadata has been given up, so that no further decision applies to it."""
         return self._given_up.is_set()
 
     def outdated(self, detail: str) -> None:
-        """This metadata must not be served any more."""
+        """Stop serving this metadata, and have it restored after a restart."""
         self._cluster.state, self._cluster.detail = State.WAITING, detail
         self._given_up.set()
 
     def cannot_open(self, error: BaseException) -> None:
-        """It was checked first, and is not to be opened after all: the process ends, as at any other start."""
+        """End the process because the store cannot be opened after its check."""
         self._error = error
         self._given_up.set()
 
     def cannot_commit(self, reason: str) -> None:
-        """The store's disk has failed: the process is to end, and who comes next finds out what the disk has. From any
-        thread."""
+        """End the process because the disk has failed. The next start finds out what was written. Thread-safe."""
         self._error = InputOutput(
-            f"the metadata cannot be written: {reason}. Look at the disk, and start the namenode again",
+            f"the metadata cannot be written: {reason}. Check the disk, and start the namenode again",
             str(self._folder),
         )
         if self._loop is not None:
             self._loop.call_soon_threadsafe(self._failed.set)
 
     async def wait(self) -> None:
-        """Return never; where this metadata must not be served any more, raise RestartProcess, and what kept it from
-        being opened, where it was checked first. Raises InputOutput where nothing can be committed any more.
+        """Wait until the process must end, and raise the reason.
 
-        What the process has in memory is out of date as well. The store is set aside and filled anew at the start, so
-        that all that was acknowledged until the end is in the file.
+        That is RestartProcess for outdated or damaged metadata, InputOutput if nothing can be committed any more, or
+        the error given to `cannot_open`. A restart is needed because the state in memory is outdated too. The store is
+        quarantined only at the next start, so that the quarantined file has everything that was acknowledged.
         """
         self._loop = asyncio.get_running_loop()
         if self._error is not None:
@@ -77,9 +75,9 @@ class Ending:
             raise self._error
         if damaged.done():
             self._cluster.state = State.WAITING
-            self._cluster.detail = f"the metadata is damaged, and is restored: {damaged.result()}"
+            self._cluster.detail = f"the metadata is damaged, and will be restored: {damaged.result()}"
             raise RestartProcess(self._cluster.detail)
         detail = self._cluster.detail
-        log.critical(event("metadata is out of date", reason=detail, action="the namenode starts again"))
+        log.critical(event("metadata is out of date", reason=detail, action="restarting"))
         await mark(self._engine, self._cluster.id, set_aside=True)
         raise RestartProcess(detail)

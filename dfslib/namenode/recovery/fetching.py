@@ -1,6 +1,6 @@
-"""What copies the datanodes have, and the newest one that can be used, downloaded and checked (checking.py).
+"""Lists the datanodes' archives, and downloads and checks the newest usable chain of files.
 
-Files that lie here, of a store that was set aside, are taken as well where they go on from what the datanodes have.
+Local files, from a standby log or a quarantined store, are used too if they continue the archive.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from dfslib.errors import DfsError, InputOutput, InvalidArgument, NotFound, Unav
 from dfslib.migrations import too_new
 from dfslib.model import NodeId
 from dfslib.namenode.metadata.history import was_dropped
-from dfslib.namenode.recovery.branches import Branch, branches, described, is_past, joins, parted
+from dfslib.namenode.recovery.branches import Branch, branches, describe_diverged, described, is_past, joins
 from dfslib.namenode.recovery.chains import Chain, best_chain
 from dfslib.namenode.recovery.joiner import Joiner
 from dfslib.namenode.store import checkpoint_format as files
@@ -33,25 +33,24 @@ from dfslib.transfer.peer_session import PeerSession
 log = logging.getLogger("dfs.checkpoint")
 
 Copy = tuple[FileName, str]
-"""A file, and the URL of the datanode that has it, or what `address_here` says where it lies here."""
+"""A file's name, and the URL of a datanode that has it or the `address_here` of a local file."""
 _HERE: Final = "file:"
 _TRIES: Final = 3
-"""Copies of a datanode that are looked at, the newest ones, until one can be read."""
+"""How many of a datanode's newest files are tried until one has a readable header."""
 
 
 def address_here(path: Path) -> str:
-    """Of a file that lies here, also where its folder was given as a relative one."""
+    """Return the URI of a local file. The path may be relative."""
     return path.absolute().as_uri()
 
 
 def path_here(address: str) -> Path:
-    """Of what `address_here` has named, whatever bytes are in its name."""
+    """Invert `address_here`, for any bytes in the name."""
     return Path(os.fsdecode(unquote_to_bytes(urlsplit(address).path)))
 
 
 class Fetched(NamedTuple):
-    """A chain of files, all of them found to be as they were written, and to go on from one another; `copies` tells
-    where each is from. `epoch`: the latest of all files that were seen."""
+    """A chain of checked, consecutive files. `copies` are their origins, and `epoch` is the highest seen."""
 
     chain: Chain
     headers: list[Header]
@@ -61,18 +60,18 @@ class Fetched(NamedTuple):
 
 
 async def survey(session: PeerSession, sources: Sequence[Joiner]) -> list[Branch]:
-    """To what the copies that these have lead, none where there is no copy whose beginning can be read."""
+    """Return the branches in these datanodes' archives. The list is empty if no header can be read."""
     return await _branches(session, sources, await _list(session, sources))
 
 
 async def newest_header(session: PeerSession, url: str, names: Iterable[FileName]) -> Header | None:
-    """Of the newest one of a datanode's copies whose beginning can be read. Raises Unavailable."""
+    """Return the newest readable header among a datanode's files. Raises Unavailable."""
     newest = sorted(names, key=lambda name: (name.epoch, name.last, name.first), reverse=True)
     for name in newest[:_TRIES]:
         try:
             return files.read_header(io.BytesIO(await get_head(session, url, str(name), files.HEADER_BYTES)))
         except (NotFound, InputOutput, Damaged) as error:
-            log.warning(event("copy cannot be read", name=name, url=url, reason=error))
+            log.warning(event("cannot read an archive file", name=name, url=url, reason=error))
     return None
 
 
@@ -84,24 +83,24 @@ async def fetch(
     without: Collection[Copy],
     doubted: Collection[FileName],
 ) -> Fetched:
-    """Bring the chain that leads furthest to `folder`, over the files of all sources, and those that are `here`, each
-    group of them of one past, and may lie in `folder` already, but for those that turned out to be wrong. The
-    keys of `doubted` checkpoints are hashed, however many they are.
+    """Download the chain that reaches furthest into `folder`.
 
-    Raises InvalidArgument where the sources' copies have parted; Unavailable where none is complete and right (what was
-    wrong with which file is logged), or one has a format that this build does not know: an older one must not take its
-    place. OSError where `folder` cannot take it.
+    It may combine the files of all `sources` and the local ones in `here`, where each group has one history and may
+    already be in `folder`. Files in `without` are skipped. Checkpoints in `doubted` are hashed whatever their size.
+
+    Raises InvalidArgument if the archives have diverged, and OSError if `folder` cannot be written. Raises Unavailable
+    if no chain is complete and correct, or if a file has a newer format: an older file must not replace it.
     """
     listed = await _list(session, sources)
     found = await _branches(session, sources, listed)
     if len(found) > 1:
-        raise InvalidArgument(f"{parted(found)}: name one of these datanodes with 'from'")
+        raise InvalidArgument(f"{describe_diverged(found)}: choose one of these datanodes with 'from'")
     tip = found[0].newest if found else None
     where: dict[FileName, list[str]] = {}
     described_here = [(group, await asyncio.to_thread(_headers, group, sources[0].cluster_id)) for group in here]
     # The furthest first: a former standby may end with a commit that was in flight at a power cut and then dropped.
     for group, known in sorted(described_here, key=lambda one: max(map(_reach, one[1].values()), default=()))[::-1]:
-        ours = _going_on(known, tip)
+        ours = _same_history(known, tip)
         if ours:
             tip = max([*ours.values(), *([tip] if tip else [])], key=lambda header: (header.epoch, header.last))
         for name in ours:
@@ -128,12 +127,12 @@ async def fetch(
                 copies = [(name, had[name][1]) for name in names]
                 return Fetched(chain, headers, paths, latest, copies)
             name = names[wrong]
-            log.warning(event("copy does not go on from the one before", name=name, url=where[name].pop(0)))
+            log.warning(event("archive file does not continue the previous one", name=name, url=where[name].pop(0)))
             del had[name]
     asked = ", ".join(sorted(source.url for source in sources))
     raise Unavailable(
-        f"no complete copy of the metadata that can be used is on {asked}; the log says why. "
-        "`dfs restore FILE` takes a backup"
+        f"no complete copy of the metadata was found on {asked}; the namenode's log has the details. "
+        "`dfs restore FILE` restores a backup"
     )
 
 
@@ -148,7 +147,7 @@ async def _list(session: PeerSession, sources: Iterable[Joiner]) -> dict[Joiner,
         try:
             found = await list_files(session, source.url)
         except DfsError as error:
-            log.warning(event("datanode does not list its copies", url=source.url, reason=error))
+            log.warning(event("cannot list a datanode's archive", url=source.url, reason=error))
             continue
         listed[source] = [name for file in found if (name := files.parse_name(file.name)) is not None]
     return listed
@@ -162,7 +161,7 @@ async def _branches(
         try:
             header = await newest_header(session, source.url, listed[source])
         except Unavailable as error:
-            log.warning(event("copies cannot be looked at", url=source.url, reason=error))
+            log.warning(event("cannot inspect the archive", url=source.url, reason=error))
             continue
         if header is not None:
             newest[source.node] = header
@@ -177,24 +176,24 @@ async def _fetch_one(
     path: Path,
     tip: Header | None,
 ) -> Header | None:
-    """From the first of `urls` whose file can be used, which then is the first one; None where none is left."""
+    """Fetch a file from the first of `urls` that has a usable copy, removing the URLs before it. None if none has."""
     while urls:
         try:
-            await _bring(session, urls[0], name, path)
+            await _download(session, urls[0], name, path)
             header = await asyncio.to_thread(check, path)
             if tip is None or is_past(header, tip):
                 return header
-            reason: Exception | str = f"it leads to {described(header)}, and the newest copy does not go on from there"
+            reason: Exception | str = f"it ends at {described(header)}, which the newest file does not continue"
         except TooNew as error:
             text = too_new(f"{name} at {urls[0]}, the newest copy of the metadata,", error.format)
             raise Unavailable(text) from error
         except (DfsError, Damaged) as error:
             reason = error
-        log.warning(event("copy cannot be used", name=name, url=urls.pop(0), reason=reason, action="trying another"))
+        log.warning(event("unusable archive file", name=name, url=urls.pop(0), reason=reason, action="trying another"))
     return None
 
 
-async def _bring(session: PeerSession, url: str, name: FileName, path: Path) -> None:
+async def _download(session: PeerSession, url: str, name: FileName, path: Path) -> None:
     if not url.startswith(_HERE):
         await get_file(session, url, str(name), path)
     elif url != address_here(path):
@@ -202,7 +201,7 @@ async def _bring(session: PeerSession, url: str, name: FileName, path: Path) -> 
 
 
 def _reach(header: Header) -> tuple[int, ...]:
-    """Of two commits with one number, that of the later run counts."""
+    """Return a sort key. Of two commits with the same number, the one in the later timeline wins."""
     return header.epoch, header.last, header.runs[-1].first if header.runs else 0
 
 
@@ -213,14 +212,14 @@ def _headers(here: Mapping[FileName, Path], cluster_id: str) -> dict[FileName, H
             with path.open("rb") as file:
                 header = files.read_header(file)
         except Damaged as error:
-            log.warning(event("copy cannot be read", name=name, path=path, reason=error))
+            log.warning(event("cannot read an archive file", name=name, path=path, reason=error))
             continue
         if header.cluster_id == cluster_id:
             headers[name] = header
     return headers
 
 
-def _going_on(headers: Mapping[FileName, Header], tip: Header | None) -> dict[FileName, Header]:
+def _same_history(headers: Mapping[FileName, Header], tip: Header | None) -> dict[FileName, Header]:
     """Return the local files that share one history with each other and with `tip`, the newest file so far."""
     if tip is not None:
         headers = {name: header for name, header in headers.items() if not _ends_with_dropped(header, tip)}
@@ -232,10 +231,10 @@ def _going_on(headers: Mapping[FileName, Header], tip: Header | None) -> dict[Fi
     elif tip is not None and not is_past(tip, newest):
         log.critical(
             event(
-                "changes that were kept have parted from the copies",
+                "logged changes have diverged from the archive",
                 kept=described(newest),
                 copies=described(tip),
-                action="the copies are restored",
+                action="restoring the archive",
             )
         )
         return {}

@@ -1,6 +1,6 @@
-"""Blocks that datanodes report and restored metadata does not know: described by a datanode, then adopted.
+"""Turns blocks that datanodes report and the restored metadata lacks into files in /lost+found.
 
-Kept in memory until that is done; after a restart the datanodes report them again.
+Pending blocks are kept only in memory, because datanodes report them again after a restart.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ class Finder:
         urls: Callable[[Sequence[NodeId]], list[str]],
         wall_ns: Callable[[], int],
     ) -> None:
-        """`urls` gives those of the datanodes that can be asked."""
+        """`urls` returns the URLs of those of the given datanodes that are reachable."""
         self._session = session
         self._engine = engine
         self._urls = urls
@@ -43,8 +43,7 @@ class Finder:
             self._waiting.setdefault(BlockId(block), set()).add(node)
 
     async def run_once(self) -> int:
-        """Make all that waits files below /lost+found; how many blocks. Those that no datanode describes now wait
-        for the next round."""
+        """Adopt the pending blocks and return their number. Those that no datanode can describe now stay pending."""
         total = 0
         later: dict[BlockId, set[NodeId]] = {}
         try:
@@ -56,7 +55,7 @@ class Finder:
                 total += await self._engine.transact(partial(_adopt_all, described, self._wall_ns()))
                 for found in described:
                     del later[found.ref.block]
-        finally:  # also where a transaction fails: nobody tells of them a second time before they may be deleted
+        finally:  # also if a transaction fails: they would not be reported again before they could be deleted
             for block, nodes in later.items():
                 self._waiting.setdefault(block, set()).update(nodes)
         if total:

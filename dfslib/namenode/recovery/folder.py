@@ -1,7 +1,7 @@
-"""The files to be shipped, as they lie in a folder of the namenode's: made, described, and given up.
+"""The local folder of archive files from which datanodes are supplied.
 
-A datanode that lacks one is sent it from here. Losing them loses no metadata: they are made anew from the engine.
-`write_journal` is for a thread, one file of each kind is written at a time; the rest is for the event loop's.
+Losing these files loses no metadata, because a new checkpoint replaces them. `write_journal` runs in a thread and the
+rest on the event loop. At most one checkpoint and one segment are written at a time.
 """
 
 from __future__ import annotations
@@ -22,12 +22,12 @@ from dfslib.wire.positions import Position
 log = logging.getLogger("dfs.checkpoint")
 
 _PIECE_BYTES: Final = 1 << 20
-_PASSING: Final = (errno.EMFILE, errno.ENFILE, errno.ENOMEM)
-"""These say nothing of a file."""
+_TRANSIENT_ERRNOS: Final = (errno.EMFILE, errno.ENFILE, errno.ENOMEM)
+"""These errors do not mean that the file is damaged."""
 
 
 class Made(NamedTuple):
-    """A file; `size` in bytes. `position`: what it leads to, where that is known. `time_ns`: its header's."""
+    """An archive file. `size` is in bytes, `position` is its last commit if known, and `time_ns` is from its header."""
 
     name: FileName
     size: int
@@ -38,27 +38,26 @@ class Made(NamedTuple):
 
 class Folder:
     def __init__(self, path: Path) -> None:
-        """`path` is this object's own."""
+        """`path` belongs to this object."""
         self._path = path
         self.files: dict[FileName, Made] = {}
         self.damaged: set[FileName] = set()
-        """Those of the files that were found not to be what was written: a new checkpoint takes their place."""
+        """Files that have changed since they were written. A new checkpoint replaces them."""
 
     def begin(self) -> None:
-        """Delete what an earlier process left. Raises OSError."""
+        """Delete the files of an earlier process. Raises OSError."""
         for path in self._path.iterdir() if self._path.is_dir() else ():
             path.unlink()
 
     def _make(self) -> None:
-        """Only where something is written: nothing is on a full disk, and the folder is moved away with a store that is
-        set aside."""
+        """Create the folder before each write: a full disk may prevent it at the start, and a quarantine moves it."""
         self._path.mkdir(exist_ok=True)
 
     def path(self, name: FileName) -> Path:
         return self._path / str(name)
 
     def write_journal(self, header: Header, commits: Sequence[Commit]) -> Made:
-        """Raises OSError; then nothing is left of it."""
+        """Write an archived segment. Raises OSError, and then leaves no file."""
         temporary = self._path / "journal"
         self._make()
         try:
@@ -70,8 +69,7 @@ class Folder:
             raise
 
     async def write_checkpoint(self, write: Callable[[Path], Awaitable[Header]]) -> Made:
-        """What `write` writes to a path, under the name of the header that it returns. Raises what it raises, and
-        OSError."""
+        """Have `write` create a checkpoint, and name it after the header returned. Raises as `write`, and OSError."""
         temporary = self._path / "checkpoint"
         self._make()
         try:
@@ -82,12 +80,12 @@ class Folder:
             raise
 
     def enter(self, made: Made) -> None:
-        """It is to be shipped."""
+        """Add a file to those that are shipped."""
         self.files[made.name] = made
         self.damaged.discard(made.name)
 
     async def read(self, made: Made) -> AsyncIterator[bytes]:
-        """Its bytes; the last ones only where all are right. Raises OSError, and then the file counts as damaged."""
+        """Yield a file's bytes, the last ones only if its checksum matches. On OSError it is marked as damaged."""
         left, checksum = made.size, 0
         try:
             with self.path(made.name).open("rb") as file:
@@ -98,13 +96,19 @@ class Folder:
                         raise OSError(errno.EIO, "it has changed since it was written")
                     yield piece
         except OSError as error:
-            if error.errno not in _PASSING and self.files.get(made.name) is made and made.name not in self.damaged:
+            if (
+                error.errno not in _TRANSIENT_ERRNOS
+                and self.files.get(made.name) is made
+                and made.name not in self.damaged
+            ):
                 self.damaged.add(made.name)
-                log.warning(event("copy is damaged here", name=made.name, reason=error, action="making a checkpoint"))
+                log.warning(
+                    event("local archive file damaged", name=made.name, reason=error, action="making a checkpoint")
+                )
             raise
 
     def keep_only(self, names: Iterable[FileName]) -> None:
-        """Give up all other files."""
+        """Delete all other files."""
         for name in self.files.keys() - set(names):
             del self.files[name]
             self.damaged.discard(name)

@@ -1,4 +1,4 @@
-"""What the life of the metadata asks of whoever stands before its store (verification/guard.py)."""
+"""The interface through which start-up opens a verified store. guard.py implements it."""
 
 from __future__ import annotations
 
@@ -13,29 +13,29 @@ from dfslib.namenode.store.checkpoint_format import FileName
 class Gate(Protocol):
     @property
     def remnant(self) -> Remnant | None:
-        """What is left of a store that is gone, or was set aside; None where there is a store, or never was one."""
+        """Set if the folder's store is missing or has been quarantined."""
         ...
 
     async def admit(self) -> bool:
-        """Open the store, if it may be opened now; else `check_first` and `open` do. Raises OSError, CheckFailed."""
+        """Open the store, or return False if it needs `check_first` and `open`. Raises OSError or CheckFailed."""
         ...
 
     async def check_first(self) -> None:
-        """Raises OSError, CheckFailed; Unavailable for a store of a newer format."""
+        """Raises OSError, CheckFailed, or Unavailable for a newer format."""
         ...
 
     def open(self) -> None:
-        """Raises OSError, DfsError; it is not to be tried again."""
+        """Raises OSError or DfsError, and must not be retried."""
         ...
 
     def opened(self, cluster_id: str) -> None:
-        """From now on something may be acknowledged, by this cluster. Raises OSError."""
+        """Record that this cluster may acknowledge changes from now on. Raises OSError."""
         ...
 
     def aside(self, target: Path) -> Mapping[FileName, Path]:
-        """Files of metadata that lie here; some are made in `target`. For a thread. Raises OSError."""
+        """Return the archive files of quarantined stores, creating some in `target`. Blocks. Raises OSError."""
         ...
 
     async def damaged(self) -> str:
-        """Return once the open store is known to be damaged; why."""
+        """Wait until the open store is known to be damaged, and return the reason."""
         ...

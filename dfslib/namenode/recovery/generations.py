@@ -1,8 +1,8 @@
-"""Which files of metadata a datanode keeps, once it has all of the newest chain. Pure.
+"""Decides which archive files a datanode keeps once it has the whole newest chain. Pure.
 
-Beside that chain, and the best one without its checkpoint, which leads as far, checkpoints are kept by their age: for
-an hour, a day and a week the newest one that is as old, and the oldest one that is not yet, which will take its place.
-So there is always one that is between one and two of these times old, if any is, and never more than eight in all.
+It keeps that chain, the best chain without that checkpoint, and some older checkpoints. For each of an hour, a day and
+a week, those are the newest one of at least that age and the oldest younger one, which will replace it. So there is one
+between one and two times each age whenever possible, and there are at most eight in all.
 """
 
 from __future__ import annotations
@@ -19,9 +19,10 @@ AGES_NS: Final = (HOUR_NS, 24 * HOUR_NS, 7 * 24 * HOUR_NS)
 
 
 def to_keep(held: Collection[FileName], chain: Chain, times_ns: Mapping[FileName, int], now_ns: int) -> set[FileName]:
-    """Of what a datanode holds, all of `chain`, the newest, in it. `times_ns`: when the checkpoints were made, as far
-    as that is known. One of which it is not known is kept, and so is what leads further than `chain`: it is somebody
-    else's."""
+    """Return which of the `held` files to keep. `chain` is the newest, and `times_ns` says when checkpoints were made.
+
+    Checkpoints of unknown age are kept. So are files that reach beyond `chain`, which another namenode has written.
+    """
     before = best_chain(set(held) - {chain.checkpoint})
     kept = {*chain.files, *(before.files if before is not None else ())}
     kept |= {name for name in held if (name.epoch, name.last) > chain.reach}
@@ -36,6 +37,5 @@ def to_keep(held: Collection[FileName], chain: Chain, times_ns: Mapping[FileName
 
 
 def _steady(times_ns: Sequence[int], now_ns: int) -> list[int]:
-    """The times in the order in which the files were made, without the jumps of a clock: one that lies before that of
-    an earlier file, or in the future, is that of the file before."""
+    """Undo clock jumps: a time that is in the future, or before its predecessor, becomes its predecessor's."""
     return list(accumulate((time_ns if time_ns <= now_ns else 0 for time_ns in times_ns), max))

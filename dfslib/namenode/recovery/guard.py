@@ -1,14 +1,13 @@
-"""What stands between the store and whoever opens it: the store is checked, and set aside where it is damaged.
+"""Verifies the store before and while it is open, and quarantines it if it is damaged.
 
-    a small store                      is checked whole, then opened
-    a large one                        what opening reads is looked at, then it is opened; the whole check runs beside
-    the last end tells of damage       the whole check comes first, whatever the size, and nothing is served before
-    one of a group, to lead            had all that before it followed: it is opened, and the whole check runs beside
-    a damaged store                    is moved to `damaged-*`: what is left is a known cluster's folder, empty
-    one of a newer format              is refused, and its folder stays as it is
+    a small store            is checked completely, then opened
+    a large store            is opened after a quick check; the full check runs in the background
+    after a sign of damage   the full check comes first, whatever the size
+    a group's new leader     was checked as a follower, so it is opened and checked in the background
+    a damaged store          is moved to `damaged-*`, leaving an empty folder of a known cluster
+    a newer format           is refused, and its folder is left unchanged
 
-While a store is open it is checked again and again. What a process meets that serves it makes the next start check it
-first.
+An open store is checked periodically. Damage that is found while serving makes the next start check first.
 """
 
 from __future__ import annotations
@@ -39,30 +38,31 @@ from dfslib.runtime.ports import Ports
 log = logging.getLogger("dfs.store")
 
 COPIES: Final = "copies"
-"""The folder of the files that are shipped to datanodes, beside the store."""
+"""The subfolder for the archive files that are shipped to datanodes."""
 SMALL_BYTES: Final = 32 << 20
-"""Of a store that is checked whole before each opening: 60,000 files, a second."""
+"""A store up to this size is checked completely at every start. That is about 60,000 files, and takes a second."""
 _STARTS_MAX: Final = 3
-"""So often a store is opened without a whole check that has come to its end; a process that is ended by what it reads
-may never get there."""
-_REST_S: Final = 60.0
-_REST_TIMES: Final = 100
-"""Between two checks of an open store lies a minute, or so many times what one takes: a hundredth of a processor."""
-_BEGUN_BYTES: Final = 64 << 10
-"""Of a store that LMDB has begun: two pages, whatever their size."""
+"""After this many starts without a completed check, the check comes first: damage may be killing the process."""
+_PAUSE_S: Final = 60.0
+_PAUSE_FACTOR: Final = 100
+"""Checks are a minute apart, or this many times their duration, so that they use at most 1% of a core."""
+_NEW_STORE_BYTES: Final = 64 << 10
+"""The size of a newly created LMDB file: two pages of any page size."""
 _SAVE_EVERY_NS: Final = 3600 * 10**9
 
 
 class Remnant(NamedTuple):
-    """What a folder is whose store is gone or was set aside: `cluster_id`'s (empty where that is not known), to be
-    restored, and no new cluster's. `reason` is for people."""
+    """A folder whose store is missing or quarantined. It must be restored, and must not begin a new cluster.
+
+    `cluster_id` is empty if unknown. `reason` is for the operator.
+    """
 
     cluster_id: str
     reason: str
 
 
 class Written(NamedTuple):
-    """A checkpoint, and how many files of the tree it has."""
+    """A checkpoint's header, and the number of files in its tree."""
 
     header: Header
     files: int
@@ -79,9 +79,10 @@ class Guard:
         *,
         has_others: bool = False,
     ) -> None:
-        """`folder` is the metadata's. `crash` tells what has ended the last process, as `Crashes.told` does.
-        `open_store` begins the store, where there is none. `has_others`: other namenodes have the same store, and
-        they take turns in opening theirs."""
+        """`crash` says what killed the previous process, if anything. `open_store` opens or creates the store.
+
+        `has_others` is true in a group of namenodes.
+        """
         self._has_others = has_others
         self._folder = folder
         self._checker = checker
@@ -92,67 +93,67 @@ class Guard:
         self._crash = crash
         self._marker = Marker()
         self._is_saved = True
-        """Whether the marker that is beside the store is this one."""
+        """Whether the marker on disk equals `_marker`."""
         self._lock = ports.executor.lock()
-        """Guards the marker and what is met: several threads read the store."""
-        self._met = ""
+        """Guards `_marker` and `_damage`, because several threads read the store."""
+        self._damage = ""
         self._loop: asyncio.AbstractEventLoop | None = None
         self._again = asyncio.Event()
-        """Set where the open store is to be checked at once."""
+        """Set to check the open store at once."""
         self._damaged = asyncio.Event()
         self._is_open = asyncio.Event()
         self._is_watched = False
         self._saved_ns = 0
         self._faults: tuple[str, ...] = ()
         self.remnant: Remnant | None = None
-        """Set where there is no store, and has been one."""
+        """Set if the folder has had a store and has none now."""
         self._checks = 0
-        """How many whole checks run."""
+        """The number of full checks that are running."""
         self._first_check: asyncio.Timeout | None = None
-        """Ends the first check of an open store, while that runs."""
+        """Cancels the first background check while it is running."""
         self._checkpoint_ended = asyncio.Event()
         self.keys_read = 0
-        """By the check that runs."""
+        """The progress of the running check."""
         self.failure = ""
-        """Why the last check found nothing out."""
+        """Why the last check could not be completed."""
 
     @property
     def detail(self) -> str:
-        """For people: what keeps the store from being opened, or from being checked; empty where nothing does."""
-        if self._marker.suspect and not self._met:
-            return f"{self.keys_read} keys were read; the reason is this: {self._marker.suspect}"
-        return f"the last check found nothing out: {self.failure}" if self.failure else ""
+        """Why the store is being checked or cannot be checked, for the operator. Empty otherwise."""
+        if self._marker.suspect and not self._damage:
+            return f"{self.keys_read} keys checked so far, because of this: {self._marker.suspect}"
+        return f"the last check could not be completed: {self.failure}" if self.failure else ""
 
     @property
     def is_checking(self) -> bool:
-        """Whether a whole check runs."""
         return self._checks > 0
 
     @property
     def marker(self) -> Marker:
-        """What is known of the store."""
         return self._marker
 
     async def admit(self) -> bool:
-        """Look at the store, and open it, unless it has to be checked by `check_first` before; whether it is open.
-        Raises OSError, CheckFailed; Unavailable for a store of a newer format."""
+        """Check and open the store, or return False if it needs `check_first`.
+
+        Raises OSError, CheckFailed, or Unavailable for a newer format.
+        """
         marker = read_marker(self._folder)
-        self._marker = self._guessed() if marker is None else marker
+        self._marker = self._guess_marker() if marker is None else marker
         size = self._size()
         if not self._marker.begun:
             self._clear_first_start(size)
         elif not size:
-            self._set_aside(self._marker.suspect or f"{DATA} is {'missing' if size is None else 'empty'}")
+            self._quarantine(self._marker.suspect or f"{DATA} is {'missing' if size is None else 'empty'}")
         elif self._has_others:
-            # It was checked when this process began to follow, whole where it was suspect (group/replica.py). Now all
-            # wait for it: so the next check runs beside.
+            # It was checked when this process became a follower (group/replica.py). The whole group is waiting now, so
+            # the next check runs in the background.
             self._save(suspect="", absolved=self._marker.suspect, starts=self._marker.starts + 1)
         else:
             reason = self._marker.suspect or self._crash
             if not reason and self._marker.starts >= _STARTS_MAX:
-                reason = f"it was opened {self._marker.starts} times, and no check of it has come to its end"
+                reason = f"it was opened {self._marker.starts} times, without a completed check"
             if reason:
-                with contextlib.suppress(CheckFailed):  # `check_first` tells that, and is tried again
+                with contextlib.suppress(CheckFailed):  # `check_first` reports this and is retried
                     (await self._checker.check(whole=False, in_turn=False)).require_known_format()
                 self._save(suspect=reason)
             else:
@@ -174,19 +175,21 @@ class Guard:
             self._save(absolved="", starts=self._marker.starts + 1)
 
     async def check_first(self) -> None:
-        """Check all of a store that is not open, and set it aside if it is damaged; `open` comes next. Raises
-        CheckFailed and OSError, after which it may be tried again; Unavailable for a store of a newer format."""
+        """Check the whole closed store, and quarantine it if it is damaged. Call `open` next.
+
+        Raises CheckFailed or OSError, after which it may be retried, or Unavailable for a newer format.
+        """
         log.warning(event("the metadata is checked before it is served", reason=self._marker.suspect))
         verdict = await self._check(at_rest=True, in_turn=False)
         verdict.require_known_format()
         self._judge(verdict)
 
     def open(self) -> None:
-        """Open the store, or begin another one. Raises OSError and DfsError: then the folder is given up for good."""
+        """Open or create the store. Raises OSError or DfsError, and must not be retried."""
         self._open_store()
 
     def opened(self, cluster_id: str) -> None:
-        """The store is open, and that cluster's; from now on something may be acknowledged. Raises OSError."""
+        """Record that this cluster may acknowledge changes from now on. Raises OSError."""
         aside = self._marker.set_aside
         replaced = replace(aside, replaced=True) if aside else None
         self._save(begun=True, cluster_id=cluster_id, set_aside=replaced, ended=NO_COMMIT)
@@ -198,57 +201,59 @@ class Guard:
         try:
             self._save(ended=(epoch, number))
         except OSError as error:
-            log.warning(event("the last commit could not be noted", reason=error))
+            log.warning(event("cannot record the last commit", reason=error))
 
     def met(self, reason: str) -> bool:
-        """A process that serves the store has met damage in it: the next start checks it first. From any thread.
-        Returns whether the store is served until then: it is where it was right when it was checked for that."""
+        """Report damage in the open store, from any thread. Return whether the store is still served.
+
+        Normally the namenode restarts and checks the store. It keeps serving if such a check has just found nothing.
+        """
         with self._lock:
-            if self._met:
+            if self._damage:
                 return False
             if self._has_others and not self._is_watched:
                 # A follower's check may be months old, even for this very record, and no other check runs before the
                 # store is open. So the member restarts and checks first; another one leads meanwhile.
                 self._marker = replace(self._marker, absolved="")
-            if self._marker.absolved:  # it was right when it was checked for that: no start after the other
-                log.error(event("metadata cannot be read", reason=reason, action="the store is checked once more"))
+            if self._marker.absolved:  # the last such check found nothing: avoid a restart loop
+                log.error(event("metadata cannot be read", reason=reason, action="checking the store again"))
                 waiting = self._again
             else:
-                log.critical(event("metadata is damaged", reason=reason, action="the namenode starts again"))
-                self._met = reason
+                log.critical(event("metadata is damaged", reason=reason, action="restarting"))
+                self._damage = reason
                 waiting = self._damaged
         if waiting is self._damaged:
             try:
                 self._save(suspect=reason)
-            except OSError as error:  # whoever commits tells this, and it must end neither that nor what follows
-                log.warning(event("damage could not be noted", reason=error, action="starting again all the same"))
+            except OSError as error:  # the caller may be the commit thread, which must go on
+                log.warning(event("cannot record the damage", reason=error, action="restarting anyway"))
         if self._loop is not None:
             self._loop.call_soon_threadsafe(waiting.set)
         return waiting is self._again
 
     @property
     def has_met_damage(self) -> bool:
-        """Whether this process is not to go on with the store."""
-        return bool(self._met)
+        """Whether this process must stop using the store."""
+        return bool(self._damage)
 
     async def damaged(self) -> str:
-        """Return once the store that is open is known to be damaged; why."""
+        """Wait until the open store is known to be damaged, and return the reason."""
         self._loop = asyncio.get_running_loop()
-        if not self._met:
+        if not self._damage:
             await self._damaged.wait()
-        return self._met
+        return self._damage
 
     async def watch(self) -> None:
-        """Check the store, once it is open, again and again, until it is found damaged."""
+        """Check the open store periodically, until it is found to be damaged."""
         await self._is_open.wait()
         self._is_watched = True
         began_s = self._monotonic()
         if self._marker.starts:
             await self._check_or_give_way()
-        while not self._met:
-            rest_s = max(_REST_S, _REST_TIMES * (self._monotonic() - began_s))
+        while not self._damage:
+            pause_s = max(_PAUSE_S, _PAUSE_FACTOR * (self._monotonic() - began_s))
             try:
-                async with asyncio.timeout(rest_s):
+                async with asyncio.timeout(pause_s):
                     await self._again.wait()
             except TimeoutError:
                 pass
@@ -257,14 +262,17 @@ class Guard:
             await self._check_open()
 
     async def _check_or_give_way(self) -> None:
-        """A checkpoint follows each start within seconds, and checks all as well: with millions of files, both would
-        read the same for minutes."""
+        """Run the first check, unless a checkpoint interrupts it.
+
+        A checkpoint follows each start within seconds and checks everything too. With millions of files, both would
+        read the same data for minutes.
+        """
         try:
             async with asyncio.timeout(None) as self._first_check:
                 await self._check_open()
         except TimeoutError:
             await self._checkpoint_ended.wait()
-            if self._marker.starts:  # it has found nothing out
+            if self._marker.starts:  # the checkpoint did not complete its check
                 self._again.set()
         finally:
             self._first_check = None
@@ -280,8 +288,7 @@ class Guard:
         return (await self.write_counted(about, path)).header
 
     async def write_counted(self, about: Header, path: Path) -> Written:
-        """A file of the open store's last commit, all of which was checked as it was written. Raises CheckFailed,
-        OSError."""
+        """Write a checkpoint of the open store, checking every key on the way. Raises CheckFailed or OSError."""
         if self._first_check is not None:
             self._first_check.reschedule(0)
             self._first_check = None
@@ -296,13 +303,13 @@ class Guard:
         return Written(verdict.header, verdict.files)
 
     def checked(self, verdict: Verdict) -> None:
-        """Whoever checked the open store has found this."""
+        """Handle the result of a check of the open store."""
         if verdict.damage:
             with self._lock:
                 self._marker = replace(self._marker, absolved="")
             self.met(verdict.damage)
             return
-        self._tell_faults(verdict)
+        self._log_faults(verdict)
         now_ns = self._wall_ns()
         if self._marker.starts or abs(now_ns - self._saved_ns) > _SAVE_EVERY_NS:
             self._saved_ns = now_ns
@@ -311,8 +318,10 @@ class Guard:
             self._marker = replace(self._marker, checked_ns=now_ns)
 
     def aside(self, target: Path) -> dict[FileName, Path]:
-        """Files of metadata that were set aside with damaged stores, and what was kept beside those, as journals that
-        are made in `target`. For a thread. Raises OSError."""
+        """Return the archive files of quarantined stores, and their logs as segments written to `target`.
+
+        Blocks. Raises OSError.
+        """
         found: dict[FileName, Path] = {}
         for folder in sorted(self._folder.glob(f"{PREFIX}*")):
             for path in (folder / COPIES).iterdir() if (folder / COPIES).is_dir() else ():
@@ -341,19 +350,19 @@ class Guard:
         self.keys_read = keys
 
     def _judge(self, verdict: Verdict) -> None:
-        """Of a store that is not open: set it aside, or let it be opened."""
+        """Quarantine the closed store, or record that it may be opened."""
         if reason := self._fault(verdict):
-            self._set_aside(reason)
+            self._quarantine(reason)
         else:
-            self._tell_faults(verdict)
+            self._log_faults(verdict)
             self._saved_ns = self._wall_ns()
             absolved = self._marker.suspect
             self._save(suspect="", absolved=absolved, starts=0, checked_ns=self._saved_ns)
             if absolved:
-                log.warning(event("the metadata was checked, and is right", keys=verdict.keys, suspected=absolved))
+                log.warning(event("the metadata passed its check", keys=verdict.keys, suspected=absolved))
 
     def _misplaced(self, verdict: Verdict) -> str:
-        """Why a store that is right is not this folder's; empty where it is."""
+        """Return why the store does not belong in this folder, or ""."""
         known = self._marker.cluster_id
         if not known or verdict.cluster_id == known:
             return ""
@@ -365,20 +374,20 @@ class Guard:
         return f"it holds no cluster, and this folder is cluster {known}'s"
 
     def _fault(self, verdict: Verdict) -> str:
-        """Why a store is not to be opened; empty where it is."""
+        """Return why the store must not be opened, or ""."""
         if verdict.damage and not verdict.cluster_id:
             return verdict.damage
         return self._misplaced(verdict) or verdict.damage or self._behind(verdict)
 
     def _behind(self, verdict: Verdict) -> str:
-        """Why a store that is right is not all of it; empty where it is."""
+        """Return how the store falls short of the commit recorded at the last clean stop, or ""."""
         kept = self._marker.ended
         if verdict.epoch is None or kept <= (verdict.epoch, verdict.number):
             return ""
         return f"it ends with commit {verdict.number}, and commit {kept[1]} was made"
 
-    def _set_aside(self, reason: str) -> None:
-        """What is here goes; what is left was something."""
+    def _quarantine(self, reason: str) -> None:
+        """Quarantine the store, and record that the folder must be restored."""
         now_ns = self._wall_ns()
         cluster_id = self._marker.cluster_id or self._cluster_of_copies()
         aside = set_aside(self._folder, reason, now_ns, self._disk, (COPIES,))
@@ -392,14 +401,14 @@ class Guard:
             ended=NO_COMMIT,
         )
         self.remnant = Remnant(cluster_id, reason)
-        log.critical(event("metadata set aside", reason=reason, path=aside, action="restoring it from the copies"))
+        log.critical(event("metadata quarantined", reason=reason, path=aside, action="restoring it from the archive"))
 
-    def _guessed(self) -> Marker:
-        """For a folder that a release made which wrote no marker, or a new one."""
+    def _guess_marker(self) -> Marker:
+        """Return a marker for a new folder, or for one from a release that wrote none."""
         return Marker(begun=True) if self._size() or self._cluster_of_copies() else Marker()
 
     def _cluster_of_copies(self) -> str:
-        """Whose copies lie here to be shipped; empty where there are none."""
+        """Return the cluster ID in the local archive files, or "" if there are none."""
         try:
             for path in sorted((self._folder / COPIES).iterdir()):
                 if parse_name(path.name) is not None:
@@ -410,17 +419,17 @@ class Guard:
         return ""
 
     def _clear_first_start(self, size: int | None) -> None:
-        """A store in which nothing was acknowledged yet: what an interrupted first start has left is made anew."""
+        """Prepare a store that has acknowledged nothing. A file left by an interrupted first start is removed."""
         self._save()
         if size is None:
             return
         verdict = check_store(self._folder, self._disk, at_rest=True)
         if not verdict.damage:
             return
-        if size > _BEGUN_BYTES:  # nobody began this here
-            self._set_aside(verdict.damage)
+        if size > _NEW_STORE_BYTES:  # too large for that: it was copied here
+            self._quarantine(verdict.damage)
             return
-        log.warning(event("a first start was interrupted", found=verdict.damage, action="it begins anew"))
+        log.warning(event("a first start was interrupted", found=verdict.damage, action="starting over"))
         self._remove()
 
     def _remove(self) -> None:
@@ -434,10 +443,10 @@ class Guard:
         except FileNotFoundError:
             return None
 
-    def _tell_faults(self, verdict: Verdict) -> None:
+    def _log_faults(self, verdict: Verdict) -> None:
         faults, self._faults = self._faults, verdict.faults
         for fault in verdict.faults if faults != verdict.faults else ():
-            log.error(event("metadata breaks a rule of its own", fault=fault, action="dfs fsck tells all of them"))
+            log.error(event("metadata violates an invariant", fault=fault, action="dfs fsck lists all violations"))
 
     def _save(self, **changes: object) -> None:
         with self._lock:
@@ -447,15 +456,14 @@ class Guard:
             self._marker = changed
 
     def _write(self, marker: Marker) -> None:
-        """Under the lock. Of a store that was begun before, a full disk may keep what is older: that says enough for it
-        to be opened, and read."""
+        """Write the marker, with the lock held. A full disk is tolerated if an older marker exists."""
         try:
             write_marker(self._folder, marker, self._disk)
         except OSError as error:
             if error.errno not in NO_SPACE or not self._marker.begun:
                 raise
             if self._is_saved:
-                log.warning(event("what is known of the metadata is not noted", reason=error, action="going on"))
+                log.warning(event("the state of the store is not noted", reason=error, action="continuing"))
             self._is_saved = False
         else:
             self._is_saved = True

@@ -52,7 +52,7 @@ from dfslib.namenode.recovery.fetching import survey
 from dfslib.namenode.recovery.gate import Gate
 from dfslib.namenode.recovery.joiner import Joiner
 from dfslib.namenode.recovery.recovery import recover
-from dfslib.namenode.recovery.restoring import begin_epoch, clear, mark, set_aside
+from dfslib.namenode.recovery.restoring import begin_epoch, clear, mark, save_outdated
 from dfslib.namenode.recovery.safe_mode import SafeMode
 from dfslib.namenode.store.checker import CheckFailed
 from dfslib.namenode.store.checkpoint_format import FileName, Header, name_of
@@ -182,7 +182,7 @@ class Keeper:
         """Empty a store that is marked for a restore. This can be repeated after a crash at any point."""
         if restoring.set_aside:
             path = self._folder / f"outdated-{self._clock.wall_ns()}.checkpoint"
-            was = await set_aside(self._engine, path, self._disk)
+            was = await save_outdated(self._engine, path, self._disk)
             await mark(self._engine, restoring.cluster_id)
             log.critical(event("outdated metadata quarantined", path=path, was=was and name_of(was)))
         else:

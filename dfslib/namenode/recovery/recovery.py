@@ -1,5 +1,7 @@
-"""A restore as a whole: copies of the datanodes are fetched and applied to an emptied store, and others where one of
-them turns out to be wrong. Ended at any moment, it leaves a store that is marked, and begins anew."""
+"""Restores the metadata: fetches the datanodes' archives, fills the store, and retries without any wrong file.
+
+If interrupted, the store stays marked as incomplete and the restore starts over.
+"""
 
 from __future__ import annotations
 
@@ -26,8 +28,9 @@ from dfslib.wire.positions import Position, parse_position
 log = logging.getLogger("dfs.checkpoint")
 
 _PAUSES_S: Final = (1.0, 5.0)
-"""Before datanodes are asked again for what they were brought: an answer may have been lost, or one of them starts
-anew. What the new epoch begins without is given up for good."""
+"""The pauses before asking again for commits that datanodes have received but not delivered. An answer may have been
+lost, or a datanode may be restarting. Whatever the new epoch begins without is lost for good.
+"""
 _READ_BYTES: Final = 1 << 20
 
 
@@ -41,57 +44,58 @@ async def recover(
     progress: Callable[[str], None],
     doubted: set[FileName],
 ) -> Fetched:
-    """Fill the store with the best of what `sources` have, in an epoch later than all that `members`, datanodes of the
-    same cluster, or any file tell of. `folder` is this function's own, for the files. `aside` tells which ones lie
-    here, of a store that was set aside, and may make some in a folder that it is given. A checkpoint that is wrong
-    gets into `doubted`: each copy of those is hashed before the store is filled with it, also by later calls.
+    """Fill the store from the best files of `sources`, in a later epoch than any that `members` or a file has seen.
 
-    Raises what `fetch` and `apply` raise, but for NotAsWritten and WrongCheckpoint.
+    `members` are all connected datanodes of the cluster. `folder` is scratch space. `aside` returns the files of
+    quarantined stores, and may create some in the folder it is given. A wrong checkpoint is added to `doubted`, so that
+    every copy of it is hashed before use, in later calls too.
+
+    Raises as `fetch` and `apply`, except NotAsWritten and WrongCheckpoint.
     """
     without: set[Copy] = set()
     wrong: set[bytes] = set()
     suspicious = False
     pauses_s = iter(_PAUSES_S)
     while True:
-        await asyncio.to_thread(_emptied, folder)  # of a restore that was broken off, too
+        await asyncio.to_thread(_emptied, folder)  # an interrupted restore may have left files
         progress("looking for the newest copy")
         here = [*await bring_logs(session, sources, folder), await asyncio.to_thread(aside, folder)]
         fetched = await fetch(session, sources, folder, here, without, doubted)
         hashes = await asyncio.to_thread(_hashes, fetched) if suspicious else {}
         if tried := {copy for copy, digest in hashes.items() if digest in wrong}:
-            without |= tried  # each datanode may have them, and to fill a large store takes minutes
+            without |= tried  # every datanode may have the same wrong file, and a large store takes minutes to fill
             continue
         if _latest_beyond(fetched, sources) is not None and (pause_s := next(pauses_s, None)) is not None:
-            log.warning(event("datanodes were brought more than they have shown", next_attempt_s=pause_s))
+            log.warning(event("datanodes have not delivered all their commits", next_attempt_s=pause_s))
             await asyncio.sleep(pause_s)
             continue
-        epoch = 1 + max(fetched.epoch, *(joiner.epoch for joiner in members), *map(_epoch_brought, members))
+        epoch = 1 + max(fetched.epoch, *(joiner.epoch for joiner in members), *map(_epoch_received, members))
         await mark(engine, sources[0].cluster_id)
         await clear(engine)
         try:
             await apply(engine, fetched, epoch, lambda done: progress(f"{done} keys written"), one_by_one=suspicious)
         except WrongCheckpoint as error:
-            await clear(engine)  # at once: there may be no other copy, and its tokens would count
+            await clear(engine)  # now: there may be no other copy, and the tokens in it would be accepted
             name, url = fetched.copies[0]
             if name in doubted:
-                raise InputOutput(f"{name} was right when it came, and is not any more: {error}") from error
-            log.warning(event("copy cannot be used", name=name, url=url, reason=error, action="checking all of them"))
+                raise InputOutput(f"{name} has changed since it was checked: {error}") from error
+            log.warning(event("unusable archive file", name=name, url=url, reason=error, action="checking all of them"))
             doubted.add(name)
             continue
         except NotAsWritten as error:
-            log.critical(event("copies do not lead to what they should", where=error, action="trying others"))
+            log.critical(event("restored metadata has the wrong digest", where=error, action="trying others"))
             if error.copy is not None:
                 without.add(error.copy)
                 wrong.add(hashes[error.copy])
             suspicious = True
             continue
         await asyncio.to_thread(shutil.rmtree, folder)
-        _tell_of_what_is_missing(fetched, members)
+        _log_missing_commits(fetched, members)
         return fetched
 
 
 def _hashes(fetched: Fetched) -> dict[Copy, bytes]:
-    """Of each file with all before it: behind other ones it may be right. For a thread. Raises OSError."""
+    """Hash each file together with those before it, since it may be correct after others. Blocks. Raises OSError."""
     hasher, found = hashlib.sha256(), {}
     for copy, path in zip(fetched.copies, fetched.paths, strict=True):
         with path.open("rb") as file:
@@ -107,12 +111,12 @@ def _emptied(folder: Path) -> None:
     folder.mkdir()
 
 
-def _epoch_brought(joiner: Joiner) -> int:
+def _epoch_received(joiner: Joiner) -> int:
     return parse_position(joiner.position).epoch if joiner.position else 0
 
 
 def _latest_beyond(fetched: Fetched, joiners: Sequence[Joiner]) -> Position | None:
-    """The latest commit that one of these was brought, if the files do not lead to it."""
+    """Return the latest commit that one of these datanodes has received, if the files end before it."""
     position = fetched.headers[-1].position
     latest = max((parse_position(joiner.position) for joiner in joiners if joiner.position), default=None)
     if position is None or latest is None:
@@ -121,14 +125,14 @@ def _latest_beyond(fetched: Fetched, joiners: Sequence[Joiner]) -> Position | No
     return latest if (latest.epoch, latest.number) > (position.epoch, position.number) else None
 
 
-def _tell_of_what_is_missing(fetched: Fetched, members: Sequence[Joiner]) -> None:
-    """Where a datanode was brought more than any copy leads to, since copies are damaged or gone."""
+def _log_missing_commits(fetched: Fetched, members: Sequence[Joiner]) -> None:
+    """Log it if a datanode has received commits that could not be restored."""
     if (latest := _latest_beyond(fetched, members)) is not None:
         log.critical(
             event(
                 "copies of the latest changes are damaged or gone",
                 restored=fetched.headers[-1].last,
-                brought=latest.number,
+                received=latest.number,
                 epoch=latest.epoch,
             )
         )

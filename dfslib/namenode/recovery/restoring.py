@@ -1,8 +1,8 @@
-"""From files of metadata back to a store.
+"""Fills a store from archive files.
 
-A mark is set before the first key is written and taken away with the last one: a store that has it is not whole,
-and is cleared and filled anew at the next start. A store that is out of date is marked, too; what it has is set
-aside as a file before it is cleared.
+The store is marked as incomplete before the first key is written, and the last commit removes the mark. A marked store
+is cleared and filled again at the next start. An outdated store is marked too, and saved to a file before it is
+cleared.
 """
 
 from __future__ import annotations
@@ -31,23 +31,23 @@ from dfslib.runtime.tasks import for_each
 from dfslib.version import FORMAT_VERSION
 
 _CLEARED_KEYS: Final = 20_000
-"""In one transaction: few fsyncs for millions of keys."""
+"""Keys deleted per transaction, so that millions of keys need few syncs."""
 _INODES_SKIPPED: Final = 16_000_000
-"""Numbers that may have been given out after the copy was made; they are not used a second time. Each mount takes 4,096
-with the first directory that it is given on a connection."""
+"""Inode numbers that may have been used after the restored commit. Each mount takes 4,096 per connection, with its
+first delegated directory.
+"""
 HOLD_S: Final = 24 * 3600.0
-"""How long after a restore nothing is deleted from the datanodes, unless an operator says so before."""
+"""How long no block is deleted after a restore, unless an operator releases the hold."""
 
 
 async def mark(engine: MetadataEngine, cluster_id: str, *, set_aside: bool = False) -> None:
-    """Durably: the store is not whole, and is to be filled from that cluster's copies alone; `set_aside`: what it
-    has is to be kept as a file first."""
+    """Durably mark the store as incomplete, to be restored only from this cluster. `set_aside` saves it first."""
     record = RestoringRecord(cluster_id, set_aside)
     await engine.transact(lambda txn: records.put_restoring(txn, record))
 
 
-async def set_aside(engine: MetadataEngine, path: Path, disk: Disk) -> Header | None:
-    """Write all of a marked store to `path`, durably; None where it has no cluster, and so nothing of worth."""
+async def save_outdated(engine: MetadataEngine, path: Path, disk: Disk) -> Header | None:
+    """Durably write a marked store to `path`. Returns None, and writes nothing, if it has no cluster."""
     record = engine.read(records.get_cluster)
     if record is None:
         return None
@@ -68,7 +68,7 @@ def _clear_some(txn: Txn) -> int:
             found.append(bytes(key))
         if len(found) == _CLEARED_KEYS:
             break
-    if not found:  # last, since all that is left is written anew for it
+    if not found:  # last, because deleting this key rewrites all remaining values
         txn.delete(CHECKSUMS)
     for key in found:
         txn.delete(key)
@@ -76,11 +76,11 @@ def _clear_some(txn: Txn) -> int:
 
 
 class NotAsWritten(Exception):
-    """After a file was applied, the store is not what it was where the file was made."""
+    """After a file was applied, the store's digest differs from the one in the file's header."""
 
     def __init__(self, copy: Copy | None) -> None:
-        """`copy`: the first of which that is known."""
-        super().__init__(f"what {copy[0]} at {copy[1]} leads to" if copy else "what the copies lead to")
+        """`copy` is the first such file, if known."""
+        super().__init__(f"after {copy[0]} from {copy[1]}" if copy else "after the last file")
         self.copy = copy
 
 
@@ -91,20 +91,20 @@ async def apply(
     progress: Callable[[int], None],
     *,
     one_by_one: bool = False,
-    make_up: Callable[[Txn], None] = lambda _: None,
+    adjust: Callable[[Txn], None] = lambda _: None,
 ) -> None:
-    """Fill an empty store that is marked, and take the mark away: then it is whole, of `epoch`, and of the copy's
-    format. `make_up` changes what else cannot stay as it was, in the last transaction.
+    """Fill an empty, marked store and remove the mark. The store then has `epoch`, and the format of the files.
 
-    `progress` is told how many keys have been written. Raises NotAsWritten where the keys do not add up to what they
-    did at the end of a file, looked at `one_by_one` or at the end of all, where `salvage` may explain it;
-    WrongCheckpoint; InputOutput where a file has changed since it was checked, or is no cluster's; Unavailable where it
-    has a newer format; what the store's disk says.
+    `adjust` runs in the last transaction, and `progress` gets the number of keys written. The digest is checked after
+    each file if `one_by_one`, and at the end.
+
+    Raises NotAsWritten if it is wrong and `salvage` cannot explain that, WrongCheckpoint, InputOutput if a file has
+    changed since its check or has no cluster, Unavailable for a newer format, and the engine's errors.
     """
     done = 0
     empty = engine.history.head.digest
     copied_mark: bytes | None = None
-    """The copied store's own mark is not taken over; where it had one, that counts in what its keys added up to."""
+    """The source store's own mark. It is not copied, but it is part of the source's digest."""
 
     async def write(batch: Batch) -> None:
         nonlocal done, copied_mark
@@ -122,7 +122,7 @@ async def apply(
         else:
             await for_each(batches_of(fetched.paths, is_shared=engine.is_shared), write)
     except Damaged as error:
-        raise InputOutput(f"a copy of the metadata that was right when it came is not any more: {error}") from error
+        raise InputOutput(f"an archive file has changed since it was checked: {error}") from error
     last = fetched.headers[-1]
     adds_up = _adds_up(engine.history.head.digest, empty, last, copied_mark)
     if not adds_up and not await salvage(engine, last.time_ns):
@@ -131,20 +131,20 @@ async def apply(
     def finish(txn: Txn) -> None:
         if adds_up:
             _adopt_index(txn, last, engine.run)
-        _finish(epoch, last.time_ns, make_up, txn)
+        _finish(epoch, last.time_ns, adjust, txn)
 
     await engine.transact(finish)
 
 
 def _adopt_index(txn: Txn, header: Header, run: bytes) -> None:
-    """Where whoever wrote the copy's last commit kept the indexes of blocks, they are right here, too."""
+    """Keep the block indexes valid if the process that made the last restored commit maintained them."""
     index = records.get_index(txn)
     if index is not None and header.head is not None and header.head.run == index.run:
         records.put_index(txn, replace(index, run=run))
 
 
 def _adds_up(now: bytes, empty: bytes, header: Header, mark: bytes | None) -> bool:
-    """A file of a release that keeps no lineage does not tell what its keys added up to."""
+    """Compare the store's digest with a header's. Files of a release without a hash chain have none."""
     if header.head is None:
         return True
     wanted = Digest(header.head.digest)
@@ -154,10 +154,10 @@ def _adds_up(now: bytes, empty: bytes, header: Header, mark: bytes | None) -> bo
 
 
 def begin_epoch(epoch: int, until_ns: int, txn: Txn) -> None:
-    """From here on others may have changed what this store knows: what they changed after `until_ns` is missing here,
-    and nothing of it is to be deleted or used a second time. The epoch is this one at least.
+    """Begin `epoch` or a later one, in which changes made elsewhere after `until_ns` may be missing.
 
-    Raises InputOutput where the store names no cluster, Unavailable where it has a newer format.
+    Their blocks must not be deleted, nor their inode numbers reused. Raises InputOutput if the store has no cluster,
+    and Unavailable for a newer format.
     """
     record = records.get_cluster(txn)
     if record is None:
@@ -169,7 +169,7 @@ def begin_epoch(epoch: int, until_ns: int, txn: Txn) -> None:
     records.put_restored(txn, RestoredRecord(until_ns, HOLD_S))
 
 
-def _finish(epoch: int, until_ns: int, make_up: Callable[[Txn], None], txn: Txn) -> None:
+def _finish(epoch: int, until_ns: int, adjust: Callable[[Txn], None], txn: Txn) -> None:
     begin_epoch(epoch, until_ns, txn)
-    make_up(txn)
+    adjust(txn)
     records.delete_restoring(txn)

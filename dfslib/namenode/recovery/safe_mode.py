@@ -1,7 +1,7 @@
-"""The time after a restore in which nothing is deleted from the datanodes.
+"""The period after a restore in which no block is deleted from the datanodes.
 
-What the copy does not know may be what was written after it was made. The time is that in which this namenode
-runs, so that no jump of the clock shortens it.
+Blocks that the restored metadata lacks may have been written after its last commit. The period is counted in this
+namenode's running time, so that no clock jump shortens it.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from dfslib.runtime.logs import event
 log = logging.getLogger("dfs.checkpoint")
 
 COUNT_EVERY_S: Final = 60.0
-"""At most so much longer than said it is held over a restart."""
+"""A restart extends the period by at most this much."""
 
 
 class SafeMode:
@@ -30,13 +30,13 @@ class SafeMode:
         self.held = False
 
     def load(self) -> None:
-        """As the store says, from now on."""
+        """Read the state from the store, and count the time from now."""
         record = self._engine.read(records.get_restored)
         self.held = record is not None and record.held_s > 0
         self._counted_s = self._monotonic()
 
     async def run_once(self) -> None:
-        """Count the time that has passed; release when it is over."""
+        """Subtract the time that has passed, and end safe mode when none is left."""
         if not self.held:
             return
         now_s = self._monotonic()
@@ -45,15 +45,15 @@ class SafeMode:
         was_held = self.held
         self.load()
         if was_held and not self.held:
-            log.info(event("restored metadata is released", reason="the time is over"))
+            log.info(event("restored metadata is released", reason="the hold has expired"))
 
     async def release(self) -> None:
-        """Delete again what no file uses. Does nothing where nothing is held."""
+        """End safe mode, if it is active."""
         if not self.held:
             return
         await self._engine.transact(lambda txn: _count(txn, float("inf")))
         self.load()
-        log.info(event("restored metadata is released", reason="an operator said so"))
+        log.info(event("restored metadata is released", reason="requested by an operator"))
 
 
 def _count(txn: Txn, passed_s: float) -> None:

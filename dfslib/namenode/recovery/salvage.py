@@ -1,7 +1,7 @@
-"""Keeps commits that were made on a damaged store, before anybody knew of the damage.
+"""Keeps commits that were made on a damaged store before the damage was found.
 
-A bit of LMDB's own can hide an entry. A commit that makes this name replaces a value that it has not seen, so that all
-later journals add up to another sum than they say. Without them a restore would lose all that was acknowledged since.
+A flipped bit in an LMDB page can hide a directory entry. A commit that creates the same name then replaces a value it
+has not seen, so the digests in all later segments are wrong. Dropping those would lose everything acknowledged since.
 """
 
 from __future__ import annotations
@@ -24,21 +24,24 @@ from dfslib.runtime.logs import event
 log = logging.getLogger("dfs.checkpoint")
 
 _NAMES_MAX: Final = 1000
-"""More than a few pages hide."""
+"""More entries than a few pages can hide."""
 
 
 class _Unsound(Exception):
-    """Says what is wrong with the store."""
+    """The restored store cannot be repaired."""
 
 
 async def salvage(engine: MetadataEngine, now_ns: int) -> bool:
-    """Whether a filled store whose sum is wrong may be served: it keeps every invariant once the inodes whose entries
-    were written over have names in `/lost+found`. Reads all of it twice. Raises what the engine does."""
-    if engine.read(lambda txn: txn.get(CHECKSUMS)) is None:  # commits may have copied changed bits, too
+    """Try to repair a restored store whose digest is wrong, and return whether it may be served.
+
+    Inodes whose entries were overwritten get names in `/lost+found`; all invariants must hold after that. Reads the
+    whole store twice. Raises the engine's errors.
+    """
+    if engine.read(lambda txn: txn.get(CHECKSUMS)) is None:  # without checksums, commits may have copied flipped bits
         return False
     try:
         inodes = await asyncio.to_thread(engine.read, _nameless)
-        if not inodes:  # nothing explains the sum: a file may be wrong, of which there is a right copy
+        if not inodes:  # the digest is unexplained: a file may be wrong, and another copy correct
             return False
         await engine.transact(partial(_give_names, inodes, now_ns))
         await asyncio.to_thread(engine.read, _require_invariants)
@@ -50,8 +53,8 @@ async def salvage(engine: MetadataEngine, now_ns: int) -> bool:
 
 
 @contextmanager
-def _among_any_records() -> Iterator[None]:
-    """The engine would take a record that cannot be read for damage of the new store."""
+def _decoding() -> Iterator[None]:
+    """Convert decoding errors, which the engine would take for damage to the new store."""
     try:
         yield
     except (DamagedMetadata, *UNREADABLE_RECORD) as error:
@@ -59,17 +62,17 @@ def _among_any_records() -> Iterator[None]:
 
 
 def _nameless(txn: ReadTxn) -> list[InodeId]:
-    with _among_any_records():
+    with _decoding():
         return list(islice(missing_names(txn), _NAMES_MAX))
 
 
 def _give_names(inodes: list[InodeId], now_ns: int, txn: Txn) -> None:
-    with _among_any_records():
+    with _decoding():
         for ino in inodes:
             link_lost_inode(txn, ino, now_ns)
 
 
 def _require_invariants(txn: ReadTxn) -> None:
-    with _among_any_records():
+    with _decoding():
         if (problem := next(check(txn), None)) is not None:
             raise _Unsound(problem.detail)

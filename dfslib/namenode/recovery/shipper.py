@@ -1,9 +1,8 @@
-"""Keeps copies of the metadata on every datanode: a checkpoint from time to time, journals every few seconds.
+"""Keeps an archive of the metadata on every datanode: occasional checkpoints, and log segments every few seconds.
 
-A checkpoint is made by a process that checks all of the store as it writes (verification/): what was damaged on the
-disk is never brought to the datanodes. Journals are what was committed, from memory. They go on while a checkpoint is
-written, and before the first one is: they join on to what an earlier process has shipped, if nothing was committed in
-between that it did not ship.
+A child process checks the whole store while it writes a checkpoint, so damage on disk never reaches the archive.
+Segments come from the log's tail in memory. They are also shipped while a checkpoint is written, and before this
+process has written one, since they normally continue those of the previous process.
 """
 
 from __future__ import annotations
@@ -36,20 +35,21 @@ from dfslib.version import FORMAT_VERSION
 
 log = logging.getLogger("dfs.checkpoint")
 
-_JOURNALS_MAX: Final = 1000
-_JOURNAL_BYTES_MIN: Final = 16 << 20
-"""Journals may grow to half of the checkpoint, and to this at least, before the next checkpoint is due."""
-_PATIENCE_S: Final = 2.0
-"""A round waits so long for a checkpoint and for datanodes; what takes longer goes on beside the next rounds."""
+_SEGMENTS_MAX: Final = 1000
+_SEGMENT_BYTES_MIN: Final = 16 << 20
+"""A checkpoint is due when the segments exceed both this and half of the last checkpoint's size."""
+_WAIT_S: Final = 2.0
+"""How long a round waits for a checkpoint and for datanodes. Slower work continues during the next rounds."""
 _LAST_S: Final = 10.0
 _GAP_S: Final = 5.0
-"""Of the last seconds, for a checkpoint without which journals lead nowhere."""
+"""How much of the shutdown's time may go to a checkpoint that closes a gap."""
 _AGAIN_S: Final = 30.0
-"""After a checkpoint that could not be written: each attempt is a process of its own."""
+"""The pause after a failed checkpoint. Each attempt starts a process."""
 
 WriteCheckpoint = Callable[[Header, Path], Awaitable[Header]]
-"""Writes a checkpoint of the last commit to a path, durably, about which a header tells; its own header. Raises
-CheckFailed where the store is not right, or that could not be found out; OSError."""
+"""Durably writes a checkpoint of the last commit, given a template header and a path, and returns its real header.
+Raises CheckFailed if the store is damaged or cannot be checked, and OSError.
+"""
 
 
 class Shipper:
@@ -65,7 +65,7 @@ class Shipper:
         wall_ns: Callable[[], int],
         monotonic: Callable[[], float],
     ) -> None:
-        """`folder` is the shipper's own."""
+        """`folder` belongs to this object."""
         self._engine = engine
         self._registry = registry
         self._cluster = cluster
@@ -77,22 +77,21 @@ class Shipper:
         self._sender = Sender(session, self._folder, self._count, wall_ns)
         self._chain: Chain | None = None
         self._reached = 0
-        """The last commit that was taken from the journal: a chain that ends before it has a gap."""
+        """The last commit that was read from the log. A chain that ends before it has a gap."""
         self._is_continued = False
         """Whether the segments that this process ships continue those of the previous one."""
         self._copied = (0, 0)
-        """The epoch and the number of the last commit that a datanode has, with all before it."""
+        """The epoch and number of the last commit that a datanode has archived, along with all earlier ones."""
         self._time_ns = 0
-        """When that was."""
+        """When the log was last read."""
         self._round = asyncio.Lock()
-        self._making: asyncio.Task[None] | None = None
+        self._checkpointing: asyncio.Task[None] | None = None
         self._writing: asyncio.Task[None] | None = None
         self._not_before_s = monotonic()
-        """A checkpoint is not tried again before."""
+        """The earliest time for the next attempt at a checkpoint."""
 
     def begin(self) -> None:
-        """Delete what an earlier process has left; of that the metadata may have been restored before. Raises
-        OSError."""
+        """Delete the files of an earlier process, which may predate a restore. Raises OSError."""
         self._folder.begin()
 
     def opened(self) -> None:
@@ -102,7 +101,7 @@ class Shipper:
         self._is_continued = cursor.is_continued
 
     def joined(self, node: NodeId) -> None:
-        """What it has is not known any more."""
+        """Forget which files a datanode has."""
         self._sender.joined(node)
 
     @property
@@ -110,19 +109,19 @@ class Shipper:
         return self._sender.failures
 
     def shipped_bytes(self) -> int:
-        """The size of the present chain."""
+        """Return the size of the current chain."""
         return sum(made.size for made in self._folder.files.values())
 
     def complete(self) -> int:
-        """How many datanodes have the present chain."""
+        """Return how many datanodes have the current chain."""
         return len(self._sender.complete(self._nodes()))
 
     def about(self) -> Header:
-        """What is said of a checkpoint that is made now."""
+        """Return the template header for a checkpoint made now."""
         return self._header("checkpoint", self._wall_ns())
 
     async def run_once(self) -> None:
-        """Ship what there is. Does nothing while no datanode is there to take it."""
+        """Ship the new commits. Does nothing while no datanode is reachable."""
         async with self._round:
             await self._ship()
 
@@ -131,16 +130,16 @@ class Shipper:
         if self._cluster.state is not State.OPEN or not nodes:
             return
         await self._take()
-        if self._making is None and self._is_due() and self._monotonic() >= self._not_before_s:
-            self._making = asyncio.create_task(self._make(), name="checkpoint")
-            await asyncio.wait({self._making}, timeout=_PATIENCE_S)
-        if self._making is not None and self._making.done():
-            made, self._making = self._making, None
+        if self._checkpointing is None and self._is_due() and self._monotonic() >= self._not_before_s:
+            self._checkpointing = asyncio.create_task(self._make(), name="checkpoint")
+            await asyncio.wait({self._checkpointing}, timeout=_WAIT_S)
+        if self._checkpointing is not None and self._checkpointing.done():
+            made, self._checkpointing = self._checkpointing, None
             await made
-        await self._deliver(nodes, _PATIENCE_S)
+        await self._deliver(nodes, _WAIT_S)
 
     async def close(self) -> None:
-        """Ship what was changed since the last round, within a bounded time, and end all that runs."""
+        """Ship the remaining commits within a bounded time, and stop all tasks."""
         try:
             async with asyncio.timeout(_LAST_S):
                 nodes = self._nodes() if self._cluster.state is State.OPEN else []
@@ -148,17 +147,17 @@ class Shipper:
                     await self._take()
                     if self._has_gap():
                         await self._end_gap()
-                await self._give_up_making()
+                await self._cancel_checkpoint()
                 if nodes:
                     await self._deliver(nodes, _LAST_S, last=True)
         except Unavailable as error:
-            log.info(event("the last changes are for another namenode to copy", reason=error))
+            log.info(event("the next leader will archive the last changes", reason=error))
         except (TimeoutError, OSError) as error:
-            log.warning(event("the last changes are not copied", reason=str(error) or "it takes too long"))
+            log.warning(event("the last changes are not copied", reason=str(error) or "timed out"))
         await self._sender.close()
 
     def _has_gap(self) -> bool:
-        """Whether what is committed is not to be reached by the journals that datanodes are brought."""
+        """Return whether the shipped segments cannot reach the last commit without a new checkpoint."""
         if self._folder.damaged:
             return True
         if self._chain is None:
@@ -166,20 +165,19 @@ class Shipper:
         return self._chain.reach[1] < self._reached
 
     async def _end_gap(self) -> None:
-        """With a checkpoint, if that does not take too long."""
-        if self._making is None:
-            self._making = asyncio.create_task(self._make(), name="checkpoint")
-        await asyncio.wait({self._making}, timeout=_GAP_S)
+        """Write a checkpoint, if that is quick enough."""
+        if self._checkpointing is None:
+            self._checkpointing = asyncio.create_task(self._make(), name="checkpoint")
+        await asyncio.wait({self._checkpointing}, timeout=_GAP_S)
 
-    async def _give_up_making(self) -> None:
-        """Of a checkpoint."""
-        if self._making is not None and not self._making.done():
-            self._making.cancel()
-            log.info(event("checkpoint given up", reason="the namenode stops"))
-            await asyncio.wait({self._making})
+    async def _cancel_checkpoint(self) -> None:
+        if self._checkpointing is not None and not self._checkpointing.done():
+            self._checkpointing.cancel()
+            log.info(event("checkpoint cancelled", reason="the namenode stops"))
+            await asyncio.wait({self._checkpointing})
 
-    async def _deliver(self, nodes: Sequence[Datanode], patience_s: float, *, last: bool = False) -> None:
-        await self._sender.deliver(nodes, self._chain, patience_s, last=last)
+    async def _deliver(self, nodes: Sequence[Datanode], timeout_s: float, *, last: bool = False) -> None:
+        await self._sender.deliver(nodes, self._chain, timeout_s, last=last)
         try:
             await asyncio.to_thread(self._cursor.save, *self._copied)
         except OSError as error:
@@ -190,15 +188,15 @@ class Shipper:
         return self._registry.readable(self._monotonic())
 
     def _is_due(self) -> bool:
-        """Whether a whole checkpoint is to be made."""
+        """Return whether a new checkpoint is needed."""
         chain, files = self._chain, self._folder.files
         if chain is None or self._has_gap():
             return True
-        allowed = max(_JOURNAL_BYTES_MIN, files[chain.checkpoint].size // 2)
-        return len(chain.journals) >= _JOURNALS_MAX or sum(files[name].size for name in chain.journals) > allowed
+        allowed = max(_SEGMENT_BYTES_MIN, files[chain.checkpoint].size // 2)
+        return len(chain.journals) >= _SEGMENTS_MAX or sum(files[name].size for name in chain.journals) > allowed
 
     async def _take(self) -> None:
-        """Make what was committed since the last time a file. It is made to its end, even if this is cancelled."""
+        """Write the commits since the last call to a segment. Cancelling does not interrupt the write."""
         if self._writing is not None:
             await asyncio.wait({self._writing})
         self._writing = asyncio.create_task(self._write(), name="journal")
@@ -220,7 +218,7 @@ class Shipper:
         try:
             made = await asyncio.to_thread(lambda: self._folder.write_journal(header, _without_moved_data(records)))
         except OSError as error:
-            log.warning(event("changes could not be written", reason=error, action="making a whole checkpoint"))
+            log.warning(event("cannot write an archive segment", reason=error, action="making a checkpoint"))
             return
         self._folder.enter(made)
         self._extend()
@@ -245,7 +243,7 @@ class Shipper:
             log.info(event("checkpoint written", name=made.name, bytes=made.size, seconds=seconds))
 
     def _extend(self) -> None:
-        """The chain is the best of the folder's files; those that it does not need are given up."""
+        """Choose the best chain among the folder's files, and delete the files that it replaces."""
         chain = best_chain(list(self._folder.files))
         if chain is not None:
             self._chain = chain

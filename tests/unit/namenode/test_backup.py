@@ -208,6 +208,6 @@ def test_a_body_that_stalls_or_is_none_is_given_up(
 
     with pytest.raises(IncompleteBody):
         asyncio.run(take(trickle()))
-    with pytest.raises(InvalidArgument, match="no backup"):
+    with pytest.raises(InvalidArgument, match="not a backup"):
         asyncio.run(take(endless()))
     assert list((tmp_path / "backups").iterdir()) == []

@@ -183,7 +183,7 @@ def run(folder: Path, count: int, scenario: Scenario) -> None:
 @pytest.fixture(autouse=True)
 def patience(monkeypatch: pytest.MonkeyPatch) -> None:
     """Long enough on any machine for a datanode that works: a round brings it all there is."""
-    monkeypatch.setattr(shipper_module, "_PATIENCE_S", 5.0)
+    monkeypatch.setattr(shipper_module, "_WAIT_S", 5.0)
     monkeypatch.setattr(sender_module, "_LIST_S", 5.0)
 
 
@@ -339,7 +339,7 @@ def test_a_file_that_is_damaged_before_it_is_sent_is_replaced(tmp_path: Path, ki
 
 
 def test_journals_go_on_while_a_checkpoint_is_written(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(shipper_module, "_JOURNALS_MAX", 2)
+    monkeypatch.setattr(shipper_module, "_SEGMENTS_MAX", 2)
 
     async def scenario(made: Shipped) -> None:
         node = made.nodes[0]
@@ -366,7 +366,7 @@ def test_the_last_changes_go_to_one_that_was_still_at_those_before(
         await made.commit(a="1")
         await made.shipper.run_once()
         node.works.clear()
-        monkeypatch.setattr(shipper_module, "_PATIENCE_S", 0.01)
+        monkeypatch.setattr(shipper_module, "_WAIT_S", 0.01)
         await made.commit(a="2")
         await made.shipper.run_once()
         await made.commit(a="last")
@@ -381,7 +381,7 @@ def test_the_last_changes_go_to_one_that_was_still_at_those_before(
 
 
 def test_the_chain_before_is_kept_and_most_older_ones_go(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(shipper_module, "_JOURNALS_MAX", 2)
+    monkeypatch.setattr(shipper_module, "_SEGMENTS_MAX", 2)
 
     async def scenario(made: Shipped) -> None:
         good, bad = made.nodes
@@ -406,7 +406,7 @@ def test_the_chain_before_is_kept_and_most_older_ones_go(tmp_path: Path, monkeyp
 
 def test_generations_are_kept_over_restarts(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """One that is an hour old, one of a day, one of a week: each can be restored by itself."""
-    monkeypatch.setattr(shipper_module, "_JOURNALS_MAX", 1)
+    monkeypatch.setattr(shipper_module, "_SEGMENTS_MAX", 1)
 
     async def scenario(made: Shipped) -> None:
         node = made.nodes[0]
@@ -504,7 +504,7 @@ def test_a_checkpoint_that_makes_up_for_a_gap_is_waited_for_at_the_end(
         await made.shipper.run_once()
         assert made.reach(node) == made.number()
         made.may_write.clear()
-        monkeypatch.setattr(shipper_module, "_PATIENCE_S", 0.01)
+        monkeypatch.setattr(shipper_module, "_WAIT_S", 0.01)
         await made.commit(a="x" * 2000)
         await made.shipper.run_once()
         await made.commit(a="last")
@@ -550,8 +550,8 @@ def test_whatever_fails_what_datanodes_hold_was_once_so(
 ) -> None:
     seed = random.randrange(1 << 30)
     print(f"seed {seed}")
-    monkeypatch.setattr(shipper_module, "_JOURNALS_MAX", 3)
-    monkeypatch.setattr(shipper_module, "_PATIENCE_S", 0.02)  # whatever a round leaves undone is done in the end
+    monkeypatch.setattr(shipper_module, "_SEGMENTS_MAX", 3)
+    monkeypatch.setattr(shipper_module, "_WAIT_S", 0.02)  # whatever a round leaves undone is done in the end
     monkeypatch.setattr(sender_module, "_LIST_S", 0.2)
     chance = random.Random(seed)
 

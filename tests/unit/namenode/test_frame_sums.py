@@ -162,7 +162,7 @@ def test_a_file_that_rots_here_is_no_fault_of_the_copy(tmp_path: Path) -> None:
     write(path, FRAMES)
     backup = examine(path)
     path.write_bytes(path.read_bytes()[:-100])
-    with pytest.raises(InputOutput, match="is not any more"):
+    with pytest.raises(InputOutput, match="has changed since it was checked"):
         restore(tmp_path / "store", backup)
 
 
@@ -215,5 +215,5 @@ def test_the_store_adds_up_to_what_its_lineage_says(
 def test_a_key_that_is_counted_twice_is_found(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, batch: int) -> None:
     monkeypatch.setattr(batches, "_BATCH_BYTES", batch)
     write(tmp_path / "file", [*FRAMES, FRAMES[0]])
-    with pytest.raises(InputOutput, match="not what it leads to"):
+    with pytest.raises(InputOutput, match="does not match the backup"):
         restore(tmp_path / "store", examine(tmp_path / "file"))

@@ -444,7 +444,7 @@ def test_checks_go_on_behind_one_whose_outcome_could_not_be_noted(
     store: Store, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(guards, "SMALL_BYTES", 1)
-    monkeypatch.setattr(guards, "_REST_S", 0.01)
+    monkeypatch.setattr(guards, "_PAUSE_S", 0.01)
     guard = store.admit()
     guard.opened(CLUSTER)
 

@@ -232,7 +232,7 @@ def test_what_has_parted_is_not_put_together(tmp_path: Path, source: Source) -> 
     async def scenario(made: Restored) -> None:
         found = await made.survey()
         assert [branch.alone for branch in found] == [{"n1"}, {"n0"}]
-        with pytest.raises(InvalidArgument, match=r"parted: commit .* on n1; commit .* on n0"):
+        with pytest.raises(InvalidArgument, match=r"diverged: commit .* on n1; commit .* on n0"):
             await made.restore()
         assert made.engine.history.head.number == 0
         nodes = made.nodes
@@ -354,7 +354,7 @@ def test_what_lies_here_and_has_parted_is_left_where_it_is(
     async def scenario(made: Restored) -> None:
         made.here = {mine: other.files[mine]}
         assert await made.restore() == state
-        assert "have parted from the copies" in caplog.text
+        assert "have diverged from the archive" in caplog.text
 
     run(tmp_path, scenario, one.files)
 
@@ -429,7 +429,7 @@ def test_the_store_is_not_filled_anew_for_each_datanode_that_has_the_same_wrong_
         assert await made.restore() == before
 
     run(tmp_path, scenario, files, files, files)
-    assert caplog.text.count("do not lead to what they should") == 2  # that one is wrong, and which
+    assert caplog.text.count("has the wrong digest") == 2  # that one is wrong, and which
 
 
 def test_a_checkpoint_whose_keys_do_not_add_up_is_damaged(tmp_path: Path, source: Source) -> None:
