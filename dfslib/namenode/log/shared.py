@@ -128,25 +128,29 @@ class SharedCommitLog:
         self._shared = shared
         self._loop = asyncio.get_running_loop()
         # A queue takes half as long as `asyncio.run_coroutine_threadsafe`, and every commit waits for it.
-        self._outcomes: SimpleQueue[asyncio.Future[None]] = executor.queue()
+        self._outcomes: SimpleQueue[Exception | None] = executor.queue()
         self._on_durable = shared.on_durable
         self.is_replayed: Final = self._on_durable is not None
 
     def continues(self, record: Record) -> bool:
         return True
 
-    def reserve(self, record: Record, header: Callable[[], bytes]) -> bool:
+    def reserve(self, record: Record, header: Callable[[], bytes] | None) -> bool:
+        return True
+
+    def submit(self, record: Record, done: Callable[[Exception | None], None]) -> bool:
+        def ended(outcome: asyncio.Future[None]) -> None:
+            error = Deposed("this namenode has left its group") if outcome.cancelled() else outcome.exception()
+            assert error is None or isinstance(error, Exception)
+            done(error)
+
+        asyncio.ensure_future(self._shared.append(Commit(record.head.number, record.data))).add_done_callback(ended)
         return True
 
     def append(self, record: Record, written: Callable[[], None]) -> None:
-        self._loop.call_soon_threadsafe(self._propose, Commit(record.head.number, record.data))
-        outcome = self._outcomes.get()
-        if outcome.cancelled():
-            raise Deposed("this namenode has left its group")
-        outcome.result()
-
-    def _propose(self, commit: Commit) -> None:
-        asyncio.ensure_future(self._shared.append(commit)).add_done_callback(self._outcomes.put)
+        self._loop.call_soon_threadsafe(self.submit, record, self._outcomes.put)
+        if (error := self._outcomes.get()) is not None:
+            raise error
 
     def trim(self, number: int) -> None:
         if self._on_durable is not None:
