@@ -16,7 +16,7 @@ a datanode's `identity.json`. Every release checks it there and refuses a newer 
 data has to be converted.
 
 A step names keys by their bytes and imports no schema, so it keeps working when the schema changes. The namenode runs
-the steps before it serves (namenode/recovery/migration.py).
+the steps before it serves (namenode/recovery/startup/migration.py).
 """
 
 from __future__ import annotations

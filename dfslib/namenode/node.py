@@ -47,7 +47,7 @@ from dfslib.namenode.parts.durability import Durability
 from dfslib.namenode.parts.files import Files
 from dfslib.namenode.parts.peers import Peers
 from dfslib.namenode.parts.store import Store
-from dfslib.namenode.recovery.keeper import Keeper
+from dfslib.namenode.recovery.startup.lifecycle import Recovery
 from dfslib.runtime.hangup import Rereads
 from dfslib.runtime.ports import Ports
 from dfslib.runtime.serving import RestartProcess
@@ -82,7 +82,7 @@ class NameNode:
         self._leadership = leadership
         self._namenodes = NamenodeRoutes(None if leadership is None else leadership.members)
         self._listens = asyncio.Event()
-        self._keeper: Keeper
+        self._recovery: Recovery
         self._trust: Trust
 
     @classmethod
@@ -105,7 +105,7 @@ class NameNode:
 
     def app(self) -> web.Application:
         """Raises Unavailable where another namenode has the metadata, InputOutput, OSError. The application's start
-        opens it, and raises what `Keeper.load` does."""
+        opens it, and raises what `Recovery.load` does."""
         settings, ports, leadership = self._settings, self._ports, self._leadership
         shared = None if leadership is None else leadership.shared
         stamps = Stamps(ports.clock.wall_ns, ports.clock.monotonic_s, KEEP_S, ports.executor)
@@ -124,7 +124,7 @@ class NameNode:
         store = Store(
             context,
             None if leadership is None else leadership.disk_watch,
-            cannot_commit=lambda reason: durability.keeper.ending.cannot_commit(reason),
+            cannot_commit=lambda reason: durability.recovery.ending.cannot_commit(reason),
             may_read=may_read,
             when_copied=lambda number, answer: durability.standby.when_copied(number, answer),
         )
@@ -156,7 +156,7 @@ class NameNode:
         blocks = Blocks(context, store, peers, durability, clients.needs_token, self._namenodes.status)
         files = Files(context, store, peers, durability, blocks, clients, limits)
         control = ControlPlane(context, store, peers, durability, blocks, files, clients, self._policy, self._namenodes)
-        self._keeper, self._trust = durability.keeper, peers.trust
+        self._recovery, self._trust = durability.recovery, peers.trust
 
         async def life(_: web.Application) -> AsyncIterator[None]:
             nonlocal is_serving
@@ -167,7 +167,7 @@ class NameNode:
                     *control.periodic_tasks,
                     *durability.periodic_tasks,
                 ):
-                    _spawn(context, durability.keeper.cluster, task)
+                    _spawn(context, durability.recovery.cluster, task)
                 context.tasks.spawn(control.setup.announce(self._listens), "setup code")
                 is_serving = True
                 yield
@@ -177,14 +177,14 @@ class NameNode:
             [files.routes, control.routes],
             control.metrics,
             life,
-            durability.keeper.cluster,
+            durability.recovery.cluster,
             control.authenticator.require_open,
             lambda: blocks.deferral.check_space(context.replication),
             HostNames(settings["DFS_ALLOWED_HOSTS"] or (), lambda: [node.public_url for node in peers.registry.all()]),
             Origins(settings["DFS_CORS_ORIGINS"] or ()),
             admission(
                 control.authenticator,
-                durability.keeper.cluster,
+                durability.recovery.cluster,
                 limits,
                 durability.standby.before_change,
                 partial(recall_for_request, store.engine, files.sessions.delegations),
@@ -213,7 +213,7 @@ class NameNode:
         """Raises RestartProcess where the metadata turns out to be out of date, or damaged; InputOutput where its disk
         fails."""
         self._listens.set()
-        await self._keeper.ending.wait()
+        await self._recovery.ending.wait()
 
 
 @asynccontextmanager
@@ -221,11 +221,11 @@ async def _open(
     context: NodeContext, store: Store, peers: Peers, durability: Durability, blocks: Blocks
 ) -> AsyncIterator[None]:
     """The metadata, and what goes on from before it is served."""
-    shared, tasks, keeper, shipper = context.shared, context.tasks, durability.keeper, durability.shipper
+    shared, tasks, recovery, shipper = context.shared, context.tasks, durability.recovery, durability.shipper
 
     def note_end() -> None:
-        if keeper.cluster.state is State.OPEN:
-            store.guard.closing(keeper.cluster.epoch, store.engine.history.head.number)
+        if recovery.cluster.state is State.OPEN:
+            store.verifier.closing(recovery.cluster.epoch, store.engine.history.head.number)
 
     async with AsyncExitStack() as stack:
         stack.callback(durability.feed.close)
@@ -236,12 +236,12 @@ async def _open(
             stack.push_async_callback(asyncio.to_thread, store.engine.close)
             stack.push_async_callback(shared.resign)
         connections = peers.session, peers.to_exporters, peers.tunnels
-        for part in (*connections, keeper, shipper, blocks.writer, blocks.unsynced, tasks):
+        for part in (*connections, recovery, shipper, blocks.writer, blocks.unsynced, tasks):
             stack.push_async_callback(part.close)
         try:
-            await keeper.load()
+            await recovery.load()
         except DfsError as error:
-            if store.guard.has_met_damage:  # the next start looks into that first
+            if store.verifier.has_met_damage:  # the next start looks into that first
                 raise RestartProcess(str(error)) from error
             if context.may_answer():
                 raise
@@ -249,8 +249,8 @@ async def _open(
         store.crashes.arm()
         shipper.begin()
         durability.backups.begin()
-        tasks.spawn(keeper.run_until_open(), "opening")
-        tasks.spawn(store.guard.watch(), "verification")
+        tasks.spawn(recovery.run_until_open(), "opening")
+        tasks.spawn(store.verifier.watch(), "verification")
         tasks.spawn(durability.standby.run(), "second log")
         yield
 

@@ -17,7 +17,7 @@ import pytest
 from dfslib.client.async_namenode import AsyncNameNode
 from dfslib.client.namenode import HttpNameNode
 from dfslib.namenode.namespace import keys
-from dfslib.namenode.recovery.backup import examine
+from dfslib.namenode.recovery.restore.from_backup import examine
 from dfslib.namenode.store.checkpoint_format import Encoder, Header, read_header
 from dfslib.wire import session as wire
 from tests.children import child

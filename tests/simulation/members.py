@@ -26,7 +26,7 @@ from dfslib.namenode.group import replica
 from dfslib.namenode.log import segments
 from dfslib.namenode.log.raft import driver, log
 from dfslib.namenode.log.raft.core import Core
-from dfslib.namenode.recovery.guard import SMALL_BYTES
+from dfslib.namenode.recovery.startup.verifier import SMALL_BYTES
 from dfslib.wire.frames import read_frames
 from tests.simulation.clients import HttpFiles, Missing, MountFiles, Unknown
 from tests.simulation.cluster import Cluster, Mount, Server

@@ -35,9 +35,9 @@ from dfslib.namenode.metadata.engine import Txn
 from dfslib.namenode.metadata.history import Kinship
 from dfslib.namenode.operations.mount_requests import Follow
 from dfslib.namenode.operations.operation import Done
-from dfslib.namenode.recovery import decision
-from dfslib.namenode.recovery.comparing import Comparing
 from dfslib.namenode.recovery.standby import Standby
+from dfslib.namenode.recovery.startup import decision
+from dfslib.namenode.recovery.startup.comparison import Comparison
 from dfslib.namenode.sessions.delegations import Delegations
 from dfslib.namenode.sessions.session import WAITED_S, Session
 from dfslib.runtime.shared_syncs import FilesystemSync
@@ -100,7 +100,7 @@ def unfollowed_log() -> None:
 
 def stale_backup() -> None:
     """Whatever datanodes were brought, a namenode takes its own metadata for the newest."""
-    Comparing.place = lambda self, position: Kinship.PAST  # type: ignore[method-assign]
+    Comparison.place = lambda self, position: Kinship.PAST  # type: ignore[method-assign]
 
 
 def early_opening() -> None:

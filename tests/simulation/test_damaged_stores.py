@@ -13,7 +13,7 @@ from unittest.mock import patch
 import pytest
 
 from dfslib.namenode.log.local import LocalLog
-from dfslib.namenode.recovery import guard
+from dfslib.namenode.recovery.startup import verifier
 from dfslib.namenode.store.checker import Checker
 from dfslib.namenode.store.store_check import Verdict
 from tests.cluster.store_harms import HARMS, Harm, hide_last_entries, lower_the_newer, raise_the_older
@@ -332,7 +332,7 @@ async def write_over_hidden_entries(scene: Scene, below: str) -> None:
             await is_written.wait()
         return await check(*given, whole=whole, **named)
 
-    with patch.object(guard, "SMALL_BYTES", 0), patch.object(Checker, "check", check_late):
+    with patch.object(verifier, "SMALL_BYTES", 0), patch.object(Checker, "check", check_late):
         scene.namenode.start()
         await require_open(scene, {})
         hidden, *_ = [path for path in files if (await scene.call("HEAD", f"/fs{path}")).status == 404]

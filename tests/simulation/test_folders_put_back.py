@@ -8,10 +8,10 @@ from pathlib import Path
 from unittest.mock import patch
 
 from dfslib.namenode.membership.registry import Datanode
+from dfslib.namenode.recovery.archive.shipper import Shipper
 from dfslib.namenode.recovery.joiner import Joiner
-from dfslib.namenode.recovery.keeper import Keeper
-from dfslib.namenode.recovery.shipper import Shipper
 from dfslib.namenode.recovery.standby import Standby
+from dfslib.namenode.recovery.startup.lifecycle import Recovery
 from tests.simulation.scenario import scenario
 from tests.simulation.scene import Scene
 from tests.simulation.test_second_log import followed, make
@@ -35,16 +35,16 @@ async def require_kept(scene: Scene, older: Path) -> None:
 @scenario(DFS_CHECKPOINT_EVERY="30")
 async def test_that_datanode_comes_last(scene: Scene) -> None:
     await sleep(70)
-    older, last, admit = scene.namenode.folder.with_name("older"), await followed(scene), Keeper.admit
+    older, last, admit = scene.namenode.folder.with_name("older"), await followed(scene), Recovery.admit
     scene.namenode.copy(older)
     await make(scene, "made")
 
-    async def admit_late(keeper: Keeper, joiner: Joiner) -> None:
+    async def admit_late(recovery: Recovery, joiner: Joiner) -> None:
         if f"//{last.process.ip}:" in joiner.url:
             await sleep(1)
-        await admit(keeper, joiner)
+        await admit(recovery, joiner)
 
-    with patch.object(Keeper, "admit", admit_late):
+    with patch.object(Recovery, "admit", admit_late):
         await require_kept(scene, older)
 
 

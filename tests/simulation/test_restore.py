@@ -188,7 +188,7 @@ async def test_one_datanode_away_another_one_damaged(scene: Scene) -> None:
 
 @scenario()
 async def test_killed_in_the_middle_of_the_restore(scene: Scene) -> None:
-    """At any step of it; test_checkpoint_restoring has every one of them."""
+    """At any step of it; test_filling.py has every one of them."""
     for number in range(50):
         await scene.write(f"/many/{number}", b"x" * 100)
     await sleep(_COPIED_S)

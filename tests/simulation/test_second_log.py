@@ -23,8 +23,10 @@ from dfslib.namenode.log import tail
 from dfslib.namenode.log.local import LocalLog
 from dfslib.namenode.log.tail import LogTail
 from dfslib.namenode.membership.signed_requests import SignedRequest
-from dfslib.namenode.recovery import batches, fetching, sender, standby_files, standby_stream
-from dfslib.namenode.recovery.guard import Guard
+from dfslib.namenode.recovery import standby_files, standby_stream
+from dfslib.namenode.recovery.archive import sender
+from dfslib.namenode.recovery.restore import batches, fetching
+from dfslib.namenode.recovery.startup.verifier import Verifier
 from dfslib.transfer.log_connection import LogConnection
 from dfslib.transfer.metadata_files import get_log, list_files, put_file
 from dfslib.wire.frames import read_frames
@@ -240,7 +242,7 @@ async def test_a_datanode_keeps_what_a_power_cut_has_taken_from_beside_the_store
 
 def without_checkpoints() -> contextlib.AbstractContextManager[object]:
     """Those of a namenode that starts meanwhile take as long as with millions of files."""
-    return patch.object(Guard, "write_checkpoint", lambda *_: sleep(3600))
+    return patch.object(Verifier, "write_checkpoint", lambda *_: sleep(3600))
 
 
 @scenario()

@@ -12,7 +12,7 @@ from unittest.mock import patch
 import aiohttp
 import pytest
 
-from dfslib.namenode.recovery.keeper import Keeper
+from dfslib.namenode.recovery.startup.lifecycle import Recovery
 from dfslib.wire.positions import parse_position
 from tests.cluster.store_harms import go_back_one_commit
 from tests.simulation.cluster import Server
@@ -141,19 +141,19 @@ async def test_a_folder_that_is_several_commits_behind_is_restored(scene: Scene)
 @scenario(DFS_CHECKPOINT_EVERY="30")
 async def test_a_heartbeat_during_the_local_sync_changes_nothing(scene: Scene) -> None:
     await sleep(70)
-    starts, logged, agrees = scene.namenode.starts, (await scene.status()).metadata.logged, Keeper.agrees
+    starts, logged, agrees = scene.namenode.starts, (await scene.status()).metadata.logged, Recovery.agrees
     reported = asyncio.Event()
 
-    def agrees_noting(keeper: Keeper, position: str) -> bool:
+    def agrees_noting(recovery: Recovery, position: str) -> bool:
         if parse_position(position).number == logged + 1 and not request.done():
             reported.set()
-        assert agrees(keeper, position)
+        assert agrees(recovery, position)
         return True
 
     scene.world.warnings.clear()
     scene.namenode.disk.slowness = _STALLED / 100
     request = asyncio.create_task(make(scene, "slow"))
-    with patch.object(Keeper, "agrees", agrees_noting):
+    with patch.object(Recovery, "agrees", agrees_noting):
         await sleep(0.1)
         scene.namenode.disk.slowness = 1.0
         await request

@@ -23,7 +23,7 @@ from dfslib.namenode.log.encoding import decode_writes
 from dfslib.namenode.log.port import Commit
 from dfslib.namenode.metadata.engine import DamagedMetadata, ReadTxn
 from dfslib.namenode.metadata.history import History
-from dfslib.namenode.recovery.guard import SMALL_BYTES
+from dfslib.namenode.recovery.startup.verifier import SMALL_BYTES
 from dfslib.namenode.store.checker import Checker, CheckFailed
 from dfslib.namenode.store.checkpoint_format import Header
 from dfslib.namenode.store.crashes import Crashes

@@ -22,9 +22,9 @@ from dfslib.namenode.namespace.export_places import path_of
 from dfslib.namenode.namespace.exports import scan_exports
 from dfslib.namenode.namespace.fsck.check import check
 from dfslib.namenode.namespace.records import Totals
-from dfslib.namenode.recovery.guard import Guard
-from dfslib.namenode.recovery.keeper import Keeper
 from dfslib.namenode.recovery.standby import Standby
+from dfslib.namenode.recovery.startup.lifecycle import Recovery
+from dfslib.namenode.recovery.startup.verifier import Verifier
 from dfslib.namenode.repair.worker import Repair
 from dfslib.version import VERSION
 from dfslib.wire import routes
@@ -42,9 +42,9 @@ class ClusterStatus:
     def __init__(
         self,
         engine: MetadataEngine,
-        keeper: Keeper,
+        recovery: Recovery,
         standby: Standby,
-        guard: Guard,
+        verifier: Verifier,
         registry: Registry,
         required: Callable[[int], int],
         replication: int,
@@ -67,9 +67,9 @@ class ClusterStatus:
         self._exporters = exporters
         self._group = group
         self._engine = engine
-        self._keeper = keeper
+        self._recovery = recovery
         self._second_log = standby
-        self._guard = guard
+        self._verifier = verifier
         self._registry = registry
         self._required = required
         self._replication = replication
@@ -101,7 +101,7 @@ class ClusterStatus:
             for node in self._registry.all()
         ]
         return ClusterBody(
-            cluster_id=self._keeper.cluster.id,
+            cluster_id=self._recovery.cluster.id,
             version=VERSION,
             protocol=routes.PROTOCOL_VERSION,
             replication=format_replication(self._replication),
@@ -133,21 +133,21 @@ class ClusterStatus:
     @property
     def _is_readable(self) -> bool:
         """Whether the store can be read, even if it is empty. A store that is being restored may be inconsistent."""
-        return self._keeper.cluster.state not in (State.CHECKING, State.RESTORING)
+        return self._recovery.cluster.state not in (State.CHECKING, State.RESTORING)
 
     def metadata(self) -> MetadataBody:
         """Return the state of the metadata, of its verification, and of its archive and standby log."""
-        cluster, guard = self._keeper.cluster, self._guard
-        quarantined = guard.marker.set_aside
+        cluster, verifier = self._recovery.cluster, self._verifier
+        quarantined = verifier.marker.set_aside
         stored, logged = self._engine.positions if cluster.state is State.OPEN else (None, None)
         return MetadataBody(
             state=cluster.state.value,
-            detail=self._keeper.detail or guard.detail,
+            detail=self._recovery.detail or verifier.detail,
             copied_until=_seconds(cluster.copied_until_ns),
             restored_until=_seconds(cluster.restored_until_ns),
-            held=self._keeper.safe_mode.held,
-            checked=_seconds(guard.marker.checked_ns or None),
-            checking=guard.is_checking,
+            held=self._recovery.safe_mode.held,
+            checked=_seconds(verifier.marker.checked_ns or None),
+            checking=verifier.is_checking,
             damage=f"{quarantined.reason}; it was moved to {quarantined.folder}" if quarantined is not None else "",
             log_copy=self._second_log.node or "",
             log_alone=self._second_log.is_wanted and self._second_log.node is None,

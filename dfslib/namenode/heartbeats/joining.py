@@ -34,7 +34,7 @@ from dfslib.namenode.metadata.engine import MetadataEngine, ReadTxn, Txn
 from dfslib.namenode.namespace import records
 from dfslib.namenode.namespace.standing import StandingRecord, put_standing
 from dfslib.namenode.recovery.joiner import Joiner
-from dfslib.namenode.recovery.keeper import Keeper
+from dfslib.namenode.recovery.startup.lifecycle import Recovery
 from dfslib.namenode.repair.worker import Repair
 from dfslib.runtime.logs import event
 from dfslib.server_urls import server_url
@@ -52,7 +52,7 @@ class JoinHandler:
         engine: MetadataEngine,
         trust: Trust,
         acceptance: Acceptance,
-        keeper: Keeper,
+        recovery: Recovery,
         registry: Registry,
         orders: Orders,
         repair: Repair,
@@ -64,7 +64,7 @@ class JoinHandler:
         self._engine = engine
         self._trust = trust
         self._acceptance = acceptance
-        self._keeper = keeper
+        self._recovery = recovery
         self._registry = registry
         self._orders = orders
         self._repair = repair
@@ -77,7 +77,7 @@ class JoinHandler:
     ) -> messages.EnrolAnswer:
         """Issue a key to a server that may have one. `vouches` returns whether the request counts as an approval."""
         node = _node_id(message.node_id)
-        cluster = self._keeper.cluster
+        cluster = self._recovery.cluster
         if cluster.state is State.CHECKING:
             cluster.require_open()  # the list of members cannot be read yet
         return await self._acceptance.enrol(node, address, is_vouched=vouches())
@@ -96,16 +96,16 @@ class JoinHandler:
             raise
 
     async def _admit(self, joiner: Joiner, by: Signed) -> None:
-        """Check the joiner's metadata position against ours. Raises NotOpen and the errors of `Keeper.admit`."""
-        cluster = self._keeper.cluster
+        """Check the joiner's metadata position against ours. Raises NotOpen and the errors of `Recovery.admit`."""
+        cluster = self._recovery.cluster
         try:
             # An empty store must trust every datanode, because they have the only metadata.
             if cluster.id and self._acceptance.is_doubted(by):
                 if self._trust.is_newcomer(by):  # an unknown server must not delay the start
                     cluster.require_open()
-                await self._keeper.admit(joiner, is_unverified=True)
+                await self._recovery.admit(joiner, is_unverified=True)
             else:
-                await self._keeper.admit(joiner)
+                await self._recovery.admit(joiner)
         except Unavailable as error:
             if cluster.state is State.OPEN:
                 raise
@@ -116,7 +116,7 @@ class JoinHandler:
         _node_id(message.node_id)
         signed.require(message.node_id)
         url = message.url or server_url(signed.request.remote or "localhost", message.port).rstrip("/")
-        cluster = self._keeper.cluster
+        cluster = self._recovery.cluster
         self._registry.require_free(url, message.node_id, self._monotonic())
         self._trust.register_address(url, by)  # its metadata archive may be fetched before it is admitted
         if cluster.state is not State.OPEN:

@@ -21,8 +21,8 @@ from dfslib.namenode.membership.registry import Datanode, Registry
 from dfslib.namenode.membership.signed_requests import SignedRequest
 from dfslib.namenode.membership.trust import Trust
 from dfslib.namenode.metadata.engine import MetadataEngine
-from dfslib.namenode.recovery.finding import Finder
-from dfslib.namenode.recovery.keeper import Keeper
+from dfslib.namenode.recovery.restore.lost_blocks import Finder
+from dfslib.namenode.recovery.startup.lifecycle import Recovery
 from dfslib.namenode.repair.survey import Survey
 from dfslib.namenode.repair.worker import Repair
 from dfslib.runtime.logs import event
@@ -44,7 +44,7 @@ class ReportHandler:
         engine: MetadataEngine,
         trust: Trust,
         acceptance: Acceptance,
-        keeper: Keeper,
+        recovery: Recovery,
         finder: Finder,
         registry: Registry,
         orders: Orders,
@@ -66,7 +66,7 @@ class ReportHandler:
         self._engine = engine
         self._trust = trust
         self._acceptance = acceptance
-        self._keeper = keeper
+        self._recovery = recovery
         self._finder = finder
         self._registry = registry
         self._orders = orders
@@ -88,7 +88,7 @@ class ReportHandler:
         page = Page(message.after, ids, message.last, node.answered_s)
         unknown = await self._reconcile(node.id, page)
         self._require_current(node)
-        if self._keeper.safe_mode.held:
+        if self._recovery.safe_mode.held:
             self._finder.found(unknown, node.id)
             unknown = []
         self._registry.report(node, self._monotonic(), first=message.after == 0, last=message.last)
@@ -133,7 +133,7 @@ class ReportHandler:
         await self._acceptance.note_key(signed.by)
         if node.is_join_pending:
             await self._commit_pending_join(node)
-        if not self._keeper.agrees(message.position):
+        if not self._recovery.agrees(message.position):
             self._registry.dismiss(node.id)
             raise UnknownNode(f"datanode {node.id} has received metadata from another namenode and must rejoin")
         self._on_lost(node.id, message.bad)

@@ -24,8 +24,8 @@ from dfslib.namenode.membership.signed_requests import MESSAGE_MAX, SignedReques
 from dfslib.namenode.membership.trust import Trust
 from dfslib.namenode.metadata.engine import MetadataEngine
 from dfslib.namenode.namespace import holders
-from dfslib.namenode.recovery.finding import Finder
-from dfslib.namenode.recovery.keeper import Keeper
+from dfslib.namenode.recovery.restore.lost_blocks import Finder
+from dfslib.namenode.recovery.startup.lifecycle import Recovery
 from dfslib.namenode.repair.survey import Survey
 from dfslib.namenode.repair.worker import Repair
 from dfslib.runtime.logs import event
@@ -47,7 +47,7 @@ class ClusterRoutes:
         trust: Trust,
         acceptance: Acceptance,
         authenticator: Authenticator,
-        keeper: Keeper,
+        recovery: Recovery,
         finder: Finder,
         registry: Registry,
         orders: Orders,
@@ -73,17 +73,17 @@ class ClusterRoutes:
         self._trust = trust
         self._acceptance = acceptance
         self._authenticator = authenticator
-        self._keeper = keeper
+        self._recovery = recovery
         self._registry = registry
         self._status = status
         self._describe = describe
         self._repair = repair
         self._monotonic = monotonic
         self._joining = JoinHandler(
-            engine, trust, acceptance, keeper, registry, orders, repair, monotonic, now_ns, on_joined
+            engine, trust, acceptance, recovery, registry, orders, repair, monotonic, now_ns, on_joined
         )
         self._reporting = ReportHandler(
-            engine, trust, acceptance, keeper, finder, registry, orders, in_flight, repair, survey, monotonic, now_ns,
+            engine, trust, acceptance, recovery, finder, registry, orders, in_flight, repair, survey, monotonic, now_ns,
             on_alive, on_lost, on_downloads,
         )  # fmt: skip
 
@@ -166,7 +166,7 @@ class ClusterRoutes:
     async def restore(self, request: web.Request) -> web.Response:
         """Restore an empty namenode now, from all datanodes that have registered or from the one at the URL `from`."""
         source = Params(request.rel_url.raw_query_string, allowed("POST", routes.CLUSTER_RESTORE)).raw("from")
-        await self._keeper.restore(source.decode("utf-8", "replace").rstrip("/") if source else None)
+        await self._recovery.restore(source.decode("utf-8", "replace").rstrip("/") if source else None)
         return await self.cluster(request)
 
     async def open(self, request: web.Request) -> web.Response:
@@ -174,15 +174,15 @@ class ClusterRoutes:
         Otherwise only check that the metadata is open.
         """
         if not Params(request.rel_url.raw_query_string, allowed("POST", routes.CLUSTER_OPEN)).flag("force"):
-            self._keeper.cluster.require_open()
+            self._recovery.cluster.require_open()
         else:
-            await self._keeper.open_by_force()
+            await self._recovery.open_by_force()
         return await self.cluster(request)
 
     async def release(self, request: web.Request) -> web.Response:
         """End the safe mode that follows a restore early, so that unused blocks are deleted again."""
         Params(request.rel_url.raw_query_string, allowed("POST", routes.CLUSTER_RELEASE))
-        await self._keeper.safe_mode.release()
+        await self._recovery.safe_mode.release()
         return await self.cluster(request)
 
     def _named(self, params: Params, *, also_away: bool = False) -> NodeId:

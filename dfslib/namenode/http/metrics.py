@@ -13,7 +13,7 @@ from dfslib.namenode.group.metrics import GroupCollector
 from dfslib.namenode.health.facts import Facts
 from dfslib.namenode.health.metrics import health_metrics
 from dfslib.namenode.http.traffic import Traffic
-from dfslib.namenode.recovery.shipper import Shipper
+from dfslib.namenode.recovery.archive.shipper import Shipper
 from dfslib.namenode.sessions.metrics import DelegationsCollector, MountsCollector
 from dfslib.namenode.sessions.table import Sessions
 from dfslib.wire.group import GroupBody

@@ -61,7 +61,7 @@ class Blocks:
     ) -> None:
         """`needs_token` and `group` are only used to report the cluster's status."""
         engine, registry, session, trust = store.engine, peers.registry, peers.session, peers.trust
-        keeper, chance, default = durability.keeper, context.ports.chance, context.replication
+        recovery, chance, default = durability.recovery, context.ports.chance, context.replication
         wall_ns, monotonic_s = context.ports.clock
         self.orders: Final = Orders()
         self.in_flight: Final = InFlight(monotonic_s)
@@ -73,7 +73,7 @@ class Blocks:
             self.orders,
             wanted,
             monotonic_s,
-            lambda: keeper.safe_mode.held,
+            lambda: recovery.safe_mode.held,
             lambda: self.survey.is_kept,
             lambda finding: surplus.take(finding),
             lambda node: self.writer.count_sent_to(node),
@@ -96,7 +96,7 @@ class Blocks:
         self.survey: Final = Survey(engine, default, monotonic_s, self.repair.changed, self.repair.domains)
 
         def obstacle() -> str:
-            if keeper.safe_mode.held:
+            if recovery.safe_mode.held:
                 return "deletions are suspended after a restore; dfs release resumes them"
             return "" if self.survey.is_kept else "the block index is being built"
 
@@ -139,9 +139,9 @@ class Blocks:
         )
         self.status: Final = ClusterStatus(
             engine,
-            keeper,
+            recovery,
             durability.standby,
-            store.guard,
+            store.verifier,
             registry,
             self.writer.required,
             default,

@@ -32,7 +32,7 @@ from dfslib.namenode.parts.monitor import Monitor
 from dfslib.namenode.parts.peers import Peers
 from dfslib.namenode.parts.store import Store
 from dfslib.namenode.recovery.app import BackupRoutes
-from dfslib.namenode.recovery.finding import Finder
+from dfslib.namenode.recovery.restore.lost_blocks import Finder
 from dfslib.namenode.repair.app import BalanceRoutes
 
 _FIND_EVERY_S: Final = 1
@@ -53,7 +53,7 @@ class ControlPlane:
         policy: Policy,
         namenodes: NamenodeRoutes,
     ) -> None:
-        engine, registry, trust, keeper = store.engine, peers.registry, peers.trust, durability.keeper
+        engine, registry, trust, recovery = store.engine, peers.registry, peers.trust, durability.recovery
         settings, status, repair = context.settings, blocks.status, blocks.repair
         wall_ns, monotonic_s = context.ports.clock
 
@@ -68,7 +68,7 @@ class ControlPlane:
         acceptance = Acceptance(
             engine,
             trust,
-            keeper.cluster,
+            recovery.cluster,
             registry,
             blocks.orders,
             blocks.writer,
@@ -80,14 +80,14 @@ class ControlPlane:
         monitor = Monitor(
             context, store, peers, durability, blocks, files.sessions, acceptance.count_waiting, namenodes.status
         )
-        self.setup: Final = SetupCode(clients, keeper.cluster, context.ports.chance, monotonic_s)
-        self.authenticator: Final = Authenticator(policy, clients, keeper.cluster, self.setup)
+        self.setup: Final = SetupCode(clients, recovery.cluster, context.ports.chance, monotonic_s)
+        self.authenticator: Final = Authenticator(policy, clients, recovery.cluster, self.setup)
         cluster_routes = ClusterRoutes(
             engine,
             trust,
             acceptance,
             self.authenticator,
-            keeper,
+            recovery,
             finder,
             registry,
             blocks.orders,
@@ -108,7 +108,7 @@ class ControlPlane:
             engine,
             trust,
             acceptance,
-            keeper.cluster,
+            recovery.cluster,
             registry,
             peers.exporters,
             peers.tunnels,
@@ -127,7 +127,9 @@ class ControlPlane:
             files.traffic,
         )
         activity = Activity(registry, lambda: self.metrics.requests)
-        backups = BackupRoutes(durability.backups, keeper, monitor.cluster, context.tasks, settings["DFS_BODY_TIMEOUT"])
+        backups = BackupRoutes(
+            durability.backups, recovery, monitor.cluster, context.tasks, settings["DFS_BODY_TIMEOUT"]
+        )
         self.routes: Final[list[web.RouteDef]] = [
             *cluster_routes.routes(),
             *BalanceRoutes(blocks.balancer).routes(),
@@ -136,8 +138,8 @@ class ControlPlane:
             *UpgradeRoutes(registry, files.sessions, monotonic_s).routes(),
             *self.exporters.routes(),
             *backups.routes(),
-            *EventRoutes(durability.feed, engine, keeper.cluster, clients).routes(),
-            *TokenRoutes(engine, clients, keeper.cluster, self.setup, wall_ns, context.ports.chance).routes(),
+            *EventRoutes(durability.feed, engine, recovery.cluster, clients).routes(),
+            *TokenRoutes(engine, clients, recovery.cluster, self.setup, wall_ns, context.ports.chance).routes(),
         ]
         self.periodic_tasks: Final = (
             PeriodicTask(finder.run_once, _FIND_EVERY_S, "finding"),

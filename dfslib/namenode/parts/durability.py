@@ -14,17 +14,17 @@ from dfslib.namenode.operations.once import last_stamp
 from dfslib.namenode.parts.context import NodeContext, PeriodicTask
 from dfslib.namenode.parts.peers import Peers
 from dfslib.namenode.parts.store import Store
-from dfslib.namenode.recovery.archive_cursor import FILE as ARCHIVED
-from dfslib.namenode.recovery.archive_cursor import ArchiveCursor
+from dfslib.namenode.recovery.archive.cursor import FILE as ARCHIVED
+from dfslib.namenode.recovery.archive.cursor import ArchiveCursor
+from dfslib.namenode.recovery.archive.shipper import Shipper
 from dfslib.namenode.recovery.backup_files import FOLDER as BACKUPS
 from dfslib.namenode.recovery.backup_files import BackupFiles
-from dfslib.namenode.recovery.guard import COPIES
-from dfslib.namenode.recovery.keeper import Keeper
-from dfslib.namenode.recovery.migration import Migration
-from dfslib.namenode.recovery.safe_mode import COUNT_EVERY_S
-from dfslib.namenode.recovery.shipper import Shipper
+from dfslib.namenode.recovery.restore.safe_mode import COUNT_EVERY_S
 from dfslib.namenode.recovery.standby import Standby
 from dfslib.namenode.recovery.standby_stream import StandbyStream
+from dfslib.namenode.recovery.startup.lifecycle import Recovery
+from dfslib.namenode.recovery.startup.migration import Migration
+from dfslib.namenode.recovery.startup.verifier import COPIES
 from dfslib.namenode.store.format_7 import remove_old_log
 
 _EVENTS_EVERY_S: Final = 60
@@ -63,17 +63,17 @@ class Durability:
             """
             return shared is not None and (shared.is_newest or not settings["DFS_LOG_URL"])
 
-        self.keeper: Final = Keeper(
+        self.recovery: Final = Recovery(
             peers.session,
             engine,
             engine.tail,
-            store.guard,
+            store.verifier,
             registry,
             folder,
             clock,
             context.ports.chance,
             disk,
-            Migration(engine, folder, store.guard.write_checkpoint, disk, clock.wall_ns).run,
+            Migration(engine, folder, store.verifier.write_checkpoint, disk, clock.wall_ns).run,
             # An empty shared log means a new cluster, unless the operator has declared the log lost.
             new_cluster=settings["DFS_NEW_CLUSTER"] or (shared is not None and not settings["DFS_LOG_BEGIN_ANEW"]),
             has_others=shared is not None,
@@ -85,17 +85,17 @@ class Durability:
             peers.session,
             engine,
             registry,
-            self.keeper.cluster,
+            self.recovery.cluster,
             archive,
-            store.guard.write_checkpoint,
+            store.verifier.write_checkpoint,
             folder / COPIES,
             clock.wall_ns,
             clock.monotonic_s,
         )
-        self.backups: Final = BackupFiles(folder / BACKUPS, self.shipper.about, store.guard.write_counted)
+        self.backups: Final = BackupFiles(folder / BACKUPS, self.shipper.about, store.verifier.write_counted)
         self.standby: Final = Standby(
             peers.session,
-            lambda name, wake: StandbyStream(engine, engine.tail, archive, self.keeper.cluster.id, name, wake),
+            lambda name, wake: StandbyStream(engine, engine.tail, archive, self.recovery.cluster.id, name, wake),
             registry,
             clock.monotonic_s,
             context.ports.chance,
@@ -103,6 +103,6 @@ class Durability:
         )
         self.periodic_tasks: Final = (
             PeriodicTask(self.feed.run_once, _EVENTS_EVERY_S, "events"),
-            PeriodicTask(self.keeper.safe_mode.run_once, COUNT_EVERY_S, "safe mode"),
+            PeriodicTask(self.recovery.safe_mode.run_once, COUNT_EVERY_S, "safe mode"),
             PeriodicTask(self.shipper.run_once, settings["DFS_CHECKPOINT_EVERY"], "checkpoint"),
         )

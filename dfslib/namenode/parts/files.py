@@ -59,7 +59,7 @@ class Files:
     ) -> None:
         settings, chance, stamp = context.settings, context.ports.chance, context.stamps.now
         wall_ns, monotonic_s = context.ports.clock
-        engine, registry, trust, cluster = store.engine, peers.registry, peers.trust, durability.keeper.cluster
+        engine, registry, trust, cluster = store.engine, peers.registry, peers.trust, durability.recovery.cluster
         writer, deferral, status = blocks.writer, blocks.deferral, blocks.status
         self.sessions: Final = Sessions(
             engine,
@@ -89,7 +89,7 @@ class Files:
             Clocks(wall_ns, monotonic_s, context.stamps),
             delay_s,
             readers,
-            lambda: durability.keeper.safe_mode.held,
+            lambda: durability.recovery.safe_mode.held,
             reclaiming.assess,
         )
         audit = ChangeAudit() if settings["DFS_AUDIT"] == "changes" else None

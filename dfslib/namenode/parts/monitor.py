@@ -49,7 +49,7 @@ class Monitor:
         self._context = context
         self._engine = store.engine
         self._registry = peers.registry
-        self._keeper = durability.keeper
+        self._recovery = durability.recovery
         self._blocks = blocks
         self._sessions = sessions
         self._count_waiting = count_waiting
@@ -75,7 +75,7 @@ class Monitor:
             self._copied.append((now_s, progress.done))
         else:
             self._copied.clear()
-        copied = self._keeper.cluster.copied
+        copied = self._recovery.cluster.copied
         if self._archived is None or copied != self._archived[0] or copied == self._engine.history.head.number:
             self._archived = (copied, now_s)
 
@@ -140,7 +140,7 @@ class Monitor:
 
     def _refused(self) -> str:
         now_s = self._monotonic()
-        return self._keeper.detail or next(filter(None, (one.refusal_at(now_s) for one in self._registry.all())), "")
+        return self._recovery.detail or next(filter(None, (one.refusal_at(now_s) for one in self._registry.all())), "")
 
     def _skews(self) -> list[Skew]:
         now_s = self._monotonic()

@@ -11,8 +11,8 @@ from dfslib.namenode.log.port import Deposed
 from dfslib.namenode.log.shared import SharedCommitLog
 from dfslib.namenode.namespace import records
 from dfslib.namenode.parts.context import NodeContext
-from dfslib.namenode.recovery.guard import Guard
-from dfslib.namenode.recovery.stretches import describe
+from dfslib.namenode.recovery.archive.stretches import describe
+from dfslib.namenode.recovery.startup.verifier import Verifier
 from dfslib.namenode.store.checker import Checker
 from dfslib.namenode.store.committer import Schema
 from dfslib.namenode.store.crashes import Crashes
@@ -45,7 +45,7 @@ class Store:
         if shared is not None and disk_watch is not None:
             leader = Leader(SharedCommitLog(shared, ports.executor), may_read, giving_way(disk_watch, ports.executor))
         # The dependency is mutual: the verifier opens the engine, and the engine reports damage to the verifier.
-        self.guard: Final = Guard(
+        self.verifier: Final = Verifier(
             folder,
             Checker(folder, lambda: self.engine.forget_dead_readers(), lambda: self.engine.shared_with_child()),
             self.crashes.told(),
@@ -57,7 +57,7 @@ class Store:
             folder,
             ports,
             opened=False,
-            on_damage=self.guard.met,
+            on_damage=self.verifier.met,
             on_failed=failed,
             leader=leader,
             schema=Schema(lambda txn: records.get_format(txn) == FORMAT_VERSION, describe),

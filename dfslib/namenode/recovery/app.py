@@ -11,9 +11,9 @@ from typing import BinaryIO
 from aiohttp import web
 
 from dfslib.errors import DfsError, InvalidArgument
-from dfslib.namenode.recovery.backup import Backup
 from dfslib.namenode.recovery.backup_files import PIECE_BYTES, PIECE_S, BackupFiles
-from dfslib.namenode.recovery.keeper import HOW_TO_GO_BACK, Keeper
+from dfslib.namenode.recovery.restore.from_backup import Backup
+from dfslib.namenode.recovery.startup.lifecycle import HOW_TO_GO_BACK, Recovery
 from dfslib.namenode.store.checkpoint_format import Header
 from dfslib.runtime.tasks import Tasks
 from dfslib.transfer.answers import answer_json
@@ -28,13 +28,13 @@ class BackupRoutes:
     def __init__(
         self,
         files: BackupFiles,
-        keeper: Keeper,
+        recovery: Recovery,
         describe: Callable[[], ClusterBody],
         tasks: Tasks,
         body_timeout_s: float,
     ) -> None:
         self._files = files
-        self._keeper = keeper
+        self._recovery = recovery
         self._describe = describe
         self._tasks = tasks
         self._body_timeout_s = body_timeout_s
@@ -49,7 +49,7 @@ class BackupRoutes:
     async def give(self, request: web.Request) -> web.StreamResponse:
         """Send a new backup. Nothing is sent until the whole file has been written and checked."""
         Params(request.rel_url.raw_query_string, allowed("GET", routes.CLUSTER_BACKUP))
-        self._keeper.cluster.require_open()
+        self._recovery.cluster.require_open()
         async with self._files.made() as made:
             about = _described(made.header, made.files, made.size)
             response = web.StreamResponse(
@@ -69,13 +69,13 @@ class BackupRoutes:
         """Describe an uploaded backup, and what restoring it would lose. Changes nothing."""
         Params(request.rel_url.raw_query_string, allowed("POST", routes.CLUSTER_BACKUP_CHECK))
         async with self._taken(request) as backup:
-            newer = await self._keeper.lacking(backup.header)
+            newer = await self._recovery.lacking(backup.header)
             return answer_json(_described(backup.header, backup.files, backup.size, newer))
 
     async def restore(self, request: web.Request) -> web.Response:
         older = Params(request.rel_url.raw_query_string, allowed("POST", routes.CLUSTER_BACKUP)).flag("older")
         async with self._taken(request) as backup:
-            newer = await self._keeper.lacking(backup.header)
+            newer = await self._recovery.lacking(backup.header)
             if newer and not older:
                 raise InvalidArgument(f"{newer}; `older=true` restores the backup anyway")
             # The restore continues if the client disconnects, or the datanodes' archive would replace the half-filled
@@ -87,14 +87,14 @@ class BackupRoutes:
 
     @asynccontextmanager
     async def _taken(self, request: web.Request) -> AsyncIterator[Backup]:
-        self._keeper.require_empty(HOW_TO_GO_BACK)
+        self._recovery.require_empty(HOW_TO_GO_BACK)
         async with self._files.taken(pieces(request, self._body_timeout_s)) as backup:
             yield backup
 
     async def _restored(self, backup: Backup) -> DfsError | None:
         """Restore from the backup, and return the error if that fails."""
         try:
-            await self._keeper.restore_from(backup)
+            await self._recovery.restore_from(backup)
         except DfsError as error:
             return error
         return None

@@ -13,8 +13,8 @@ from typing import BinaryIO, Final, NamedTuple
 
 from dfslib.errors import IncompleteBody, InputOutput, InvalidArgument, Unavailable
 from dfslib.migrations import too_new
-from dfslib.namenode.recovery.backup import Backup, examine
-from dfslib.namenode.recovery.guard import Written
+from dfslib.namenode.recovery.restore.from_backup import Backup, examine
+from dfslib.namenode.recovery.startup.verifier import Written
 from dfslib.namenode.store.checker import CheckFailed
 from dfslib.namenode.store.checkpoint_format import HEADER_BYTES, Damaged, Header, TooNew, read_header
 

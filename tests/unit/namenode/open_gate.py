@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from pathlib import Path
 
-from dfslib.namenode.recovery.guard import Remnant
+from dfslib.namenode.recovery.startup.verifier import Remnant
 from dfslib.namenode.store.checkpoint_format import FileName
 
 

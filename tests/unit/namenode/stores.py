@@ -17,7 +17,7 @@ from dfslib.namenode.namespace.create import NewInode, create, make_root
 from dfslib.namenode.namespace.records import BlockRecord, ClusterRecord
 from dfslib.namenode.namespace.unlink import unlink
 from dfslib.namenode.namespace.xattr import set_xattr
-from dfslib.namenode.recovery.stretches import describe
+from dfslib.namenode.recovery.archive.stretches import describe
 from dfslib.namenode.store.checkpoint_format import read_commits
 from dfslib.namenode.store.committer import Schema
 from dfslib.namenode.store.environment import DATA

@@ -23,7 +23,7 @@ from dfslib.namenode.events.telling import Event, Kind
 from dfslib.namenode.log import tail
 from dfslib.namenode.log.local import LocalLog
 from dfslib.namenode.namespace.create import NewInode, create, make_root
-from dfslib.namenode.recovery.restoring import clear, mark
+from dfslib.namenode.recovery.restore.filling import clear, mark
 from dfslib.namenode.store.lmdb_engine import LmdbEngine
 from dfslib.runtime.system import CLOCK, DISK, EXECUTOR, SYSTEM
 from tests.deadline import DEADLINE_S

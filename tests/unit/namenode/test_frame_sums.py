@@ -23,8 +23,8 @@ from dfslib.namenode.metadata.history import Lineage
 from dfslib.namenode.metadata.lineage import LINEAGE, Digest, scan_digest
 from dfslib.namenode.namespace import keys
 from dfslib.namenode.namespace.records import ClusterRecord, RestoringRecord, Totals, encode
-from dfslib.namenode.recovery import batches
-from dfslib.namenode.recovery.backup import Backup, examine, recover_from
+from dfslib.namenode.recovery.restore import batches
+from dfslib.namenode.recovery.restore.from_backup import Backup, examine, recover_from
 from dfslib.namenode.store import checkpoint_check as checking
 from dfslib.namenode.store import frame_sums
 from dfslib.namenode.store.checkpoint_check import check_file, summed_frames

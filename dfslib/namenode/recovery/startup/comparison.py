@@ -1,0 +1,240 @@
+"""Compares the newest commit that a datanode has received with the store's history.
+
+A datanode reports that commit when it joins. If it does not know it, or the commit seems to have diverged, the headers
+of its archive and its standby log are read, because they list the earlier timelines.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from contextlib import closing
+from pathlib import Path
+from typing import Final, NamedTuple
+
+from dfslib.errors import DfsError, Unavailable
+from dfslib.model import NodeId
+from dfslib.namenode.cluster import Cluster, State
+from dfslib.namenode.log.tail import LogTail
+from dfslib.namenode.metadata.engine import MetadataEngine
+from dfslib.namenode.metadata.history import Kinship, place_of, place_of_history, place_of_unknown, was_dropped
+from dfslib.namenode.recovery.archive.branches import described, described_commit
+from dfslib.namenode.recovery.joiner import Joiner
+from dfslib.namenode.recovery.restore.fetching import newest_header
+from dfslib.namenode.recovery.standby_files import Logged, fetch_commit, look_at_log
+from dfslib.namenode.recovery.startup.decision import Report
+from dfslib.namenode.store.checkpoint_format import FileName, Header, parse_name
+from dfslib.runtime.logs import event
+from dfslib.transfer.metadata_files import list_files
+from dfslib.transfer.peer_session import PeerSession
+from dfslib.wire.positions import Position, parse_position
+
+log = logging.getLogger("dfs.checkpoint")
+
+_INSPECT_S: Final = 120.0
+"""A cold disk may have to read a thousand files to list them."""
+_ANSWER_S: Final = 5.0
+"""A datanode's join times out after 10 s. A slower inspection continues, and its next join gets the result."""
+_INSPECTIONS_MAX: Final = 100
+"""How many datanodes are inspected concurrently."""
+Newest = Header | FileName | None
+"""The header of a datanode's newest archive file, or its name if the header is unreadable, or None."""
+
+
+class _Contents(NamedTuple):
+    newest: Newest
+    logged: Logged
+
+
+class _Inspection(NamedTuple):
+    """An inspection of a datanode. It may span several of its attempts to join."""
+
+    joiner: Joiner
+    task: asyncio.Task[_Contents | DfsError]
+
+
+class Comparison:
+    def __init__(
+        self, session: PeerSession, engine: MetadataEngine, tail: LogTail, cluster: Cluster, folder: Path
+    ) -> None:
+        """`folder` takes downloads."""
+        self._folder = folder
+        self._session = session
+        self._engine = engine
+        self._tail = tail
+        self._cluster = cluster
+        self._inspections: dict[NodeId, _Inspection] = {}
+
+    async def compare(self, joiner: Joiner, *, is_unverified: bool) -> Report:
+        """Place a datanode in the store's history. If a verified one is one commit ahead at start-up, adopt that.
+
+        Raises InvalidArgument for a malformed position, and Unavailable if the datanode does not answer in time.
+        """
+        if joiner.epoch > self._cluster.epoch:
+            epochs = f"has seen epoch {joiner.epoch}, and this metadata is of epoch {self._cluster.epoch}"
+            detail = f"datanode {joiner.node[:8]} at {joiner.url} {epochs}: it was restored elsewhere"
+            report = Report(Kinship.LATER, detail)
+        else:
+            report = await self._compare(joiner, is_trusted=not is_unverified)
+        if not is_unverified:
+            return report
+        source = f"reported by {joiner.node}, and nobody has vouched for it: see docs/security.md"
+        return Report(report.place, f"{report.detail} ({source})", is_unverified=True)
+
+    def agrees(self, position: str) -> bool:
+        """Return whether a heartbeat's position is empty, in the store's past, or a dropped commit."""
+        if not position:
+            return True
+        parsed = parse_position(position)
+        return self.place(parsed) is Kinship.PAST or self._was_dropped(parsed)
+
+    async def _compare(self, joiner: Joiner, *, is_trusted: bool) -> Report:
+        reported = parse_position(joiner.position) if joiner.position else None
+        received = ""
+        if reported is not None:
+            received = f"received commit {reported.number} of epoch {reported.epoch} in timeline {reported.run.hex()}"
+        may_adopt = reported is not None and is_trusted and self._is_next(reported)
+        if reported is not None and not may_adopt and (place := self.place(reported)) is not Kinship.APART:
+            return self._report(joiner, place, received)
+        newest, logged = await self._contents(joiner)
+        if reported is not None and not _is_archived(reported, newest):
+            if may_adopt:
+                await self._adopt(joiner, reported)
+            if self.place(reported) is Kinship.PAST:
+                return Report(Kinship.PAST, "")
+            if self._was_dropped(reported):
+                log.info(
+                    event("ignoring an unacknowledged commit on a datanode", node=joiner.node, commit=reported.number)
+                )
+                return Report(Kinship.PAST, "")
+        if logged.header is not None and self._place_of_copy(logged.header) is Kinship.LATER:
+            return self._report(joiner, Kinship.LATER, f"has {described(logged.header)} in its log")
+        if logged.position is not None and self.place(logged.position) is Kinship.LATER:
+            return self._report(joiner, Kinship.LATER, f"has commit {logged.position.number} in its log")
+        if (
+            isinstance(newest, Header)
+            and (position := newest.position) is not None
+            and (reported or position) <= position
+        ):
+            return self._report(joiner, self._place_of_copy(newest), f"has {described(newest)}")
+        if reported is not None:
+            return self._report(joiner, self.place(reported), received)
+        if newest is not None:
+            place = self._place_by_number(newest)
+            return self._report(joiner, place, f"has commit {newest.last} of epoch {newest.epoch}")
+        return Report(Kinship.PAST, "")
+
+    def _is_next(self, position: Position) -> bool:
+        """Return whether this may be the commit that was in flight when the namenode lost power."""
+        head = self._engine.history.head
+        is_next = (position.epoch, position.run, position.number) == (self._cluster.epoch, head.run, head.number + 1)
+        return is_next and self._cluster.state is State.WAITING and not self._engine.is_shared
+
+    async def _adopt(self, joiner: Joiner, position: Position) -> None:
+        """Fetch that commit and append it, if the datanode still has it. Raises Unavailable."""
+        try:
+            async with asyncio.timeout(_INSPECT_S):
+                commit = await fetch_commit(self._session, joiner.url, position, self._folder)
+            if commit is not None and self._is_next(position):
+                await self._engine.adopt(commit[0], dict(commit[1]))
+                log.info(event("recovered the last commit from the standby", node=joiner.node, commit=commit[0]))
+        except (DfsError, OSError) as error:
+            raise Unavailable(f"cannot recover the last commit from datanode {joiner.node}: {error}") from error
+
+    def _was_dropped(self, position: Position) -> bool:
+        """See `history.was_dropped`."""
+        return position.epoch == self._cluster.epoch and was_dropped(
+            position.run, position.number, self._engine.history
+        )
+
+    def _report(self, joiner: Joiner, place: Kinship, what: str) -> Report:
+        if place is Kinship.PAST:
+            return Report(place, "")
+        where = "which is ahead of" if place is Kinship.LATER else "which has diverged from"
+        here = described_commit(self._cluster.epoch, self._engine.history.head)
+        return Report(place, f"datanode {joiner.node[:8]} at {joiner.url} {what}, {where} the metadata here, {here}")
+
+    def place(self, position: Position) -> Kinship:
+        """Place a commit in the store's history by its position alone."""
+        if position.epoch != self._cluster.epoch:
+            return Kinship.LATER if position.epoch > self._cluster.epoch else Kinship.PAST
+        if self._is_syncing(position):  # checked first: the history has it by the time the sync ends
+            return Kinship.PAST
+        return place_of(position.run, position.number, position.chain, self._engine.history)
+
+    def _is_syncing(self, position: Position) -> bool:
+        """Return whether this process has sent this commit to the standby and is still making it durable."""
+        if position.number <= (committed := self._tail.committed):
+            return False
+        with closing(self._tail.cursor(committed, is_early=True)) as cursor:
+            return any(record.head.chain == position.chain for record in cursor.read_available(committed))
+
+    async def close(self) -> None:
+        tasks = [inspection.task for inspection in self._inspections.values()]
+        for task in tasks:
+            task.cancel()
+        await asyncio.gather(*tasks, return_exceptions=True)
+
+    def _place_of_copy(self, header: Header) -> Kinship:
+        if header.epoch != self._cluster.epoch or header.history is None:
+            return Kinship.LATER if header.epoch > self._cluster.epoch else Kinship.PAST
+        return place_of_history(header.history, self._engine.history)
+
+    def _place_by_number(self, newest: Header | FileName) -> Kinship:
+        """Place a file from a release without a hash chain, or one whose header is unreadable."""
+        history = self._engine.history
+        if newest.epoch == self._cluster.epoch and isinstance(newest, Header):
+            return place_of_unknown(newest.last, history)
+        ours = (self._cluster.epoch, history.head.number)
+        return Kinship.LATER if (newest.epoch, newest.last) > ours else Kinship.PAST
+
+    async def _contents(self, joiner: Joiner) -> _Contents:
+        """Raises Unavailable."""
+        inspection = self._inspections.get(joiner.node)
+        if inspection is None or inspection.joiner != joiner:
+            if inspection is not None:
+                inspection.task.cancel()
+            inspection = self._inspections[joiner.node] = self._start_inspection(joiner)
+        done, _ = await asyncio.wait({inspection.task}, timeout=_ANSWER_S)
+        if not done or inspection.task.cancelled():
+            raise Unavailable(f"the metadata archive on datanode {joiner.node} is being inspected")
+        if self._inspections.get(joiner.node) is inspection:
+            del self._inspections[joiner.node]
+        found = inspection.task.result()
+        if isinstance(found, DfsError):
+            raise Unavailable(f"cannot inspect the metadata archive on datanode {joiner.node}: {found}") from found
+        return found
+
+    def _start_inspection(self, joiner: Joiner) -> _Inspection:
+        if len(self._inspections) >= _INSPECTIONS_MAX:  # drop the results that no datanode came back for
+            self._inspections = {
+                node: inspection for node, inspection in self._inspections.items() if not inspection.task.done()
+            }
+        if len(self._inspections) >= _INSPECTIONS_MAX:
+            raise Unavailable("too many datanodes are being inspected: try again")
+        return _Inspection(joiner, asyncio.create_task(self._inspect(joiner.url), name=f"inspect {joiner.url}"))
+
+    async def _inspect(self, url: str) -> _Contents | DfsError:
+        try:
+            async with asyncio.timeout(_INSPECT_S):
+                return _Contents(await self._newest(url), await look_at_log(self._session, url))
+        except TimeoutError:
+            return Unavailable("timed out")
+        except DfsError as error:
+            return error
+
+    async def _newest(self, url: str) -> Newest:
+        names = [name for file in await list_files(self._session, url) if (name := parse_name(file.name))]
+        if not names:
+            return None
+        newest = max(names, key=lambda name: (name.epoch, name.last, name.first))
+        try:
+            return await newest_header(self._session, url, names) or newest
+        except Unavailable as error:  # a datanode checks a whole file before it sends any of it
+            log.warning(event("cannot inspect the archive", url=url, reason=error))
+            return newest
+
+
+def _is_archived(position: Position, newest: Newest) -> bool:
+    """Return whether a datanode's archive reaches a commit. If so, that commit was durable on its namenode."""
+    return newest is not None and (newest.epoch, newest.last) >= (position.epoch, position.number)
