@@ -37,7 +37,6 @@ from dfslib.namenode.group.leading import Leadership, forget_other_leaders
 from dfslib.namenode.group.leaving import leave_group, require_no_database
 from dfslib.namenode.group.member import GroupMember
 from dfslib.namenode.http.app import make_app
-from dfslib.namenode.http.files.delegated import recall_for_request
 from dfslib.namenode.membership.trust import Trust
 from dfslib.namenode.operations.once import KEEP_S
 from dfslib.namenode.parts.blocks import Blocks
@@ -187,7 +186,6 @@ class NameNode:
                 durability.recovery.cluster,
                 limits,
                 durability.standby.before_change,
-                partial(recall_for_request, store.engine, files.sessions.delegations),
             ),
             audit_refusals(ports.clock.monotonic_s, name_of),
         )

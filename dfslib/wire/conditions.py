@@ -12,6 +12,7 @@ from email.utils import formatdate, parsedate_to_datetime
 from typing import Final, NamedTuple, Protocol
 
 from dfslib.errors import ConditionFailed
+from dfslib.model import Attr, FileType, format_etag
 
 _ENTITY_TAG: Final = re.compile(r'(W/)?("[^\x00-\x20"\x7f]*")')
 _NS: Final = 1_000_000_000
@@ -35,6 +36,11 @@ class Selected(NamedTuple):
     mtime_ns: int | None
 
 
+def validators(attr: Attr) -> Selected:
+    """Return the entity tag and modification time that preconditions are compared with."""
+    return Selected(format_etag(attr) if attr.type is FileType.FILE else "", attr.mtime_ns)
+
+
 class Conditions(NamedTuple):
     """The raw values of the four conditional headers; None for a missing one."""
 
@@ -48,6 +54,11 @@ class Conditions(NamedTuple):
         self.require_unchanged(selected)
         if self.if_none_match is not None and _any_matches(self.if_none_match, selected, weakly=True):
             raise ConditionFailed(f"If-None-Match does not hold: {_describe(selected)}")
+
+    def change_headers(self) -> dict[str, str]:
+        """Return the headers that pass the conditions of a change on to another server."""
+        values = zip(_NAMES, self, strict=True)
+        return {name: value for name, value in values if value is not None and name != "If-Modified-Since"}
 
     def is_known(self, selected: Selected) -> bool:
         """Return whether a GET or HEAD should get 304, because the client has this content. Raises ConditionFailed."""

@@ -122,12 +122,10 @@ def admission(
     cluster: Cluster,
     limits: Limits,
     before_change: Callable[[], Awaitable[None]],
-    free: Callable[[web.Request], Awaitable[None]],
 ) -> Middleware:
     """Return the middleware that authenticates, authorizes and rate-limits requests. `principal_of` gives the sender.
 
-    Changes and mount sessions first wait for `before_change`. Every client request then waits for `free`, which returns
-    once mounts have flushed their changes to the paths that it uses.
+    Changes and mount sessions first wait for `before_change`.
     """
 
     @web.middleware
@@ -143,7 +141,6 @@ def admission(
                         await asyncio.sleep(wait_s)
                 if cluster.state is State.OPEN and (_is_change(request, path) or path == routes.SESSION):
                     await before_change()
-            await free(request)
             response = await handler(request)
         except (NoToken, AccessDenied):  # logged with all other refusals (transfer/refusals.py)
             raise

@@ -6,19 +6,13 @@ from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager
 
 from dfslib.errors import AccessDenied, DfsError
-from dfslib.model import Attr, FileType, format_etag
 from dfslib.namenode.access.bounds import Bounds
 from dfslib.namenode.access.views import ReadView
 from dfslib.namenode.metadata.engine import ReadTxn
 from dfslib.namenode.namespace.lookup import find
 from dfslib.namenode.operations.principal import Principal
 from dfslib.namenode.operations.targets import RequestPath
-from dfslib.wire.conditions import Conditions, Selected
-
-
-def selected(attr: Attr) -> Selected:
-    """Return the entity tag and modification time that preconditions are compared with."""
-    return Selected(format_etag(attr) if attr.type is FileType.FILE else "", attr.mtime_ns)
+from dfslib.wire.conditions import Conditions, Selected, validators
 
 
 def holding(
@@ -43,7 +37,7 @@ def holding(
 def _selected_at(txn: ReadTxn, target: RequestPath) -> Selected | None:
     """Return the validators of the target, following symbolic links, or None if it does not exist."""
     try:
-        return selected(find(txn, target.path))
+        return validators(find(txn, target.path))
     except AccessDenied:  # the client must not learn what is there
         raise
     except DfsError:

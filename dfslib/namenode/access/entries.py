@@ -6,7 +6,7 @@ from collections.abc import AsyncIterator
 
 from dfslib.model import Attr, Entry, InodeId
 from dfslib.namenode.access.bounds import ancestor_entries
-from dfslib.namenode.access.permissions import LIST, require
+from dfslib.namenode.access.permissions import LIST, may, require
 from dfslib.namenode.metadata.engine import MetadataEngine
 from dfslib.namenode.operations.principal import Principal
 from dfslib.namenode.operations.steps import Steps
@@ -29,6 +29,10 @@ class Entries:
         if found is None:
             return self._steps.list_entries(directory.ino, after, limit)
         return _once([entry for entry in found if entry.name > after])
+
+    def may_list(self, directory: Attr, who: Principal) -> bool:
+        """Return whether the directory's mode lets `who` list it."""
+        return may(who.user, directory, LIST)
 
     def ancestor_entries(self, directory: InodeId, who: Principal) -> list[Entry] | None:
         """Return the entries that a path-scoped token may see in an ancestor of its scope, or None if no filter

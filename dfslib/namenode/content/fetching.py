@@ -7,8 +7,9 @@ from collections.abc import Sequence
 from dfslib.model import Attr, FileType, InodeId, Origin, format_etag
 from dfslib.namenode.blocks.write import BlockWriter
 from dfslib.namenode.content.receive import Receiver
-from dfslib.namenode.exports.client import ExportedFiles, ExportPath
+from dfslib.namenode.exports.client import ExportedFiles
 from dfslib.namenode.namespace.attrs import AttrChange
+from dfslib.namenode.operations.by_path.exported import ExportPath
 from dfslib.namenode.operations.contents import Put, not_a_file
 from dfslib.namenode.operations.context import Context
 from dfslib.namenode.operations.operation import Done

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Callable, Iterator, Mapping, Sequence
+from collections.abc import AsyncIterator, Callable, Iterator, Sequence
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, contextmanager, nullcontext
 from typing import Final, NamedTuple, TypeVar
 
@@ -11,18 +11,20 @@ import msgspec
 from yarl import URL
 
 from dfslib.errors import DfsError, ExporterAway, InvalidArgument, Stale
-from dfslib.model import Attr, Entry, InodeId, NodeId
+from dfslib.model import Attr, Entry, InodeId
 from dfslib.namenode.exports.exporters import Exporter, Exporters
 from dfslib.namenode.exports.shares import TUNNEL_WAIT_S, TunnelShares
 from dfslib.namenode.membership.trust import Trust
 from dfslib.namenode.metadata.engine import MetadataEngine
 from dfslib.namenode.namespace.exports import find_export
+from dfslib.namenode.operations.by_path.exported import ExportPath, ExportUpload
 from dfslib.namenode.operations.operation import Done
 from dfslib.namenode.operations.principal import Principal
 from dfslib.transfer.peer_session import PeerSession, read_limited, why_no_answer
 from dfslib.wire import exports as wire
 from dfslib.wire import routes
 from dfslib.wire.messages import decode_error
+from dfslib.wire.paths import encode_name
 from dfslib.wire.undecodable import UNDECODABLE
 
 T = TypeVar("T", bound=msgspec.Struct)
@@ -31,21 +33,6 @@ _TIMEOUT: Final = aiohttp.ClientTimeout(total=10, sock_connect=2)
 """Allows for a disk that has to spin up."""
 READING: Final = aiohttp.ClientTimeout(connect=TUNNEL_WAIT_S, sock_connect=2, sock_read=60)
 """For file transfers. `connect` covers the wait for a free tunnel to a relayed exporter."""
-
-
-class ExportPath(NamedTuple):
-    """A path inside an export, as the `names` below the export's directory.
-
-    A last name of b"" means that the path must be a directory.
-    """
-
-    export: InodeId
-    names: Sequence[bytes]
-    exporter: NodeId
-
-    @property
-    def path(self) -> bytes:
-        return b"/".join(self.names)
 
 
 class Route(NamedTuple):
@@ -57,6 +44,8 @@ class Route(NamedTuple):
 
 
 class ExportedFiles:
+    """Implements `ExportClient`, and issues the URLs by which clients read exported files."""
+
     def __init__(
         self,
         engine: MetadataEngine,
@@ -143,23 +132,26 @@ class ExportedFiles:
                         raise decode_error(await read_limited(response, wire.FRAME_MAX), response.status)
                 yield _pieces(response)
 
-    async def change(self, place: ExportPath, operation: wire.Change, who: Principal, request: str) -> Attr | None:
-        """Apply a change and return the resulting attributes, if any. `request` is the ID that makes retries safe.
+    async def change(self, place: ExportPath, operation: wire.Change, who: Principal, retry_key: str) -> Attr | None:
+        """Apply a change and return the resulting attributes, if any.
 
         Raises the exporter's error, such as ReadOnly, or ExporterAway.
         """
-        done = await self._answer(place, operation, who, request)
+        done = await self._answer(place, operation, who, retry_key)
         return done.attr if isinstance(done, wire.Found) else None
 
-    async def put(
-        self, place: ExportPath, who: Principal, body: AsyncIterator[bytes], headers: Mapping[str, str], query: str
-    ) -> Done:
-        """Upload `body` as a file or append it. export/uploads.py defines the options in `query`."""
-        route, address = self.route(place), routes.exported(place.export, place.path, who.numbers)
-        url = URL(f"{route.url}{address}{'&' if '?' in address else '?'}{query}", encoded=True)
-        with exporter_errors():
-            async with route.session.put(url, data=body, headers=headers, timeout=READING) as response:
-                data = await read_limited(response, wire.FRAME_MAX)
+    async def put(self, place: ExportPath, upload: ExportUpload, who: Principal, retry_key: str) -> Done:
+        """Stream a file's content to its exporter, or append to the file."""
+        headers = upload.conditions.change_headers()
+        if upload.size is not None:
+            headers["Content-Length"] = str(upload.size)
+        async with self.reserve(self.route(place), upload.payer):
+            route, address = self.route(place), routes.exported(place.export, place.path, who.numbers)
+            query = _upload_query(upload, retry_key)
+            url = URL(f"{route.url}{address}{'&' if '?' in address else '?'}{query}", encoded=True)
+            with exporter_errors():
+                async with route.session.put(url, data=upload.body, headers=headers, timeout=READING) as response:
+                    data = await read_limited(response, wire.FRAME_MAX)
         if response.status not in (200, 201):
             raise decode_error(data, response.status)
         return Done(_expected(wire.Found, _decoded(data)).attr, created=response.status == 201)
@@ -196,6 +188,18 @@ class ExportedFiles:
         if response.status != 200:
             raise decode_error(data, response.status)
         return _decoded(data)
+
+
+def _upload_query(upload: ExportUpload, retry_key: str) -> str:
+    """Encode the options of an upload, which export/uploads.py defines."""
+    change = upload.change
+    values = {"mode": change.mode, "uid": change.uid, "gid": change.gid, "mtime_ns": change.mtime_ns}
+    query = [f"{name}={value}" for name, value in values.items() if value is not None]
+    if upload.append:
+        query.append("append=true")
+    if retry_key:
+        query.append(f"{routes.REQUEST}={encode_name(retry_key.encode())}")
+    return "&".join(query)
 
 
 def _decoded(data: bytes) -> wire.Result:

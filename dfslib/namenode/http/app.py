@@ -1,4 +1,4 @@
-"""The namenode's HTTP application: routes, errors as answers, health and metrics."""
+"""The namenode's HTTP application: its routes, middleware, health check and metrics."""
 
 from __future__ import annotations
 
@@ -48,7 +48,7 @@ _ALWAYS: Final = frozenset(
 def make_app(
     route_tables: Sequence[Sequence[web.RouteDef]],
     metrics: Metrics,
-    life: Callable[[web.Application], AsyncIterator[None]],
+    lifespan: Callable[[web.Application], AsyncIterator[None]],
     cluster: Cluster,
     require_open: Callable[[web.Request], None],
     check_writable: Callable[[], None],
@@ -57,13 +57,16 @@ def make_app(
     admission: Middleware,
     refusals: Listener,
 ) -> web.Application:
-    """`life` starts and ends what runs beside the requests. Until the cluster is open, `require_open` refuses all
-    routes but those of `_ALWAYS`. `admission` checks each sender's rights, and `refusals` logs what was refused.
-    `check_writable` raises what a write would be answered with now."""
+    """Build the application.
+
+    `lifespan` starts and stops the background work. Until the cluster is open, `require_open` refuses all routes except
+    those in `_ALWAYS`. `admission` checks each client's rights, and `refusals` logs refused requests. `check_writable`
+    raises the error that a write would get now.
+    """
 
     @web.middleware
     async def gated(request: web.Request, handler: Handler) -> web.StreamResponse:
-        if cluster.state is not State.OPEN and not _is_always_there(request):
+        if cluster.state is not State.OPEN and not _is_always_served(request):
             require_open(request)
         try:
             return await handler(request)
@@ -93,7 +96,7 @@ def make_app(
     aliases = routes.BROWSER_ALIASES
     served += [web.route(one.method, aliases[one.path], one.handler) for one in served if one.path in aliases]
     add_routes(app, served)
-    app.cleanup_ctx.append(life)
+    app.cleanup_ctx.append(lifespan)
     return app
 
 
@@ -103,7 +106,7 @@ async def _keep_out_of_history(request: web.Request, response: web.StreamRespons
         response.headers["Cache-Control"] = "no-store"
 
 
-def _is_always_there(request: web.Request) -> bool:
+def _is_always_served(request: web.Request) -> bool:
     if request.path == routes.EVENTS:  # a browser that is refused once does not come again by itself
         return CONTENT_TYPE in request.headers.get("Accept", "")
     asks_readiness = request.path == routes.HEALTHZ and routes.READY in request.query

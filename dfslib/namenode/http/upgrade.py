@@ -1,4 +1,4 @@
-"""`GET /cluster/upgrade`: which version each datanode and mount runs."""
+"""`GET /cluster/upgrade`: reports the version that each datanode and mount runs."""
 
 from __future__ import annotations
 

@@ -21,10 +21,12 @@ from dfslib.namenode.content.uploads import Uploads
 from dfslib.namenode.exports.client import ExportedFiles
 from dfslib.namenode.exports.relaying import RelayRoutes
 from dfslib.namenode.http.files.app import FileRoutes
+from dfslib.namenode.http.files.changes import ChangeRoutes
 from dfslib.namenode.http.files.deferred import DeferredFiles
 from dfslib.namenode.http.files.locations import LocationRoutes
 from dfslib.namenode.http.files.trees import TreeRoutes
 from dfslib.namenode.http.traffic import Traffic
+from dfslib.namenode.operations.by_path.paths import Paths
 from dfslib.namenode.operations.service import Service
 from dfslib.namenode.operations.steps import Steps
 from dfslib.namenode.parts.blocks import Blocks
@@ -126,31 +128,25 @@ class Files:
             is_one_disk_enough = context.relies_on_own_disk and context.settings["DFS_MIN_REPLICAS"] is None
             return context.works_without_datanodes or is_one_disk_enough or durability.standby.node is not None
 
-        file_routes = FileRoutes(
-            engine,
+        paths = Paths(engine, service, self.sessions.delegations, exported, entries)
+        changes = ChangeRoutes(
             service,
+            paths,
             BodyStore(service, writer, receiver, deferral, is_log_enough),
-            DeferredFiles(engine, deferral, lambda: chance.randbytes(16).hex()),
             writer,
-            registry,
-            monotonic_s,
-            settings["DFS_BODY_TIMEOUT"],
-            chance,
-            readers,
-            trust,
-            entries,
             limits,
-            exported,
+            settings["DFS_BODY_TIMEOUT"],
             Fetcher(exported, service, receiver, writer),
-            wall_ns,
             uploads,
         )
-        locations = LocationRoutes(
-            engine, service, trust, registry, status, deferral, entries, monotonic_s, self.sessions.delegations
+        deferred = DeferredFiles(engine, deferral, lambda: chance.randbytes(16).hex())
+        file_routes = FileRoutes(
+            engine, paths, changes, deferred, registry, monotonic_s, chance, readers, trust, limits, exported
         )
+        locations = LocationRoutes(engine, paths, trust, registry, status, deferral, monotonic_s)
         self.routes: Final = [
             *file_routes.routes(),
-            *TreeRoutes(service, writer, packer, limits, settings["DFS_BODY_TIMEOUT"]).routes(),
+            *TreeRoutes(paths, service, writer, packer, limits, settings["DFS_BODY_TIMEOUT"]).routes(),
             *session_routes.routes(),
             *locations.routes(),
             *self.traffic.routes(),

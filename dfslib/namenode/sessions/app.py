@@ -273,7 +273,7 @@ class SessionRoutes:
     async def _take_later(self, session: Session, request: Request, directories: list[InodeId]) -> None:
         try:
             with session.changing(), suppress(Unavailable):  # then `_take` leaves it to the next namenode
-                await self._sessions.delegations.free(directories, session)
+                await self._sessions.delegations.recall(directories, session)
         finally:
             session.running.pop(request.seq, None)
         self._take(session, request)

@@ -254,19 +254,19 @@ class Delegations:
 
     # -------------------------------------------------------------------------------------------------- waiting
 
-    async def free(self, directories: Iterable[InodeId], by: object = None, until_s: float | None = None) -> None:
+    async def recall(self, directories: Iterable[InodeId], by: object = None, until_s: float | None = None) -> None:
         """Recall these directories, and wait until each has been returned or its holder's session has ended.
 
         If `by` is a session, this waits as long as that takes, and its mount is notified. Any other caller gets
         Unavailable at `until_s`, by default after HTTP_WAIT_S. Raises Unavailable, too, if this namenode stops.
         """
-        waits = self._recall(directories)
+        waits = self._send_recalls(directories)
         if isinstance(by, Session):
             for holder, returned in waits:
                 with self._waiting_for(by, holder):
                     await self._until(returned)
             return
-        until_s = self.http_deadline_s() if until_s is None else until_s
+        until_s = self.deadline_s() if until_s is None else until_s
         for holder, returned in waits:
             try:
                 async with asyncio.timeout(until_s - self._monotonic()):
@@ -277,11 +277,11 @@ class Delegations:
                     "or run `dfs evict` if its host is down"
                 ) from None
 
-    def http_deadline_s(self) -> float:
+    def deadline_s(self) -> float:
         """When a request without a session that begins to wait now is refused."""
         return self._monotonic() + HTTP_WAIT_S
 
-    def _recall(self, directories: Iterable[InodeId]) -> list[tuple[Session, asyncio.Event]]:
+    def _send_recalls(self, directories: Iterable[InodeId]) -> list[tuple[Session, asyncio.Event]]:
         """Send each holder one recall. A mount without a connection returns everything when it reconnects."""
         waits: list[tuple[Session, asyncio.Event]] = []
         new: dict[Session, list[InodeId]] = {}

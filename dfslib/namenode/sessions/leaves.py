@@ -83,7 +83,7 @@ class Leaves:
     async def recall(self, held: Held, change: Change) -> None:
         """See Recalls."""
         if held.directories:
-            await self._delegations.free(held.directories, change.by)
+            await self._delegations.recall(held.directories, change.by)
             return
         await asyncio.gather(*(self._recall(session_id, kept) for session_id, kept in held.holders.items()))
         change.was_held = True

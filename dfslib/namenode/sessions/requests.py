@@ -300,7 +300,7 @@ class Requests:
             delegations = self._sessions.delegations
             if not (held := delegations.held_by_others(session, self._reading.leads_to(session, removed))):
                 raise
-            await delegations.free(held, session)
+            await delegations.recall(held, session)
             return await change()
 
     async def _rename(self, session: Session, seq: int, request: wire.Rename) -> wire.Done:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import base64
-from collections.abc import AsyncIterator, Callable
+from collections.abc import Callable
 from random import Random
 from typing import Final
 from urllib.parse import quote
@@ -11,38 +11,30 @@ from urllib.parse import quote
 from aiohttp import web
 
 from dfslib.errors import InvalidArgument, NotADirectory, NotEnoughDatanodes
-from dfslib.model import Attr, Entry, FileType, format_etag
+from dfslib.model import Attr, FileType, format_etag
 from dfslib.namenode.access.admission import payer_of, principal_of
-from dfslib.namenode.access.conditions import selected
-from dfslib.namenode.access.entries import Entries
 from dfslib.namenode.access.limits import Limits
 from dfslib.namenode.access.permissions import READ, require
-from dfslib.namenode.blocks.write import BlockWriter
-from dfslib.namenode.content.fetching import Fetcher
 from dfslib.namenode.content.redirect import Popularity, Readers, choose_source
-from dfslib.namenode.content.storing import BodyStore
-from dfslib.namenode.content.uploads import Uploads
-from dfslib.namenode.exports.client import ExportedFiles, ExportPath
+from dfslib.namenode.exports.client import ExportedFiles
 from dfslib.namenode.http.files.changes import ChangeRoutes
 from dfslib.namenode.http.files.deferred import DeferredFiles
 from dfslib.namenode.http.files.listing import answer_entries, answer_page
-from dfslib.namenode.http.files.lookup import PathLookup
-from dfslib.namenode.http.files.parsing import split_url
+from dfslib.namenode.http.files.parsing import open_path
 from dfslib.namenode.http.traffic import SENT_BYTES
 from dfslib.namenode.membership.registry import Registry
 from dfslib.namenode.membership.trust import Trust
 from dfslib.namenode.metadata.engine import MetadataEngine
 from dfslib.namenode.namespace.resolved_file import ResolvedFile
-from dfslib.namenode.operations.places import ByPath, followed
-from dfslib.namenode.operations.queries import ListXattrs
-from dfslib.namenode.operations.service import Service
+from dfslib.namenode.operations.by_path.exported import ExportPath
+from dfslib.namenode.operations.by_path.paths import ClientPath, Paths
 from dfslib.namenode.operations.targets import RequestPath, naming
 from dfslib.namenode.page.listing import answer_listing, wants_html
 from dfslib.transfer.answers import answer_json
 from dfslib.wire import routes
 from dfslib.wire.api import allowed
 from dfslib.wire.attributes import attr_body, attr_headers
-from dfslib.wire.conditions import NO_CONDITIONS, Selected, http_date, parse_conditions
+from dfslib.wire.conditions import NO_CONDITIONS, Selected, http_date, parse_conditions, validators
 from dfslib.wire.content_types import content_type
 from dfslib.wire.messages import LocationBody, XattrsBody
 from dfslib.wire.params import Params
@@ -58,26 +50,19 @@ class FileRoutes:
     def __init__(
         self,
         engine: MetadataEngine,
-        service: Service,
-        storing: BodyStore,
+        paths: Paths,
+        changes: ChangeRoutes,
         deferred: DeferredFiles,
-        writer: BlockWriter,
         registry: Registry,
         monotonic: Callable[[], float],
-        body_timeout_s: float,
         chance: Random,
         readers: Readers,
         trust: Trust,
-        entries: Entries,
         limits: Limits,
         exported: ExportedFiles,
-        fetcher: Fetcher,
-        now_ns: Callable[[], int],
-        uploads: Uploads,
     ) -> None:
         self._exported = exported
         self._engine = engine
-        self._entries = entries
         self._limits = limits
         self._deferred = deferred
         self._registry = registry
@@ -86,10 +71,8 @@ class FileRoutes:
         self._readers = readers
         self._trust = trust
         self._popularity = Popularity()
-        self._lookup = PathLookup(service, exported)
-        self._changes = ChangeRoutes(
-            service, self._lookup, storing, writer, limits, body_timeout_s, exported, fetcher, now_ns, uploads
-        )
+        self._paths = paths
+        self._changes = changes
 
     def routes(self) -> list[web.RouteDef]:
         path = routes.FS + r"{path:(?:/[\s\S]*)?}"
@@ -103,30 +86,37 @@ class FileRoutes:
 
     async def head(self, request: web.Request) -> web.StreamResponse:
         """Return the headers that a GET would finally get, without the redirect."""
-        target, query = split_url(request)
+        path, query = await self._open(request)
+        target = path.target
         params = Params(query, allowed("GET", routes.FS)) if query else None
         if params and not _REPRESENTATION.isdisjoint(params.values):
-            return await self.get(request)
-        attr, _ = await self._lookup.find(request, target, follow=params.flag("follow", True) if params else True)
+            return await self._get(request, path, params)
+        attr, _ = await path.find(follow=params.flag("follow", True) if params else True)
         if (known := _not_modified(request, target, attr)) is not None:
             return known
         kind = content_type(_name(target)) if attr.type is FileType.FILE else _JSON
         return web.Response(headers=attr_headers(attr) | {"Content-Type": kind})
 
     async def get(self, request: web.Request) -> web.StreamResponse:
-        target, query = split_url(request)
-        params = Params(query, allowed("GET", routes.FS))
-        attr, elsewhere = await self._lookup.find(request, target, follow=params.flag("follow", True))
+        path, query = await self._open(request)
+        return await self._get(request, path, Params(query, allowed("GET", routes.FS)))
+
+    async def _open(self, request: web.Request) -> tuple[ClientPath, str]:
+        return await open_path(self._paths, request, is_deep="archive" in request.query)
+
+    async def _get(self, request: web.Request, path: ClientPath, params: Params) -> web.StreamResponse:
+        target = path.target
+        attr, elsewhere = await path.find(follow=params.flag("follow", True))
         if params.raw("op") is not None:
-            return await self._get_xattrs(request, target, attr, elsewhere, params)
+            return await self._get_xattrs(request, path, attr, elsewhere, params)
         if (known := _not_modified(request, target, attr)) is not None:
             return known
         if attr.is_dir and params.raw("archive") is not None:
             return self._redirect_to_archive(request, target, elsewhere, params)
         if attr.is_dir and not params.values and wants_html(request):
-            return await self._browse_directory(request, target, attr, elsewhere)
+            return await self._browse_directory(request, path, attr, elsewhere)
         if attr.is_dir:
-            return await self._list(request, target, attr, elsewhere, params)
+            return await self._list(request, path, attr, elsewhere, params)
         if params.raw("limit") is not None or params.raw("after") is not None:
             raise NotADirectory(path=target.text)
         if attr.type is not FileType.FILE:
@@ -135,11 +125,12 @@ class FileRoutes:
 
     async def browse(self, request: web.Request) -> web.StreamResponse:
         """Handle `/browse/PATH`: list a directory as plain HTML for any client, and serve a file as `/fs/PATH` does."""
-        target, query = split_url(request)
+        path, query = await self._open(request)
+        target = path.target
         params = Params(query, frozenset())
-        attr, elsewhere = await self._lookup.find(request, target)
+        attr, elsewhere = await path.find()
         if attr.is_dir:
-            return await self._browse_directory(request, target, attr, elsewhere)
+            return await self._browse_directory(request, path, attr, elsewhere)
         if (known := _not_modified(request, target, attr)) is not None:
             return known
         if attr.type is not FileType.FILE:
@@ -147,12 +138,12 @@ class FileRoutes:
         return await self._redirect(request, target, attr, elsewhere, params)
 
     async def _browse_directory(
-        self, request: web.Request, target: RequestPath, attr: Attr, elsewhere: ExportPath | None
+        self, request: web.Request, path: ClientPath, attr: Attr, elsewhere: ExportPath | None
     ) -> web.StreamResponse:
         if not request.rel_url.raw_path.endswith("/"):  # the listing's links are relative
             return web.Response(status=308, headers={"Location": f"{request.rel_url.raw_path.rpartition('/')[2]}/"})
-        with naming(target.text):
-            return await answer_listing(request, target.path.names, self._pages(request, attr, elsewhere))
+        with naming(path.target.text):
+            return await answer_listing(request, path.target.path.names, path.entries(attr, elsewhere))
 
     def _redirect_to_archive(
         self, request: web.Request, target: RequestPath, elsewhere: ExportPath | None, params: Params
@@ -211,42 +202,25 @@ class FileRoutes:
         return source.public_url.rstrip("/") + self._trust.file(attr, _name(target), target.raw) + _client(request)
 
     async def _get_xattrs(
-        self, request: web.Request, target: RequestPath, attr: Attr, elsewhere: ExportPath | None, params: Params
+        self, request: web.Request, path: ClientPath, attr: Attr, elsewhere: ExportPath | None, params: Params
     ) -> web.Response:
         if params.raw("op") != b"xattrs":
-            raise InvalidArgument("GET supports only op=xattrs", target.text)
-        with naming(target.text):
-            parse_conditions(request.headers).require_unchanged(selected(attr))
-        with naming(target.text):
-            if elsewhere is None:
-                found = self._lookup.look(request, ListXattrs(ByPath(target, followed)))
-            else:
-                found = await self._exported.xattrs(elsewhere, principal_of(request))
+            raise InvalidArgument("GET supports only op=xattrs", path.target.text)
+        with naming(path.target.text):
+            parse_conditions(request.headers).require_unchanged(validators(attr))
+            found = await path.xattrs(elsewhere)
         encoded = {quote(name, safe="."): base64.b64encode(value).decode() for name, value in found.items()}
         return answer_json(XattrsBody(encoded))
 
-    def _pages(
-        self,
-        request: web.Request,
-        attr: Attr,
-        elsewhere: ExportPath | None,
-        after: bytes = b"",
-        limit: int | None = None,
-    ) -> AsyncIterator[list[Entry]]:
-        """Return pages of the directory entries that the client may see."""
-        if elsewhere is None:
-            return self._entries.of(attr, principal_of(request), after, limit)
-        return self._exported.entries(elsewhere, principal_of(request), after, limit)
-
     async def _list(
-        self, request: web.Request, target: RequestPath, attr: Attr, elsewhere: ExportPath | None, params: Params
+        self, request: web.Request, path: ClientPath, attr: Attr, elsewhere: ExportPath | None, params: Params
     ) -> web.StreamResponse:
         after = params.entry_name("after")
         limit = params.number("limit", 1, _LIMIT_MAX)
-        with naming(target.text):
+        with naming(path.target.text):
             if limit is not None:
-                return await answer_page(request, self._pages(request, attr, elsewhere, after, limit + 1), limit)
-            return await answer_entries(request, self._pages(request, attr, elsewhere, after))
+                return await answer_page(request, path.entries(attr, elsewhere, after, limit + 1), limit)
+            return await answer_entries(request, path.entries(attr, elsewhere, after))
 
 
 def _client(request: web.Request) -> str:
@@ -266,7 +240,7 @@ def _not_modified(request: web.Request, target: RequestPath, attr: Attr) -> web.
     if conditions == NO_CONDITIONS:
         return None
     # A listing changes with its entries' attributes, which the directory's own mtime does not reflect.
-    now = selected(attr) if attr.type is FileType.FILE else Selected("", None)
+    now = validators(attr) if attr.type is FileType.FILE else Selected("", None)
     with naming(target.text):
         if not conditions.is_known(now):
             return None

@@ -15,13 +15,13 @@ from aiohttp import web
 
 from dfslib.errors import Stale
 from dfslib.model import Attr, FileType, InodeId
-from dfslib.namenode.access.conditions import selected
 from dfslib.namenode.blocks.deferral import DEFERRED_MAX, Deferral
 from dfslib.namenode.metadata.engine import MetadataEngine, ReadTxn
 from dfslib.namenode.namespace import content
 from dfslib.namenode.namespace.deferred import find_deferred
 from dfslib.namenode.namespace.resolved_file import ResolvedFile
 from dfslib.transfer.content_answer import plan
+from dfslib.wire.conditions import validators
 from dfslib.wire.content_types import sent_headers
 from dfslib.wire.ranges import ByteRange
 
@@ -52,7 +52,7 @@ class DeferredFiles:
         attr, data = found
         # Unlike a datanode's URL, this one is the same for all versions, so caches must revalidate.
         headers = {**sent_headers(name, to_be_saved=to_be_saved), "Cache-Control": "private, no-cache"}
-        answer = plan(request, selected(attr), len(data), headers, self._new_boundary)
+        answer = plan(request, validators(attr), len(data), headers, self._new_boundary)
         if isinstance(answer, web.Response):
             return answer
         body = b"".join(data[part.start : part.end] if isinstance(part, ByteRange) else part for part in answer.parts)

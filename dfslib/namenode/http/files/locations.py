@@ -15,12 +15,10 @@ from aiohttp import web
 from dfslib.errors import InvalidArgument, IsADirectory, NotEnoughDatanodes, NotFound, Stale, Unavailable
 from dfslib.model import FILE_SIZE_MAX, Attr, BlockId, Entry, Extent, FileType, InodeId, parse_block
 from dfslib.namenode.access.bounds import require_within
-from dfslib.namenode.access.entries import Entries
 from dfslib.namenode.access.permissions import READ, require
 from dfslib.namenode.access.views import ReadView
 from dfslib.namenode.blocks.deferral import Deferral
 from dfslib.namenode.health.status import ClusterStatus
-from dfslib.namenode.http.files.delegated import recall_paths
 from dfslib.namenode.membership.registry import Registry
 from dfslib.namenode.membership.signed_requests import SignedRequest, signed_handler
 from dfslib.namenode.membership.trust import Trust
@@ -30,14 +28,12 @@ from dfslib.namenode.namespace.content import read_some
 from dfslib.namenode.namespace.deferred import find_deferred
 from dfslib.namenode.namespace.lookup import CachingResolver, TreePath
 from dfslib.namenode.namespace.resolved_file import ResolvedFile
-from dfslib.namenode.operations.context import Context
+from dfslib.namenode.operations.by_path.paths import Paths
 from dfslib.namenode.operations.places import ByPath, followed
 from dfslib.namenode.operations.principal import Principal, on_behalf
 from dfslib.namenode.operations.queries import GetAttr
-from dfslib.namenode.operations.service import Service
 from dfslib.namenode.operations.steps import LIMITS, Steps
 from dfslib.namenode.operations.targets import naming, parse_target
-from dfslib.namenode.sessions.delegations import Delegations
 from dfslib.transfer.answers import answer_json
 from dfslib.transfer.http_errors import Handler
 from dfslib.wire import messages, routes
@@ -77,24 +73,20 @@ class LocationRoutes:
     def __init__(
         self,
         engine: MetadataEngine,
-        service: Service,
+        paths: Paths,
         trust: Trust,
         registry: Registry,
         status: ClusterStatus,
         deferral: Deferral,
-        entries: Entries,
         monotonic: Callable[[], float],
-        delegations: Delegations,
     ) -> None:
-        self._delegations = delegations
         self._engine = engine
-        self._service = service
+        self._paths = paths
         self._steps = Steps(engine)
         self._trust = trust
         self._registry = registry
         self._status = status
         self._deferral = deferral
-        self._entries = entries
         self._monotonic = monotonic
 
     def routes(self) -> list[web.RouteDef]:
@@ -123,11 +115,11 @@ class LocationRoutes:
         params = Params(signed.request.rel_url.raw_query_string, {"path", "after", "limit", "within"})
         who, target = _bound(params), parse_target(encode_path(params.required("path")))
         limit = params.number("limit", 1, _ENTRIES_MAX) or _ENTRIES_MAX
-        await recall_paths(self._engine, self._delegations, [target.path])
+        path = await self._paths.open(who, target)
         found: list[Entry] = []
         with naming(target.text):
-            directory = self._service.look(GetAttr(ByPath(target, followed)), Context(who=who))
-            async for page in self._entries.of(directory, who, params.entry_name("after"), limit + 1):
+            directory = path.stat()
+            async for page in path.entries(directory, None, params.entry_name("after"), limit + 1):
                 found += page
         listed = [attr_body(entry.attr, name=entry.name) for entry in found[:limit]]
         return answer_json(EntriesBody(listed, len(found) > limit, directory.ino))
@@ -163,7 +155,7 @@ class LocationRoutes:
         """Return the layouts of the files in a batch read."""
         asked = messages.decode(signed.body, LayoutsRequest)
         who = _bound(Params(signed.request.rel_url.raw_query_string, {"within"}))
-        await recall_paths(self._engine, self._delegations, (parse_target(part.path).path for part in asked.files))
+        await self._paths.recall(parse_target(part.path).path for part in asked.files)
         found: list[bytes] = []
         budget = _LONG_BYTES if asked.is_bounded else math.inf
         while some := asked.files[len(found) : len(found) + _BATCH_STEP]:
@@ -183,9 +175,9 @@ class LocationRoutes:
         """Look up the first of `parts`, and as many more as fit in one step."""
         found = []
         until_s = self._monotonic() + _STEP_S
-        neighbours = CachingResolver(txn if who.user is None else ReadView(txn, who.user, by_number=False))
+        resolver = CachingResolver(txn if who.user is None else ReadView(txn, who.user, by_number=False))
         for part in parts:
-            found.append(_find_part(txn, neighbours, part, who))
+            found.append(_find_part(txn, resolver, part, who))
             if self._monotonic() > until_s:
                 break
         return found
@@ -247,12 +239,12 @@ def _blocks_of(extents: list[Extent]) -> list[BlockId]:
     return list(dict.fromkeys(extent.block for extent in extents))
 
 
-def _find_part(txn: ReadTxn, neighbours: CachingResolver, part: messages.BatchPart, who: Principal) -> _FoundPart:
+def _find_part(txn: ReadTxn, resolver: CachingResolver, part: messages.BatchPart, who: Principal) -> _FoundPart:
     target = parse_target(part.path)
     with naming(target.text):
         if who.path:
             require_within(txn, GetAttr(ByPath(target, followed)), who.path)
-        attr = neighbours.find(target.path)
+        attr = resolver.find(target.path)
         require(who.user, attr, READ)
         if attr.type is not FileType.FILE:
             raise IsADirectory if attr.is_dir else InvalidArgument("not a regular file")

@@ -4,15 +4,17 @@ from __future__ import annotations
 
 from aiohttp import web
 
-from dfslib.errors import InvalidArgument
+from dfslib.errors import DfsError, InvalidArgument
 from dfslib.model import ID_MAX
+from dfslib.namenode.access.admission import principal_of
 from dfslib.namenode.namespace.attrs import AttrChange
+from dfslib.namenode.operations.by_path.paths import ClientPath, Paths
 from dfslib.namenode.operations.operation import Done
 from dfslib.namenode.operations.targets import RequestPath, parse_target
 from dfslib.transfer.answers import answer_json
 from dfslib.wire.attributes import attr_body
 from dfslib.wire.params import Params
-from dfslib.wire.paths import encode_path
+from dfslib.wire.paths import encode_path, parse_query
 
 
 def split_url(request: web.Request) -> tuple[RequestPath, str]:
@@ -21,6 +23,23 @@ def split_url(request: web.Request) -> tuple[RequestPath, str]:
     if not raw.startswith("/"):  # absolute form, which proxies may send (RFC 9112, 3.2.2)
         raw = "/" + raw.partition("://")[2].partition("/")[2]
     return parse_target(raw[1:].partition("/")[2]), query
+
+
+async def open_path(paths: Paths, request: web.Request, *, is_deep: bool = False) -> tuple[ClientPath, str]:
+    """Open the request's path as `Paths.open` does, and return it with the raw query string."""
+    target, query = split_url(request)
+    other = _second_path(query) if is_deep and query else None
+    return await paths.open(principal_of(request), target, other, is_deep=is_deep), query
+
+
+def _second_path(query: str) -> RequestPath | None:
+    """Return the absolute path in the parameter `to` or `source`, or None if there is no valid one."""
+    try:
+        parameters = parse_query(query)
+        to = parameters.get("to") or parameters.get("source", b"")
+        return parse_target(encode_path(to)) if to.startswith(b"/") else None
+    except DfsError:  # the handler reports that
+        return None
 
 
 def to_of(params: Params, name: str = "to") -> RequestPath:

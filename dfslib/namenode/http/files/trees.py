@@ -13,12 +13,13 @@ from msgspec.structs import replace
 
 from dfslib.errors import InvalidArgument, NotSupported
 from dfslib.model import FILE_SIZE_MAX, Attr, BlockRef, FileType, InodeId, Origin, User
-from dfslib.namenode.access.admission import payer_of, principal_of
+from dfslib.namenode.access.admission import payer_of
 from dfslib.namenode.access.limits import Limits
 from dfslib.namenode.access.permissions import READ, require
 from dfslib.namenode.blocks.write import BlockWriter
 from dfslib.namenode.content.pack import Packer
-from dfslib.namenode.http.files.parsing import split_url, to_of
+from dfslib.namenode.http.files.parsing import open_path, to_of
+from dfslib.namenode.operations.by_path.paths import Paths
 from dfslib.namenode.operations.context import Context
 from dfslib.namenode.operations.fingerprints import IdentifiedRequest, digest_head
 from dfslib.namenode.operations.once import check_request_id
@@ -36,8 +37,9 @@ from dfslib.wire.undecodable import UNDECODABLE
 
 class TreeRoutes:
     def __init__(
-        self, service: Service, writer: BlockWriter, packer: Packer, limits: Limits, body_timeout_s: float
+        self, paths: Paths, service: Service, writer: BlockWriter, packer: Packer, limits: Limits, body_timeout_s: float
     ) -> None:
+        self._paths = paths
         self._service = service
         self._writer = writer
         self._packer = packer
@@ -53,30 +55,33 @@ class TreeRoutes:
         ]
 
     async def scan(self, request: web.Request) -> web.Response:
-        target, query = split_url(request)
+        opened, query = await open_path(self._paths, request, is_deep=True)
+        target = opened.target
         params = Params(query, allowed("GET", routes.TREE))
         with naming(target.text):
             check_relative(path := params.raw("below") or b"")
             scan = ScanTree(ByPath(target, followed), path, params.entry_name("after"), params.flag("xattrs"))
-            found = self._service.look(scan, Context(who=principal_of(request)))
+            found = opened.look(scan)
         return web.Response(body=msgspec.msgpack.encode(found), content_type=trees.CONTENT_TYPE)
 
     async def ranges(self, request: web.Request) -> web.Response:
-        target, query = split_url(request)
+        opened, query = await open_path(self._paths, request)
+        target = opened.target
         start = Params(query, allowed("GET", routes.RANGES)).number("start", 0, FILE_SIZE_MAX) or 0
         with naming(target.text):
             find = FindData(ByPath(target, followed), start)
-            return answer_json(self._service.look(find, Context(who=principal_of(request))))
+            return answer_json(opened.look(find))
 
     async def apply(self, request: web.Request) -> web.Response:
-        target, query = split_url(request)
+        opened, query = await open_path(self._paths, request, is_deep=True)
+        target = opened.target
         params = Params(query, allowed("POST", routes.TREE))
         top = ByPath(target, followed)
         source = None if params.raw("source") is None else ByPath(to_of(params, "source"), followed)
         request_id = check_request_id(request.headers.get(routes.HEADER_REQUEST_ID))
         head = digest_head(f"POST {routes.TREE}", target.raw, params.values, ())
         identity = None if request_id is None else IdentifiedRequest(request_id, head)
-        context = Context(who=principal_of(request), identity=identity, address=request.remote or "")
+        context = Context(who=opened.who, identity=identity, address=request.remote or "")
 
         def require_readable(attr: Attr) -> None:
             require(context.who.user, attr, READ)

@@ -1,4 +1,4 @@
-"""Recalls the delegated directories that an HTTP request depends on before it is handled. Mounts keep all others."""
+"""Recalls the delegated directories that a request by path depends on. Mounts keep all others."""
 
 from __future__ import annotations
 
@@ -6,23 +6,36 @@ from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
 from functools import partial
 from itertools import islice
-from typing import Final
-
-from aiohttp import web
+from typing import Final, Protocol
 
 from dfslib.errors import DfsError
 from dfslib.model import ROOT, InodeId
-from dfslib.namenode.http.files.parsing import split_url
 from dfslib.namenode.metadata.engine import MetadataEngine, ReadTxn
 from dfslib.namenode.namespace import keys, records
 from dfslib.namenode.namespace.lookup import TreePath, resolve
-from dfslib.namenode.operations.targets import parse_target
-from dfslib.namenode.sessions.delegations import Delegations
-from dfslib.wire import routes
-from dfslib.wire.paths import encode_path, parse_query
 
 _EXAMINED_MAX: Final = 2000
 """Locating this many directories takes about 20 ms."""
+
+
+class DirectoryLeases(Protocol):
+    """The directories that are delegated to mounts."""
+
+    def __len__(self) -> int: ...
+
+    def directories(self) -> list[InodeId]: ...
+
+    def held_by_others(self, by: object, directories: Iterable[InodeId]) -> list[InodeId]:
+        """Return those of the directories that a session other than `by` holds."""
+        ...
+
+    def deadline_s(self) -> float:
+        """Return the monotonic time at which a request that starts waiting now is refused."""
+        ...
+
+    async def recall(self, directories: Iterable[InodeId], *, until_s: float) -> None:
+        """Recall the directories and wait until they are returned. Raises Unavailable at `until_s`."""
+        ...
 
 
 class _RecordingTxn:
@@ -42,37 +55,19 @@ class _RecordingTxn:
         return self._txn.scan(start, end)
 
 
-async def recall_for_request(engine: MetadataEngine, delegations: Delegations, request: web.Request) -> None:
-    """Call `recall_paths` for the paths of a request to /fs, /browse, /tree or /ranges."""
-    if delegations and request.path.startswith((routes.FS, routes.BROWSE, routes.TREE, routes.RANGES)):
-        is_deep = request.method not in ("GET", "HEAD") or "archive" in request.query
-        is_deep = is_deep or request.path.startswith(routes.TREE)
-        await recall_paths(engine, delegations, _paths(request), is_deep=is_deep)
-
-
 async def recall_paths(
-    engine: MetadataEngine, delegations: Delegations, paths: Iterable[TreePath], *, is_deep: bool = False
+    engine: MetadataEngine, leases: DirectoryLeases, paths: Iterable[TreePath], *, is_deep: bool = False
 ) -> None:
     """Wait until mounts have flushed their changes along these paths, and with `is_deep` anywhere below them.
 
-    Raises Unavailable, with the mount's name, if that takes longer than HTTP_WAIT_S.
+    Raises Unavailable, with the mount's name, if that takes too long.
     """
-    if not delegations:
+    if not leases:
         return
-    paths, until_s = list(paths), delegations.http_deadline_s()
+    paths, until_s = list(paths), leases.deadline_s()
     paths += [_collapsed(path) for path in paths if b".." in path.names]
-    while held := engine.read(partial(_held, delegations, paths, is_deep)):  # a flush may change how a path resolves
-        await delegations.free(held, until_s=until_s)
-
-
-def _paths(request: web.Request) -> list[TreePath]:
-    try:
-        target, query = split_url(request)
-        parameters = parse_query(query)
-        to = parameters.get("to") or parameters.get("source", b"")
-        return [target.path, parse_target(encode_path(to)).path] if to.startswith(b"/") else [target.path]
-    except DfsError:  # its handler reports that
-        return []
+    while held := engine.read(partial(_held, leases, paths, is_deep)):  # a flush may change how a path resolves
+        await leases.recall(held, until_s=until_s)
 
 
 def _collapsed(path: TreePath) -> TreePath:
@@ -86,23 +81,22 @@ def _collapsed(path: TreePath) -> TreePath:
     return TreePath(names)
 
 
-def _held(delegations: Delegations, paths: Sequence[TreePath], is_deep: bool, txn: ReadTxn) -> list[InodeId]:
+def _held(leases: DirectoryLeases, paths: Sequence[TreePath], is_deep: bool, txn: ReadTxn) -> list[InodeId]:
     """Return the delegated directories along the paths and directly below their ends, at any depth if `is_deep`."""
     visited = _RecordingTxn(txn)
     for path in paths:
         with suppress(DfsError):  # the error depends only on the inodes visited so far
-            if (
-                (end := resolve(visited, path).attr) is not None and end.is_dir and end.nlink > 2
-            ):  # it has subdirectories
-                visited.inodes.update(_below(txn, end.ino, delegations, is_deep))
-    return delegations.held_by_others(None, visited.inodes)
+            end = resolve(visited, path).attr
+            if end is not None and end.is_dir and end.nlink > 2:  # it has subdirectories
+                visited.inodes.update(_below(txn, end.ino, leases, is_deep))
+    return leases.held_by_others(None, visited.inodes)
 
 
-def _below(txn: ReadTxn, top: InodeId, delegations: Delegations, is_deep: bool) -> Sequence[InodeId]:
+def _below(txn: ReadTxn, top: InodeId, leases: DirectoryLeases, is_deep: bool) -> Sequence[InodeId]:
     """Return the inodes below `top` that may be delegated. Return a superset if an exact answer would be slow."""
     if not is_deep and len(entries := list(islice(records.scan_dentries(txn, top), _EXAMINED_MAX))) < _EXAMINED_MAX:
         return [dentry.ino for _, dentry in entries]
-    directories = delegations.directories()
+    directories = leases.directories()
     if len(directories) > _EXAMINED_MAX:
         return directories
     known = {ROOT: False} | {top: True}

@@ -1,0 +1,1 @@
+"""The entry point for clients that name files by path. It waits for mounts and continues into exports."""

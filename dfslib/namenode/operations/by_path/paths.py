@@ -1,0 +1,180 @@
+"""Access by path, for every protocol without a mount session.
+
+The metadata alone cannot answer for a path in two cases: a mount has unflushed changes along it (delegated.py), or it
+leads into an export (exported.py). `Paths.open` and the `ClientPath` that it returns handle both, so a protocol
+handler only parses its request, opens the path, and formats the result.
+"""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
+from contextlib import suppress
+from typing import Final, Protocol, TypeVar
+
+from dfslib.errors import AccessDenied, Exported, NotFound
+from dfslib.model import Attr, Entry, InodeId
+from dfslib.namenode.metadata.engine import MetadataEngine
+from dfslib.namenode.namespace.lookup import TreePath
+from dfslib.namenode.operations.by_path.delegated import DirectoryLeases, recall_paths
+from dfslib.namenode.operations.by_path.exported import ExportClient, ExportedEntry, ExportPath
+from dfslib.namenode.operations.context import Context
+from dfslib.namenode.operations.operation import Done, Operation, Query
+from dfslib.namenode.operations.places import ByPath, followed, name_itself, unfollowed
+from dfslib.namenode.operations.principal import Principal
+from dfslib.namenode.operations.queries import FindUsable, GetAttr, ListXattrs
+from dfslib.namenode.operations.service import Service
+from dfslib.namenode.operations.targets import RequestPath, naming
+from dfslib.wire.conditions import NO_CONDITIONS, Conditions
+
+T = TypeVar("T")
+
+
+class Listings(Protocol):
+    """Lists directories of the tree with a client's permissions."""
+
+    def of(self, directory: Attr, who: Principal, after: bytes, limit: int | None) -> AsyncIterator[list[Entry]]:
+        """Return pages of the entries that `who` may see. Raises AccessDenied."""
+        ...
+
+    def may_list(self, directory: Attr, who: Principal) -> bool:
+        """Return whether the directory's mode lets `who` list it."""
+        ...
+
+
+class Paths:
+    """Opens paths for clients."""
+
+    def __init__(
+        self,
+        engine: MetadataEngine,
+        service: Service,
+        leases: DirectoryLeases,
+        exports: ExportClient,
+        listings: Listings,
+    ) -> None:
+        self._engine = engine
+        self._service = service
+        self._leases = leases
+        self._exports = exports
+        self._listings = listings
+
+    async def open(
+        self, who: Principal, target: RequestPath, other: RequestPath | None = None, *, is_deep: bool = False
+    ) -> ClientPath:
+        """Wait for mounts to flush, as `recall` does, and return the path for use during one request.
+
+        `other` is the request's second path, such as the destination of a rename. Changes need `is_deep`, and so do
+        reads of whole trees. The path need not exist.
+        """
+        if self._leases:
+            await self.recall([target.path] if other is None else [target.path, other.path], is_deep=is_deep)
+        return ClientPath(self._service, self._exports, self._listings, who, target)
+
+    async def recall(self, paths: Iterable[TreePath], *, is_deep: bool = False) -> None:
+        """Wait until mounts have flushed their changes along these paths, and with `is_deep` anywhere below them.
+
+        Only requests that resolve many paths themselves call this directly. Raises Unavailable if a mount is late.
+        """
+        await recall_paths(self._engine, self._leases, paths, is_deep=is_deep)
+
+
+class ClientPath:
+    """The path of one request, in the tree or in an export. Every method acts with the permissions of `who`."""
+
+    def __init__(
+        self, service: Service, exports: ExportClient, listings: Listings, who: Principal, target: RequestPath
+    ) -> None:
+        self._service = service
+        self._exports = exports
+        self._listings = listings
+        self.who: Final = who
+        self.target: Final = target
+
+    def look(self, query: Query[T]) -> T:
+        """Run a query on the tree. Raises Exported if its path leads into an export."""
+        return self._service.look(query, Context(who=self.who))
+
+    def stat(self, *, follow: bool = True) -> Attr:
+        """Return the attributes of the path in the tree. Raises Exported if it leads into an export."""
+        with naming(self.target.text):
+            return self.look(GetAttr(ByPath(self.target, followed if follow else unfollowed)))
+
+    async def find(self, *, follow: bool = True) -> tuple[Attr, ExportPath | None]:
+        """Return the attributes of the path, and its location if it is in an export.
+
+        The attributes of an export's top directory come from the metadata, and its entries from the exporter.
+        """
+        try:
+            attr = self.stat(follow=follow)
+        except Exported as found:
+            with naming(self.target.text):
+                place = self._exports.place(InodeId(found.export), found.rest)
+                if place is None:  # the export was removed meanwhile
+                    raise NotFound from None
+                return await self._exports.attr(place, self.who, follow=follow), place
+        place = self._exports.place(attr.ino) if attr.is_dir else None
+        return attr, place if place is not None and self._may_list(attr) else None
+
+    def _may_list(self, export: Attr) -> bool:
+        """Return whether the client may list an export's top directory.
+
+        The exporter knows neither the tree's modes nor token scopes. A client that may not gets the tree's answer.
+        """
+        try:
+            self.look(FindUsable(ByPath(self.target, followed)))
+        except AccessDenied:  # the export is an ancestor of the token's scope
+            return False
+        return self._listings.may_list(export, self.who)
+
+    def entries(
+        self, attr: Attr, place: ExportPath | None, after: bytes = b"", limit: int | None = None
+    ) -> AsyncIterator[list[Entry]]:
+        """Return pages of the directory entries that the client may see. `attr` and `place` come from `find`."""
+        if place is None:
+            return self._listings.of(attr, self.who, after, limit)
+        return self._exports.entries(place, self.who, after, limit)
+
+    async def xattrs(self, place: ExportPath | None) -> dict[bytes, bytes]:
+        """Return the extended attributes. `place` comes from `find`."""
+        if place is None:
+            return self.look(ListXattrs(ByPath(self.target, followed)))
+        return await self._exports.xattrs(place, self.who)
+
+    async def change(self, operation: Operation, context: Context, conditions: Conditions = NO_CONDITIONS) -> Done:
+        """Apply an operation on this path, in the tree or at its exporter.
+
+        The tree checks preconditions through `context.holding`; `conditions` are the same ones, for an export.
+        """
+
+        async def in_tree() -> Done:
+            with naming(self.target.text):
+                return (await self._service.run(operation, context)).done
+
+        return await self.dispatch(in_tree, lambda entry: entry.apply(operation, context, conditions))
+
+    async def dispatch(
+        self, in_tree: Callable[[], Awaitable[T]], in_export: Callable[[ExportedEntry], Awaitable[T]]
+    ) -> T:
+        """Return the result of `in_tree`, or of `in_export` if that finds the path to be inside an export.
+
+        This serves changes with a body, which take different routes to datanodes and to exporters.
+        """
+        try:
+            return await in_tree()
+        except Exported:
+            place = self._locate(self.target)
+            if place is None:  # another path of the request leads into an export
+                raise
+            with naming(self.target.text):
+                return await in_export(
+                    ExportedEntry(self._exports, self.target, place, self._locate, self._service.now_ns)
+                )
+
+    def _locate(self, target: RequestPath) -> ExportPath | None:
+        """Return the location of a path in an export, or None if it is in the tree."""
+        try:
+            with suppress(NotFound):
+                self.look(GetAttr(ByPath(target, name_itself)))
+        except Exported as found:
+            return self._exports.place(InodeId(found.export), [name for name in found.rest if name])
+        return None
