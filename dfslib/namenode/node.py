@@ -1,4 +1,4 @@
-"""The namenode, put together from its parts.
+"""Assembles the namenode from its parts.
 
     Store         the metadata engine and its verifier
     Peers         the registries of datanodes and exporters, and their keys
@@ -60,7 +60,7 @@ from dfslib.wire.versions import Role
 
 
 class NameNode:
-    """`DFS_NODE_CLASS=name_node.NameNode`."""
+    """The server that `DFS_NODE_CLASS=name_node.NameNode` selects."""
 
     role: ClassVar[Role] = Role.NAMENODE
     event_loop: ClassVar[str] = "uvloop"
@@ -72,7 +72,7 @@ class NameNode:
         ports: Ports = SYSTEM,
         leadership: Leadership | None = None,
     ) -> None:
-        """`leadership`: of the group that this one leads; None where there is one namenode."""
+        """`leadership` describes the group that this namenode leads. It is None for a single namenode."""
         self._settings = settings
         self._credentials = credentials
         self._ports = ports
@@ -86,25 +86,27 @@ class NameNode:
 
     @classmethod
     def from_env(cls, env: Mapping[str, str], ports: Ports = SYSTEM) -> NameNode | GroupMember:
-        """Raises ConfigError."""
+        """Create a single namenode or a group member from environment variables. Raises ConfigError."""
         settings = load_for("namenode", env)
         credentials = Credentials(settings, env.get("DFS_SECRET_FILE", ""))
         if settings["DFS_JOIN_PORT"] == settings["DFS_PORT"]:
             raise ConfigError("DFS_JOIN_PORT must differ from DFS_PORT: anyone who reaches it can add a datanode")
         if settings["DFS_JOIN_HOST"] and not settings["DFS_JOIN_PORT"]:
-            raise ConfigError("DFS_JOIN_HOST says where the join port listens: set DFS_JOIN_PORT too, or unset it")
+            raise ConfigError("DFS_JOIN_HOST needs a join port: set DFS_JOIN_PORT too, or unset DFS_JOIN_HOST")
         if settings["DFS_NODE_ID"] and not settings["DFS_PEERS"]:
-            raise ConfigError("DFS_NODE_ID (--id) is one of a group, which DFS_PEERS (--peers) has to name")
+            raise ConfigError("DFS_NODE_ID (--id) is only for a group of namenodes: set DFS_PEERS (--peers) too")
         if settings["DFS_PEERS"] and settings["DFS_LOG_URL"]:
-            raise ConfigError("DFS_PEERS and DFS_LOG_URL do not go together: each says where the log is")
+            raise ConfigError("DFS_PEERS and DFS_LOG_URL each select a metadata log: set only one of them")
         if settings["DFS_PEERS"] or settings["DFS_LOG_URL"]:
             group = ByRaft(settings, credentials, ports) if settings["DFS_PEERS"] else ByDatabase(settings, ports)
             return GroupMember(settings, credentials, group, partial(cls, settings, credentials, ports), ports)
         return cls(settings, credentials, ports)
 
     def app(self) -> web.Application:
-        """Raises Unavailable where another namenode has the metadata, InputOutput, OSError. The application's start
-        opens it, and raises what `Recovery.load` does."""
+        """Build the application. Its startup opens the metadata, and raises the errors of `Recovery.load`.
+
+        Raises Unavailable if another namenode is using the metadata, InputOutput, OSError.
+        """
         settings, ports, leadership = self._settings, self._ports, self._leadership
         shared = None if leadership is None else leadership.shared
         stamps = Stamps(ports.clock.wall_ns, ports.clock.monotonic_s, KEEP_S, ports.executor)
@@ -114,8 +116,7 @@ class NameNode:
         else:
             require_no_database(context.folder)
             leave_group(context.folder, ports)
-        is_serving = False
-        """Nobody is answered before."""
+        is_serving = False  # no client gets an answer until this is set
 
         def may_read() -> bool:
             return not is_serving or came_within_lease() or context.may_answer()
@@ -129,7 +130,7 @@ class NameNode:
         )
         if leadership is not None:
             leadership.on_engine(store.engine)
-        if shared is None:  # now that the folder is this process's
+        if shared is None:  # this process now holds the folder's lock
             remove_id(context.folder, ports.disk)
         peers = Peers(context, self._credentials)
         clients = Clients(
@@ -149,7 +150,7 @@ class NameNode:
 
         def opened() -> None:
             clients.opened()
-            files.sessions.load()  # before anybody changes what mounts of before may rely on still
+            files.sessions.load()  # before any change, because mounts may still hold leases from before the start
 
         durability = Durability(context, store, peers, opened)
         blocks = Blocks(context, store, peers, durability, clients.needs_token, self._namenodes.status)
@@ -157,7 +158,7 @@ class NameNode:
         control = ControlPlane(context, store, peers, durability, blocks, files, clients, self._policy, self._namenodes)
         self._recovery, self._trust = durability.recovery, peers.trust
 
-        async def life(_: web.Application) -> AsyncIterator[None]:
+        async def lifespan(_: web.Application) -> AsyncIterator[None]:
             nonlocal is_serving
             async with _open(context, store, peers, durability, blocks):
                 for task in (
@@ -175,7 +176,7 @@ class NameNode:
         app = make_app(
             [files.routes, control.routes],
             control.metrics,
-            life,
+            lifespan,
             durability.recovery.cluster,
             control.authenticator.require_open,
             lambda: blocks.deferral.check_space(context.replication),
@@ -190,26 +191,28 @@ class NameNode:
             audit_refusals(ports.clock.monotonic_s, name_of),
         )
 
-        async def end_what_waits(_: web.Application) -> None:
+        async def end_long_requests(_: web.Application) -> None:
             blocks.orders.stop_waiting()
             control.exporters.stop_waiting()
             peers.tunnels.cut_all()
             durability.feed.stop()
             await files.sessions.close_connections()
 
-        app.on_shutdown.append(end_what_waits)
+        app.on_shutdown.append(end_long_requests)
         return app
 
     def rereads(self) -> Rereads:
         return self._credentials.rereads(self.read_secrets)
 
     def read_secrets(self) -> None:
-        """Raises ConfigError."""
+        """Reload the cluster secrets. Raises ConfigError."""
         self._trust.take_secret(self._credentials.read_secrets())
 
     async def run_while_serving(self) -> None:
-        """Raises RestartProcess where the metadata turns out to be out of date, or damaged; InputOutput where its disk
-        fails."""
+        """Wait until the namenode must stop.
+
+        Raises RestartProcess if the metadata turns out to be outdated or damaged, and InputOutput if its disk fails.
+        """
         self._listens.set()
         await self._recovery.ending.wait()
 
@@ -218,7 +221,7 @@ class NameNode:
 async def _open(
     context: NodeContext, store: Store, peers: Peers, durability: Durability, blocks: Blocks
 ) -> AsyncIterator[None]:
-    """The metadata, and what goes on from before it is served."""
+    """Load the metadata, and start the tasks that run even before it is served. Close everything on exit."""
     shared, tasks, recovery, shipper = context.shared, context.tasks, durability.recovery, durability.shipper
 
     def note_end() -> None:
@@ -230,7 +233,7 @@ async def _open(
         if shared is None:
             stack.callback(store.engine.close)
             stack.callback(note_end)
-        else:  # what it commits waits for the log, which works in this loop
+        else:  # its last commits wait for the log, which runs on this loop
             stack.push_async_callback(asyncio.to_thread, store.engine.close)
             stack.push_async_callback(shared.resign)
         connections = peers.session, peers.to_exporters, peers.tunnels
@@ -239,7 +242,7 @@ async def _open(
         try:
             await recovery.load()
         except DfsError as error:
-            if store.verifier.has_met_damage:  # the next start looks into that first
+            if store.verifier.has_met_damage:  # the next start checks the store first
                 raise RestartProcess(str(error)) from error
             if context.may_answer():
                 raise

@@ -114,7 +114,7 @@ def test_any_frame_of_a_session_is_done_or_refused(cluster: Cluster) -> None:
         if isinstance(operation, wire.Delegate):  # who keeps a directory that others ask for is cut off
             peer.ask(wire.GaveBack(0, [wire.ALL_OF_THEM]))
         if isinstance(answer, wire.Failure):
-            assert "unforeseen" not in answer.message and "damaged" not in answer.message, (operation, answer)
+            assert "namenode's log" not in answer.message and "damaged" not in answer.message, (operation, answer)
             after = call(cluster.url, "GET", "/cluster/df").json()
             assert call(cluster.url, "GET", "/fs/").json() == names
             # A file without a name, which an earlier session had open, may go at any time.

@@ -135,7 +135,7 @@ def endless_lease() -> None:
 
 def early_grant() -> None:
     """A directory is given to a mount while others still know what is in it."""
-    Delegations._who_knows = lambda delegations, directory, but: []  # type: ignore[method-assign,assignment]
+    Delegations._sessions_caching = lambda delegations, directory, but: []  # type: ignore[method-assign,assignment]
 
 
 def early_return() -> None:
@@ -152,14 +152,14 @@ def early_return() -> None:
 def early_fence() -> None:
     """Others go on without a mount that has not returned a directory within a read lease's time."""
 
-    async def free(delegations: Delegations, directories: Any, by: object = None, until_s: object = None) -> None:
+    async def recall(delegations: Delegations, directories: Any, by: object = None, until_s: object = None) -> None:
         directories = list(directories)
-        for holder, returned in delegations._recall(directories):
+        for holder, returned in delegations._send_recalls(directories):
             with suppress(TimeoutError):
                 await asyncio.wait_for(returned.wait(), WAITED_S)
             delegations.gave_back(holder, directories)
 
-    Delegations.free = free  # type: ignore[method-assign,assignment]
+    Delegations.recall = recall  # type: ignore[method-assign,assignment]
 
 
 def forgotten_grants() -> None:

@@ -42,7 +42,7 @@ _ALWAYS: Final = frozenset(
         routes.BROWSER_ALIASES[routes.METRICS],
     }
 )
-"""What a namenode that waits for its metadata answers as well."""
+"""The routes that are also served while the namenode waits for its metadata."""
 
 
 def make_app(
@@ -70,7 +70,7 @@ def make_app(
             require_open(request)
         try:
             return await handler(request)
-        except Undecided as error:  # 503 would say that nothing has changed
+        except Undecided as error:  # a 503 would promise that nothing has changed
             if request.method in routes.SAFE_METHODS:
                 raise
             return in_doubt(str(error))
@@ -101,13 +101,13 @@ def make_app(
 
 
 async def _keep_out_of_history(request: web.Request, response: web.StreamResponse) -> None:
-    """After a logout, the Back button would show a cached listing or file without asking the namenode."""
+    """Disable caching of pages. After a logout, the Back button would otherwise show a cached listing or file."""
     if is_navigation(request):
         response.headers["Cache-Control"] = "no-store"
 
 
 def _is_always_served(request: web.Request) -> bool:
-    if request.path == routes.EVENTS:  # a browser that is refused once does not come again by itself
+    if request.path == routes.EVENTS:  # an EventSource does not reconnect after an error response
         return CONTENT_TYPE in request.headers.get("Accept", "")
     asks_readiness = request.path == routes.HEALTHZ and routes.READY in request.query
     return request.path in _ALWAYS or request.path.startswith(f"{routes.PAGE}/") or asks_readiness

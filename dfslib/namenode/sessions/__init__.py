@@ -1,1 +1,1 @@
-"""Mounts: their sessions, what they have open, locked and cached."""
+"""Mount sessions: their connections, open files, locks, leases and cached state."""

@@ -1,4 +1,4 @@
-"""`GET /session`: the WebSocket of a mount, from its first frame to its last. `GET /cluster/mounts`: who has one."""
+"""Serves a mount's WebSocket (`GET /session`), and the routes that list and evict mounts."""
 
 from __future__ import annotations
 
@@ -66,11 +66,11 @@ from dfslib.wire.versions import Role, require_protocol
 
 log = logging.getLogger("dfs.sessions")
 
-_COUNTED: Final = frozenset({Open, Close, Allocate})
-"""Need no transaction, but must not be done twice."""
+_NOT_IDEMPOTENT: Final = frozenset({Open, Close, Allocate})
+"""Requests that need no transaction but are not idempotent, so their answers are kept for retries."""
 _HEARTBEAT_S: Final = 10.0
-_SIGN_OF_LIFE_S: Final = 1.0
-"""A mount that hears nothing for some seconds takes the connection for dead, and drops its caches."""
+_KEEPALIVE_S: Final = 1.0
+"""How often to send a pong while not reading. A mount drops its connection and caches after seconds of silence."""
 _HELLO_S: Final = 10.0
 _LAST_FRAMES_S: Final = 1.0
 _MOUNTS_MAX: Final = 10_000
@@ -88,7 +88,7 @@ class SessionRoutes:
         clock: Clock | None = None,
         count: Callable[[Session, int, int, int], None] = lambda session, requests, read_bytes, written_bytes: None,
     ) -> None:
-        """`may_answer`: no other namenode can lead the group at this moment. `clock`: to compare with mounts'."""
+        """`may_answer` returns whether this namenode is certainly the leader. Mounts' clocks are compared with `clock`."""
         self._clock = clock
         self._may_answer = may_answer
         self._sessions = sessions
@@ -117,7 +117,7 @@ class SessionRoutes:
     async def session(self, request: web.Request) -> web.StreamResponse:
         socket = web.WebSocketResponse(heartbeat=_HEARTBEAT_S, max_msg_size=FRAME_MAX, compress=False)
         if not socket.can_prepare(request).ok:
-            raise InvalidArgument("this address speaks WebSocket")
+            raise InvalidArgument("this route needs a WebSocket connection")
         await socket.prepare(request)
         connection = Connection(socket)
         sending = asyncio.create_task(connection.run(), name="session sending")
@@ -147,12 +147,15 @@ class SessionRoutes:
             self._sessions.disconnected(session, connection)
 
     async def _greet(self, socket: web.WebSocketResponse, connection: Connection, request: web.Request) -> Session:
-        """Raises Stale, VersionMismatch, InvalidArgument, LimitReached, TimeoutError."""
+        """Receive the mount's greeting, and begin or resume its session.
+
+        Raises Stale, VersionMismatch, InvalidArgument, LimitReached, TimeoutError.
+        """
         who, payer = principal_of(request), payer_of(request)
         async with asyncio.timeout(_HELLO_S):
             message = await socket.receive()
         if message.type is not WSMsgType.BINARY:
-            raise InvalidArgument("a session begins with a binary frame")
+            raise InvalidArgument("a session must begin with a binary frame")
         hello = _decode_hello(message.data)
         for dead in hello.dead:
             with suppress(Stale, Unavailable):  # it has ended, or is about to
@@ -160,7 +163,7 @@ class SessionRoutes:
         if hello.session:
             session = self._sessions.resume(hello.session)
             if who.is_bound and session.opens and session.who.bounds != who.bounds:
-                raise Stale("the session has files open that the token may not be for")
+                raise Stale("cannot resume the session: it has files open under a token with a different scope")
             if (old := session.connection) is not None:
                 self._sessions.disconnected(session, old)
                 self._tasks.spawn(old.close(), "close old connection")
@@ -172,17 +175,17 @@ class SessionRoutes:
         self._note_time(session, hello.time_ms)
         session.who, session.payer, session.address = who, payer, request.remote or ""
         session.may_rely = who.user is None and not who.is_bound
-        restarted, told = session.known_before, self._sessions.tell_nodes()
+        restarted, update = session.known_before, self._sessions.tell_nodes()
         connection.send(
             Welcome(
                 session.id,
                 self._cluster.id,
                 self._sessions.grace_s,
-                seen_by(who, told.nodes),
+                seen_by(who, update.nodes),
                 restarted,
                 who.rights,
                 LEAVE_S if session.may_rely else 0.0,
-                told.reserve,
+                update.reserve,
             )
         )
         self._sessions.connected(session, connection)
@@ -193,13 +196,13 @@ class SessionRoutes:
         while True:
             message = await socket.receive()
             if message.type is not WSMsgType.BINARY or session.connection is not connection:
-                return  # a mount that has come back sends again what was not answered, in its order
+                return  # after reconnecting, the mount resends its unanswered requests in order
             try:
                 request = decode_request(message.data)
             except UNDECODABLE as error:
-                session.send(Failure(-1, InvalidArgument.code, f"no frame of a session: {error}"))
+                session.send(Failure(-1, InvalidArgument.code, f"invalid session frame: {error}"))
                 return
-            self._sessions.leaves.heard(session)
+            self._sessions.leaves.renew(session)
             self._note_time(session, request.time_ms)
             if isinstance(request.operation, Goodbye):
                 self._sessions.disconnected(session, connection)
@@ -210,31 +213,31 @@ class SessionRoutes:
                 self._count(session, 0, report.read_bytes, report.written_bytes)
             else:
                 self._count(session, 1, 0, 0)
-                self._take(session, request)
+                self._handle(session, request)
             await connection.until_read()
-            session.rest(self._limits.slow(session.payer))
-            while not await session.has_room(_SIGN_OF_LIFE_S):
+            session.throttle(self._limits.slow(session.payer))
+            while not await session.wait_for_capacity(_KEEPALIVE_S):
                 try:
-                    await socket.pong()  # its pings wait behind what is not read
+                    await socket.pong()  # the mount's pings are queued behind its unread requests
                 except ConnectionError:
                     return
-            await asyncio.sleep(0)  # what has come in advance waits for everybody else's turn
+            await asyncio.sleep(0)  # let other clients run between buffered requests
 
     def _note_time(self, session: Session, time_ms: int) -> None:
         if time_ms and self._clock is not None:
             session.clock.add(time_ms, self._clock.wall_ns(), self._clock.monotonic_s())
 
-    def _take(self, session: Session, request: Request) -> None:
-        if self._leaves_to_others(session):
+    def _handle(self, session: Session, request: Request) -> None:
+        if self._disconnect_unless_leader(session):
             return
         session.forget_answers(request.done_below)
-        if session.recovering and not _recovers(request):
+        if session.recovering and not _is_reclaim(request):
             self._sessions.came_back(session)
         seq = request.seq
         if session.answer_again(seq) or seq in session.running:
             return
         if others := self._requests.in_the_way(session, request.operation):
-            self._put_off(session, request, others)
+            self._postpone(session, request, others)
             return
         if isinstance(request.operation, CancelLock):
             if request.operation.seq in session.running:
@@ -244,17 +247,17 @@ class SessionRoutes:
         try:
             result = self._requests.look(session, request.operation)
         except DfsError as error:
-            _tell(session, request, error)
-            if not self._leaves_to_others(session):
+            _audit_refusal(session, request, error)
+            if not self._disconnect_unless_leader(session):
                 session.send(Failure(seq, error.code, error.message))
             return
         if result is not None:
             directories = (attr.ino for attr in attrs_in(result) if attr.is_dir)
             if others := self._sessions.delegations.held_by_others(session, directories):
-                self._put_off(session, request, others)
+                self._postpone(session, request, others)
                 return
             answer = Answer(seq, result)
-            if type(request.operation) in _COUNTED:
+            if type(request.operation) in _NOT_IDEMPOTENT:
                 session.answer(answer)
             else:
                 session.send(answer)
@@ -265,67 +268,70 @@ class SessionRoutes:
             return
         session.running[seq] = asyncio.create_task(self._change(session, request, waits), name=f"request {seq}")
 
-    def _put_off(self, session: Session, request: Request, directories: list[InodeId]) -> None:
-        """Until others have told what they have done in these."""
-        later = self._take_later(session, request, directories)
+    def _postpone(self, session: Session, request: Request, directories: list[InodeId]) -> None:
+        """Postpone a request until other mounts have flushed and returned these directories."""
+        later = self._handle_after_recall(session, request, directories)
         session.running[request.seq] = asyncio.create_task(later, name=f"later {request.seq}")
 
-    async def _take_later(self, session: Session, request: Request, directories: list[InodeId]) -> None:
+    async def _handle_after_recall(self, session: Session, request: Request, directories: list[InodeId]) -> None:
         try:
-            with session.changing(), suppress(Unavailable):  # then `_take` leaves it to the next namenode
+            with session.changing(), suppress(Unavailable):  # `_handle` then leaves it to the next namenode
                 await self._sessions.delegations.recall(directories, session)
         finally:
             session.running.pop(request.seq, None)
-        self._take(session, request)
+        self._handle(session, request)
 
     async def _change(self, session: Session, request: Request, waits: bool) -> None:
         seq = request.seq
         try:
             with nullcontext() if waits else session.changing():
                 result = await self._requests.change(session, seq, request.operation)
-            # A long layout is read again for who asks again: kept, some would push out answers that are not.
+            # A long layout is read again on a retry. Keeping it could evict answers that cannot be reproduced.
             (session.send if isinstance(result, Layout) else session.answer)(Answer(seq, result))
-        except Undecided:  # without an answer the mount asks again under the same number, and so it is done once
+        except Undecided:  # with no answer, the mount retries under the same number, so it is applied once
             if session.connection is not None:
-                session.connection.cut_off(b"nothing more can be committed here")
+                session.connection.cut_off(b"this namenode can no longer commit")
         except DfsError as error:
-            _tell(session, request, error)
-            if not self._leaves_to_others(session):
+            _audit_refusal(session, request, error)
+            if not self._disconnect_unless_leader(session):
                 session.answer(Failure(seq, error.code, error.message))
         except Exception as error:
             log.exception(event("request failed unexpectedly", mount=session.name, operation=request.operation))
-            text = f"unforeseen {type(error).__name__}; the server's log tells more"
+            text = f"unexpected {type(error).__name__}: see the namenode's log"
             session.answer(Failure(seq, InputOutput.code, text))
         finally:
             session.running.pop(seq, None)
 
-    def _leaves_to_others(self, session: Session) -> bool:
-        """Where another namenode may lead, or this one stops, the next one finds out whether the request was done: the
-        mount asks there again. Any answer from here would let it rely on what that one has changed."""
+    def _disconnect_unless_leader(self, session: Session) -> bool:
+        """Close the connection and return True if this namenode is stopping or may no longer be the leader.
+
+        The mount then retries at the next leader, which knows whether the request was applied. An answer from here
+        would renew the mount's leases on data that the next leader may have changed.
+        """
         if self._may_answer() and not self._sessions.delegations.is_stopping:
             return False
         if session.connection is not None:
-            session.connection.cut_off(b"this namenode answers no more")
+            session.connection.cut_off(b"this namenode has stopped serving")
         return True
 
 
 def _may_wait(request: Request) -> bool:
-    """Whether what ends its waiting may be a later request of the same mount."""
+    """Return whether the request may block until a later request of the same mount releases it."""
     operation = request.operation
     return isinstance(operation, GetLock) or (isinstance(operation, SetLock) and operation.kind != UNLOCK)
 
 
-def _recovers(request: Request) -> bool:
-    """Whether it tells of what was open or locked before the namenode was started."""
+def _is_reclaim(request: Request) -> bool:
+    """Return whether the request may reclaim a file or lock from before the namenode started."""
     operation = request.operation
     return isinstance(operation, Open) or (isinstance(operation, SetLock) and operation.reclaim)
 
 
-def _tell(session: Session, request: Request, error: DfsError) -> None:
-    """For the audit: what a mount was refused. Of a file there is but its number, as the mount has named it."""
+def _audit_refusal(session: Session, request: Request, error: DfsError) -> None:
+    """Write a refused request to the audit log. Files are identified by inode number, as in the request."""
     if isinstance(error, AccessDenied | NoToken | NotPermitted):
         operation = request.operation
-        told = event(
+        line = event(
             "refused",
             who=session.who.token or ANONYMOUS,
             operation=type(operation).__name__,
@@ -336,7 +342,7 @@ def _tell(session: Session, request: Request, error: DfsError) -> None:
             request=request.seq,
             reason=error,
         )
-        audit.info(told)
+        audit.info(line)
 
 
 def _decode_hello(data: bytes) -> Hello:
@@ -344,4 +350,4 @@ def _decode_hello(data: bytes) -> Hello:
         require_protocol(Role.MOUNT, decode_greeting(data).protocol, "")
         return decode_hello(data)
     except UNDECODABLE as error:
-        raise InvalidArgument(f"no frame that begins a session: {error}") from None
+        raise InvalidArgument(f"invalid session greeting: {error}") from None

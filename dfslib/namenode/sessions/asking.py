@@ -1,4 +1,4 @@
-"""On whose behalf a mount's request changes something: what tells it from others, and the locks it relies on."""
+"""Builds the `Context` of a mount's change: its request id, and the locks and blocks that it depends on."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from dfslib.namenode.sessions.session import Session
 
 
 class Fence(NamedTuple):
-    """The file whose content a request changes, and the generation of the locks under which the mount does so."""
+    """The file whose content a request changes, and the generation of the mount's locks on that file."""
 
     ino: InodeId
     generation: int
@@ -23,8 +23,7 @@ class Fence(NamedTuple):
 
 class Asking:
     def __init__(self, check_locks: Callable[[str, InodeId, int], None]) -> None:
-        """`check_locks` raises LockLost where a session must not change an inode under locks of a generation any
-        more."""
+        """`check_locks` raises LockLost if a session may no longer change an inode under a lock generation."""
         self._check_locks = check_locks
 
     def context(
@@ -36,9 +35,11 @@ class Asking:
         repeats: Sequence[str] = (),
         blocks: Sequence[BlockId] = (),
     ) -> Context:
-        """For request `seq`, which repeats others of lost sessions. Whether the session lives, and has its locks and
-        these blocks, is found out in the transaction, so that nothing is done for it behind what others did with
-        them."""
+        """Return the context for request `seq`. `repeats` are the ids under which earlier sessions sent it.
+
+        The transaction checks that the session is alive and still holds its locks and `blocks`, so the change cannot
+        follow another client's use of them.
+        """
         identity = Identity(request_id(session, seq), [one.encode() for one in repeats], fence.ino if fence else None)
 
         def holding(_: ReadTxn) -> AbstractContextManager[None]:
@@ -62,5 +63,5 @@ class Asking:
 
 
 def request_id(session: Session, seq: int) -> bytes:
-    """By which the outcome of a mount's request is remembered."""
+    """Return the id under which the result of a mount's request is stored."""
     return f"{session.id}:{seq}".encode()

@@ -1,4 +1,4 @@
-"""What is said to a mount: frames in order, and nobody waits for a mount that is slow to take them."""
+"""The outgoing queue of a mount's connection. It keeps frames in order, and never waits for a slow mount."""
 
 from __future__ import annotations
 
@@ -11,9 +11,9 @@ from aiohttp import WSCloseCode
 from dfslib.wire.session import FromNamenode, encode
 
 _QUEUE_MAX: Final = 64 << 20
-"""Bytes that wait to be sent. A mount that takes so little is cut off: it drops its caches when it comes back."""
+"""A mount with more unsent bytes than this is disconnected. It drops its caches when it reconnects."""
 _UNREAD_MAX: Final = 1 << 20
-"""With more bytes of answers unsent, no more requests are taken."""
+"""While more bytes than this are unsent, no further requests are read."""
 
 
 class Socket(Protocol):
@@ -25,7 +25,7 @@ class Socket(Protocol):
 
 
 class Connection:
-    """Sends frames in the order in which they are given, without making anybody wait."""
+    """Sends frames in order, without blocking the caller."""
 
     def __init__(self, socket: Socket) -> None:
         self.socket = socket
@@ -33,27 +33,27 @@ class Connection:
         self._queued_bytes = 0
         self._wake = asyncio.Event()
         self._read = asyncio.Event()
-        """Clear while the mount has to take answers first."""
+        """Clear while the queue exceeds _UNREAD_MAX."""
         self._read.set()
-        self._cut_off: bytes | None = None
+        self._abort_reason: bytes | None = None
         self._finishing = False
 
     def finish(self) -> None:
-        """Nothing more is going to be sent."""
+        """Make `run` return once the queue is empty."""
         self._finishing = True
         self._wake.set()
 
     def cut_off(self, reason: bytes) -> None:
-        """Send nothing more and close: the mount drops its caches when it comes back."""
-        if self._cut_off is None:
-            self._cut_off = reason
+        """Discard the queue and close the connection. The mount drops its caches when it reconnects."""
+        if self._abort_reason is None:
+            self._abort_reason = reason
             self._wake.set()
 
     def send(self, message: FromNamenode) -> None:
         self.send_frame(encode(message))
 
     def send_frame(self, frame: bytes) -> None:
-        if self._cut_off is not None:
+        if self._abort_reason is not None:
             return
         self._queue.append(frame)
         self._queued_bytes += len(frame)
@@ -64,18 +64,18 @@ class Connection:
         self._wake.set()
 
     async def until_read(self) -> None:
-        """Return once the mount has taken most of what it was answered, or is not going to any more."""
+        """Wait until the mount has read most of its answers, or the connection has ended."""
         await self._read.wait()
 
     async def run(self) -> None:
-        """Until the connection ends, is cut off, or all is sent that is going to be."""
+        """Send frames until the connection is lost or aborted, or the queue is empty after `finish`."""
         try:
-            while self._cut_off is None:
+            while self._abort_reason is None:
                 if self._finishing and not self._queue:
                     return
                 await self._wake.wait()
                 self._wake.clear()
-                while self._queue and self._cut_off is None:
+                while self._queue and self._abort_reason is None:
                     frame = self._queue.popleft()
                     self._queued_bytes -= len(frame)
                     if self._queued_bytes <= _UNREAD_MAX:
@@ -86,7 +86,7 @@ class Connection:
             return
         finally:
             self._read.set()
-        await self.close(WSCloseCode.TRY_AGAIN_LATER, self._cut_off)
+        await self.close(WSCloseCode.TRY_AGAIN_LATER, self._abort_reason)
 
     async def close(self, code: int = WSCloseCode.GOING_AWAY, reason: bytes = b"") -> None:
         await self.socket.close(code=code, message=reason, drain=False)

@@ -1,4 +1,4 @@
-"""Requests of mounts that complete themselves what programs do in directories of their own."""
+"""Handles the requests of metadata write-back: delegate a directory, reserve inode numbers, and apply a flush."""
 
 from __future__ import annotations
 
@@ -24,15 +24,15 @@ from dfslib.namenode.sessions.table import Sessions
 from dfslib.wire import session as wire
 
 _NAMES_MAX: Final = 1024
-"""Of a larger directory they are not told: that would take too long."""
+"""A larger directory is delegated without its entries, because reading them would take too long."""
 _TARGETS_BYTES: Final = wire.FRAME_MAX // 2
-"""Nor of one whose symbolic links have more: with the names and attributes they would not fit into a frame."""
+"""Nor are the entries sent if their symbolic links total more than this, because they would not fit in a frame."""
 
 
-def _names_of(txn: ReadTxn, ino: InodeId, *, with_names: bool) -> wire.Delegation:
-    """A directory as it is given to a mount; without attributes where it is not."""
+def _describe(txn: ReadTxn, ino: InodeId, *, with_names: bool) -> wire.Delegation:
+    """Describe a directory for its delegation. The result has no attributes if it cannot be delegated."""
     attr = records.get_directory(txn, ino)
-    if txn.get(keys.export(ino)) is not None or not is_in_tree(txn, ino):  # what is reaped is not recalled
+    if txn.get(keys.export(ino)) is not None or not is_in_tree(txn, ino):  # reaping a detached tree recalls nothing
         return wire.Delegation(None)
     if not with_names:
         return wire.Delegation(attr)
@@ -44,10 +44,10 @@ def _names_of(txn: ReadTxn, ino: InodeId, *, with_names: bool) -> wire.Delegatio
 
 def _grant(session_id: str, request: wire.Delegate, txn: Txn) -> wire.Delegation:
     ino = request.ino
-    given = _names_of(txn, ino, with_names=not request.resume)
-    if given.attr is not None:
+    delegation = _describe(txn, ino, with_names=not request.resume)
+    if delegation.attr is not None:
         txn.put(keys.lease(ino), session_id.encode())
-    return given
+    return delegation
 
 
 class Delegated:
@@ -61,46 +61,49 @@ class Delegated:
         self._asking = asking
 
     async def delegate(self, session: Session, seq: int, request: wire.Delegate) -> wire.Delegation:
-        """Its names are read as by a change: so what others have begun there is seen, or waits."""
-        _require_all(session)
+        """Delegate a directory to the session if possible.
+
+        Its entries are read in a transaction, so a concurrent change is either included or waits for a recall.
+        """
+        _require_unscoped(session)
         delegations = self._sessions.delegations
         if request.resume:
             is_free = delegations.resume(session, request.ino)
         else:
-            is_free = session.may_rely and await delegations.give(session, request.ino)
+            is_free = session.may_rely and await delegations.grant(session, request.ino)
         if not is_free:
             return wire.Delegation(None)
-        given = wire.Delegation(None)
+        delegation = wire.Delegation(None)
         try:
-            given = await self._engine.transact(partial(_grant, session.id, request), session)
+            delegation = await self._engine.transact(partial(_grant, session.id, request), session)
         finally:
-            if given.attr is None:  # a mount that fails to resume a lease relies on it until it has the answer
+            if delegation.attr is None:  # a mount that fails to resume a lease relies on it until it has the answer
                 (delegations.downgrade if request.resume else delegations.gave_back)(session, [request.ino])
-        self._is_told(session, request.ino)
+        self._mark_cached(session, request.ino)
         if self._service.audit is not None:
-            self._service.audit.observe_listing(request.ino, given.entries)
-        return replace(given, has_room=self._deferral.has_room)
+            self._service.audit.observe_listing(request.ino, delegation.entries)
+        return replace(delegation, has_room=self._deferral.has_room)
 
-    def _is_told(self, session: Session, directory: InodeId) -> None:
-        """It may have cached what is there, and what is not, also when it has given the directory back."""
-        session.lists(directory)
+    def _mark_cached(self, session: Session, directory: InodeId) -> None:
+        """Record that the mount may cache the directory's present and absent names, even after returning it."""
+        session.note_listing(directory)
         session.pages.add(directory)
         session.inodes.add(directory)
 
     async def reserve(self, session: Session, seq: int, request: wire.Reserve) -> wire.Numbers:
-        _require_all(session)
+        _require_unscoped(session)
         first, end = await self._engine.transact(lambda txn: records.reserve_inodes(txn, request.count), session)
         session.reserved.append(range(first, end))
         return wire.Numbers(first, end)
 
     async def follow(self, session: Session, seq: int, request: wire.Follow) -> wire.Followed:
-        """Files that it has made it may have open, as after `Create`; directories are its own."""
-        _require_all(session)
+        """Apply a mount's flushed operations. It holds the directories that they create, and may have the files open."""
+        _require_unscoped(session)
         session.lost = request.lost
         if not request.steps:
             return wire.Followed(self._deferral.has_room)
         session.untold = len(request.steps) + request.untold
-        size = _size_of_bytes(request.steps)
+        size = _written_bytes(request.steps)
         operation = followed(request.steps, self._deferral.new_id, partial(self._sessions.delegations.has, session))
         made = self._claim(session, request.steps)
         operation = replace(operation, inherited=made, holder=session.id)
@@ -127,7 +130,7 @@ class Delegated:
         return wire.Followed(self._deferral.has_room)
 
     def _claim(self, session: Session, steps: Sequence[wire.Step]) -> list[InodeId]:
-        """Directories that it makes in its own ones are its own before anybody else can see them."""
+        """Delegate the directories that the steps create inside delegated ones, before others can see them."""
         delegations = self._sessions.delegations
         made: list[InodeId] = []
         for step in steps:
@@ -136,14 +139,14 @@ class Delegated:
                 isinstance(operation, wire.Create) and operation.kind is FileType.DIRECTORY
                 and delegations.has(session, operation.parent) and session.has_reserved(step.ino)
             ):  # fmt: skip
-                delegations.made(session, step.ino)
-                self._is_told(session, step.ino)
+                delegations.inherit(session, step.ino)
+                self._mark_cached(session, step.ino)
                 made.append(step.ino)
         return made
 
 
 def _removed(steps: Sequence[wire.Step]) -> Iterator[InodeId]:
-    """What may have been a directory, and is no more."""
+    """Yield the inodes that the steps remove and that may have been directories."""
     for step in steps:
         operation = step.operation
         if isinstance(operation, wire.Rmdir):
@@ -156,16 +159,16 @@ def _removed(steps: Sequence[wire.Step]) -> Iterator[InodeId]:
             yield step.replaced
 
 
-def _size_of_bytes(steps: Sequence[wire.Step]) -> int:
-    """Raises InvalidArgument for a write that would have to go to datanodes."""
+def _written_bytes(steps: Sequence[wire.Step]) -> int:
+    """Return the total size of the steps' writes. Raises InvalidArgument if one is empty or too large to defer."""
     sizes = [step.operation.size for step in steps if isinstance(step.operation, wire.Write)]
     if any(not 0 < size <= wire.STEP_BYTES_MAX for size in sizes):
-        raise InvalidArgument(f"a step writes 1 to {wire.STEP_BYTES_MAX} bytes")
+        raise InvalidArgument(f"a flushed write must have 1 to {wire.STEP_BYTES_MAX} bytes")
     return sum(sizes)
 
 
-def _require_all(session: Session) -> None:
-    """Raises AccessDenied for who is not for all of the tree: what he does is checked one by one."""
+def _require_unscoped(session: Session) -> None:
+    """Raise AccessDenied for a read-only or scoped token. A scoped token's changes must be checked one by one."""
     require_writing(session.who)
     if session.who.is_bound or session.who.user is not None:
-        raise AccessDenied("a token for a directory or a user makes no directory the mount's own")
+        raise AccessDenied("directories are not delegated to a token that is limited to a directory or user")

@@ -39,17 +39,17 @@ _OVERDUE_S: Final = 2.0
 """A healthy mount answers a recall within milliseconds. One that makes no progress for this long is reported."""
 _FORGET_S: Final = 1.0
 """A mount that has not forgotten a directory by then keeps it from being granted to another."""
-_REST_S: Final = 2.0
+_COOLDOWN_S: Final = 2.0
 """A recalled directory is likely to be wanted again, so it is granted to nobody for this long."""
 _DIRECTORIES_MAX: Final = 1 << 18
-"""In all. Some 100 bytes each."""
+"""The limit for all mounts together. Each directory takes about 100 bytes."""
 _CLEARED_MAX: Final = 4096
-"""Keys of returned leases that one transaction deletes."""
+"""The most keys of returned leases that one transaction deletes."""
 
 
 @dataclass(slots=True)
 class _Recall:
-    """The directories that one mount has been asked for. `progress_s`: when it last flushed or returned something."""
+    """The directories being recalled from one mount. `progress_s` is when it last flushed or returned something."""
 
     progress_s: float
     returned: dict[InodeId, asyncio.Event] = field(default_factory=dict)
@@ -57,8 +57,10 @@ class _Recall:
 
 
 class Delegations:
-    """`sessions`: by their ids. `monotonic`: seconds. `is_late` is called for a session whose idle leases are taken.
-    The thread that writes the metadata reads this, too."""
+    """The table of delegated directories. The thread that writes the metadata also reads it.
+
+    `sessions` is keyed by session id. `is_late` is called for a session whose idle leases are taken.
+    """
 
     def __init__(
         self, engine: MetadataEngine, sessions: Mapping[str, Session], monotonic: Callable[[], float],
@@ -70,25 +72,25 @@ class Delegations:
         self._monotonic = monotonic
         self._holders: dict[InodeId, Session] = {}
         self._idle: set[InodeId] = set()
-        """Those of them whose leases are downgraded."""
+        """The held directories whose leases are downgraded."""
         self._returned: set[InodeId] = set()
-        """Their keys may still be in the metadata."""
-        self._resting: dict[InodeId, float] = {}
-        """Until when."""
+        """Returned and idle directories whose lease keys may still be in the metadata."""
+        self._cooling_down: dict[InodeId, float] = {}
+        """The time until which each recently recalled directory is not granted."""
         self._recalls: dict[Session, _Recall] = {}
         self._waiting: Counter[tuple[Session, Session]] = Counter()
-        """Requests, by the session that sent them and the session that they wait for."""
+        """The number of waiting requests, by the session that sent them and the session that they wait for."""
         self.is_stopping = False
-        """This namenode has closed the mounts' connections, so no lease comes back to it."""
+        """Set once this namenode has closed the mounts' connections, so that no lease will be returned to it."""
         self.recalls = 0
         self.fences = 0
-        """Directories that were taken from evicted mounts."""
+        """The number of directories taken from evicted mounts."""
 
     def __len__(self) -> int:
         return len(self._holders)
 
     def counts(self) -> Counter[str]:
-        """How many leases that are not idle each session holds, by its id."""
+        """Return the number of active (not idle) leases by session id."""
         return Counter(holder.id for one, holder in self._holders.items() if one not in self._idle)
 
     @property
@@ -98,11 +100,11 @@ class Delegations:
 
     @property
     def lost(self) -> int:
-        """Files with errors that no program of their mounts knows of."""
+        """The number of files, on all mounts, with write-back errors that no program has received."""
         return sum(session.lost for session in self._sessions.values())
 
     def load(self, grants: Iterable[tuple[InodeId, str]]) -> None:
-        """Take over what `read_grants` has found. The sessions are loaded already."""
+        """Restore the leases that `read_grants` found. The sessions must already be loaded."""
         for directory, session_id in grants:
             if (holder := self._sessions.get(session_id)) is not None:
                 self._holders[directory] = holder
@@ -115,44 +117,47 @@ class Delegations:
         return self._holders.get(directory) is session
 
     def held_by_others(self, by: object, directories: Iterable[InodeId]) -> list[InodeId]:
-        """Those of the directories that a session other than `by` holds."""
+        """Return those of the directories that a session other than `by` holds."""
         if not self._holders:
             return []
         return [one for one in directories if self._holders.get(one, by) is not by]
 
     def directories(self) -> list[InodeId]:
-        """All that are held."""
+        """Return all delegated directories."""
         return list(self._holders)
 
-    async def give(self, session: Session, directory: InodeId) -> bool:
-        """Reserve a directory for the session, once other mounts have forgotten it; False if it is not to be had. The
-        caller then commits the grant, or calls `gave_back`."""
+    async def grant(self, session: Session, directory: InodeId) -> bool:
+        """Reserve a directory for the session once other mounts have forgotten it, or return False if it is
+        unavailable.
+
+        The caller then commits the grant, or calls `release`.
+        """
         if not self._is_free(session, directory):
             return False
-        if knowing := self._who_knows(directory, session):
+        if caching := self._sessions_caching(directory, session):
             with suppress(TimeoutError):
                 async with asyncio.timeout(_FORGET_S):
-                    await asyncio.gather(*(one.forget_directory(directory) for one in knowing))
-        if self._who_knows(directory, session) or not self._is_free(session, directory):
+                    await asyncio.gather(*(one.forget_directory(directory) for one in caching))
+        if self._sessions_caching(directory, session) or not self._is_free(session, directory):
             return False
         self._holders[directory] = session
         self._idle.discard(directory)
         return True
 
     def resume(self, session: Session, directory: InodeId) -> bool:
-        """Like `give` for an idle lease, which it refuses if others have asked for the directory since."""
+        """Reactivate an idle lease, like `grant`. Return False if the directory is being recalled."""
         recall = self._recalls.get(session)
         if not self.has(session, directory) or (recall is not None and directory in recall.returned):
             return False
         self._idle.discard(directory)
         return True
 
-    def made(self, session: Session, directory: InodeId) -> None:
-        """The session is creating this directory in one that it holds, and inherits the lease."""
+    def inherit(self, session: Session, directory: InodeId) -> None:
+        """Give the session the lease on a directory that it is creating inside one that it holds."""
         self._holders[directory] = session
 
     async def have_forgotten(self, directories: Sequence[InodeId]) -> None:
-        """Have all mounts forget what they know of these. A slow one is not waited for."""
+        """Make all mounts drop these directories from their caches. Wait at most _FORGET_S for them."""
         mounts = self._sessions.values()
         with suppress(TimeoutError):
             async with asyncio.timeout(_FORGET_S):
@@ -162,21 +167,21 @@ class Delegations:
 
     def _is_free(self, session: Session, directory: InodeId) -> bool:
         now_s = self._monotonic()
-        self._resting = {one: until_s for one, until_s in self._resting.items() if until_s > now_s}
+        self._cooling_down = {one: until_s for one, until_s in self._cooling_down.items() if until_s > now_s}
         return (
             self._holders.get(directory, session) is session
-            and directory not in self._resting
+            and directory not in self._cooling_down
             and len(self._holders) < _DIRECTORIES_MAX
         )
 
-    def _who_knows(self, directory: InodeId, but: Session) -> list[Session]:
+    def _sessions_caching(self, directory: InodeId, but: Session) -> list[Session]:
         return [one for one in self._sessions.values() if one is not but and one.may_know(directory)]
 
     # ------------------------------------------------------------------------------------------------ returning
 
     @contextmanager
     def following(self, session: Session) -> Iterator[None]:
-        """A flush of the session is being applied. The time that this takes does not count against the mount."""
+        """Mark a flush of the session as being applied. The time that this takes does not count against the mount."""
         session.following += 1
         try:
             yield
@@ -186,7 +191,7 @@ class Delegations:
                 recall.progress_s = self._monotonic()
 
     def gave_back(self, session: Session, directories: Collection[InodeId]) -> None:
-        """The session has flushed everything there. ALL_OF_THEM among them stands for all that it holds."""
+        """End the leases on directories that the session has flushed. ALL_OF_THEM stands for all that it holds."""
         if wire.ALL_OF_THEM in directories:
             session.untold = 0
             directories = list(self._holders)
@@ -197,7 +202,7 @@ class Delegations:
                 self._idle.discard(one)
                 self._returned.add(one)
                 if recall is not None and (returned := recall.returned.pop(one, None)) is not None:
-                    self._resting[one], recall.progress_s = now_s + _REST_S, now_s
+                    self._cooling_down[one], recall.progress_s = now_s + _COOLDOWN_S, now_s
                     returned.set()
         if recall is not None and not recall.returned:
             del self._recalls[session]
@@ -205,7 +210,7 @@ class Delegations:
                 log.info(event("no longer waiting for a mount", mount=session.name))
 
     def downgrade(self, session: Session, directories: Collection[InodeId]) -> None:
-        """The session has flushed everything there, and asks before it changes anything again."""
+        """Mark leases as idle: the session has flushed them, and will resume each before changing it again."""
         idle = [one for one in directories if self.has(session, one)]
         self._idle.update(idle)
         self._returned.update(idle)
@@ -219,7 +224,7 @@ class Delegations:
             asyncio.get_running_loop().call_later(delay_s, self._take_idle, holder, idle)
 
     def _take_idle(self, holder: Session, directories: list[InodeId]) -> None:
-        """Take those that are still recalled, once the mount no longer relies on them."""
+        """Take the idle leases that are still being recalled, once the mount can no longer rely on them."""
         recall = self._recalls.get(holder)
         late = [] if recall is None else [one for one in directories if one in recall.returned and one in self._idle]
         if not late:
@@ -233,7 +238,7 @@ class Delegations:
         self.gave_back(holder, late)
 
     def ended(self, session: Session) -> None:
-        """The end of the session is committed."""
+        """Release all leases of a session whose end has been committed."""
         self.gave_back(session, [wire.ALL_OF_THEM])
 
     async def clear_returned(self) -> None:
@@ -278,7 +283,7 @@ class Delegations:
                 ) from None
 
     def deadline_s(self) -> float:
-        """When a request without a session that begins to wait now is refused."""
+        """Return the monotonic time at which a request without a session that starts waiting now is refused."""
         return self._monotonic() + HTTP_WAIT_S
 
     def _send_recalls(self, directories: Iterable[InodeId]) -> list[tuple[Session, asyncio.Event]]:
@@ -325,22 +330,22 @@ class Delegations:
                 returned.set()
 
     def stalled_s(self, session: Session) -> float:
-        """For how long the session has made no progress on a recall; 0 if there is none."""
+        """Return how long the session has made no progress on a recall, or 0 if there is no recall."""
         recall = self._recalls.get(session)
         return 0.0 if recall is None or session.following else self._monotonic() - recall.progress_s
 
     def is_overdue(self, session: Session) -> bool:
-        """Whether others wait for it longer than for a healthy mount."""
+        """Return whether others have waited for the session longer than a healthy mount takes."""
         return self.stalled_s(session) >= _OVERDUE_S
 
     def discount(self, seconds: float) -> None:
-        """This namenode could not serve for so long, which is no mount's fault."""
+        """Exclude time in which this namenode could not serve from every mount's stall time."""
         now_s = self._monotonic()
         for recall in self._recalls.values():
             recall.progress_s = min(now_s, recall.progress_s + seconds)
 
     def report_waits(self) -> None:
-        """Notify the mounts that wait, and log those that are overdue. To be called twice a second."""
+        """Notify the mounts that are waiting, and log those that are overdue. Call this twice a second."""
         for waiter, holder in self._waiting:
             waiter.send(wire.Waiting(holder.name))
         for holder, recall in self._recalls.items():
@@ -352,6 +357,6 @@ class Delegations:
 
 
 def read_grants(txn: ReadTxn) -> list[tuple[InodeId, str]]:
-    """The committed leases: each directory with the id of its holder's session."""
+    """Return the committed leases, as pairs of a directory and its holder's session id."""
     found = txn.scan(keys.LEASES, prefix_end(keys.LEASES))
     return [(InodeId(keys.state_id(key)), holder.decode()) for key, holder in found]

@@ -1,4 +1,4 @@
-"""The mounts that were evicted lately, so that `dfs status` can name them. Kept in memory only."""
+"""Recently evicted mounts, so that `dfs status` can list them. They are kept in memory only."""
 
 from __future__ import annotations
 
@@ -6,12 +6,12 @@ from collections.abc import Callable, Mapping
 from typing import Final, NamedTuple
 
 _KEPT_S: Final = 24 * 3600.0
-"""An operator sees in the morning what happened at night."""
+"""Long enough for an operator to see in the morning what happened at night."""
 _KEPT_MAX: Final = 100
 
 
 class Eviction(NamedTuple):
-    """`directories`: the exclusive leases that were taken from the mount, in this and earlier evictions."""
+    """An eviction. `directories` counts the exclusive leases taken from the mount, including earlier evictions."""
 
     reason: str
     version: str
@@ -32,6 +32,6 @@ class Evictions:
             del self._by_name[next(iter(self._by_name))]
 
     def recent(self) -> Mapping[str, Eviction]:
-        """By the mount's name."""
+        """Return the recent evictions by mount name."""
         since_s = self._monotonic() - _KEPT_S
         return {name: one for name, one in self._by_name.items() if one.at_s > since_s}

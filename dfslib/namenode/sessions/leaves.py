@@ -1,12 +1,11 @@
-"""What mounts may rely on without asking: files of which they were told all, and names that lead to them.
+"""Read leases: the files and directory entries that a mount may use from its cache without a request.
 
-Before such a file changes, or where a name leads, each other mount that may rely on it is told, and has to say that
-it does no more. One that says nothing is waited for until it may rely on nothing any more: so long behind its last
-question.
+Before a leased file or entry changes, every other mount that may hold the lease gets a recall and must acknowledge it.
+A silent mount is waited for until its leases expire, a fixed time after its last request.
 
-A transaction finds out in its own thread, when it has run and before it is committed, what it changes and who relies on
-that. From then until it is over nobody is told of it as of something to rely on: a mount that asks meanwhile hears
-first that it is going to change. Each side notes what it does before it looks at what the other one has noted.
+A transaction determines what it has changed, and which sessions hold leases on that, in its own thread just before it
+commits. From then until the change is over, no such lease is granted: a mount that requests one gets a recall before
+the answer. Each side records its own action before it reads the other's records, so one always sees the other.
 """
 
 from __future__ import annotations
@@ -25,13 +24,15 @@ from dfslib.namenode.sessions.session import Session
 from dfslib.runtime.executor import Executor
 from dfslib.wire.session import Recall
 
-_AGAIN_S: Final = 2.0
-"""See `over`."""
+_COOLDOWN_S: Final = 2.0
+"""How long a contended file or entry stays unleased after a change (see `over`)."""
 
 
 class Leaves:
-    """Implements `recalls.Recalls`. `sessions`: by their ids. `monotonic`: seconds. `is_late` is told of each that has
-    not given something back in time."""
+    """Implements `recalls.Recalls`.
+
+    `sessions` is keyed by session id. `is_late` is called for each session that does not answer a recall in time.
+    """
 
     def __init__(
         self,
@@ -47,9 +48,9 @@ class Leaves:
         self._is_late = is_late
         self._lock = executor.lock()
         self._changing: dict[Leased, int] = {}
-        """By how many requests."""
-        self._free: dict[Leased, set[str]] = {}
-        """By which sessions, of those, it was given back."""
+        """The number of requests that are changing each file or entry."""
+        self._released: dict[Leased, set[str]] = {}
+        """For each of those, the ids of the sessions that have released their lease."""
 
     def require_free(self, txn: Txn, change: Change) -> None:
         """See Recalls."""
@@ -67,42 +68,44 @@ class Leaves:
         for session in list(self._sessions.values()):
             if session is change.by or not session.may_rely or session.relies_until_s <= now_s:
                 continue
-            if kept := [
+            if conflicts := [
                 one
                 for one, is_new in touched.items()
-                if session.relies_on(one, is_new=is_new) and session.id not in self._free.get(one, ())
+                if session.relies_on(one, is_new=is_new) and session.id not in self._released.get(one, ())
             ]:
-                holders[session.id] = kept
+                holders[session.id] = conflicts
         if holders:
             raise Held(holders)
-        if isinstance(change.by, Session):  # what it makes, it relies on; said before, several would stop each other
+        # It gets a lease on what it changes. Recorded any earlier, concurrent writers would block each other.
+        if isinstance(change.by, Session):
             with self._lock:
                 for one in touched:
-                    self._free.get(one, set()).discard(change.by.id)
+                    self._released.get(one, set()).discard(change.by.id)
 
     async def recall(self, held: Held, change: Change) -> None:
         """See Recalls."""
         if held.directories:
             await self._delegations.recall(held.directories, change.by)
             return
-        await asyncio.gather(*(self._recall(session_id, kept) for session_id, kept in held.holders.items()))
+        await asyncio.gather(*(self._recall(session_id, conflicts) for session_id, conflicts in held.holders.items()))
         change.was_held = True
         with self._lock:
-            for session_id, kept in held.holders.items():
-                for one in kept:
-                    self._free.setdefault(one, set()).add(session_id)
+            for session_id, conflicts in held.holders.items():
+                for one in conflicts:
+                    self._released.setdefault(one, set()).add(session_id)
 
-    async def _recall(self, session_id: str, kept: Iterable[Leased]) -> None:
+    async def _recall(self, session_id: str, conflicts: Iterable[Leased]) -> None:
         if (session := self._sessions.get(session_id)) is None:
             return
-        if not await session.give_back(*_sorted_out(kept), max(0.0, session.relies_until_s - self._monotonic())):
+        if not await session.recall(*_split(conflicts), max(0.0, session.relies_until_s - self._monotonic())):
             self._is_late(session)
 
     def over(self, change: Change) -> None:
-        """See Recalls. What one mount changes and another one looks at is going to be changed again: for a while nobody
-        gets leave for it, and nobody is asked to give it back."""
+        """See Recalls. What one mount changes while another reads it is likely to change again, so for a while no lease
+        on it is granted, and none needs to be recalled.
+        """
         if change.was_held:
-            asyncio.get_running_loop().call_later(_AGAIN_S, self._forget, change.noted)
+            asyncio.get_running_loop().call_later(_COOLDOWN_S, self._forget, change.noted)
         else:
             self._forget(change.noted)
 
@@ -113,31 +116,35 @@ class Leaves:
                     self._changing[one] -= 1
                 else:
                     del self._changing[one]
-                    self._free.pop(one, None)
+                    self._released.pop(one, None)
 
-    def heard(self, session: Session) -> None:
-        """It asks for something. Where it relied on nothing any more, changes that are under way did not wait for it:
-        it hears of them before it has leave again."""
+    def renew(self, session: Session) -> None:
+        """Renew a session's leases, because it has sent a request.
+
+        If they had expired, changes in progress have not waited for it, so it first gets a recall for those.
+        """
         now_s = self._monotonic()
-        relied_on_nothing = session.relies_until_s <= now_s
+        had_expired = session.relies_until_s <= now_s
         session.heard_s = now_s
-        if relied_on_nothing and session.may_rely and self._changing:
+        if had_expired and session.may_rely and self._changing:
             with self._lock:
                 changing = list(self._changing)
-            if kept := [
+            if conflicts := [
                 one for one in changing if any(session.relies_on(one, is_new=is_new) for is_new in (True, False))
             ]:
-                session.send(Recall(0, *_sorted_out(kept)))
+                session.send(Recall(0, *_split(conflicts)))
 
-    def told(
+    def before_answer(
         self,
         session: Session,
         files: Iterable[InodeId] = (),
         name: Name | None = None,
         directory: InodeId | None = None,
     ) -> None:
-        """A session is going to be answered this, in the step in which it was looked up: of files, of a name, of names
-        of a directory."""
+        """Send a recall for whatever is being changed among the files, name or directory entries in an answer.
+
+        Call this before sending the answer, with no `await` since the lookup.
+        """
         if session.may_rely and self._changing:
             changing: list[Leased] = [one for one in files if one in self._changing]
             if name is not None and name in self._changing:
@@ -146,11 +153,11 @@ class Leaves:
                 with self._lock:
                     changing += [one for one in self._changing if isinstance(one, tuple) and one[0] == directory]
             if changing:
-                session.send(Recall(0, *_sorted_out(changing)))
+                session.send(Recall(0, *_split(changing)))
 
 
 def _touched(txn: Txn) -> Iterator[tuple[Leased, bool]]:
-    """What a mount may rely on of that which the transaction has written; True with a name that was not there."""
+    """Yield each file and entry that the transaction has written, and whether it is a newly created entry."""
     for key in txn.writes:
         kind = key[:1]
         if kind == keys.INODES:
@@ -161,10 +168,10 @@ def _touched(txn: Txn) -> Iterator[tuple[Leased, bool]]:
             yield (keys.parent_of(key), keys.name_of(key)), txn.before(key) is None
 
 
-def _sorted_out(told: Iterable[Leased]) -> tuple[list[InodeId], list[Name]]:
+def _split(leased: Iterable[Leased]) -> tuple[list[InodeId], list[Name]]:
     files: list[InodeId] = []
     names: list[Name] = []
-    for one in told:
+    for one in leased:
         if isinstance(one, tuple):
             names.append(one)
         elif one not in files:

@@ -1,4 +1,4 @@
-"""Puts a long layout together from the steps in which it is read, as far as it fits into one frame. No I/O."""
+"""Assembles a long layout from the steps in which it is read, up to the size of one frame. No I/O."""
 
 from __future__ import annotations
 
@@ -10,11 +10,11 @@ from dfslib.namenode.operations.queries import BlockLocations
 from dfslib.wire import session as wire
 
 _EXTENT_BYTES_MIN: Final = 16
-"""Counted for an extent at least, so that it is known how many may fit. Hardly any is shorter."""
+"""The minimum size counted for an extent, which bounds how many can fit. Few extents are shorter."""
 
 
 class LayoutStep(NamedTuple):
-    """Extents in order. `passes`: one for each, or none. The bytes of deferred blocks are not told."""
+    """Consecutive extents. `passes` has an access token for each, or is empty. Deferred data is not included."""
 
     extents: list[Extent]
     where: BlockLocations
@@ -22,10 +22,10 @@ class LayoutStep(NamedTuple):
 
 
 class LongLayout:
-    def __init__(self, room_bytes: int) -> None:
-        self._room_bytes = room_bytes
-        self.too_many = room_bytes // _EXTENT_BYTES_MIN + 1
-        """So many extents never fit."""
+    def __init__(self, budget_bytes: int) -> None:
+        self._budget_bytes = budget_bytes
+        self.too_many = budget_bytes // _EXTENT_BYTES_MIN + 1
+        """A number of extents that can never fit."""
         self._extents: list[Extent] = []
         self._holders: dict[BlockId, list[NodeId]] = {}
         self._deferred: dict[BlockId, bytes] = {}
@@ -33,13 +33,13 @@ class LongLayout:
         self._cut_at: int | None = None
 
     def take(self, step: LayoutStep) -> bool:
-        """As much of it as fits; whether that was all."""
+        """Add as much of the step as fits, and return whether all of it did."""
         holders = {block: nodes for block, nodes in step.where.holders.items() if block not in self._holders}
         size_bytes = len(wire.encode(step.extents)) + len(wire.encode((holders, step.where.deferred, step.passes)))
         size_bytes = max(size_bytes, len(step.extents) * _EXTENT_BYTES_MIN)
-        if size_bytes > self._room_bytes:
+        if size_bytes > self._budget_bytes:
             return self._take_one_by_one(step)
-        self._room_bytes -= size_bytes
+        self._budget_bytes -= size_bytes
         self._extents += step.extents
         self._holders |= holders
         self._deferred |= step.where.deferred
@@ -48,18 +48,19 @@ class LongLayout:
 
     def _take_one_by_one(self, step: LayoutStep) -> bool:
         for index, extent in enumerate(step.extents):
-            block, shown = extent.block, step.passes[index : index + 1]
+            block, tokens = extent.block, step.passes[index : index + 1]
             holders = step.where.holders.get(block)
-            is_told = block in (self._deferred if holders is None else self._holders)
-            size_bytes = len(wire.encode(extent)) + sum(len(wire.encode(one)) for one in shown)
-            if not is_told:
+            is_included = block in (self._deferred if holders is None else self._holders)
+            size_bytes = len(wire.encode(extent)) + sum(len(wire.encode(one)) for one in tokens)
+            if not is_included:
                 size_bytes += len(wire.encode({block: b"" if holders is None else holders}))
-            self._room_bytes -= max(size_bytes, _EXTENT_BYTES_MIN)
-            if self._room_bytes < 0 and self._extents:  # without any, the mount would ask the same for ever
+            self._budget_bytes -= max(size_bytes, _EXTENT_BYTES_MIN)
+            # with no extent at all, the mount would repeat its request forever
+            if self._budget_bytes < 0 and self._extents:
                 self._cut_at = extent.offset
                 return False
             self._extents.append(extent)
-            self._passes += shown
+            self._passes += tokens
             if holders is None:
                 self._deferred[block] = b""
             else:

@@ -1,4 +1,4 @@
-"""Directories that are one mount's alone, for `/metrics`: of all mounts together, and of each."""
+"""Metrics of delegated directories, in total and per mount."""
 
 from __future__ import annotations
 
@@ -14,12 +14,12 @@ from dfslib.namenode.sessions.session import Session
 from dfslib.namenode.sessions.table import Sessions
 
 MOUNTS_MAX: Final = 500
-"""That have series of their own, six each: a scraper keeps every series, and nobody is answered while they are made."""
+"""The most mounts with their own series, six each. A scraper stores every series, and building them blocks the loop."""
 _LABELS: Final = ("mount", "id")
 
 
 class DelegationsCollector(Collector):
-    """At the time of the scrape."""
+    """Reports the totals at the time of the scrape."""
 
     def __init__(self, delegations: Delegations) -> None:
         self._delegations = delegations
@@ -28,22 +28,22 @@ class DelegationsCollector(Collector):
         return []
 
     def collect(self) -> list[GaugeMetricFamily | CounterMetricFamily]:
-        known = self._delegations
-        recalls = "Times that others had a mount give a directory back"
+        delegations = self._delegations
+        recalls = "Recalls of delegated directories"
         fences = "Directories that were taken from evicted mounts"
-        untold = "Changes that mounts have completed themselves and are still to tell"
-        lost = "Files with errors of such changes that no program has been told of"
+        untold = "Operations that mounts have applied locally and not yet flushed"
+        lost = "Files with write-back errors that no program has received"
         return [
-            GaugeMetricFamily("dfs_delegations", "Exclusive leases on directories", value=known.counts().total()),
-            CounterMetricFamily("dfs_delegation_recalls", recalls, value=known.recalls),
-            CounterMetricFamily("dfs_delegation_fences", fences, value=known.fences),
-            GaugeMetricFamily("dfs_delegation_untold", untold, value=known.untold),
-            GaugeMetricFamily("dfs_delegation_lost", lost, value=known.lost),
+            GaugeMetricFamily("dfs_delegations", "Exclusive leases on directories", value=delegations.counts().total()),
+            CounterMetricFamily("dfs_delegation_recalls", recalls, value=delegations.recalls),
+            CounterMetricFamily("dfs_delegation_fences", fences, value=delegations.fences),
+            GaugeMetricFamily("dfs_delegation_untold", untold, value=delegations.untold),
+            GaugeMetricFamily("dfs_delegation_lost", lost, value=delegations.lost),
         ]
 
 
 class MountsCollector(Collector):
-    """The first mounts that `dfs status` lists, at the time of the scrape."""
+    """Reports the first MOUNTS_MAX mounts, in the order of `dfs status`, at the time of the scrape."""
 
     def __init__(self, sessions: Sessions) -> None:
         self._sessions = sessions
@@ -54,11 +54,11 @@ class MountsCollector(Collector):
     def collect(self) -> list[GaugeMetricFamily | CounterMetricFamily]:
         families: list[GaugeMetricFamily | CounterMetricFamily] = [
             GaugeMetricFamily("dfs_mount_connected", "1 while the mount has a connection", labels=_LABELS),
-            GaugeMetricFamily("dfs_mount_delegations", "Directories that are the mount's alone", labels=_LABELS),
-            CounterMetricFamily("dfs_mount_recalls", "Times that it was to give one back", labels=_LABELS),
-            CounterMetricFamily("dfs_mount_fences", "Those that were taken when it was evicted", labels=_LABELS),
-            GaugeMetricFamily("dfs_mount_untold", "Changes that it is still to tell", labels=_LABELS),
-            GaugeMetricFamily("dfs_mount_lost", "Its files with errors that no program was told of", labels=_LABELS),
+            GaugeMetricFamily("dfs_mount_delegations", "Directories delegated to the mount", labels=_LABELS),
+            CounterMetricFamily("dfs_mount_recalls", "Directories recalled from the mount", labels=_LABELS),
+            CounterMetricFamily("dfs_mount_fences", "Directories taken from the mount by evictions", labels=_LABELS),
+            GaugeMetricFamily("dfs_mount_untold", "Operations that the mount has not flushed", labels=_LABELS),
+            GaugeMetricFamily("dfs_mount_lost", "The mount's files with unreported write-back errors", labels=_LABELS),
         ]
         mounts, directories = in_order(self._sessions), self._sessions.delegations.counts()
         fences = {name: one.directories for name, one in self._sessions.evictions.recent().items()}
@@ -72,8 +72,11 @@ class MountsCollector(Collector):
 
 
 def mount_labels(session: Session) -> tuple[str, str]:
-    """A mount names itself, so two may have one name. The session's id would tell them apart, but it is what a mount
-    resumes its session with: a hash stands for it."""
+    """Return a mount's name and id labels.
+
+    Mounts choose their names, so two may share one. The session id is the credential for resuming a session, so only
+    its hash is shown.
+    """
     return printable(session.name), blake2b(session.id.encode(), digest_size=8).hexdigest()
 
 

@@ -1,4 +1,4 @@
-"""Who has the tree mounted, and what each mount has to itself, for operators."""
+"""Lists the mounts and their leases for operators."""
 
 from __future__ import annotations
 
@@ -8,14 +8,17 @@ from dfslib.wire.mounts import MountBody, MountsBody
 
 
 def in_order(sessions: Sessions) -> list[Session]:
-    """Those that others wait for come first, then those with conflicts, then those that are connected."""
+    """Return the sessions: first those that block others, then those with conflicts, then the connected ones."""
     is_overdue = sessions.delegations.is_overdue
     return sorted(sessions.all(), key=lambda one: (not is_overdue(one), not one.lost, one.connection is None, one.name))
 
 
 def mounts_of(sessions: Sessions, limit: int | None) -> MountsBody:
-    """`in_order`, followed by evicted mounts that have not returned; at most `limit`. Raises as `Sessions.load`."""
-    sessions.load()  # those of before a restart of the namenode count, too
+    """Describe up to `limit` mounts: the sessions as in `in_order`, then evicted mounts that have not returned.
+
+    Raises the errors of `Sessions.load`.
+    """
+    sessions.load()  # include the sessions from before a restart
     delegations, evictions = sessions.delegations, sessions.evictions.recent()
     found, directories = in_order(sessions), delegations.counts()
 

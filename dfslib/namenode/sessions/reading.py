@@ -1,7 +1,7 @@
-"""What a mount asks without changing anything, answered in the step in which it was asked.
+"""Answers a mount's read-only requests, without an `await` where possible.
 
-What is answered is noted as cached by the session in the same step. So a change that the snapshot does not have yet is
-pushed, before the answer or behind it.
+Each answer is recorded as cached by the session in the same step of the event loop. So any change that the snapshot
+lacks is pushed to the mount, before or after the answer.
 """
 
 from __future__ import annotations
@@ -42,15 +42,17 @@ from dfslib.wire import session as wire
 T = TypeVar("T")
 
 _ANSWER_BYTES: Final = wire.FRAME_MAX - 1024
-"""For what grows in an answer; the rest of a frame is for the numbers around it. A longer one ends the connection."""
+"""The budget for the variable part of an answer; the rest is for fixed fields. An oversized frame ends the connection.
+"""
 _ENTRIES_MAX: Final = 512
 _EXTENTS_WITH_OPEN: Final = 64
 _READ_AHEAD: Final = 1 << 20
-"""Files up to this size are opened one after the other; what is larger is worth a question."""
+"""Files up to this size are often opened in sequence, so their layouts are sent ahead. A larger one is worth a request.
+"""
 _DEFERRED_WITH_LOOKUP: Final = 12 << 10
-"""Who looks a file up may never open it."""
+"""Small, because a file that is looked up may never be opened."""
 _SMALL_FILE: Final = 256 << 20
-"""Of larger ones the extents are not even counted at open."""
+"""The extents of a larger file are not even counted when it is opened."""
 
 
 def _is_small_file(attr: Attr) -> bool:
@@ -63,8 +65,7 @@ class Reading:
         part: Callable[[BlockId, int, int], str] = lambda block, start, end: "",
         export: Callable[[InodeId, Principal], str] = lambda ino, who: "",
     ) -> None:  # fmt: skip
-        """`part` gives the pass for some bytes of a block, to mounts that are bound to a directory. `export`: where the
-        files of an export are."""
+        """`part` returns the access token for a range of a block, for scoped mounts. `export` returns an export's URL."""
         self._export = export
         self._service = service
         self._entries = entries
@@ -76,12 +77,12 @@ class Reading:
         return self._service.look(query, session.looking)
 
     def require(self, session: Session, ino: InodeId) -> None:
-        """Raises what keeps the session from using the inode."""
+        """Raise AccessDenied or NotFound if a scoped session may not use the inode."""
         if session.who.is_bound:
             self._look(session, FindUsable(ByNumber(ino)))
 
     def has(self, session: Session, ino: InodeId) -> bool:
-        """Whether the session may use the inode."""
+        """Return whether the session may use the inode."""
         try:
             self.require(session, ino)
         except (AccessDenied, NotFound):
@@ -89,14 +90,14 @@ class Reading:
         return True
 
     def require_openable(self, session: Session, ino: InodeId) -> None:
-        """As `require`; and AccessDenied where the session has not opened it, and its user may not."""
+        """Like `require`, but also raise AccessDenied unless the session has the file open or its user may open it."""
         if session.who.is_bound:
             user, attr = session.who.user, self._look(session, FindUsable(ByNumber(ino)))
             if not (session.opens[ino] or may_read_open_file(user, attr) or may(user, attr, WRITE)):
                 raise AccessDenied
 
     def may_open(self, session: Session, ino: InodeId) -> bool:
-        """As `require_openable` finds it."""
+        """Return whether `require_openable` would succeed."""
         try:
             self.require_openable(session, ino)
         except (AccessDenied, NotFound):
@@ -104,19 +105,19 @@ class Reading:
         return True
 
     def leads_to(self, session: Session, name: Named) -> list[InodeId]:
-        """The inode that has this name, if there is one."""
+        """Return a list of the inode with this name, or an empty list."""
         with suppress(NotFound):
             return [self._look(session, GetAttr(name)).ino]
         return []
 
     def learn_names(self, session: Session, *names: tuple[InodeId, bytes]) -> None:
-        """The session has made them lead elsewhere, and does not ask where."""
+        """Record the inodes of entries that a scoped session has changed and will not look up again."""
         for parent, name in names if session.who.is_bound else ():
             with suppress(NotFound):
                 session.learn(parent, name, self._look(session, GetAttr(Named(parent, name))).ino)
 
     def lookup(self, session: Session, request: wire.Lookup) -> wire.Attributes:
-        session.asks(request.parent, request.name)
+        session.note_lookup(request.parent, request.name)
         attr = self._look(session, GetAttr(Named(request.parent, request.name)))
         session.inodes.add(attr.ino)
         session.learn(request.parent, request.name, attr.ino)
@@ -136,28 +137,28 @@ class Reading:
         page = self._look(session, ReadDirectory(request.ino, request.after, limit))
         if session.who.path and (leading := self._entries.ancestor_entries(request.ino, session.who)) is not None:
             page = Page([entry for entry in leading if entry.name > request.after], more=False)
-        session.lists(request.ino)
+        session.note_listing(request.ino)
         session.inodes.update(entry.attr.ino for entry in page.entries)
         for entry in page.entries if session.who.is_bound else ():
             session.learn(request.ino, entry.name, entry.attr.ino)
         return wire.Entries(*page, self._files(session, page.entries) if request.files and session.may_rely else {})
 
     def _files(self, session: Session, entries: Sequence[Entry]) -> dict[InodeId, wire.Content]:
-        """Where the bytes of those are that are small files, as far as that fits into a frame with the entries."""
+        """Return the layouts of the small files among `entries`, as many as fit in a frame with them."""
         small = [one.attr.ino for one in entries if _is_small_file(one.attr)]
         found = self._look(session, ReadFiles(small, _EXTENTS_WITH_OPEN))
         files: dict[InodeId, wire.Content] = {}
-        room_bytes = _ANSWER_BYTES - len(wire.encode(entries))
+        budget_bytes = _ANSWER_BYTES - len(wire.encode(entries))
         for ino, (extents, where) in found.items():
             content = wire.Content(extents, *where)
-            room_bytes -= len(wire.encode({ino: content}))
-            if room_bytes < 0:
+            budget_bytes -= len(wire.encode({ino: content}))
+            if budget_bytes < 0:
                 break
             files[ino] = content
         return files
 
     def layout(self, session: Session, request: wire.GetLayout) -> wire.Layout | None:
-        """None where it is long: `long_layout` tells it."""
+        """Return a layout, or None if it is long and needs `long_layout`."""
         attr, extents, where = self._look(session, ReadLayout(request.ino, request.start, request.end, EXTENTS))
         session.inodes.add(attr.ino)
         if extents is None:
@@ -169,8 +170,11 @@ class Reading:
     def _narrowed(
         self, session: Session, attr: Attr, extents: Sequence[Extent], deferred: dict[BlockId, bytes]
     ) -> tuple[dict[BlockId, bytes], list[str]]:
-        """What a session is told with a file's extents: of deferred blocks, and as passes for the others. Files of
-        others may lie in the same blocks. Who may only write it learns where its bytes are, and none of them."""
+        """Return the deferred data and the access tokens to send with a file's extents.
+
+        Blocks may also hold other users' files, so a scoped session gets only this file's ranges. A client with only
+        write permission gets the locations but no data.
+        """
         if not session.who.is_bound:
             return deferred, []
         if not may_read_open_file(session.who.user, attr):
@@ -182,13 +186,13 @@ class Reading:
         ]
 
     async def long_layout(self, session: Session, request: wire.GetLayout) -> wire.Layout:
-        """In steps, as far as it fits into a frame. What changes behind the last one is told to the session.
+        """Read a layout in steps, up to the size of a frame. Changes after the last step are pushed to the session.
 
-        Raises InputOutput where that is not all, and the mount would take the rest for a hole.
+        Raises InputOutput if the layout is cut short and the mount would mistake the rest for a hole.
         """
         span = range(request.start, request.end)
 
-        def told(txn: ReadTxn, some: list[Extent]) -> LayoutStep:
+        def read_step(txn: ReadTxn, some: list[Extent]) -> LayoutStep:
             where = locate_blocks(txn, some, deferred_bytes_max=0)
             _, passes = self._narrowed(session, records.get_attr(txn, request.ino), some, where.deferred)
             return LayoutStep(some, where, passes)
@@ -196,7 +200,7 @@ class Reading:
         for limit in LIMITS:
             layout = LongLayout(_ANSWER_BYTES)
             found = await self._steps.read_layout(
-                request.ino, span, told, min(limit, layout.too_many), wants_more=layout.take
+                request.ino, span, read_step, min(limit, layout.too_many), wants_more=layout.take
             )
             if found is not None:
                 break
@@ -208,8 +212,10 @@ class Reading:
         return answer
 
     def file(self, session: Session, ino: InodeId) -> wire.Attributes:
-        """A file that is opened, with its extents where they are few. Raises NotFound where it has no name, and was
-        not open here."""
+        """Return the attributes of a file being opened, with its extents if they are few.
+
+        Raises NotFound if it has been unlinked and the session did not already have it open.
+        """
         kept = session.opens[ino] > 1 or session.recovering  # this open counts already
         attr, extents, where = self._look(session, OpenFile(ino, kept, _SMALL_FILE, _EXTENTS_WITH_OPEN))
         session.inodes.add(ino)

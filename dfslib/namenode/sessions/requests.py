@@ -1,4 +1,4 @@
-"""From a mount's request to what does it, and back."""
+"""Dispatches a mount's requests to their handlers, and builds the answers."""
 
 from __future__ import annotations
 
@@ -28,10 +28,11 @@ from dfslib.wire import session as wire
 from dfslib.wire.open_modes import OpenMode, Probed
 
 _ACCESSES_MAX: Final = 4096
-"""In one transaction; the times of more are not that important."""
+"""The most access times updated per request. Further ones are dropped, because they matter little."""
 _MAY_CHANGE_NOTHING: Final = (wire.Create, wire.Rename, wire.SetAttr, wire.Punch, wire.CopyRange)
-"""Their answers have attributes all the same, which the mount keeps. So it hears of others' changes from before they
-run; of what it does change, it hears anyway (`Session.changed_itself`)."""
+"""Requests whose answers carry attributes even if nothing changes. The mount caches those, so their inodes are marked
+as cached before the request runs. Inodes that it does change are marked anyway (`Session.changed_itself`).
+"""
 
 
 class Requests:
@@ -97,22 +98,22 @@ class Requests:
         }
 
     def look(self, session: Session, operation: wire.Operation) -> wire.Result | None:
-        """The answer of what needs no transaction, no waiting and little time; None for everything else."""
+        """Answer a request that needs no transaction, no waiting and little time. Return None for any other."""
         handler = self._looks.get(type(operation))
         try:
             return None if handler is None else handler(session, operation)
-        finally:  # a mount hears of a change before any answer that shows it, and an error may show one, too
+        finally:  # invalidations must precede any answer that reveals the change, including an error
             self._sessions.tell_changes()
 
     def in_the_way(self, session: Session, operation: wire.Operation) -> list[InodeId]:
-        """Directories that others have to give back first. None for what the session may not use."""
+        """Return the directories that other mounts must return first, omitting those that the session may not use."""
         if isinstance(operation, wire.Delegate):  # it is refused: the mount's own returns may be waiting for the answer
             return []
         others = self._sessions.delegations.held_by_others(session, wire.named_in(operation))
         return others if not session.who.is_bound else [one for one in others if self._reading.has(session, one)]
 
     async def change(self, session: Session, seq: int, operation: wire.Operation) -> wire.Result:
-        """Done once, however often it is sent."""
+        """Handle a request that may wait or needs a transaction. A change is applied once, however often it is sent."""
         if isinstance(operation, _MAY_CHANGE_NOTHING):
             session.inodes.update(ino for ino in wire.named_in(operation) if self._reading.has(session, ino))
         try:
@@ -136,7 +137,7 @@ class Requests:
             self._sessions.delegations.gave_back(session, request.directories)
         if request.idle:
             self._sessions.delegations.downgrade(session, request.idle)
-        elif not session.gave_back(request.number, refused=request.refused):
+        elif not session.acknowledge(request.number, refused=request.refused):
             self._sessions.unsure_opens.is_back(session)
         return self.done
 
@@ -156,14 +157,14 @@ class Requests:
                 files.append(answer.attr.ino)
                 session.files.update(files)
             return answer
-        finally:  # that it is not there is an answer, too
-            self._sessions.leaves.told(session, files, name=(request.parent, request.name))
+        finally:  # a mount also caches the absence of a name
+            self._sessions.leaves.before_answer(session, files, name=(request.parent, request.name))
 
     def _read_directory(self, session: Session, request: wire.ReadDirectory) -> wire.Entries:
         answer = self._reading.read_directory(session, request)
         session.files.update(answer.files)
         session.pages.add(request.ino)
-        self._sessions.leaves.told(session, answer.files, directory=request.ino)
+        self._sessions.leaves.before_answer(session, answer.files, directory=request.ino)
         return answer
 
     def _open_at_once(self, session: Session, request: wire.Open) -> wire.Attributes | None:
@@ -199,7 +200,7 @@ class Requests:
             self._sessions.closed(session, request.ino, 1)
             raise
         session.files.add(request.ino)
-        self._sessions.leaves.told(session, [request.ino])
+        self._sessions.leaves.before_answer(session, [request.ino])
         return self._with_receipt(session, answer)
 
     def _must_be_direct(self, session: Session, request: wire.Open, attr: Attr, is_new: bool) -> bool:
@@ -217,14 +218,14 @@ class Requests:
         return self._receipts.is_receipt(request.receipt, request.ino, session.who, now_s)
 
     def _with_receipt(self, session: Session, answer: wire.Attributes) -> wire.Attributes:
-        """Where it is needed: a bound session has the file open."""
+        """Add a reclaim token to the answer if a scoped session has the file open."""
         ino = answer.attr.ino
         if not session.who.is_bound or not session.opens[ino]:
             return answer
         return replace(answer, receipt=self._receipts.receipt(ino, session.who, self._service.now_ns() / 1e9))
 
     async def _sync(self, session: Session, seq: int, request: wire.Sync) -> wire.Done:
-        # Who asks may have read what its writer has not been answered for yet, or is never going to be.
+        # The client may have read data whose write has not been acknowledged yet, and may never be.
         await self._service.until_copied()
         self._reading.require(session, request.ino)
         return await self._writing.sync(request)
@@ -240,7 +241,7 @@ class Requests:
         if request.kind != UNLOCK:  # the file may be closed by then, and without a name
             self._reading.require_openable(session, request.ino)
         if request.kind == WRITE and not session.who.may_write:
-            raise BadHandle("who only reads keeps nobody from writing")  # as flock(2) has it for NFS
+            raise BadHandle("a read-only client cannot take a write lock")  # as in flock(2) over NFS
         locks = self._sessions.locks
         proven = self._receipts.lock_grant(request) if request.reclaim else None
         try:
@@ -263,18 +264,18 @@ class Requests:
     # ------------------------------------------------------------------------------------------------------- names
 
     async def _create(self, session: Session, seq: int, request: wire.Create) -> wire.Attributes:
-        """Raises Exists, IsADirectory and what the namespace does."""
+        """Create an inode, and open it if requested. Raises Exists, IsADirectory and other namespace errors."""
         answer = await self._attributes(session, seq, operation_of(request), request.parent)
         session.learn(request.parent, request.name, answer.attr.ino)
         if not request.open or answer.attr.type is not FileType.FILE:
             return answer
         ino, mode = answer.attr.ino, request.open_mode
-        is_new = answer.created and bool(answer.directories)  # a repetition has none, and others may have the file open
+        is_new = answer.created and bool(answer.directories)  # a retry has none, and others may have the file open
         if not is_new and mode is not OpenMode.READ:
             await self._sessions.sharing.settle(session, ino, mode)
         try:
             opened = self._open(session, wire.Open(ino, open_mode=mode), is_new=is_new)
-        except NotFound:  # removed since, by somebody else: it was there, and is open
+        except NotFound:  # another client has removed it since, but it existed and counts as open
             self._sessions.opened(session, answer.attr.ino)
             return answer
         return replace(opened, created=answer.created, directories=answer.directories)
@@ -286,14 +287,17 @@ class Requests:
 
     async def _remove(self, session: Session, seq: int, request: wire.Unlink | wire.Rmdir) -> wire.Done:
         removed = Named(request.parent, request.name)
-        return await self._unless_held(
+        return await self._retry_after_recall(
             session, removed, lambda: self._done(session, seq, operation_of(request), request.parent)
         )
 
-    async def _unless_held(
+    async def _retry_after_recall(
         self, session: Session, removed: Named, change: Callable[[], Awaitable[wire.Done]]
     ) -> wire.Done:
-        """The mount that holds the directory which is removed or replaced may have emptied it and not flushed that."""
+        """Run a change, and after NotEmpty retry it once the directory `removed` has been recalled.
+
+        Its holder may have emptied it without flushing yet.
+        """
         try:
             return await change()
         except NotEmpty:
@@ -304,7 +308,7 @@ class Requests:
             return await change()
 
     async def _rename(self, session: Session, seq: int, request: wire.Rename) -> wire.Done:
-        done = await self._unless_held(
+        done = await self._retry_after_recall(
             session,
             Named(request.new_parent, request.new_name),
             lambda: self._done(session, seq, operation_of(request), request.parent, request.new_parent),
@@ -336,7 +340,7 @@ class Requests:
     async def _attributes(
         self, session: Session, seq: int, operation: Operation, *directories: InodeId, fence: Fence | None = None
     ) -> wire.Attributes:
-        session.directories.update(directories)  # what it makes there it may rely on as soon as it is there
+        session.directories.update(directories)  # the mount has a lease on a new entry as soon as it exists
         context = self._asking.context(session, seq, *directories, fence=fence)
         done, _, after = await self._service.run(operation, context)
         assert done.attr is not None

@@ -1,4 +1,4 @@
-"""The room that each mount may count on: it takes so many bytes from programs before datanodes have them."""
+"""Space grants: how many bytes each mount may accept from programs before they are on datanodes."""
 
 from __future__ import annotations
 
@@ -7,17 +7,20 @@ from typing import Final
 
 from dfslib.namenode.sessions.session import Session
 
-_RESERVE_MAX: Final = 4 << 30
-"""So mounts are told nothing new while there is plenty of room."""
-_AT_WORK_S: Final = 3.0
-"""A mount that has asked nothing for so long is idle: what it wrote was sent within a second."""
+_GRANT_MAX: Final = 4 << 30
+"""With this cap the grant stays constant, and needs no messages, while there is plenty of free space."""
+_ACTIVE_S: Final = 3.0
+"""A mount without a request for this long is idle, because it sends written data within a second."""
 
 
-def reserve(room: int | None, sessions: Iterable[Session], now_s: float) -> int | None:
-    """Bytes for each; None where the room is not known. Mounts that are at work share half of the room: the other
-    half is for those that begin now, and for HTTP. A power of two, so that it changes rarely."""
-    if room is None:
+def space_grant(free_bytes: int | None, sessions: Iterable[Session], now_s: float) -> int | None:
+    """Return each mount's grant in bytes, or None if the free space is unknown.
+
+    Active mounts share half of the free space. The other half is for mounts that become active, and for HTTP. The grant
+    is a power of two, so that it rarely changes.
+    """
+    if free_bytes is None:
         return None
-    at_work = sum(one.connection is not None and now_s - one.heard_s < _AT_WORK_S for one in sessions)
-    share = min(_RESERVE_MAX, room // (2 * max(1, at_work)))
+    active = sum(one.connection is not None and now_s - one.heard_s < _ACTIVE_S for one in sessions)
+    share = min(_GRANT_MAX, free_bytes // (2 * max(1, active)))
     return (1 << share.bit_length()) >> 1

@@ -1,4 +1,4 @@
-"""One mount's session: what it holds here, and what the mount has cached."""
+"""One mount's session: what it holds on the namenode, and what the mount has cached."""
 
 from __future__ import annotations
 
@@ -27,28 +27,27 @@ LEAVE_S: Final = 1.0
 """For this long after a request that was answered, a mount may rely on its read leases and apply changes under its
 exclusive ones. A mount that hangs delays a change to what it has read for as long."""
 WAITED_S: Final = LEAVE_S * 1.25
-"""Its clock may be slower than this one."""
+"""`LEAVE_S` with a margin, because the clock of the mount may run slower than this one."""
 _ANSWERS_BYTES: Final = 32 << 20
-"""Of answers that are kept for a mount. The oldest are forgotten first: so much has been sent behind them that it has
-them."""
-_KEEPING_BYTES: Final = 200
-"""What it takes to keep one, beside its frame."""
+"""The limit on answers kept for retries. The oldest go first: so much was sent after them that they have arrived."""
+_OVERHEAD_BYTES: Final = 200
+"""The memory overhead of a kept answer, in addition to its frame."""
 
 _CHANGES_MAX: Final = 1 << 10
-"""Requests at work that change something; no more are taken before some are done. Programs have some dozens."""
+"""At this many changes in progress, no further requests are read. Real workloads have a few dozen."""
 _LOCKS_MAX: Final = 1 << 12
-"""Requests that ask for locks, each of which a program waits for. When a lock is given up, all are looked at."""
+"""The limit on waiting lock requests, each of which blocks a program. Releasing a lock examines all of them."""
 _RESERVED_MAX: Final = 16
-_ASKED_MAX: Final = 1 << 16
-"""Some 200 bytes each. The mount is told to forget the first one where there are more."""
+_LOOKED_UP_MAX: Final = 1 << 16
+"""The limit on `looked_up`, at about 200 bytes each. Beyond it, the mount is sent an invalidation of the oldest."""
 
 HeardBy = Callable[[Principal, Sequence[Name], Container[Name]], Sequence[Name]]
-"""Those of the names that others have changed of which he may be told, who has asked for some."""
+"""Filters changed entries down to those that a client may learn of, given the entries that it has looked up."""
 
 
 @dataclass(slots=True)
 class Tally:
-    """The traffic of one client (traffic.py)."""
+    """The traffic of one client (http/traffic.py)."""
 
     requests: int = 0
     read_bytes: int = 0
@@ -56,8 +55,11 @@ class Tally:
 
 
 class Session:
-    """`gone_s`: since when, on the monotonic clock, it has no connection. `known_before`: it is from before this
-    process began, and has not come back yet."""
+    """The state of one mount.
+
+    `gone_s` is the monotonic time since which it has had no connection. `known_before` means that it predates this
+    process and has not finished reclaiming its files and locks.
+    """
 
     def __init__(self, session_id: str, name: str, now_s: float, *, known_before: bool = False) -> None:
         self.id = session_id
@@ -66,94 +68,95 @@ class Session:
         self.gone_s: float | None = now_s
         self.known_before = known_before
         self.is_old: Final = known_before
-        """It may have blocks that an earlier process has granted, of which nobody here knows."""
+        """Whether it may hold blocks that an earlier process granted, which this one does not know."""
         self.recovering = known_before
-        """It may open again what has no name any more."""
+        """Whether it may reopen unlinked files."""
         self.version = ""
         """The release that the mount stated when it last connected."""
         self.clock: Final = ClockOffset()
         self.who = ANYBODY
-        """Whose mount it is, as he showed when it last came."""
+        """The client, as authenticated on the latest connection."""
         self.payer = ""
-        """Whose limits its requests count for (access/limits.py)."""
+        """The key under which its requests are rate-limited (access/limits.py)."""
         self.address = ""
-        """From where it came last."""
+        """The address of the latest connection."""
         self.connection: Connection | None = None
         self.opens: Counter[InodeId] = Counter()
         self.learned: Final = Learned(self.opens.__contains__)
-        """What it may name by numbers, where it is bound to a directory."""
+        """The inodes that it may use by number, if it is scoped to a directory."""
         self.blocks: dict[BlockId, Sequence[NodeId]] = {}
-        """Granted, and neither committed nor abandoned, with the datanodes they were granted on."""
+        """Granted blocks that are neither committed nor abandoned, with their datanodes."""
         self.running: dict[int, asyncio.Task[None]] = {}
         self._changes = 0
-        self._room = asyncio.Event()
-        self._room.set()
-        self._rests_until_s = 0.0
+        self._has_capacity = asyncio.Event()
+        self._has_capacity.set()
+        self._throttled_until_s = 0.0
         self._answers: OrderedDict[int, bytes] = OrderedDict()
-        """Frames, the oldest first, kept until the mount says that it has them."""
+        """Encoded answers, oldest first, kept until the mount acknowledges them."""
         self._answers_bytes = 0
         self.heard_s = now_s
-        """When it asked for something last."""
+        """The monotonic time of its last request."""
         self.may_rely = known_before
-        """Whether there may be something that it opens without asking (leaves.py)."""
-        self._told_before = known_before
-        """By a process before this one: nobody here knows of what."""
+        """Whether it may hold read leases (read_leases.py)."""
+        self._has_unknown_leases = known_before
+        """Whether it may hold leases from an earlier process, in which case they may cover anything."""
         self.files: set[InodeId] = set()
-        """Of which it was told all."""
+        """The files whose attributes and layout it was sent."""
         self.pages: set[InodeId] = set()
-        """Directories of which it was told names one behind the other, and so also which are not there."""
+        """The directories that it has listed, so that it also knows which names are absent."""
         self.reserved: Final[deque[range]] = deque(maxlen=_RESERVED_MAX)
-        """Numbers for what it makes itself, the last ones."""
+        """The latest ranges of inode numbers reserved for files that it creates locally."""
         self.tally: Final = Tally()
         self.recalls = 0
-        """Exclusive leases that others had it return."""
+        """The number of exclusive leases recalled from it."""
         self.is_evicted = False
         """It is about to end, and cannot be resumed."""
         self.untold = self.lost = 0
-        """Steps that it is still to tell, and files with errors that nobody there knows of, as it said last."""
+        """Its unflushed operations, and its files with errors that no program has received, as last reported."""
         self.following = 0
-        """Its flushes that are being applied."""
+        """The number of its flushes that are being applied."""
         self._recalls: dict[int, asyncio.Future[bool]] = {}
         """By number. The result is False if the mount refused."""
         self._recalled = 0
         self.inodes: set[InodeId] = set()
-        """Cached by the mount, as far as is known here."""
+        """The inodes that the mount may have cached."""
         self.directories: set[InodeId] = set()
-        """Of which it may have names cached."""
+        """The directories in which it may have cached entries."""
         self.listed: set[InodeId] = set()
-        """Those of them whose names it was told, where it is a user's."""
+        """Those of `directories` that it has listed. Kept only for a user's mount."""
         self.asked: dict[Name, None] = {}
-        """Names that a user's mount may have cached without that, the first ones first: he hears of them also where he
-        may list no others."""
+        """The entries that a user's mount has looked up, oldest first. It gets their invalidations even if the user may
+        not list the directory.
+        """
         self._forgetting: list[InodeId] = []
-        """Directories that it was told to forget, once for each time. Until it says that it has, it knows them."""
+        """The directories that it was asked to forget, once per request. They count as cached until it acknowledges."""
         self._forgetting_listed: list[InodeId] = []
-        """Those of them that were `listed`."""
+        """Those of `_forgetting` that were in `listed`."""
 
     @property
     def relies_until_s(self) -> float:
-        """From then on it relies on nothing that it was told before."""
+        """The monotonic time at which all of its current read leases have expired."""
         return self.heard_s + WAITED_S
 
     @property
     def looking(self) -> Context:
-        """On whose behalf it looks at something."""
+        """The context for its queries."""
         return Context(who=self.who, by=self, session=self.id, learned=self.learned)
 
     def learn(self, parent: InodeId, name: bytes, ino: InodeId) -> None:
-        """It was told that this name leads there."""
+        """Record that a scoped mount has learned which inode an entry refers to."""
         if self.who.is_bound:
             self.learned.learn(parent, name, ino)
 
     def follow(self, writes: Writes) -> None:
-        """Others have given names. What it came to may have got another one, and the old one be gone."""
+        """Track the entries that others have created, since an inode known to a scoped mount may have been renamed."""
         for key, value in writes.items() if self.who.is_bound else ():
             if key[:1] == keys.DENTRIES and value is not None:
                 self.learned.follow(keys.parent_of(key), keys.name_of(key), records.decode_dentry(value).ino)
 
     @contextmanager
     def changing(self) -> Iterator[None]:
-        """A request that changes something is at work."""
+        """Count a change as in progress."""
         self._count_changes(1)
         try:
             yield
@@ -162,23 +165,23 @@ class Session:
 
     def _count_changes(self, more: int) -> None:
         self._changes += more
-        (self._room.set if self._changes < _CHANGES_MAX else self._room.clear)()
+        (self._has_capacity.set if self._changes < _CHANGES_MAX else self._has_capacity.clear)()
 
-    def rest(self, seconds: float) -> None:
-        """Have no room for so long."""
+    def throttle(self, seconds: float) -> None:
+        """Read no further requests for this long."""
         if seconds > 0:
-            self._rests_until_s = asyncio.get_running_loop().time() + seconds
+            self._throttled_until_s = asyncio.get_running_loop().time() + seconds
 
-    async def has_room(self, within_s: float) -> bool:
-        """Return True once more requests may be taken, and False after the time."""
-        rest_s = self._rests_until_s - asyncio.get_running_loop().time()
-        if rest_s <= 0 and self._room.is_set():
-            return True  # as behind most requests, which need no timer then
+    async def wait_for_capacity(self, within_s: float) -> bool:
+        """Return True as soon as another request may be read, or False after `within_s`."""
+        delay_s = self._throttled_until_s - asyncio.get_running_loop().time()
+        if delay_s <= 0 and self._has_capacity.is_set():
+            return True  # the usual case, which needs no timer
         with suppress(TimeoutError):
             async with asyncio.timeout(within_s):
-                if rest_s > 0:
-                    await asyncio.sleep(rest_s)
-                await self._room.wait()
+                if delay_s > 0:
+                    await asyncio.sleep(delay_s)
+                await self._has_capacity.wait()
                 return True
         return False
 
@@ -191,7 +194,7 @@ class Session:
             self.connection.send(message)
 
     def answer(self, message: Answer | Failure) -> None:
-        """Send it, and keep it for a mount that loses the connection before it comes."""
+        """Send an answer, and keep it in case the connection is lost before it arrives."""
         frame = encode(message)
         if self.connection is not None:
             self.connection.send_frame(frame)
@@ -200,65 +203,70 @@ class Session:
         if message.seq in self._answers:
             self._forget_answer(message.seq)
         self._answers[message.seq] = kept
-        self._answers_bytes += len(kept) + _KEEPING_BYTES
+        self._answers_bytes += len(kept) + _OVERHEAD_BYTES
         while self._answers_bytes > _ANSWERS_BYTES:
             self._forget_answer(next(iter(self._answers)))
 
     def answer_again(self, seq: int) -> bool:
-        """Send the answer to a request that comes again; False where there is none."""
+        """Resend the kept answer to a retried request. Return False if there is none."""
         frame = self._answers.get(seq)
         if frame is not None and self.connection is not None:
             self.connection.send_frame(frame)
         return frame is not None
 
     def forget_answers(self, below: int) -> None:
-        """The mount has those to all requests before this one. This stops at the first answer that is still needed: to
-        look at all would let one mount hold up everybody."""
+        """Forget the answers to requests numbered lower than `below`, which the mount has received.
+
+        This stops at the first answer that is still needed, because a full scan would let one mount delay all clients.
+        """
         while self._answers and (oldest := next(iter(self._answers))) < below:
             self._forget_answer(oldest)
 
     def _forget_answer(self, seq: int) -> None:
-        self._answers_bytes -= len(self._answers.pop(seq)) + _KEEPING_BYTES
+        self._answers_bytes -= len(self._answers.pop(seq)) + _OVERHEAD_BYTES
 
-    def asks(self, parent: InodeId, name: bytes) -> None:
-        """It may cache where this name leads, also that it is not there."""
+    def note_lookup(self, parent: InodeId, name: bytes) -> None:
+        """Record that the mount may cache this entry or its absence."""
         self.directories.add(parent)
         if self.who.user is None:
             return
         self.asked[parent, name] = None
-        if len(self.asked) > _ASKED_MAX:
+        if len(self.asked) > _LOOKED_UP_MAX:
             first = next(iter(self.asked))
             del self.asked[first]
             self.send(Invalidate([], [], [first]))
 
-    def lists(self, directory: InodeId) -> None:
-        """It may cache all names there."""
+    def note_listing(self, directory: InodeId) -> None:
+        """Record that the mount may cache all entries of a directory."""
         self.directories.add(directory)
         if self.who.user is not None:
             self.listed.add(directory)
 
     def begins_anew(self, connection: Connection) -> None:
-        """It is there, and whatever it had cached is dropped."""
+        """Attach a new connection. The mount has dropped all of its caches."""
         self.connection, self.gone_s = connection, None
         for cached in (self.inodes, self.directories, self.listed, self.asked, self.files, self.pages):
             cached.clear()
-        self._told_before = False
+        self._has_unknown_leases = False
         for recall in self._recalls.values():
             if not recall.done():
                 recall.set_result(True)
 
-    def relies_on(self, told: Leased, *, is_new: bool) -> bool:
-        """Whether it may, on what a file is, or where a name leads; `is_new`: or that it is not there."""
-        if self._told_before:
+    def relies_on(self, leased: Leased, *, is_new: bool) -> bool:
+        """Return whether the mount may hold a lease on a file or entry. `is_new`: on the absence of the entry."""
+        if self._has_unknown_leases:
             return True
-        if isinstance(told, tuple):
-            # In this order: another thread asks, and a directory is noted as being forgotten before it is taken out.
-            return told[0] in (self.pages if is_new else self.directories) or told[0] in self._forgetting
-        return told in self.files
+        if isinstance(leased, tuple):
+            # The order matters: this runs in another thread, and a directory is added to `_forgetting` before it is
+            # removed from the other sets.
+            return leased[0] in (self.pages if is_new else self.directories) or leased[0] in self._forgetting
+        return leased in self.files
 
     async def forget_directory(self, directory: InodeId) -> None:
-        """Have it know nothing of a directory, nor of names there, but for what it is told from here on; return when it
-        has acknowledged or refused. After a refusal it still counts as caching the directory."""
+        """Ask the mount to drop a directory and its entries from its cache, and wait for its reply.
+
+        After a refusal, the directory still counts as cached. So it does if a later answer includes it.
+        """
         known = [one for one in (self.inodes, self.directories, self.listed, self.pages) if directory in one]
         pending = [self._forgetting, self._forgetting_listed] if directory in self.listed else [self._forgetting]
         for directories in pending:
@@ -281,34 +289,37 @@ class Session:
         return any(ino in numbers for numbers in self.reserved)
 
     def may_know(self, directory: InodeId) -> bool:
-        """Whether it may have the directory cached, or names in it."""
+        """Return whether the mount may have cached the directory or entries in it."""
         if self.connection is None:
-            return self._told_before
+            return self._has_unknown_leases
         return any(directory in cached for cached in (self.inodes, self.directories, self.pages, self._forgetting))
 
-    async def give_back(self, files: list[InodeId], names: list[Name], within_s: float) -> bool:
-        """Have it rely on these no more; whether it has said so in time. If not, `gave_back` is False when it does: a
-        timeout around this could end it although that has said True."""
+    async def recall(self, files: list[InodeId], names: list[Name], within_s: float) -> bool:
+        """Recall read leases, and return whether the mount acknowledged within `within_s`.
+
+        If not, `acknowledge` returns False for its late reply. A timeout around this call could instead cancel it after
+        `acknowledge` had returned True.
+        """
         try:
-            async with self._recalling() as (number, given_back):
+            async with self._recalling() as (number, acknowledged):
                 self.send(Recall(number, files, names))
-                await asyncio.wait([given_back], timeout=within_s)
-                return given_back.done()
+                await asyncio.wait([acknowledged], timeout=within_s)
+                return acknowledged.done()
         finally:
             self.pages.difference_update(parent for parent, _ in names)
 
     @asynccontextmanager
     async def _recalling(self) -> AsyncIterator[tuple[int, asyncio.Future[bool]]]:
-        """A number for `Recall`, and what is done when the mount has said that it has heard."""
+        """Yield a number for a `Recall`, and a future for the mount's reply."""
         self._recalled = number = self._recalled + 1
-        self._recalls[number] = heard = asyncio.get_running_loop().create_future()
+        self._recalls[number] = reply = asyncio.get_running_loop().create_future()
         try:
-            yield number, heard
+            yield number, reply
         finally:
             del self._recalls[number]
 
-    def gave_back(self, number: int, *, refused: bool = False) -> bool:
-        """It has said so. False where nobody waits for that any more."""
+    def acknowledge(self, number: int, *, refused: bool = False) -> bool:
+        """Record the mount's reply to a recall. Return False if nothing waits for it any more."""
         if (recall := self._recalls.get(number)) is None:
             return False
         if not recall.done():
@@ -316,17 +327,20 @@ class Session:
         return True
 
     def changed_itself(self, writes: Writes) -> None:
-        """It made these changes; what it is answered, it may cache."""
+        """Mark what the mount has changed itself as cached, because it may cache the answers."""
         for key, value in writes.items():
             kind = key[:1]
             if kind == keys.INODES and value is not None:
                 self.inodes.add(keys.inode_of(key))
             elif kind == keys.DENTRIES:
-                self.asks(keys.parent_of(key), keys.name_of(key))
+                self.note_lookup(keys.parent_of(key), keys.name_of(key))
 
     def others_changed(self, writes: Writes, heard_by: HeardBy) -> None:
-        """Tell it what of this it has cached; after that it has not. `heard_by`: of which names it may hear. It may
-        have asked for one where it has no business, or the directory may have been moved there."""
+        """Send invalidations for the changes that affect the mount's cache, and mark those items as no longer cached.
+
+        `name_filter` removes the entries that the client may not learn of: it may have looked up a name outside its
+        scope, or the directory may have been moved out of it.
+        """
         attributes: list[InodeId] = []
         contents: list[InodeId] = []
         names: list[Name] = []
@@ -342,25 +356,28 @@ class Session:
                     contents.append(ino)
             elif kind == keys.DENTRIES and self._may_have_names_of(parent := keys.parent_of(key)):
                 names.append((parent, keys.name_of(key)))
-        told = list(heard_by(self.who, names, self.asked)) if names else []
-        if attributes or contents or told:
-            # The kernel keeps the pages of an open file behind a change of attributes, and asks nobody for them.
+        visible = list(heard_by(self.who, names, self.asked)) if names else []
+        if attributes or contents or visible:
+            # The kernel keeps an open file's pages after an attribute change, without requesting them again.
             closed = [ino for ino in attributes if ino not in self.opens and ino not in self.files]
             self.inodes.difference_update(closed, contents)
             self.files.difference_update(attributes, contents)
-            self.send(Invalidate([ino for ino in attributes if ino not in contents], contents, told))
+            self.send(Invalidate([ino for ino in attributes if ino not in contents], contents, visible))
 
     def _may_have_names_of(self, directory: InodeId) -> bool:
         return directory in self.directories or directory in self._forgetting
 
     def _require_list(self, directory: Attr) -> None:
-        """Else it drops all that it has cached: nobody tells it of these names any more."""
+        """Disconnect the mount, so that it drops its caches, if its user may no longer list the directory.
+
+        It would get no further invalidations for those entries.
+        """
         if self.connection is not None and not may(self.who.user, directory, LIST):
-            self.connection.cut_off(b"names that it has are not for it any more")
+            self.connection.cut_off(b"it has cached entries that its user may no longer list")
 
 
 def _without_content(message: Answer | Failure) -> Answer | Failure:
-    """As it is kept: what a file that was opened consists of is asked for again."""
+    """Return the answer to keep for retries. It omits an opened file's layout, which the mount can request again."""
     if isinstance(message, Answer) and isinstance(message.result, Attributes) and message.result.extents:
         return Answer(message.seq, replace(message.result, extents=None, holders={}, deferred={}, passes=[]))
     return message

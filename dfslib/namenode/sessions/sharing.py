@@ -38,7 +38,7 @@ _Holding = tuple[str, OpenMode]
 
 
 class Sharing:
-    """Implements `service.Programs`. `monotonic`: seconds."""
+    """Tracks the modes in which mounts have files open. Implements `service.Programs`."""
 
     def __init__(self, probes: Probes, monotonic: Callable[[], float]) -> None:
         self._probes = probes
@@ -109,7 +109,7 @@ class Sharing:
             self._files.setdefault(ino, {})[session.id, mode] = next(self._serials)
 
     def closed(self, session: Session, ino: InodeId) -> None:
-        """Note that the session has the file open no more."""
+        """Record that the session has closed the file."""
         if ino in self._files:
             self._remove(ino, [(session.id, mode) for mode in _RECORDED])
 

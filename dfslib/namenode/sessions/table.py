@@ -1,8 +1,8 @@
-"""All sessions: who is there, who may come back, and what is open in any of them.
+"""The table of all sessions, connected or not, and of the files that they have open.
 
-A session outlives its connection by the grace time, and this process by its key in the metadata: a mount that comes
-back after a restart tells again what it has open and locked. Until all have come back, or the grace time is over,
-nothing that may be theirs is given away: no file without a name is freed, no lock granted but to who had it.
+A session outlives its connection by the grace period, and outlives this process through its key in the metadata. After
+a restart, each mount reclaims its open files and locks. Until all have done so or the grace period is over, no unlinked
+file is freed, and locks are granted only to their former holders.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ from dfslib.namenode.sessions.leaves import Leaves
 from dfslib.namenode.sessions.locking.generations import new_session_id
 from dfslib.namenode.sessions.locking.waits import LockWaits
 from dfslib.namenode.sessions.probes import Probes
-from dfslib.namenode.sessions.reserves import reserve
+from dfslib.namenode.sessions.reserves import space_grant
 from dfslib.namenode.sessions.session import HeardBy, Session
 from dfslib.namenode.sessions.sharing import Sharing
 from dfslib.namenode.sessions.unsure_opens import UnsureOpens
@@ -41,25 +41,26 @@ from dfslib.wire.session import Node, Nodes
 log = logging.getLogger("dfs.sessions")
 
 RECOVERY_S: Final = 120.0
-"""For a mount that is back to say what it has open and locked. Nobody gets a lock until all have."""
+"""The time for a reconnected mount to reclaim its open files and locks. No new lock is granted until all have."""
 _ROUND_MAX_S: Final = 2.0
-"""Rounds come twice a second. In a longer gap this namenode was stopped, or could not serve."""
+"""`tick` runs twice a second. A longer gap than this means that the namenode was paused or could not serve."""
 _NAME_MAX: Final = 256
 
 
 class Sessions:
-    """`monotonic`: seconds. `stamp`: see runtime.stamps. `chance`: nobody may guess the id of another's session."""
+    """The session table. `stamp` is described in runtime/stamps.py. `chance` must make session ids unguessable."""
 
     def __init__(
         self, engine: MetadataEngine, writer: BlockWriter, registry: Registry, grace_s: float,
         monotonic: Callable[[], float], stamp: Callable[[], int], chance: Random, executor: Executor,
         reading: Callable[[], str] = str,
         is_good: Callable[[Principal], bool] = lambda _: True,
-        heard_by: HeardBy = lambda who, names, asked: names, room: Callable[[], int | None] = lambda: None,
+        heard_by: HeardBy = lambda who, names, asked: names, free_bytes: Callable[[], int | None] = lambda: None,
     ) -> None:  # fmt: skip
-        """`reading` gives the pass with which mounts read blocks. `is_good`: whether who mounts may still do so.
-        `heard_by`: see there. `room`: bytes, see reserves.py."""
-        self._room = room
+        """`reading` returns the access token with which mounts read blocks. `is_good` returns whether a client's
+        credentials are still valid. `free_bytes` returns the free space that is shared out as space grants.
+        """
+        self._free_bytes = free_bytes
         self._heard_by = heard_by
         self._is_good = is_good
         self._reading = reading
@@ -72,11 +73,11 @@ class Sessions:
         self._chance = chance
         self._sessions: dict[str, Session] = {}
         self._ending: list[Session] = []
-        """Over, and perhaps still in the metadata: what they hold is nobody else's yet."""
+        """Ended sessions that may still be in the metadata. What they hold is not released yet."""
         self._opens: Counter[InodeId] = Counter()
-        self._told = Nodes([])
-        self._untold: deque[tuple[object, Writes]] = deque()
-        """Transactions that are committed, until the event loop comes to them."""
+        self._last_update = Nodes([])
+        self._unsent: deque[tuple[object, Writes]] = deque()
+        """Committed transactions whose invalidations have not been sent yet."""
         self._loop: asyncio.AbstractEventLoop | None = None
         self._waiting_for_old = False
         self.locks = LockWaits(stamp)
@@ -89,11 +90,13 @@ class Sessions:
         self.leaves = Leaves(self._sessions, self.delegations, monotonic, self.unsure_opens.lost_sight, executor)
 
     def load(self) -> None:
-        """Find the sessions of before, once the metadata is open: their grace begins now. Does nothing the second
-        time. Raises Unavailable."""
+        """Load the stored sessions and start their grace period. The metadata must be open.
+
+        Later calls do nothing. Raises Unavailable.
+        """
         if self._loop is not None:
             return
-        found = self._engine.read(_read_sessions)  # refused while another namenode may lead: then it is asked again
+        found = self._engine.read(_read_sessions)  # refused while another namenode may lead; a later call retries
         grants = self._engine.read(read_grants)
         self._loop = asyncio.get_running_loop()
         self._ticked_s = now = self._monotonic()
@@ -118,7 +121,7 @@ class Sessions:
         try:
             await self._engine.transact(lambda txn: txn.put(keys.session(session.id), session.name.encode()))
         except BaseException:
-            self._ending.append(session)  # it may be in the metadata all the same
+            self._ending.append(session)  # it may have been committed anyway
             raise
         self._sessions[session.id] = session
         log.info(event("session began", mount=session.name))
@@ -136,30 +139,32 @@ class Sessions:
 
     def connected(self, session: Session, connection: Connection) -> None:
         session.begins_anew(connection)
-        if session.known_before:  # it says all that it has open once more, and until then nothing is free
+        if session.known_before:  # it reopens all of its files, and nothing is freed until then
             for ino, count in list(session.opens.items()):
                 self.closed(session, ino, count)
         self.unsure_opens.is_back(session)
 
     def came_back(self, session: Session) -> None:
-        """It has said what it has open and locked."""
+        """Record that the session has reclaimed its open files and locks."""
         session.known_before = session.recovering = False
         self._settle()
 
     def disconnected(self, session: Session, connection: Connection) -> None:
-        """It drops its caches, as soon as it knows that."""
+        """Record the loss of a connection. The mount drops its caches as soon as it notices."""
         if session.connection is connection:
             session.connection, session.gone_s = None, self._monotonic()
             self.unsure_opens.lost_sight(session)
 
     async def end(self, session: Session) -> None:
-        """At once it can be taken up no more, so that nothing is added to what it holds; what that is is given to
-        others behind whatever it has asked for."""
+        """End a session. It becomes unresumable at once, so it cannot acquire anything more.
+
+        What it holds is released after its pending transactions.
+        """
         if self._sessions.get(session.id) is not session:
             return
         del self._sessions[session.id]
         connection, session.connection = session.connection, None
-        if connection is not None:  # nothing of what it asks for is done from here on, and it has to hear why
+        if connection is not None:  # its requests are ignored from now on, so it must learn why
             connection.cut_off(b"the session has ended")
         for task in session.running.values():
             if task is not asyncio.current_task():
@@ -169,7 +174,7 @@ class Sessions:
         log.info(event("session ended", mount=session.name))
 
     async def evict_named(self, name: str) -> None:
-        """Evict the mounts with this name that are away, or else all of them. Raises NotFound."""
+        """Evict the disconnected mounts with this name, or all with this name if none is. Raises NotFound."""
         self.load()
         if not (named := [one for one in self.all() if one.name == name]):
             raise NotFound("no mount has this name: dfs status lists them")
@@ -177,8 +182,10 @@ class Sessions:
         await asyncio.gather(*(self._evict(one, "by an operator", is_reported=True) for one in away or named))
 
     async def _evict(self, session: Session, reason: str, *, is_reported: bool = False) -> None:
-        """End a session whose mount may be alive, once its read leases have run out. `is_reported`: even if it holds
-        no directory."""
+        """End a session whose mount may be alive, once its read leases have expired.
+
+        With `is_reported`, the eviction is listed in the status even if the mount holds no directory.
+        """
         if not session.is_evicted:
             session.is_evicted = True
             held = self.delegations.counts()[session.id]
@@ -194,7 +201,7 @@ class Sessions:
         await self.end(session)
 
     def _why_evict(self, session: Session, now_s: float) -> str:
-        """Empty if the session may stay."""
+        """Return the reason to evict a session, or "" if it may stay."""
         if session.is_evicted:  # the request that began it was cancelled, or is still waiting
             return "by an operator"
         if session.gone_s is not None and now_s - session.gone_s > self.grace_s:
@@ -206,8 +213,9 @@ class Sessions:
         return ""
 
     async def _finish(self, session: Session) -> None:
-        """What it held goes to others once the session cannot be taken up any more, not even after a restart. Where
-        that fails, it is tried again."""
+        """Delete an ended session from the metadata, so that it cannot be resumed even after a restart, and then
+        release what it held. `run_once` retries this after a failure.
+        """
         await self._engine.transact(partial(_forget, session.id))
         if session not in self._ending:
             return
@@ -226,8 +234,10 @@ class Sessions:
         self._settle()
 
     async def tick(self) -> None:
-        """To be called twice a second while this namenode serves. Time in which it did not, as in an outage of its
-        database, counts against no mount's grace."""
+        """Do the periodic work. Call this twice a second while this namenode serves.
+
+        Time in which it did not serve, as in an outage of its database, counts against no mount's grace period.
+        """
         self.load()
         now_s = self._monotonic()
         lost_s, self._ticked_s = now_s - self._ticked_s - _ROUND_MAX_S, now_s
@@ -241,12 +251,12 @@ class Sessions:
         await self.run_once()
 
     async def run_once(self) -> None:
-        """End those that have not come back in time; tell all of datanodes that came or went, and of their room."""
+        """Evict overdue sessions, and notify all mounts of changes in the datanodes and the space grant."""
         self.load()
         now = self._monotonic()
         for session in self.all():
             if session.connection is not None and not self._is_good(session.who):
-                session.connection.cut_off(b"the token is not good any more")
+                session.connection.cut_off(b"the token is no longer valid")
             if reason := self._why_evict(session, now):
                 await self._evict(session, reason)
         for session in list(self._ending):
@@ -257,36 +267,36 @@ class Sessions:
         await self.delegations.clear_returned()
 
     def tell_nodes(self) -> Nodes:
-        """Tell all mounts if the datanodes or the reserve have changed. Returns both, for a mount that comes now."""
-        told = Nodes(self.nodes(), reserve(self._room(), self._sessions.values(), self._monotonic()))
-        if told != self._told:
-            self._told = told
+        """Notify all mounts if the datanodes or the space grant have changed, and return both."""
+        update = Nodes(self.nodes(), space_grant(self._free_bytes(), self._sessions.values(), self._monotonic()))
+        if update != self._last_update:
+            self._last_update = update
             for session in self._sessions.values():
-                session.send(Nodes(seen_by(session.who, told.nodes), told.reserve))
-        return told
+                session.send(Nodes(seen_by(session.who, update.nodes), update.reserve))
+        return update
 
     def _settle(self) -> None:
-        """Once nobody can claim anything from before this process any more."""
+        """End the reclaim period if no session from before this process can still reclaim anything."""
         if self._waiting_for_old and not any(one.known_before for one in (*self._sessions.values(), *self._ending)):
             self._waiting_for_old = False
             self.locks.everybody_is_back()
             self.sharing.everybody_is_back()
 
     async def close_connections(self) -> None:
-        """The namenode stops: mounts look for the next one."""
+        """Close all connections at shutdown, so that mounts look for the next namenode."""
         self.delegations.stop()
         connections = [session.connection for session in self.all() if session.connection is not None]
         await asyncio.gather(*(connection.close() for connection in connections), return_exceptions=True)
 
     def nodes(self) -> list[Node]:
-        """The datanodes that can be read from, as clients reach them."""
+        """Return the readable datanodes, with the addresses that clients use."""
         readable = self._registry.readable(self._monotonic())
         return [Node(node.id, node.public_url, self._reading(), node.drained) for node in readable]
 
     # --------------------------------------------------------------------------------------------- open files
 
     def __contains__(self, ino: object) -> bool:
-        """Whether a file may be open somewhere."""
+        """Return whether a file may be open on any mount."""
         return self._loop is None or self._waiting_for_old or ino in self._opens or ino in self.unsure_opens
 
     def opened(self, session: Session, ino: InodeId) -> None:
@@ -305,7 +315,7 @@ class Sessions:
     # ------------------------------------------------------------------------------------------------- blocks
 
     def drop_block(self, session: Session, block: BlockId, *, used: bool) -> None:
-        """It was committed, or nobody is going to."""
+        """Release a granted block that was committed (`used`) or abandoned."""
         if (nodes := session.blocks.pop(block, None)) is not None:
             self._writer.release(block, nodes, used=used)
         elif session.is_old and not used:
@@ -314,16 +324,18 @@ class Sessions:
     # ---------------------------------------------------------------------------------------------- coherence
 
     def _committed(self, transactions: Sequence[tuple[object, Writes]]) -> None:
-        """A `Watch` of the engine, called in any thread."""
+        """Queue the invalidations for committed transactions. The engine calls this from any thread."""
         if self._sessions and self._loop is not None:
-            self._untold.extend(transactions)
+            self._unsent.extend(transactions)
             self._loop.call_soon_threadsafe(self.tell_changes)
 
     def tell_changes(self) -> None:
-        """Tell mounts of all commits that anybody has seen. A session that cannot be told has caches that are wrong,
-        and takes nothing from the others."""
-        while self._untold:
-            by, writes = self._untold.popleft()
+        """Send the invalidations for all commits that any read has seen.
+
+        If that fails for a session, its caches are wrong, so it is disconnected. The other sessions are not affected.
+        """
+        while self._unsent:
+            by, writes = self._unsent.popleft()
             if by is MOVING:
                 continue
             for session in self._sessions.values():
@@ -335,13 +347,13 @@ class Sessions:
                     if session.connection is not None:
                         session.others_changed(writes, self._heard_by)
                 except Exception:
-                    log.exception(event("a mount is not told of a change", mount=session.name, action="cut off"))
+                    log.exception(event("invalidation failed", mount=session.name, action="disconnect"))
                     if session.connection is not None:
-                        session.connection.cut_off(b"not told of a change")
+                        session.connection.cut_off(b"an invalidation failed")
 
 
 def seen_by(who: Principal, nodes: list[Node]) -> list[Node]:
-    """Who is bound to a directory gets a pass for each part of a block that he may read, and none for all."""
+    """Return the datanodes as sent to a client. A scoped client gets a token per block range, and none for all blocks."""
     return [Node(node.id, node.public_url, drained=node.drained) for node in nodes] if who.is_bound else nodes
 
 

@@ -1,5 +1,6 @@
-"""A mount's bytes: blocks that it is granted, brings to the datanodes itself and commits; and small writes that it
-sends here, of which most are deferred (blocks/deferral.py)."""
+"""Handles a mount's writes: it grants and commits blocks that the mount sends to datanodes itself, and stores small
+writes that are sent inline, most of them deferred (blocks/deferral.py).
+"""
 
 from __future__ import annotations
 
@@ -29,7 +30,7 @@ from dfslib.wire import session as wire
 from dfslib.wire.origins import origin_path
 
 _GRANTS_MAX = 64
-"""Blocks granted at a time; more are asked for again."""
+"""The most blocks granted per request."""
 
 
 class Writing:
@@ -38,7 +39,7 @@ class Writing:
         deferral: Deferral, unsynced: Unsynced,
         sending: Callable[[BlockId, int, Sequence[Recipient]], str] = lambda block, required, targets: "",
     ) -> None:  # fmt: skip
-        """`sending` gives the pass for having a datanode send a block to these."""
+        """`sending` returns the access token with which a datanode forwards a block to these recipients."""
         self._sending = sending
         self._service = service
         self._asking = asking
@@ -49,10 +50,10 @@ class Writing:
         self._unsynced = unsynced
 
     def allocate(self, session: Session, request: wire.Allocate) -> wire.Grants:
-        """Raises AccessDenied, NotEnoughDatanodes, NoSpace."""
+        """Grant new blocks and their datanodes. Raises AccessDenied, NotEnoughDatanodes, NoSpace."""
         require_writing(session.who)
         if not 0 < request.count <= _GRANTS_MAX:
-            raise InvalidArgument(f"1 to {_GRANTS_MAX} blocks are granted at a time")
+            raise InvalidArgument(f"a request must allocate 1 to {_GRANTS_MAX} blocks")
         copies = self._copies(session, request.ino)
         grants: list[wire.Grant] = []
         for _ in range(request.count):
@@ -69,8 +70,11 @@ class Writing:
         return wire.Done()
 
     async def commit(self, session: Session, seq: int, request: wire.Commit) -> wire.Attributes:
-        """Raises BlockGone where a block is not held for the session, or was granted on a datanode that is drained.
-        Blocks that come with a repetition are given up, unless the first attempt used the same."""
+        """Add uploaded blocks to a file. The blocks of a retry are discarded, unless the first attempt used the same
+        ones.
+
+        Raises BlockGone if a block is not granted to the session, or was granted on a drained datanode.
+        """
         context = self._context(session, seq, request)
         if (before := self._service.remembered(context)) is not None:
             await self._service.until_copied()
@@ -82,7 +86,7 @@ class Writing:
                 self._unsynced.note(request.ino, request.blocks)
                 done, repeated, _ = await self._service.run(operation, context)
         for ref in request.blocks:
-            if not repeated:  # else nobody has checked what it says
+            if not repeated:  # a retry's block references have not been validated
                 self._writer.stored(ref)
             self._writer.accepted_without(set(session.blocks.get(ref.block, ())).difference(ref.nodes))
             self._sessions.drop_block(session, ref.block, used=not repeated)
@@ -92,7 +96,7 @@ class Writing:
         require_writing(session.who)
         data = b"".join(piece.data for piece in request.pieces)
         if len(data) > wire.INLINE_MAX:
-            raise FileTooLarge(f"a write carries at most {wire.INLINE_MAX} bytes itself")
+            raise FileTooLarge(f"an inline write must be at most {wire.INLINE_MAX} bytes")
         require_pieces(request.pieces)
         context = self._context(session, seq, request)
         if (before := self._service.remembered(context)) is not None:
@@ -134,7 +138,7 @@ class Writing:
         return _answer(outcome.done, append=False, length=0)
 
     async def sync(self, request: wire.Sync) -> wire.Done:
-        """Raises Unavailable where no datanode that has it can be asked, and what else keeps it from being on disk."""
+        """Make a file's blocks durable. Raises Unavailable if no holder is reachable, or the error of a failed sync."""
         self._writer.recheck_holders(self._unsynced.noted(request.ino))
         await self._unsynced.sync(request.ino)
         return wire.Done()
@@ -142,16 +146,16 @@ class Writing:
     def _check_commit(self, session: Session, request: wire.Commit) -> None:
         sizes = {ref.block: ref.size for ref in request.blocks}
         if len(sizes) < len(request.blocks):
-            raise InvalidArgument("a block is named twice")
+            raise InvalidArgument("the commit lists a block twice")
         require_pieces(request.extents)
         for ref in request.blocks:
             if not (0 <= ref.size <= BLOCK_SIZE and 0 <= ref.crc32c < 1 << 32) or len(set(ref.nodes)) < len(ref.nodes):
-                raise InvalidArgument("no block has this size, this checksum or these datanodes")
+                raise InvalidArgument("a block has an invalid size, checksum or list of datanodes")
             granted = session.blocks.get(ref.block)
             if granted is None:
                 raise BlockGone
             if not ref.nodes or not set(ref.nodes) <= set(granted):
-                raise InvalidArgument("a block lies on none of the datanodes it was granted on")
+                raise InvalidArgument("a block must be stored only on datanodes for which it was granted")
         for extent in request.extents:
             size = sizes.get(extent.block)
             if size is None:

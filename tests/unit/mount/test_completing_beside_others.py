@@ -291,7 +291,7 @@ def test_no_more_is_known_of_a_large_directory_than_there_is_room_for(monkeypatc
     monkeypatch.setattr(delegated, "_NAMES_MAX", 3)
     monkeypatch.setattr(own_directories, "_KNOWN_MAX", 20)
     monkeypatch.setattr(own_directories, "_REFUSED_S", 0.0)
-    monkeypatch.setattr(delegations, "_REST_S", 0.0)
+    monkeypatch.setattr(delegations, "_COOLDOWN_S", 0.0)
 
     async def run(namenode: InProcess, one: VFS, other: VFS) -> None:
         directory = (await other.mkdir(PROGRAM, ROOT, b"d", 0o755)).ino

@@ -98,7 +98,7 @@ class ProgramsBeside(InterruptedPrograms):
 
 @pytest.fixture(autouse=True)
 def directories_are_given_at_once(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(delegations, "_REST_S", 0.0)
+    monkeypatch.setattr(delegations, "_COOLDOWN_S", 0.0)
     monkeypatch.setattr(own_directories, "_REFUSED_S", 0.0)
     monkeypatch.setattr(own_directories, "_CHANGES", 1)
 

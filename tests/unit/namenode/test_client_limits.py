@@ -90,10 +90,10 @@ def test_a_mount_is_never_refused_and_leaves_something_for_the_others_of_its_own
 def test_a_session_that_rests_takes_no_requests() -> None:
     async def work() -> None:
         session = Session("1", "mount", 0.0)
-        assert await session.has_room(0)
-        session.rest(0.1)
-        assert not await session.has_room(0)
-        assert await session.has_room(DEADLINE_S)
+        assert await session.wait_for_capacity(0)
+        session.throttle(0.1)
+        assert not await session.wait_for_capacity(0)
+        assert await session.wait_for_capacity(DEADLINE_S)
 
     asyncio.run(work())
 

@@ -23,6 +23,12 @@ from dfslib.wire.conditions import NO_CONDITIONS, Conditions, validators
 
 XATTR_BYTES_MAX: Final = 32 << 10
 """The largest extended attribute in an export. It is small because the value is sent in a URL."""
+_REMOVALS: Final = {
+    RemovalKind.FILE: wire.Removal.FILE,
+    RemovalKind.EMPTY_DIRECTORY: wire.Removal.DIRECTORY,
+    RemovalKind.EITHER: wire.Removal.EITHER,
+    RemovalKind.TREE: wire.Removal.TREE,
+}
 
 
 class ExportPath(NamedTuple):
@@ -110,10 +116,8 @@ class ExportedEntry:
                 return await self._send(wire.Create(path, new.type, new.mode, target=new.target), context, created=True)
             case MakeDirectories(mode=mode):
                 return await self._make_directories(mode, context)
-            case Remove(what=RemovalKind.TREE):
-                return await self._send(wire.Remove(path, wire.Removal.TREE), context)
-            case Remove(what=RemovalKind.EITHER):
-                return await self._send(wire.Remove(path, wire.Removal.EITHER), context)
+            case Remove(what=what):
+                return await self._send(wire.Remove(path, _REMOVALS[what]), context)
             case Rename(target=ByPath(to), noreplace=noreplace, exchange=False):
                 return await self._send(wire.Rename(path, await self._destination(to, who), noreplace), context)
             case Link(place=ByPath(to)):

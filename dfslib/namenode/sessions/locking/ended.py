@@ -1,7 +1,7 @@
-"""Locks of sessions that have ended, as long as nobody has had anything that stood against them. Pure.
+"""Remembers the locks of ended sessions until a conflicting lock is granted. No I/O.
 
-A mount that was away for too long may have them again in its next session, if nobody could have relied on their being
-gone. They count for nothing else.
+A mount that was disconnected for too long may reclaim these locks in its next session, because no other client can have
+relied on their release. They block nobody.
 """
 
 from __future__ import annotations
@@ -11,14 +11,14 @@ from typing import Final
 from dfslib.namenode.sessions.locking.ranges import Held
 from dfslib.namenode.sessions.locking.table import LockDomain
 
-_MOST: Final = 1 << 16
-"""Locks that are kept; the oldest ones are forgotten first, and count as lost then."""
+_LOCKS_MAX: Final = 1 << 16
+"""The most locks that are remembered. The oldest are forgotten first, and then count as lost."""
 
 
 class EndedLocks:
     def __init__(self) -> None:
         self._locks: dict[int, list[tuple[LockDomain, Held]]] = {}
-        """By their generation, the oldest first."""
+        """By generation, oldest first."""
         self._places: dict[LockDomain, set[int]] = {}
         self._count = 0
 
@@ -26,18 +26,20 @@ class EndedLocks:
         self._locks.setdefault(generation, []).append((place, lock))
         self._places.setdefault(place, set()).add(generation)
         self._count += 1
-        while self._count > _MOST:
+        while self._count > _LOCKS_MAX:
             self._drop(next(iter(self._locks)))
 
     def overtaken(self, place: LockDomain, by: Held) -> None:
-        """Somebody has this lock now: generations of which a lock stood against it are gone for good."""
+        """Forget every generation with a lock that conflicts with the newly granted lock `by`."""
         for generation in list(self._places.get(place, ())):
             if any(at == place and lock.stands_against(by) for at, lock in self._locks[generation]):
                 self._drop(generation)
 
     def may_claim(self, generation: int, place: LockDomain, wanted: Held) -> bool:
-        """Whether this was held, by the same owner within an ended session, and nobody had anything against it since.
-        `generation`: 0 where the mount does not know it."""
+        """Return whether the same owner held this lock in an ended session, with no conflicting grant since.
+
+        `generation` is 0 if the mount does not know it.
+        """
         candidates = {generation} if generation else self._places.get(place, set())
         return any(
             at == place

@@ -1,6 +1,6 @@
-"""Locks by the bytes that they cover. Pure.
+"""An index of locks by byte range. No I/O.
 
-Finding, adding and removing one looks at some hundred of them, however many there are.
+Finding, adding or removing a lock examines a few hundred locks, regardless of the total.
 """
 
 from __future__ import annotations
@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterator
 from typing import Final, NamedTuple
 
 _RUN_MAX: Final = 256
-"""Locks in one run; a run that has more becomes two."""
+"""A run with more locks than this is split in two."""
 
 
 class Owner(NamedTuple):
@@ -34,19 +34,19 @@ class Held(NamedTuple):
         )
 
 
-def _place_of(lock: Held) -> tuple[int, Owner]:
+def _sort_key(lock: Held) -> tuple[int, Owner]:
     return lock.start, lock.owner
 
 
 class _Run(NamedTuple):
-    """Some neighbours in the order of all, and where the last byte of any of them is, or was."""
+    """Consecutive locks in sort order, and an upper bound on their last bytes."""
 
     locks: list[Held]
     end: int
 
 
 class LockRanges:
-    """Sorted by start and owner. No two locks of one owner meet."""
+    """Locks sorted by start and owner. Locks of the same owner never overlap."""
 
     def __init__(self) -> None:
         self._runs: list[_Run] = []
@@ -58,7 +58,7 @@ class LockRanges:
         return (lock for run in self._runs for lock in run.locks)
 
     def meeting(self, start: int, end: int) -> Iterator[Held]:
-        """Those that cover any byte of [start, end]."""
+        """Yield the locks that cover any byte of [start, end]."""
         for run in self._runs:
             if run.locks[0].start > end:
                 return
@@ -75,7 +75,7 @@ class LockRanges:
             return
         index = self._find(lock)
         run = self._runs[index]
-        insort(run.locks, lock, key=_place_of)
+        insort(run.locks, lock, key=_sort_key)
         half = len(run.locks) // 2
         if len(run.locks) > _RUN_MAX:
             self._runs[index : index + 1] = [_run(run.locks[:half]), _run(run.locks[half:])]
@@ -83,10 +83,10 @@ class LockRanges:
             self._runs[index] = _Run(run.locks, lock.end)
 
     def remove(self, lock: Held) -> None:
-        """Raises ValueError where it is not here."""
+        """Remove a lock. Raises ValueError if it is not present."""
         index = self._find(lock)
         locks = self._runs[index].locks
-        at = bisect_right(locks, _place_of(lock), key=_place_of) - 1
+        at = bisect_right(locks, _sort_key(lock), key=_sort_key) - 1
         if at < 0 or locks[at] != lock:
             raise ValueError(f"{lock} is not held")
         del locks[at]
@@ -94,13 +94,13 @@ class LockRanges:
             del self._runs[index]
 
     def keep(self, wanted: Callable[[Held], bool]) -> None:
-        """Remove all others."""
+        """Remove all locks for which `wanted` is false."""
         kept = ([lock for lock in run.locks if wanted(lock)] for run in self._runs)
         self._runs = [_run(locks) for locks in kept if locks]
 
     def _find(self, lock: Held) -> int:
-        """The run in which the lock is, or is to be."""
-        return max(0, bisect_right(self._runs, _place_of(lock), key=lambda run: _place_of(run.locks[0])) - 1)
+        """Return the index of the run in which the lock belongs."""
+        return max(0, bisect_right(self._runs, _sort_key(lock), key=lambda run: _sort_key(run.locks[0])) - 1)
 
 
 def _run(locks: list[Held]) -> _Run:

@@ -1,6 +1,6 @@
-"""Locks on files: byte ranges as fcntl(2) has them, and whole files as flock(2) has. Pure.
+"""The table of file locks: byte ranges as in fcntl(2), and whole files as in flock(2). No I/O.
 
-The two kinds never meet. An owner is a mount's session and a number that the mount gave; ranges are inclusive.
+The two kinds never conflict. An owner is a session and a number that its mount chose. Ranges are inclusive.
 """
 
 from __future__ import annotations
@@ -14,28 +14,28 @@ from dfslib.model import InodeId
 from dfslib.namenode.sessions.locking.ranges import Held, LockRanges, Owner
 
 _DEADLOCK_STEPS: Final = 10_000
-"""Owners looked at in search of a circle; who would need more waits, as on Linux after 10 (fs/locks.c)."""
+"""The most owners examined in search of a cycle. Beyond that the request waits, as on Linux after 10 (fs/locks.c)."""
 
 
 class LockDomain(NamedTuple):
-    """What locks of one kind meet on."""
+    """An inode and a kind of lock. Only locks in the same domain can conflict."""
 
     ino: InodeId
     flock: bool
 
 
 class LockTable:
-    """Every lock is in two places: with its owner's, and with those of its kind."""
+    """Indexes every lock twice: by its owner, and by its domain and mode."""
 
     def __init__(self) -> None:
         self._kinds: dict[tuple[LockDomain, bool], LockRanges] = {}
-        """By whether they are for writing."""
+        """By domain and by whether they are write locks."""
         self._owned: dict[str, dict[LockDomain, dict[Owner, LockRanges]]] = {}
         """By session."""
         self._counts: Counter[str] = Counter()
 
     def conflicts(self, place: LockDomain, wanted: Held) -> Iterator[Held]:
-        """The locks that are in the way, by their start."""
+        """Yield the locks that conflict with `wanted`, sorted by start."""
         kinds = (True, False) if wanted.write else (True,)
         found = [
             self._kinds[place, write].meeting(wanted.start, wanted.end)
@@ -46,8 +46,10 @@ class LockTable:
         return (lock for lock in locks if lock.owner != wanted.owner)
 
     def grant(self, place: LockDomain, lock: Held) -> None:
-        """The owner has this from now on, in the place of what it had in the range. Neighbours of one kind become one,
-        so that their number is bounded by what differs."""
+        """Give a lock to its owner, replacing the owner's locks in that range.
+
+        Adjacent locks of the same mode are merged, which bounds their number.
+        """
         self.release(place, lock)
         for near in list(self._of(place, lock.owner).meeting(lock.start - 1, lock.end + 1)):
             if near.write == lock.write:
@@ -56,7 +58,7 @@ class LockTable:
         self._add(place, lock)
 
     def release(self, place: LockDomain, lock: Held) -> None:
-        """The owner has nothing in the range any more."""
+        """Remove the lock's range from its owner's locks."""
         for held in list(self._of(place, lock.owner).meeting(lock.start, lock.end)):
             self._remove(place, held)
             if held.start < lock.start:
@@ -65,14 +67,14 @@ class LockTable:
                 self._add(place, held._replace(start=lock.end + 1))
 
     def has(self, place: LockDomain, lock: Held) -> bool:
-        """Whether the owner has all of this already, in one lock."""
+        """Return whether a single lock of the owner covers this one, in the same mode."""
         return any(
             held.write == lock.write and held.start <= lock.start and lock.end <= held.end
             for held in self._of(place, lock.owner).meeting(lock.start, lock.end)
         )
 
     def has_any(self, session: str, ino: InodeId) -> bool:
-        """Whether a session has any lock on an inode."""
+        """Return whether a session has any lock on an inode."""
         owned = self._owned.get(session, {})
         return any(LockDomain(ino, flock) in owned for flock in (False, True))
 
@@ -82,7 +84,7 @@ class LockTable:
                 yield from ((place, lock) for lock in locks)
 
     def release_session(self, session: str) -> list[LockDomain]:
-        """Where it had locks."""
+        """Remove all locks of a session, and return their domains."""
         places = list(self._owned.pop(session, {}))
         for place in places:
             for write in (False, True):
@@ -127,8 +129,10 @@ _NONE: Final = LockRanges()
 
 
 def would_deadlock(waits_for: Callable[[Owner], Iterable[Owner]], owner: Owner) -> bool:
-    """Whether `owner` would wait, directly or through others, for itself. `waits_for`: whom an owner waits for, several
-    times perhaps."""
+    """Return whether `owner` would wait for itself, directly or through others.
+
+    `waits_for` returns the owners that block an owner, possibly with duplicates.
+    """
     seen: set[Owner] = set()
     pending = [iter(waits_for(owner))]
     for _ in range(_DEADLOCK_STEPS):

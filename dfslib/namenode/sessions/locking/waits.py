@@ -1,5 +1,6 @@
-"""Locks of all sessions: who came first is served first, who would wait for ever is told so, and who lost a lock does
-not write under it any more (lock_generations.py)."""
+"""Handles the lock requests of all sessions: grants them in arrival order, detects deadlocks, and refuses writes under
+lost locks (generations.py).
+"""
 
 from __future__ import annotations
 
@@ -21,7 +22,7 @@ _READ: Final = 0
 WRITE: Final = 1
 UNLOCK: Final = 2
 LOCKS_MAX: Final = 1 << 15
-"""Of one session. All of them are given up in one step when it ends: some tens of milliseconds."""
+"""The limit per session. All are released in one step when it ends, which takes tens of milliseconds."""
 
 
 class _Waiter:
@@ -33,29 +34,29 @@ class _Waiter:
 
 
 class LockWaits:
-    """`next_generation`: see LockGenerations."""
+    """`next_generation` returns increasing numbers, also across namenode restarts."""
 
     def __init__(self, next_generation: Callable[[], int]) -> None:
         self._table = LockTable()
         self._stamp = next_generation
         self._generations = LockGenerations(next_generation)
         self._proven: dict[str, dict[LockDomain, set[LockGrant]]] = {}
-        """The grants that each session's claims have proven, until everybody is back."""
+        """The grants that each session has proven with reclaim tokens. Kept until reclaiming ends."""
         self._ended = EndedLocks()
         self._waiters: dict[LockDomain, deque[_Waiter]] = {}
         self._waiting: dict[str, dict[int, _Waiter]] = {}
-        """The same by session and request."""
+        """The waiters by session and request number."""
         self._owners: dict[Owner, list[_Waiter]] = {}
-        """The same by who waits."""
-        self._settled = asyncio.Event()
+        """The waiters by owner."""
+        self._reclaimed = asyncio.Event()
         self._early: dict[tuple[str, int], asyncio.Event] = {}
-        """What wakes each request that has come before everybody is back."""
-        self._given_up: set[tuple[str, int]] = set()
-        """Requests that are to wait for nothing, and have not got so far."""
+        """An event for each request that waits for reclaiming to end."""
+        self._cancelled: set[tuple[str, int]] = set()
+        """Cancelled requests, including those that have not started to wait yet."""
 
     def everybody_is_back(self) -> None:
-        """After a start: whoever had locks has claimed them, or will not any more."""
-        self._settled.set()
+        """End the period after a start in which mounts reclaim their locks, and let other requests proceed."""
+        self._reclaimed.set()
         self._proven.clear()
         for woken in self._early.values():
             woken.set()
@@ -75,30 +76,30 @@ class LockWaits:
 
     async def get(self, session: str, request: GetLock) -> LockAnswer:
         place, wanted = _wanted(session, request)
-        await self._settled.wait()
+        await self._reclaimed.wait()
         for held in self._table.conflicts(place, wanted):
             return LockAnswer(True, held.write, held.start, held.end, held.pid)
         return LockAnswer(False)
 
     def check(self, session: str, ino: InodeId, generation: int) -> None:
-        """Raise LockLost where what the session has written in this generation must not be part of the inode any more.
-        To be called from any thread."""
+        """Raise LockLost if writes under this generation are no longer acceptable. Safe to call from any thread."""
         if not self._generations.admits(session, ino, generation):
             raise LockLost
 
     async def acquire(
         self, session: str, seq: int, request: SetLock, *, recovering: bool = False, proven: LockGrant | None = None
     ) -> int:
-        """The generation of the session's locks on the inode from then on, 0 without any. `recovering`: the session is
-        from before a start of the namenode, and is saying what it had. `proven`: what the receipt of its claim shows.
+        """Set or release a lock. Return the generation of the session's locks on the inode, or 0 if it has none.
 
-        Raises WouldBlock, Deadlock, TooManyLocks, InvalidArgument; LockLost where a lock that is claimed again is not
-        to be had.
+        `recovering` means that the session predates this process and is reclaiming its locks. `proven` is the grant
+        that the request's reclaim token proves.
+
+        Raises WouldBlock, Deadlock, TooManyLocks, InvalidArgument, and LockLost if a lock cannot be reclaimed.
         """
         try:
             await self._acquire(session, seq, request, recovering, proven)
         finally:
-            self._given_up.discard((session, seq))
+            self._cancelled.discard((session, seq))
             self._early.pop((session, seq), None)
         return self._generations.of(session, request.ino)
 
@@ -106,51 +107,52 @@ class LockWaits:
         self, session: str, seq: int, request: SetLock, recovering: bool, proven: LockGrant | None
     ) -> None:
         if request.kind not in (_READ, WRITE, UNLOCK):
-            raise InvalidArgument(f"{request.kind} is no kind of lock")
+            raise InvalidArgument(f"unknown lock type {request.kind}")
         place, lock = _wanted(session, request)
         if self._table.count(session) >= 2 * LOCKS_MAX and (request.kind, lock.start, lock.end) != (
             UNLOCK,
             0,
             LOCK_END,
         ):
-            raise TooManyLocks  # claims make more of them, too, and unlocks that split one
+            raise TooManyLocks  # reclaims add locks too, and so do unlocks that split one
         if request.kind == UNLOCK:
             self._release(place, lock)
             self._serve(place)
             return
         if request.reclaim:
-            if recovering and not self._settled.is_set():
+            if recovering and not self._reclaimed.is_set():
                 self._overrule(place, lock, request.generation, proven)
             self._reclaim(place, lock, request.generation, recovering)
             return
-        await self._until_settled(session, seq)
+        await self._until_reclaimed(session, seq)
         if self._table.count(session) >= LOCKS_MAX:
             raise TooManyLocks
         if not any(self._table.conflicts(place, lock)):
             self._grant(place, lock)
             self._serve(place)  # a write lock may have become a read lock
             return
-        if not request.wait or (session, seq) in self._given_up:
+        if not request.wait or (session, seq) in self._cancelled:
             raise WouldBlock
         if not request.flock and would_deadlock(lambda owner: self._waits_for(owner, place, lock), lock.owner):
             raise Deadlock
-        if request.flock:  # its conversion gives up what it had (flock(2))
+        if request.flock:  # a conversion first releases the existing lock (flock(2))
             self._release(place, lock)
             self._serve(place)
         await self._wait(_Waiter(seq, place, lock))
 
-    async def _until_settled(self, session: str, seq: int) -> None:
-        """Raises WouldBlock where the request is cancelled before everybody is back."""
-        if not self._settled.is_set() and (session, seq) not in self._given_up:
+    async def _until_reclaimed(self, session: str, seq: int) -> None:
+        """Wait until reclaiming has ended. Raises WouldBlock if the request is cancelled first."""
+        if not self._reclaimed.is_set() and (session, seq) not in self._cancelled:
             await self._early.setdefault((session, seq), asyncio.Event()).wait()
-        if not self._settled.is_set():
+        if not self._reclaimed.is_set():
             raise WouldBlock
 
     def _reclaim(self, place: LockDomain, lock: Held, generation: int, recovering: bool) -> None:
-        """What a session had before the namenode was started, it has again. What it had in a session that has ended
-        meanwhile, it has if nobody had anything against it since."""
+        """Restore a lock from before the namenode started, or from an ended session if no conflicting lock was granted
+        since. Raises LockLost.
+        """
         session, ino = lock.owner.session, place.ino
-        if not self._table.has(place, lock):  # else it is said again
+        if not self._table.has(place, lock):  # otherwise this is a retry
             free = not any(self._table.conflicts(place, lock))
             if not free or not (recovering or self._ended.may_claim(generation, place, lock)):
                 self._generations.lost(session, ino, generation)
@@ -159,11 +161,12 @@ class LockWaits:
         self._generations.claimed(session, ino, generation)
 
     def _overrule(self, place: LockDomain, lock: Held, generation: int, proven: LockGrant | None) -> None:
-        """Drop conflicting claims of earlier grants. Such a claim is false, or it comes from a session that had ended
-        after the restored copy of the metadata was made.
+        """Drop conflicting claims of earlier grants. Such a claim is false, or comes from a session that ended after
+        the restored metadata was archived.
 
-        Receipts decide, because nobody can have a receipt from after the grant of a lock that is still held. Only if
-        neither side has a valid one, as after the loss of the root key, the generations that they state decide."""
+        Reclaim tokens decide, because no client can have a token from after the grant of a lock that is still held. If
+        neither side has a valid one, as after the loss of the root key, the stated generations decide.
+        """
         stamp = 0
         if proven is not None and proven.write >= lock.write:
             stamp = proven.stamp
@@ -220,8 +223,8 @@ class LockWaits:
                 del self._owners[owner]
 
     def cancel(self, session: str, seq: int) -> None:
-        """A request that is under way does not wait any longer; or not at all, where it has not begun to."""
-        self._given_up.add((session, seq))
+        """Make a request in progress stop waiting, or not start to wait."""
+        self._cancelled.add((session, seq))
         if (woken := self._early.get((session, seq))) is not None:
             woken.set()
         waiter = self._waiting.get(session, {}).get(seq)
@@ -242,7 +245,7 @@ class LockWaits:
             self._serve(place)
 
     def _serve(self, place: LockDomain) -> None:
-        """Grant what can be granted now, those who came first first."""
+        """Grant every waiting request that no longer conflicts, in arrival order."""
         for waiter in list(self._waiters.get(place, ())):
             if not waiter.granted.done() and not any(self._table.conflicts(place, waiter.lock)):
                 self._grant(place, waiter.lock)
@@ -264,7 +267,7 @@ class LockWaits:
             self._waiters.pop(place, None)
 
     def _waits_for(self, owner: Owner, place: LockDomain, wanted: Held) -> Iterator[Owner]:
-        """Whom an owner waits for with byte ranges; the one of `wanted`, whom it would wait for with that."""
+        """Yield the owners whose byte-range locks block `owner`. For the owner of `wanted`, those that would block it."""
         if owner == wanted.owner:
             yield from (held.owner for held in self._table.conflicts(place, wanted))
             return
@@ -274,7 +277,7 @@ class LockWaits:
 
 
 def _wanted(session: str, request: SetLock | GetLock) -> tuple[LockDomain, Held]:
-    """Raises InvalidArgument."""
+    """Return the domain and lock that a request describes. Raises InvalidArgument."""
     owner = Owner(session, request.owner)
     if isinstance(request, GetLock):
         return LockDomain(request.ino, flock=False), Held(owner, request.write, *_range(request.start, request.end), 0)
@@ -284,5 +287,5 @@ def _wanted(session: str, request: SetLock | GetLock) -> tuple[LockDomain, Held]
 
 def _range(start: int, end: int) -> tuple[int, int]:
     if not 0 <= start <= end:
-        raise InvalidArgument("a lock begins before it ends, and not below 0")
+        raise InvalidArgument("invalid lock range: the start must be between 0 and the end")
     return start, min(end, LOCK_END)

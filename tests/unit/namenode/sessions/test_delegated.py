@@ -145,10 +145,10 @@ def test_a_directory_is_not_given_while_another_mount_has_not_forgotten_it(monke
         session, other = await sessions.begin("mount"), await sessions.begin("other")
         other.connection = cast(Any, SimpleNamespace(send=lambda _: None))  # it says nothing
         other.directories.add(ROOT)
-        assert not await sessions.delegations.give(session, ROOT)
-        assert not await sessions.delegations.give(session, ROOT)
+        assert not await sessions.delegations.grant(session, ROOT)
+        assert not await sessions.delegations.grant(session, ROOT)
         other.connection = None  # and what it had is dropped
-        assert await sessions.delegations.give(session, ROOT)
+        assert await sessions.delegations.grant(session, ROOT)
 
     run(scenario())
 

@@ -124,7 +124,7 @@ def test_a_mount_whose_requests_are_not_taken_for_now_hears_that_the_namenode_is
         await socket.send_bytes(encode(replace(NEW, session=session.id)))
         await socket.receive(30)
         with ExitStack() as at_work:
-            while await session.has_room(0):
+            while await session.wait_for_capacity(0):
                 at_work.enter_context(session.changing())
             for seq in (1, 2):
                 await socket.send_bytes(encode(Request(seq, CancelLock(9), 0)))

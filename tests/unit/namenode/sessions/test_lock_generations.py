@@ -93,7 +93,7 @@ def test_an_ended_lock_may_be_claimed_as_long_as_nobody_had_anything_against_it(
 
 
 def test_no_more_ended_locks_are_kept_than_are_good_for_the_memory(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("dfslib.namenode.sessions.locking.ended._MOST", 10)
+    monkeypatch.setattr("dfslib.namenode.sessions.locking.ended._LOCKS_MAX", 10)
     ended = EndedLocks()
     for generation in range(1, 31):
         ended.add(generation, LockDomain(InodeId(generation), flock=False), lock("old"))

@@ -38,13 +38,13 @@ def test_a_chmod_cuts_off_who_has_listed_until_he_has_forgotten(has_listed: bool
         session, connection = Session("id", "name", 0), FakeConnection()
         session.who = Principal(user=User(1000, 1000))
         session.begins_anew(cast(Connection, connection))
-        session.asks(DIRECTORY, b"name")
+        session.note_lookup(DIRECTORY, b"name")
         if has_listed:
-            session.lists(DIRECTORY)
+            session.note_listing(DIRECTORY)
         forgetting = asyncio.create_task(session.forget_directory(DIRECTORY))
         await connection.has_sent.wait()
         if has_forgotten:
-            session.gave_back(1)
+            session.acknowledge(1)
             await forgetting
         session.others_changed(CHMOD, lambda who, names, asked: names)
         forgetting.cancel()
@@ -59,10 +59,10 @@ def test_a_refusal_ends_the_recall_and_the_mount_keeps_getting_invalidations(ref
     async def may_know():
         session, connection = Session("id", "name", 0), FakeConnection()
         session.begins_anew(connection)
-        session.lists(DIRECTORY)
+        session.note_listing(DIRECTORY)
         forgetting = asyncio.create_task(session.forget_directory(DIRECTORY))
         await connection.has_sent.wait()
-        session.gave_back(1, refused=refused)
+        session.acknowledge(1, refused=refused)
         await forgetting
         return session.may_know(DIRECTORY)
 

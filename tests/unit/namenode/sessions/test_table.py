@@ -110,7 +110,7 @@ def test_a_mount_that_cannot_be_told_is_cut_off_and_the_others_are_told(
                     session.connection.finish()
             await asyncio.wait(running)
         assert [len(socket.frames) for socket in sockets] == [1, 0, 1]
-        assert [socket.reason for socket in sockets] == [b"", b"not told of a change", b""]
+        assert [socket.reason for socket in sockets] == [b"", b"an invalidation failed", b""]
 
     run(scenario())
     assert "ZeroDivisionError" in caplog.text

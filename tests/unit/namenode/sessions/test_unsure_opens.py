@@ -19,7 +19,7 @@ FILE = InodeId(5)
 @pytest.mark.parametrize("turns", range(1, 10))
 def test_in_whichever_turn_around_the_end_of_its_time_it_answers(turns: int, monkeypatch: pytest.MonkeyPatch) -> None:
     """Else a file that is removed would stay for as long as the mount."""
-    monkeypatch.setattr(unsure_opens, "_TELLING_S", 0.0)
+    monkeypatch.setattr(unsure_opens, "_REPORT_S", 0.0)
 
     async def scenario() -> None:
         sessions = table(memory_engine())
@@ -32,7 +32,7 @@ def test_in_whichever_turn_around_the_end_of_its_time_it_answers(turns: int, mon
             await asyncio.sleep(0)
         for _ in range(turns - 1):
             await asyncio.sleep(0)
-        if not session.gave_back(1):  # as for `GaveBack`
+        if not session.acknowledge(1):  # as for `GaveBack`
             sessions.unsure_opens.is_back(session)
         await recalling
         sessions.unsure_opens.forget_told()
