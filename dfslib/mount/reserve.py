@@ -1,7 +1,7 @@
 """How much a mount takes from programs before it knows that datanodes have had room for it.
 
-The namenode gives each mount a share of what is free (namenode/sessions/reserves.py). A write beyond that share waits
-for those before it, and then until it is stored: so the write that does not fit is the only one that fails.
+The namenode gives each mount a share of what is free (namenode/sessions/space_grants.py). A write beyond that share
+waits for those before it, and then until it is stored: so the write that does not fit is the only one that fails.
 """
 
 from __future__ import annotations

@@ -14,7 +14,7 @@ from crc32c import crc32c
 from dfslib.errors import NotFound, Unavailable
 from dfslib.model import BlockId, NodeId, format_block
 from dfslib.namenode.access.entries import Entries
-from dfslib.namenode.access.receipts import Receipts
+from dfslib.namenode.access.reclaim_tokens import ReclaimTokens
 from dfslib.namenode.blocks import compaction as compaction_module
 from dfslib.namenode.blocks import tails
 from dfslib.namenode.blocks.compaction import Compaction
@@ -36,7 +36,7 @@ from dfslib.namenode.namespace.create import make_root
 from dfslib.namenode.operations.service import Service
 from dfslib.namenode.operations.steps import Steps
 from dfslib.namenode.repair.survey import Survey
-from dfslib.namenode.sessions.asking import Asking
+from dfslib.namenode.sessions.contexts import Contexts
 from dfslib.namenode.sessions.delegated import Delegated
 from dfslib.namenode.sessions.reading import Reading
 from dfslib.namenode.sessions.requests import Requests
@@ -99,7 +99,7 @@ class Parts:
         stamp = clocks.stamps.now
         self.sessions = Sessions(self.engine, self.writer, self.registry, 1e9, self.monotonic, stamp, CHANCE, EXECUTOR)
         self.collector = GarbageCollector(self.engine, self.orders, self.in_flight, clocks, 0, self.sessions)
-        asking = Asking(self.sessions.locks.check)
+        asking = Contexts(self.sessions.locks.check)
         self.writing = Writing(
             self.service, asking, self.sessions, self.writer, packer, self.deferral,
             Unsynced(
@@ -109,7 +109,7 @@ class Parts:
         )  # fmt: skip
         reading = Reading(self.service, Entries(self.engine, Steps(self.engine)), Steps(self.engine), stand_in)
         delegated = Delegated(self.engine, self.service, self.sessions, asking, self.deferral)
-        receipts = Receipts(root_of(b""))
+        receipts = ReclaimTokens(root_of(b""))
         self.requests = Requests(self.service, self.sessions, asking, reading, self.writing, receipts, delegated)
 
     def now_ns(self) -> int:

@@ -437,11 +437,11 @@ def test_what_was_struck_before_a_transaction_failed_is_followed_up(monkeypatch:
         for _ in range(2):
             await cluster.write_to([NODES[0], dead])
         datanode = cluster.registry.joined(dead, "")
-        datanode.unsure = False
+        datanode.needs_report = False
         cluster.repair.changed()
         with patch.object(scanner, "settle", fail_second), pytest.raises(NoSpace):
             await cluster.run_repair()
-        assert datanode.unsure
+        assert datanode.needs_report
 
     def fail_second(*arguments: Any) -> list[Drop]:
         if next(calls):

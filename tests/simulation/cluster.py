@@ -22,7 +22,7 @@ from dfslib.mount.vfs import VFS
 from dfslib.mount.watchdog import report_death
 from dfslib.namenode.group.member import GroupMember
 from dfslib.namenode.node import NameNode
-from dfslib.namenode.sessions.session import WAITED_S, Session
+from dfslib.namenode.sessions.session import LEASE_WAIT_S, Session
 from dfslib.namenode.sessions.table import Sessions
 from dfslib.runtime.ports import Ports
 from dfslib.runtime.serving import RestartProcess, serve_in_loop
@@ -309,7 +309,7 @@ class Mount:
         """Others go on without its unflushed operations, which take effect later or go to /lost+found."""
         if self.vfs._completing._steps:
             waited_s = self._world.loop.time() - self._untold_since_s
-            if waited_s < grace_s * (1 - _DRIFT_MAX) - WAITED_S:
+            if waited_s < grace_s * (1 - _DRIFT_MAX) - LEASE_WAIT_S:
                 self._world.fail(f"{self.name} is evicted with operations that are only {waited_s:.2f} s old")
             self._doubt_unflushed("is evicted")
 

@@ -39,7 +39,7 @@ from dfslib.namenode.recovery.standby import Standby
 from dfslib.namenode.recovery.startup import decision
 from dfslib.namenode.recovery.startup.comparison import Comparison
 from dfslib.namenode.sessions.delegations import Delegations
-from dfslib.namenode.sessions.session import WAITED_S, Session
+from dfslib.namenode.sessions.session import LEASE_WAIT_S, Session
 from dfslib.runtime.shared_syncs import FilesystemSync
 from dfslib.transfer import open_block
 from dfslib.wire.messages import JoinRequest
@@ -156,8 +156,8 @@ def early_fence() -> None:
         directories = list(directories)
         for holder, returned in delegations._send_recalls(directories):
             with suppress(TimeoutError):
-                await asyncio.wait_for(returned.wait(), WAITED_S)
-            delegations.gave_back(holder, directories)
+                await asyncio.wait_for(returned.wait(), LEASE_WAIT_S)
+            delegations.release(holder, directories)
 
     Delegations.recall = recall  # type: ignore[method-assign,assignment]
 

@@ -56,7 +56,7 @@ class Authenticator:
             return
         request[_WHO] = who = self._identify(request)
         if what is Who.TOKEN_ADMIN:
-            self._require_keeper(request, who)
+            self._require_token_admin(request, who)
             return
         may_lack_tokens = cluster.state is not State.OPEN and clients.are_closed
         if what is Who.ADMIN and may_lack_tokens and not (_is_admin(who) or self._policy.is_local(request)):
@@ -85,7 +85,7 @@ class Authenticator:
         if self._cluster.state is State.CHECKING:
             return not self._policy.needs_token or self.clients.has_root(shown_token(request))
         try:
-            return self.clients.is_good(self._identify(request))
+            return self.clients.is_valid(self._identify(request))
         except DfsError:  # a wrong token or code, or an unreadable store
             return False
 
@@ -106,7 +106,7 @@ class Authenticator:
             return THE_CLUSTER
         return self.clients.who(shown)
 
-    def _require_keeper(self, request: web.Request, who: Principal) -> None:
+    def _require_token_admin(self, request: web.Request, who: Principal) -> None:
         if _is_admin(who) or (self._policy.is_local(request) and not self.clients.had_admin()):
             return
         if who.token:

@@ -124,7 +124,7 @@ class Clients:
         """Run `require_valid` on the current metadata."""
         self._engine.read(lambda txn: self.require_valid(txn, who))
 
-    def is_good(self, who: Principal) -> bool:
+    def is_valid(self, who: Principal) -> bool:
         """Return whether `who` passes `check`."""
         try:
             self.check(who)

@@ -129,20 +129,20 @@ class Deferral:
         if copies is not None:
             self.check_space(copies, self._unsent_bytes + size)
         self._open += size
-        return Admission(partial(self._settle, size), partial(self._take, ino, path, self.is_alone))
+        return Admission(partial(self._settle, size), partial(self._take, ino, path, self.is_metadata_only))
 
-    def owe(self, size: int) -> Admission:
+    def admit_acknowledged(self, size: int) -> Admission:
         """Admit bytes unconditionally, because a mount has already acknowledged them to its programs.
 
-        `has_room` is what stops mounts from acknowledging more.
+        `allows_write_back` is what stops mounts from acknowledging more.
         """
         self._open += size
         return Admission(partial(self._settle, size), lambda attr: True)
 
     @property
-    def has_room(self) -> bool:
+    def allows_write_back(self) -> bool:
         """Whether mounts may acknowledge writes before they flush them to the namenode."""
-        if self.is_alone or self._bytes > TOTAL_MAX // 2:
+        if self.is_metadata_only or self._bytes > TOTAL_MAX // 2:
             return False
         try:
             self._writer.check_space(REPLICATION_ALL, TOTAL_MAX)
@@ -152,26 +152,26 @@ class Deferral:
 
     def check_space(self, copies: int, size: int = 0) -> None:
         """Raise NotEnoughDatanodes or NoSpace if small writes totalling `size` bytes cannot succeed now."""
-        if not self.is_alone:
+        if not self.is_metadata_only:
             self._writer.check_space(copies, size)
 
     @property
-    def is_alone(self) -> bool:
+    def is_metadata_only(self) -> bool:
         """Whether the cluster has no datanodes and keeps small files in the metadata instead."""
         return self._keeps_without_datanodes and not self._writer.has_datanodes
 
     @property
-    def size_alone(self) -> int | None:
-        """The bytes kept in the metadata because there are no datanodes, or None if not `is_alone`."""
-        return self._bytes if self.is_alone else None
+    def metadata_only_bytes(self) -> int | None:
+        """The bytes kept in the metadata because there are no datanodes, or None if not `is_metadata_only`."""
+        return self._bytes if self.is_metadata_only else None
 
-    def _take(self, ino: InodeId, path: bytes, is_alone: bool, attr: Attr) -> bool:
+    def _take(self, ino: InodeId, path: bytes, is_metadata_only: bool, attr: Attr) -> bool:
         """Implement `Admission.may_stay`, and remember the file's path.
 
         `flushed` waits for writes admitted for its inode, but not for those whose path has resolved to that inode
         since. Such writes must not be deferred.
         """
-        if (attr.ino != ino and attr.ino in self._refused) or (is_alone and attr.size > DEFERRED_MAX):
+        if (attr.ino != ino and attr.ino in self._refused) or (is_metadata_only and attr.size > DEFERRED_MAX):
             return False
         if path:
             if len(self._paths) >= _PATHS_MAX:
@@ -187,7 +187,7 @@ class Deferral:
         """Move all deferred bytes to datanodes, as far as they accept them."""
         if self._counted is None:
             await self._count()
-        if not self._bytes or self.is_alone:
+        if not self._bytes or self.is_metadata_only:
             return
         async with self._moving:
             try:

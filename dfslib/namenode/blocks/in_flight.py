@@ -24,12 +24,12 @@ class InFlight:
     def __init__(self, monotonic: Callable[[], float]) -> None:
         self._monotonic = monotonic
         self._writers: Counter[BlockId] = Counter()
-        self._unsure: set[BlockId] = set()
+        self._in_doubt: set[BlockId] = set()
         self._landed: dict[BlockId, float] = {}
         """The commit times of recent blocks, oldest first."""
 
     def __contains__(self, block: object) -> bool:
-        return block in self._writers or block in self._unsure
+        return block in self._writers or block in self._in_doubt
 
     def landed_since(self, block: BlockId, since_s: float) -> bool:
         """Return whether the block was committed at or after `since_s`. Old commits are forgotten."""
@@ -50,19 +50,19 @@ class InFlight:
         stays in flight until the caller has checked the metadata and called `settled`.
         """
         if not used:
-            self._unsure.add(block)
+            self._in_doubt.add(block)
         self._writers[block] -= 1
         if self._writers[block]:
             return False
         del self._writers[block]
-        if block in self._unsure:
+        if block in self._in_doubt:
             return True
         self._note_landed(block)
         return False
 
     def settled(self, block: BlockId, *, used: bool) -> None:
         """End a block's flight after a check of the metadata. `used` says whether it was found there."""
-        self._unsure.discard(block)
+        self._in_doubt.discard(block)
         if used:
             self._note_landed(block)
 

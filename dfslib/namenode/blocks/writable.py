@@ -118,7 +118,7 @@ class WritableNodes:
         return sum(min(one, size) for one in free) >= size * self._required(copies)
 
     def _unreserved(self, node: Datanode) -> int:
-        return node.room - self._streaming[node.id]
+        return node.available_bytes - self._streaming[node.id]
 
     def _likeliest_first(self, nodes: list[Datanode], usual: list[Datanode], size: int) -> list[Datanode]:
         """Order datanodes by how likely they are to have space for a stream.
@@ -126,9 +126,11 @@ class WritableNodes:
         Other streams may use far less than they reserved, so all datanodes that have the space now come first.
         """
         fast = {node.id for node in usual}
-        spacious = [node for node in nodes if node.room >= size]
+        spacious = [node for node in nodes if node.available_bytes >= size]
         spacious.sort(key=lambda node: (node.id in fast, self._unreserved(node)), reverse=True)
-        return spacious + sorted((node for node in usual if node.room < size), key=lambda node: node.room, reverse=True)
+        return spacious + sorted(
+            (node for node in usual if node.available_bytes < size), key=lambda node: node.available_bytes, reverse=True
+        )
 
     def _writable(self, full: Collection[NodeId]) -> list[Datanode]:
         now_s = self._monotonic()

@@ -107,14 +107,14 @@ class BlockWriter:
                 return
             await asyncio.sleep(_POLL_S)
 
-    def room(self, owed_bytes: int) -> int | None:
-        """Return the bytes that can still be written with the required replicas, less the pending `owed_bytes`.
+    def writable_bytes(self, pending_bytes: int) -> int | None:
+        """Return the bytes that can still be written with the required replicas, less the pending `pending_bytes`.
 
         Return None if too few datanodes are alive.
         """
-        free = sorted(node.room for node in self._registry.alive(self._monotonic()))
+        free = sorted(node.available_bytes for node in self._registry.alive(self._monotonic()))
         required = self.required(self._replication)
-        return max(0, free[-required] - owed_bytes) if len(free) >= required else None
+        return max(0, free[-required] - pending_bytes) if len(free) >= required else None
 
     def stored(self, ref: BlockRef) -> None:
         """Deduct a new block from its datanodes' free space until their next heartbeats."""
@@ -220,7 +220,7 @@ class BlockWriter:
 
     def release(self, block: BlockId, nodes: Sequence[NodeId], *, used: bool) -> None:
         """Release one writer's hold on a block. If no writer used the block, it is deleted from the datanodes."""
-        unsure = self._in_flight.release(block, used=used)
+        is_in_doubt = self._in_flight.release(block, used=used)
         self.recheck_holders([block])
         if not self._in_flight.is_held(block):
             self._granted.discard(block)
@@ -228,7 +228,7 @@ class BlockWriter:
             sent_to = self._sent_to.pop(block, {})
             if any((datanode := self._registry.get(node)) is not None and datanode.drained for node in sent_to):
                 self._on_short()
-        if unsure:
+        if is_in_doubt:
             self._tasks.spawn(self._discarding.discard([block], nodes), f"discard-{block:x}")
 
     def joined(self, node: NodeId) -> None:

@@ -68,7 +68,7 @@ class BodyStore:
         """
         await self._writer.wait_for_datanodes(copies)
         if (size is None or size <= DEFERRED_MAX) and self._may_defer(copies):
-            replicas = None if self._deferral.is_alone else self._writer.expected(copies)
+            replicas = None if self._deferral.is_metadata_only else self._writer.expected(copies)
             head = bytearray()
             while len(head) <= DEFERRED_MAX and (piece := await anext(body, b"")):
                 head += piece
@@ -105,7 +105,7 @@ class BodyStore:
         self._writer.check_space(copies, size)
 
     def _require_datanodes(self) -> None:
-        if self._deferral.is_alone:
+        if self._deferral.is_metadata_only:
             raise NotEnoughDatanodes(
                 f"there are no datanodes, so only files of up to {DEFERRED_MAX >> 10} KiB can be stored, "
                 f"{TOTAL_MAX >> 20} MiB in all: add a datanode"

@@ -53,16 +53,16 @@ class ClusterStatus:
         needs_token: Callable[[], bool],
         exporters: Exporters,
         group: Callable[[], GroupBody],
-        size_alone: Callable[[], int | None],
+        metadata_only_bytes: Callable[[], int | None],
         *,
         relies_on_own_disk: bool,
     ) -> None:
         """`required` maps a replication factor to the replicas that a write needs. `needs_token` says whether clients
-        need a token, and `group` the status of the namenodes. For `size_alone`, see Deferral; for `relies_on_own_disk`,
-        see NodeContext.
+        need a token, and `group` the status of the namenodes. For `metadata_only_bytes`, see Deferral; for
+        `relies_on_own_disk`, see NodeContext.
         """
         self._relies_on_own_disk = relies_on_own_disk
-        self._size_alone = size_alone
+        self._metadata_only_bytes = metadata_only_bytes
         self._needs_token = needs_token
         self._exporters = exporters
         self._group = group
@@ -151,7 +151,7 @@ class ClusterStatus:
             damage=f"{quarantined.reason}; it was moved to {quarantined.folder}" if quarantined is not None else "",
             log_copy=self._second_log.node or "",
             log_alone=self._second_log.is_wanted and self._second_log.node is None,
-            small_files=self._size_alone(),
+            small_files=self._metadata_only_bytes(),
             logged=logged,
             stored=stored,
             copied=cluster.copied,

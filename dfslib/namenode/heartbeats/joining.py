@@ -32,7 +32,7 @@ from dfslib.namenode.membership.signed_requests import SignedRequest
 from dfslib.namenode.membership.trust import Signed, Trust
 from dfslib.namenode.metadata.engine import MetadataEngine, ReadTxn, Txn
 from dfslib.namenode.namespace import records
-from dfslib.namenode.namespace.standing import StandingRecord, put_standing
+from dfslib.namenode.namespace.approvals import ApprovalRecord, put_approval
 from dfslib.namenode.recovery.joiner import Joiner
 from dfslib.namenode.recovery.startup.lifecycle import Recovery
 from dfslib.namenode.repair.worker import Repair
@@ -184,11 +184,11 @@ class JoinHandler:
 
 
 def put_join(
-    node: records.NodeRecord, admitted: records.AdmittedRecord, standing: StandingRecord | None, txn: Txn
+    node: records.NodeRecord, admitted: records.AdmittedRecord, standing: ApprovalRecord | None, txn: Txn
 ) -> None:
     records.put_node(txn, node)
     if standing is not None:
-        put_standing(txn, standing)
+        put_approval(txn, standing)
     records.put_admitted(txn, admitted)
 
 

@@ -192,7 +192,7 @@ class ClusterRoutes:
         wanted = params.required("node").decode("utf-8", "replace")
         known = {node.id: node.url for node in self._registry.all()}
         if also_away:
-            known = {one.node_id: one.address for one in self._registry.standings.all()} | known
+            known = {one.node_id: one.address for one in self._registry.approvals.all()} | known
             known = dict.fromkeys(self._registry.exporters(), "") | known
         found = [id for id, url in known.items() if id.startswith(wanted) or url.rstrip("/") == wanted.rstrip("/")]
         if len(found) == 1 and len(wanted) < LETTERS_MIN and found[0] != wanted:

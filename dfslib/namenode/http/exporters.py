@@ -21,10 +21,10 @@ from dfslib.namenode.membership.signed_requests import SignedRequest, signed_han
 from dfslib.namenode.membership.trust import Signed, Trust
 from dfslib.namenode.metadata.engine import MetadataEngine, Txn
 from dfslib.namenode.namespace import records
+from dfslib.namenode.namespace.approvals import ApprovalRecord, put_approval
 from dfslib.namenode.namespace.attrs import AttrChange
 from dfslib.namenode.namespace.export_places import find_placed, place_export
 from dfslib.namenode.namespace.exports import ExportRecord
-from dfslib.namenode.namespace.standing import StandingRecord, put_standing
 from dfslib.namenode.operations.service import Service
 from dfslib.namenode.operations.targets import naming, parse_target
 from dfslib.namenode.sessions.delegations import Delegations
@@ -180,20 +180,20 @@ class ExporterRoutes:
         except Exported:
             raise Exists("cannot create an export inside another export: choose another path") from None
         log_request("exported", request, by.node, paths=",".join(paths))
-        await self._delegations.have_forgotten(places)  # mounts may have cached them as empty directories
+        await self._delegations.evict_from_caches(places)  # mounts may have cached them as empty directories
         return places
 
 
 def _enter(
     admitted: records.AdmittedRecord,
-    standing: StandingRecord | None,
+    standing: ApprovalRecord | None,
     wanted: Sequence[tuple[ExportRecord, AttrChange]],
     now_ns: int,
     txn: Txn,
 ) -> list[InodeId]:
     records.put_admitted(txn, admitted)
     if standing is not None:
-        put_standing(txn, standing)
+        put_approval(txn, standing)
     places = []
     for record, like in wanted:
         with naming(record.path.decode("utf-8", "replace")):

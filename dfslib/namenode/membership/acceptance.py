@@ -23,18 +23,18 @@ from dfslib.errors import InvalidArgument, NotFound, Unproven
 from dfslib.model import NodeId
 from dfslib.namenode.access.policy import Policy
 from dfslib.namenode.cluster import Cluster, State
+from dfslib.namenode.membership.approvals import WAITING_MAX, WaitingList
 from dfslib.namenode.membership.orders import Orders
 from dfslib.namenode.membership.registry import Registry
-from dfslib.namenode.membership.standings import WAITING_MAX, WaitingList
 from dfslib.namenode.membership.trust import Signed, Trust
 from dfslib.namenode.metadata.engine import MetadataEngine, ReadTxn, Txn
 from dfslib.namenode.namespace import holders, records
-from dfslib.namenode.namespace.standing import (
+from dfslib.namenode.namespace.approvals import (
+    ApprovalRecord,
+    ApprovalState,
     GenerationRecord,
-    Standing,
-    StandingRecord,
     end_generation,
-    put_standing,
+    put_approval,
 )
 from dfslib.runtime.logs import event
 from dfslib.security.keys import OF_SECRET
@@ -77,14 +77,14 @@ class Acceptance:
         self._trust = trust
         self._cluster = cluster
         self._registry = registry
-        self._standings = registry.standings
+        self._approvals = registry.approvals
         self._orders = orders
         self._new_blocks = new_blocks
         self._monotonic = monotonic
         self._now_ns = now_ns
         self._policy = policy
         self._had_token = had_token
-        self._approvals: dict[NodeId, str] = {}
+        self._approved_addresses: dict[NodeId, str] = {}
         """The addresses of approved servers that have not joined yet, for approvals that are kept only in memory (the
         metadata may not be open). Once a server has joined, it is known and needs no approval.
         """
@@ -109,14 +109,14 @@ class Acceptance:
                 f"datanode {node} already has a key, but this process did not present it. If the key was lost from "
                 f"its volume, run `dfs forget {node[:8]}` so that it can get a new one"
             )
-        record = self._standings.get(node)
-        is_free = record is None or record.standing is Standing.MEMBER
+        record = self._approvals.get(node)
+        is_free = record is None or record.standing is ApprovalState.MEMBER
         if is_free and is_vouched:
             self._note_approval(node, address)
         if is_free:
-            is_approved = self._approvals.get(node) == address
+            is_approved = self._approved_addresses.get(node) == address
         else:
-            is_approved = record is not None and record.standing is Standing.APPROVED and record.address == address
+            is_approved = record is not None and record.standing is ApprovalState.APPROVED and record.address == address
         # An id proves nothing. It suffices only on loopback, or for a member that joined before keys existed.
         is_member = known is not None and not (known.record.root and self._policy.is_public)
         is_allowed = not self._is_closed or (is_member and not self._trust.has_secret)
@@ -129,9 +129,9 @@ class Acceptance:
         return EnrolAnswer(salt, key.hex())
 
     def _note_approval(self, node: NodeId, address: str) -> None:
-        self._approvals[node] = address
-        if len(self._approvals) > WAITING_MAX:
-            del self._approvals[next(iter(self._approvals))]
+        self._approved_addresses[node] = address
+        if len(self._approved_addresses) > WAITING_MAX:
+            del self._approved_addresses[next(iter(self._approved_addresses))]
 
     def require(self, by: Signed, address: str) -> None:
         """Raise Unproven unless a joining server has a valid key and any approval that it needs."""
@@ -145,9 +145,9 @@ class Acceptance:
 
     def _needs_approval(self, by: Signed) -> bool:
         """Return whether a server needs approval despite its key, which it got while the cluster was open."""
-        if by.signature.salt == OF_SECRET or (by.is_approved and by.node in self._approvals):
+        if by.signature.salt == OF_SECRET or (by.is_approved and by.node in self._approved_addresses):
             return False
-        is_new = self._standings.get(by.node) is None and self._registry.admitted(by.node, self._monotonic()) is None
+        is_new = self._approvals.get(by.node) is None and self._registry.admitted(by.node, self._monotonic()) is None
         return is_new and self._is_closed
 
     def _wait(self, node: NodeId, address: str) -> Unproven:
@@ -158,18 +158,18 @@ class Acceptance:
         secret = ", or give it the cluster secret (DFS_SECRET_FILE)" if self._trust.has_secret else ""
         return Unproven(f"datanode {node} is not approved: run `{approve}`{secret}")
 
-    def joined(self, node: NodeId) -> StandingRecord | None:
+    def joined(self, node: NodeId) -> ApprovalRecord | None:
         """Record that a datanode has joined, which uses up its approval: no further key is issued for its id.
 
         Return the record that the caller must commit, if any.
         """
         self._waiting.end(node)  # a repeated approval would invalidate its key
-        self._approvals.pop(node, None)
-        record = self._standings.get(node)
-        if record is None or record.standing is not Standing.APPROVED:
+        self._approved_addresses.pop(node, None)
+        record = self._approvals.get(node)
+        if record is None or record.standing is not ApprovalState.APPROVED:
             return None
-        record = replace(record, standing=Standing.MEMBER)
-        self._standings.put(record)
+        record = replace(record, standing=ApprovalState.MEMBER)
+        self._approvals.put(record)
         return record
 
     async def note_key(self, by: Signed) -> None:
@@ -188,8 +188,8 @@ class Acceptance:
         """Approve a waiting server, given its id, an id prefix or its address. Raises NotFound, InvalidArgument."""
         waiting = self._waiting.all(self._monotonic())
         found = [one for one in waiting if one.node.startswith(wanted) or one.address == wanted]
-        approved = [one.node_id for one in self._standings.all() if one.standing is Standing.APPROVED or one.salt]
-        approved += self._approvals
+        approved = [one.node_id for one in self._approvals.all() if one.standing is ApprovalState.APPROVED or one.salt]
+        approved += self._approved_addresses
         if not found and len(wanted) >= LETTERS_MIN and any(node.startswith(wanted) for node in approved):
             return  # a retry of an approval that succeeded
         if not found:
@@ -203,7 +203,7 @@ class Acceptance:
         # before the await, during which it may join or the approval be retried
         self._waiting.end(one.node, one.address)
         if self._cluster.state is State.OPEN:
-            await self._put(StandingRecord(one.node, Standing.APPROVED, self._now_ns(), one.address))
+            await self._put(ApprovalRecord(one.node, ApprovalState.APPROVED, self._now_ns(), one.address))
         else:  # a commit now would fork the history of a store that may be an old copy
             self._note_approval(one.node, one.address)
         log.info(event("datanode approved", node=one.node, address=one.address))
@@ -214,15 +214,15 @@ class Acceptance:
             await self._ban(node, by_force=by_force)
 
     async def _ban(self, node: NodeId, *, by_force: bool) -> None:
-        record, datanode = self._standings.get(node), self._registry.get(node)
-        if record is not None and record.standing is Standing.REVOKED:
+        record, datanode = self._approvals.get(node), self._registry.get(node)
+        if record is not None and record.standing is ApprovalState.REVOKED:
             return
         if datanode is not None and not by_force:
             with self._registry.avoiding(node):
                 await self._require_other_copies(node)
         url = datanode.url if datanode is not None else record.address if record is not None else ""
-        revoked = StandingRecord(node, Standing.REVOKED, self._now_ns(), url)
-        self._standings.put(revoked)  # before the commit, so that its requests are rejected from now on
+        revoked = ApprovalRecord(node, ApprovalState.REVOKED, self._now_ns(), url)
+        self._approvals.put(revoked)  # before the commit, so that its requests are rejected from now on
         self._remove(node)
         generation = await self._engine.transact(lambda txn: _revoke(txn, revoked))
         self._trust.readings.opened(generation)
@@ -263,13 +263,13 @@ class Acceptance:
         have been revoked.
         """
         ended = None
-        if self._standings.get(node) is not None:
-            self._standings.put(ended := StandingRecord(node, Standing.MEMBER, self._now_ns()))
+        if self._approvals.get(node) is not None:
+            self._approvals.put(ended := ApprovalRecord(node, ApprovalState.MEMBER, self._now_ns()))
         self._remove(node)  # before the commit, so that a concurrent join is committed after the deletion
         await self._engine.transact(partial(_forget, node, ended))
 
     def _remove(self, node: NodeId) -> None:
-        self._approvals.pop(node, None)
+        self._approved_addresses.pop(node, None)
         self._registry.forget(node)
         self._trust.forget(node)
         self._orders.forget(node)
@@ -290,9 +290,9 @@ class Acceptance:
                     break
         return count
 
-    async def _put(self, record: StandingRecord) -> None:
-        self._standings.put(record)
-        await self._engine.transact(lambda txn: put_standing(txn, record))
+    async def _put(self, record: ApprovalRecord) -> None:
+        self._approvals.put(record)
+        await self._engine.transact(lambda txn: put_approval(txn, record))
 
     def count_waiting(self) -> int:
         """Return how many servers wait for approval."""
@@ -309,8 +309,8 @@ class Acceptance:
             state = self._registry.state(node, now_s)
             found.append(MemberBody(node.id, node.url, state.value, root, _seconds(keyed_ns), node.blocks, node.used))
         waiting = self._waiting.all(now_s)
-        for record in self._standings.all():
-            if record.standing is Standing.MEMBER or self._registry.get(record.node_id) is not None:
+        for record in self._approvals.all():
+            if record.standing is ApprovalState.MEMBER or self._registry.get(record.node_id) is not None:
                 continue
             asks = any(one.node == record.node_id for one in waiting)
             found.append(
@@ -331,16 +331,16 @@ def _remember(record: records.AdmittedRecord, txn: Txn) -> None:
     records.put_admitted(txn, record)
 
 
-def _forget(node: NodeId, standing: StandingRecord | None, txn: Txn) -> None:
+def _forget(node: NodeId, standing: ApprovalRecord | None, txn: Txn) -> None:
     holders.delete_node(txn, node)
     if standing is not None:
-        put_standing(txn, standing)
+        put_approval(txn, standing)
 
 
-def _revoke(txn: Txn, record: StandingRecord) -> GenerationRecord:
+def _revoke(txn: Txn, record: ApprovalRecord) -> GenerationRecord:
     """Commit a revocation, and rotate the shared read key, which the revoked datanode knows."""
     holders.delete_node(txn, record.node_id)
-    put_standing(txn, record)
+    put_approval(txn, record)
     return end_generation(txn, record.since_ns)
 
 

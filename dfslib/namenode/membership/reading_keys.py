@@ -11,7 +11,7 @@ from functools import lru_cache
 from typing import Final
 
 from dfslib.model import NodeId
-from dfslib.namenode.namespace.standing import GenerationRecord
+from dfslib.namenode.namespace.approvals import GenerationRecord
 from dfslib.security.access_tokens import LONGEST_S, ReadingKey
 from dfslib.security.keys import Root, RootKey, derived
 

@@ -16,8 +16,8 @@ from urllib.parse import urlsplit
 
 from dfslib.errors import Fenced, Unavailable, UnknownNode
 from dfslib.model import BLOCK_SIZE, NodeId, is_exporter
+from dfslib.namenode.membership.approvals import Approvals
 from dfslib.namenode.membership.incarnations import GONE_S, Admitted, Presence
-from dfslib.namenode.membership.standings import Standings
 from dfslib.namenode.namespace.records import AdmittedRecord, NodeRecord
 from dfslib.runtime.clock_offset import ClockOffset
 from dfslib.server_urls import place_of
@@ -89,10 +89,10 @@ class Datanode:
     """How long it was last avoided. Doubles while it stays slow."""
     lost: bool = False
     """Its connection broke, and it has sent nothing since."""
-    unsure: bool = False
+    needs_report: bool = False
     """It may hold blocks that the metadata does not list, so it needs to send another block report."""
-    unsure_for_s: float = 0.0
-    """How long it has sent regular heartbeats since `unsure` was set."""
+    needs_report_for_s: float = 0.0
+    """How long it has sent regular heartbeats since `needs_report` was set."""
     report_began_s: float = float("-inf")
     report_took_s: float = 0.0
     beat_s: float = float("-inf")
@@ -139,7 +139,7 @@ class Datanode:
         return self.named_domain or self.host
 
     @property
-    def room(self) -> int:
+    def available_bytes(self) -> int:
         """Free bytes, less those written since the last heartbeat."""
         return self.free - self.taken
 
@@ -196,7 +196,7 @@ class Registry:
         self._nodes: dict[NodeId, Datanode] = {}
         self._admitted: dict[NodeId, AdmittedRecord] = {}
         self._avoided: set[NodeId] = set()
-        self.standings: Final = Standings()
+        self.approvals: Final = Approvals()
         self.out_of_space_s = float("-inf")
         """When a write was last refused for lack of space."""
 
@@ -341,8 +341,8 @@ class Registry:
         node.downloading = request.downloading
         node.leaving, node.ready = request.leaving, request.ready
         node.full, node.taken = False, 0
-        if node.unsure:
-            node.unsure_for_s += min(_BEAT_S, now_s - node.beat_s)
+        if node.needs_report:
+            node.needs_report_for_s += min(_BEAT_S, now_s - node.beat_s)
         node.beat_s = now_s
         node.clock.add(request.time_ms, now_ns, now_s)
         node.last_seen_ns, node.last_contact_s = now_ns, now_s
@@ -365,7 +365,7 @@ class Registry:
         an abandoned write.
         """
         if node := self._nodes.get(node_id):
-            node.unsure, node.unsure_for_s = True, 0.0
+            node.needs_report, node.needs_report_for_s = True, 0.0
 
     def wants_report(self, node: Datanode, now_s: float) -> bool:
         """Return True, once, when a scheduled block report is due.
@@ -373,9 +373,9 @@ class Registry:
         It is due when any abandoned write must have ended, and the datanode has not spent too much time on reports.
         """
         apart_s = max(_REPORT_APART_S, _REPORT_SHARE * node.report_took_s)
-        if not node.unsure or node.unsure_for_s < _SETTLED_S or now_s - node.report_began_s < apart_s:
+        if not node.needs_report or node.needs_report_for_s < _SETTLED_S or now_s - node.report_began_s < apart_s:
             return False
-        node.unsure = False
+        node.needs_report = False
         return True
 
     def report(self, node: Datanode, now_s: float, *, first: bool, last: bool) -> None:

@@ -19,7 +19,7 @@ directories have entries.
 | `x` ino name        | bytes           | an extended attribute; the inode exists |
 | `n` node            | NodeRecord      | a datanode that has joined |
 | `a` node            | AdmittedRecord  | that datanode's most recently admitted process |
-| `v` node            | StandingRecord  | an operator has approved or revoked the datanode (standing.py) |
+| `v` node            | ApprovalRecord  | an operator has approved or revoked the datanode (approvals.py) |
 | `sg` block          | 0               | garbage: the block has no live bytes and is deleted after a delay |
 | `sc` block          | 0               | sparse: 0 < live < half of its size, so it will be compacted |
 | `st` ino            | 0               | a detached directory: removed from the tree, its contents not yet freed |
@@ -88,7 +88,7 @@ UNSETTLED: Final = b"u"
 XATTRS: Final = b"x"
 NODES: Final = b"n"
 ADMITTED: Final = b"a"
-STANDINGS: Final = b"v"
+APPROVALS: Final = b"v"
 GARBAGE: Final = b"sg"
 SPARSE: Final = b"sc"
 DETACHED: Final = b"st"
@@ -214,8 +214,8 @@ def admitted(node_id: NodeId) -> bytes:
     return ADMITTED + node_id.encode()
 
 
-def standing(node_id: NodeId) -> bytes:
-    return STANDINGS + node_id.encode()
+def approval(node_id: NodeId) -> bytes:
+    return APPROVALS + node_id.encode()
 
 
 def session(session_id: str) -> bytes:

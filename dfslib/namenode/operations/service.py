@@ -297,12 +297,12 @@ class Service:
     def remembered(self, context: Context) -> Remembered | None:
         """Return the result stored under the request's id, which may belong to a different request.
 
-        Await `until_copied` before sending it to the client.
+        Await `until_replicated` before sending it to the client.
         """
         identity = context.identity
         return None if identity is None else self._engine.read(lambda txn: find_remembered(txn, identity.id))
 
-    async def until_copied(self) -> None:
+    async def until_replicated(self) -> None:
         """Wait until every commit that reads have seen may be acknowledged. Raises Unavailable.
 
         Reads see a commit before the datanode with the standby log has it.

@@ -150,7 +150,7 @@ class Blocks:
             needs_token,
             peers.exporters,
             group,
-            lambda: self.deferral.size_alone,
+            lambda: self.deferral.metadata_only_bytes,
             relies_on_own_disk=context.relies_on_own_disk,
         )
 

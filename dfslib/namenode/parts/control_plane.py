@@ -100,7 +100,7 @@ class ControlPlane:
             wall_ns,
             joined,
             durability.standby.await_first_follower,
-            files.sessions.tell_nodes,
+            files.sessions.send_nodes,
             blocks.writer.lost_at,
             files.traffic.count_downloads,
         )

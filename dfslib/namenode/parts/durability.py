@@ -9,7 +9,7 @@ from dfslib.namenode.events.feed import FOLDER as EVENTS
 from dfslib.namenode.events.feed import Feed
 from dfslib.namenode.log.local import FOLDER as LOG
 from dfslib.namenode.namespace import records
-from dfslib.namenode.namespace.standing import get_generation
+from dfslib.namenode.namespace.approvals import get_generation
 from dfslib.namenode.operations.once import last_stamp
 from dfslib.namenode.parts.context import NodeContext, PeriodicTask
 from dfslib.namenode.parts.peers import Peers

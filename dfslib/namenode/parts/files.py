@@ -8,7 +8,7 @@ from dfslib.namenode.access.change_audit import ChangeAudit
 from dfslib.namenode.access.clients import Clients
 from dfslib.namenode.access.entries import Entries
 from dfslib.namenode.access.limits import Limits
-from dfslib.namenode.access.receipts import Receipts
+from dfslib.namenode.access.reclaim_tokens import ReclaimTokens
 from dfslib.namenode.blocks.garbage import GarbageCollector
 from dfslib.namenode.blocks.reclaiming import ARRIVAL_S, ReclaimPolicy
 from dfslib.namenode.cluster import State
@@ -35,7 +35,7 @@ from dfslib.namenode.parts.durability import Durability
 from dfslib.namenode.parts.peers import Peers
 from dfslib.namenode.parts.store import Store
 from dfslib.namenode.sessions.app import SessionRoutes
-from dfslib.namenode.sessions.asking import Asking
+from dfslib.namenode.sessions.contexts import Contexts
 from dfslib.namenode.sessions.delegated import Delegated
 from dfslib.namenode.sessions.reading import Reading
 from dfslib.namenode.sessions.requests import Requests
@@ -73,10 +73,10 @@ class Files:
             chance,
             context.ports.executor,
             trust.reading,
-            clients.is_good,
+            clients.is_valid,
             clients.visible_names,
             # deferred bytes are stored twice: in the metadata archive, then in blocks
-            lambda: writer.room(2 * deferral.size_bytes),
+            lambda: writer.writable_bytes(2 * deferral.size_bytes),
         )
         self.traffic: Final = Traffic(engine, self.sessions, lambda: cluster.state is State.OPEN, monotonic_s)
         delay_s = settings["DFS_GARBAGE_DELAY"]
@@ -95,12 +95,12 @@ class Files:
             reclaiming.assess,
         )
         audit = ChangeAudit() if settings["DFS_AUDIT"] == "changes" else None
-        service = Service(engine, wall_ns, stamp, clients, self.sessions.leaves, self.sessions.sharing, audit)
+        service = Service(engine, wall_ns, stamp, clients, self.sessions.read_leases, self.sessions.sharing, audit)
         self.service = service
         exported = ExportedFiles(engine, peers.to_exporters, peers.tunnels.session, peers.exporters, trust, monotonic_s)
-        packer, asking, entries = (
+        packer, contexts, entries = (
             Packer(writer, context.tasks),
-            Asking(self.sessions.locks.check),
+            Contexts(self.sessions.locks.check),
             Entries(engine, Steps(engine)),
         )
         session_routes = SessionRoutes(
@@ -108,11 +108,11 @@ class Files:
             Requests(
                 service,
                 self.sessions,
-                asking,
+                contexts,
                 Reading(service, entries, Steps(engine), status, trust.part, exported.connection),
-                Writing(service, asking, self.sessions, writer, packer, deferral, blocks.unsynced, trust.sending),
-                Receipts(peers.root),
-                Delegated(engine, service, self.sessions, asking, deferral),
+                Writing(service, contexts, self.sessions, writer, packer, deferral, blocks.unsynced, trust.sending),
+                ReclaimTokens(peers.root),
+                Delegated(engine, service, self.sessions, contexts, deferral),
             ),
             cluster,
             context.tasks,

@@ -30,7 +30,7 @@ from dfslib.namenode.sessions.connection import Connection
 from dfslib.namenode.sessions.locking.waits import UNLOCK
 from dfslib.namenode.sessions.mounts import mounts_of
 from dfslib.namenode.sessions.requests import Requests
-from dfslib.namenode.sessions.session import LEAVE_S, Session
+from dfslib.namenode.sessions.session import LEASE_S, Session
 from dfslib.namenode.sessions.table import Sessions, seen_by
 from dfslib.runtime.audit import ANONYMOUS, audit
 from dfslib.runtime.clocks import Clock
@@ -88,7 +88,7 @@ class SessionRoutes:
         clock: Clock | None = None,
         count: Callable[[Session, int, int, int], None] = lambda session, requests, read_bytes, written_bytes: None,
     ) -> None:
-        """`may_answer` returns whether this namenode is certainly the leader. Mounts' clocks are compared with `clock`."""
+        """`may_answer` returns whether this namenode is certainly the leader. `clock` is compared with mounts'."""
         self._clock = clock
         self._may_answer = may_answer
         self._sessions = sessions
@@ -175,7 +175,7 @@ class SessionRoutes:
         self._note_time(session, hello.time_ms)
         session.who, session.payer, session.address = who, payer, request.remote or ""
         session.may_rely = who.user is None and not who.is_bound
-        restarted, update = session.known_before, self._sessions.tell_nodes()
+        restarted, update = session.known_before, self._sessions.send_nodes()
         connection.send(
             Welcome(
                 session.id,
@@ -184,7 +184,7 @@ class SessionRoutes:
                 seen_by(who, update.nodes),
                 restarted,
                 who.rights,
-                LEAVE_S if session.may_rely else 0.0,
+                LEASE_S if session.may_rely else 0.0,
                 update.reserve,
             )
         )
@@ -202,7 +202,7 @@ class SessionRoutes:
             except UNDECODABLE as error:
                 session.send(Failure(-1, InvalidArgument.code, f"invalid session frame: {error}"))
                 return
-            self._sessions.leaves.renew(session)
+            self._sessions.read_leases.renew(session)
             self._note_time(session, request.time_ms)
             if isinstance(request.operation, Goodbye):
                 self._sessions.disconnected(session, connection)
@@ -232,11 +232,11 @@ class SessionRoutes:
             return
         session.forget_answers(request.done_below)
         if session.recovering and not _is_reclaim(request):
-            self._sessions.came_back(session)
+            self._sessions.reclaimed(session)
         seq = request.seq
         if session.answer_again(seq) or seq in session.running:
             return
-        if others := self._requests.in_the_way(session, request.operation):
+        if others := self._requests.blocking_directories(session, request.operation):
             self._postpone(session, request, others)
             return
         if isinstance(request.operation, CancelLock):
@@ -290,7 +290,7 @@ class SessionRoutes:
             (session.send if isinstance(result, Layout) else session.answer)(Answer(seq, result))
         except Undecided:  # with no answer, the mount retries under the same number, so it is applied once
             if session.connection is not None:
-                session.connection.cut_off(b"this namenode can no longer commit")
+                session.connection.abort(b"this namenode can no longer commit")
         except DfsError as error:
             _audit_refusal(session, request, error)
             if not self._disconnect_unless_leader(session):
@@ -311,7 +311,7 @@ class SessionRoutes:
         if self._may_answer() and not self._sessions.delegations.is_stopping:
             return False
         if session.connection is not None:
-            session.connection.cut_off(b"this namenode has stopped serving")
+            session.connection.abort(b"this namenode has stopped serving")
         return True
 
 

@@ -43,7 +43,7 @@ class Connection:
         self._finishing = True
         self._wake.set()
 
-    def cut_off(self, reason: bytes) -> None:
+    def abort(self, reason: bytes) -> None:
         """Discard the queue and close the connection. The mount drops its caches when it reconnects."""
         if self._abort_reason is None:
             self._abort_reason = reason
@@ -60,7 +60,7 @@ class Connection:
         if self._queued_bytes > _UNREAD_MAX:
             self._read.clear()
         if self._queued_bytes > _QUEUE_MAX:
-            self.cut_off(b"too slow")
+            self.abort(b"too slow")
         self._wake.set()
 
     async def until_read(self) -> None:
@@ -82,7 +82,7 @@ class Connection:
                         self._read.set()
                     await self.socket.send_bytes(frame)
         except ConnectionError:
-            self.cut_off(b"gone")
+            self.abort(b"gone")
             return
         finally:
             self._read.set()

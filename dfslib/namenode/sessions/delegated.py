@@ -18,7 +18,7 @@ from dfslib.namenode.namespace import keys, records
 from dfslib.namenode.namespace.lookup import is_in_tree
 from dfslib.namenode.operations.mount_requests import followed
 from dfslib.namenode.operations.service import Service
-from dfslib.namenode.sessions.asking import Asking
+from dfslib.namenode.sessions.contexts import Contexts
 from dfslib.namenode.sessions.session import Session
 from dfslib.namenode.sessions.table import Sessions
 from dfslib.wire import session as wire
@@ -52,13 +52,13 @@ def _grant(session_id: str, request: wire.Delegate, txn: Txn) -> wire.Delegation
 
 class Delegated:
     def __init__(
-        self, engine: MetadataEngine, service: Service, sessions: Sessions, asking: Asking, deferral: Deferral
+        self, engine: MetadataEngine, service: Service, sessions: Sessions, contexts: Contexts, deferral: Deferral
     ) -> None:
         self._deferral = deferral
         self._engine = engine
         self._service = service
         self._sessions = sessions
-        self._asking = asking
+        self._contexts = contexts
 
     async def delegate(self, session: Session, seq: int, request: wire.Delegate) -> wire.Delegation:
         """Delegate a directory to the session if possible.
@@ -78,11 +78,11 @@ class Delegated:
             delegation = await self._engine.transact(partial(_grant, session.id, request), session)
         finally:
             if delegation.attr is None:  # a mount that fails to resume a lease relies on it until it has the answer
-                (delegations.downgrade if request.resume else delegations.gave_back)(session, [request.ino])
+                (delegations.downgrade if request.resume else delegations.release)(session, [request.ino])
         self._mark_cached(session, request.ino)
         if self._service.audit is not None:
             self._service.audit.observe_listing(request.ino, delegation.entries)
-        return replace(delegation, has_room=self._deferral.has_room)
+        return replace(delegation, has_room=self._deferral.allows_write_back)
 
     def _mark_cached(self, session: Session, directory: InodeId) -> None:
         """Record that the mount may cache the directory's present and absent names, even after returning it."""
@@ -97,11 +97,11 @@ class Delegated:
         return wire.Numbers(first, end)
 
     async def follow(self, session: Session, seq: int, request: wire.Follow) -> wire.Followed:
-        """Apply a mount's flushed operations. It holds the directories that they create, and may have the files open."""
+        """Apply a mount's flushed operations. It holds the new directories, and may have the new files open."""
         _require_unscoped(session)
         session.lost = request.lost
         if not request.steps:
-            return wire.Followed(self._deferral.has_room)
+            return wire.Followed(self._deferral.allows_write_back)
         session.untold = len(request.steps) + request.untold
         size = _written_bytes(request.steps)
         operation = followed(request.steps, self._deferral.new_id, partial(self._sessions.delegations.has, session))
@@ -113,11 +113,11 @@ class Delegated:
                 self._sessions.opened(session, step.ino)
                 self._sessions.sharing.record(session, step.ino, step.operation.open_mode)
         try:
-            context = self._asking.context(session, seq, repeats=request.repeats)
-            with self._deferral.owe(size), self._sessions.delegations.following(session):
+            context = self._contexts.context(session, seq, repeats=request.repeats)
+            with self._deferral.admit_acknowledged(size), self._sessions.delegations.flushing(session):
                 await self._service.run(operation, context)
         except DfsError:
-            self._sessions.delegations.gave_back(session, made)
+            self._sessions.delegations.release(session, made)
             for ino in opened:
                 self._sessions.closed(session, ino, 1)
             raise
@@ -126,8 +126,8 @@ class Delegated:
         for step in request.steps:
             if step.opens < 0:
                 self._sessions.closed(session, step.ino, -step.opens)
-        self._sessions.delegations.gave_back(session, list(_removed(request.steps)))
-        return wire.Followed(self._deferral.has_room)
+        self._sessions.delegations.release(session, list(_removed(request.steps)))
+        return wire.Followed(self._deferral.allows_write_back)
 
     def _claim(self, session: Session, steps: Sequence[wire.Step]) -> list[InodeId]:
         """Delegate the directories that the steps create inside delegated ones, before others can see them."""

@@ -27,7 +27,7 @@ from dfslib.errors import Unavailable
 from dfslib.model import InodeId
 from dfslib.namenode.metadata.engine import MetadataEngine, ReadTxn, Txn, prefix_end
 from dfslib.namenode.namespace import keys
-from dfslib.namenode.sessions.session import WAITED_S, Session
+from dfslib.namenode.sessions.session import LEASE_WAIT_S, Session
 from dfslib.runtime.logs import event
 from dfslib.wire import session as wire
 
@@ -156,7 +156,7 @@ class Delegations:
         """Give the session the lease on a directory that it is creating inside one that it holds."""
         self._holders[directory] = session
 
-    async def have_forgotten(self, directories: Sequence[InodeId]) -> None:
+    async def evict_from_caches(self, directories: Sequence[InodeId]) -> None:
         """Make all mounts drop these directories from their caches. Wait at most _FORGET_S for them."""
         mounts = self._sessions.values()
         with suppress(TimeoutError):
@@ -180,17 +180,17 @@ class Delegations:
     # ------------------------------------------------------------------------------------------------ returning
 
     @contextmanager
-    def following(self, session: Session) -> Iterator[None]:
+    def flushing(self, session: Session) -> Iterator[None]:
         """Mark a flush of the session as being applied. The time that this takes does not count against the mount."""
-        session.following += 1
+        session.flushing += 1
         try:
             yield
         finally:
-            session.following -= 1
+            session.flushing -= 1
             if (recall := self._recalls.get(session)) is not None:
                 recall.progress_s = self._monotonic()
 
-    def gave_back(self, session: Session, directories: Collection[InodeId]) -> None:
+    def release(self, session: Session, directories: Collection[InodeId]) -> None:
         """End the leases on directories that the session has flushed. ALL_OF_THEM stands for all that it holds."""
         if wire.ALL_OF_THEM in directories:
             session.untold = 0
@@ -220,7 +220,7 @@ class Delegations:
     def _take_later(self, holder: Session, idle: list[InodeId]) -> None:
         """Give a connected mount time to answer the recall of these, so that it need not drop its caches."""
         if idle:
-            delay_s = 0.0 if holder.connection is None else WAITED_S
+            delay_s = 0.0 if holder.connection is None else LEASE_WAIT_S
             asyncio.get_running_loop().call_later(delay_s, self._take_idle, holder, idle)
 
     def _take_idle(self, holder: Session, directories: list[InodeId]) -> None:
@@ -229,17 +229,17 @@ class Delegations:
         late = [] if recall is None else [one for one in directories if one in recall.returned and one in self._idle]
         if not late:
             return
-        if (left_s := WAITED_S if holder.following else holder.relies_until_s - self._monotonic()) > 0:
+        if (left_s := LEASE_WAIT_S if holder.flushing else holder.relies_until_s - self._monotonic()) > 0:
             asyncio.get_running_loop().call_later(left_s, self._take_idle, holder, late)
             return
         self._is_late(holder)
         if holder.connection is not None:  # so that it drops them before any answer renews its leases
-            holder.connection.cut_off(b"idle directories were not returned in time")
-        self.gave_back(holder, late)
+            holder.connection.abort(b"idle directories were not returned in time")
+        self.release(holder, late)
 
     def ended(self, session: Session) -> None:
         """Release all leases of a session whose end has been committed."""
-        self.gave_back(session, [wire.ALL_OF_THEM])
+        self.release(session, [wire.ALL_OF_THEM])
 
     async def clear_returned(self) -> None:
         """Delete the keys of returned and idle leases. Raises what `MetadataEngine.transact` does."""
@@ -332,7 +332,7 @@ class Delegations:
     def stalled_s(self, session: Session) -> float:
         """Return how long the session has made no progress on a recall, or 0 if there is no recall."""
         recall = self._recalls.get(session)
-        return 0.0 if recall is None or session.following else self._monotonic() - recall.progress_s
+        return 0.0 if recall is None or session.flushing else self._monotonic() - recall.progress_s
 
     def is_overdue(self, session: Session) -> bool:
         """Return whether others have waited for the session longer than a healthy mount takes."""

@@ -65,7 +65,7 @@ class Reading:
         part: Callable[[BlockId, int, int], str] = lambda block, start, end: "",
         export: Callable[[InodeId, Principal], str] = lambda ino, who: "",
     ) -> None:  # fmt: skip
-        """`part` returns the access token for a range of a block, for scoped mounts. `export` returns an export's URL."""
+        """`part` returns a scoped mount's access token for a block range. `export` returns an export's URL."""
         self._export = export
         self._service = service
         self._entries = entries

@@ -10,14 +10,14 @@ from msgspec.structs import replace
 
 from dfslib.errors import BadHandle, NotEmpty, NotFound, WouldBlock
 from dfslib.model import Attr, FileType, InodeId
-from dfslib.namenode.access.receipts import Receipts
+from dfslib.namenode.access.reclaim_tokens import ReclaimTokens
 from dfslib.namenode.operations import attributes
 from dfslib.namenode.operations.contents import Punch
 from dfslib.namenode.operations.mount_requests import operation_of
 from dfslib.namenode.operations.operation import Operation
 from dfslib.namenode.operations.places import ByNumber, Named
 from dfslib.namenode.operations.service import Service
-from dfslib.namenode.sessions.asking import Asking, Fence
+from dfslib.namenode.sessions.contexts import Contexts, Fence
 from dfslib.namenode.sessions.delegated import Delegated
 from dfslib.namenode.sessions.locking.waits import UNLOCK, WRITE
 from dfslib.namenode.sessions.reading import Reading
@@ -42,18 +42,18 @@ class Requests:
         self,
         service: Service,
         sessions: Sessions,
-        asking: Asking,
+        contexts: Contexts,
         reading: Reading,
         writing: Writing,
-        receipts: Receipts,
+        reclaim_tokens: ReclaimTokens,
         delegated: Delegated,
     ) -> None:
         self._service = service
         self._sessions = sessions
-        self._asking = asking
+        self._contexts = contexts
         self._reading = reading
         self._writing = writing
-        self._receipts = receipts
+        self._reclaim_tokens = reclaim_tokens
         self._delegated = delegated
         self._looks: Mapping[type, Callable[[Session, Any], wire.Result | None]] = {
             wire.Lookup: self._lookup,
@@ -64,7 +64,7 @@ class Requests:
             wire.ListXattrs: reading.list_xattrs,
             wire.ReadDeferred: reading.read_deferred,
             wire.GetExport: reading.get_export,
-            wire.GetSpace: lambda _, request: replace(reading.space(), reserve=sessions.tell_nodes().reserve),
+            wire.GetSpace: lambda _, request: replace(reading.space(), reserve=sessions.send_nodes().reserve),
             wire.Forget: self._forget,
             wire.GaveBack: self._gave_back,
             Probed: self._probed,
@@ -103,9 +103,9 @@ class Requests:
         try:
             return None if handler is None else handler(session, operation)
         finally:  # invalidations must precede any answer that reveals the change, including an error
-            self._sessions.tell_changes()
+            self._sessions.send_invalidations()
 
-    def in_the_way(self, session: Session, operation: wire.Operation) -> list[InodeId]:
+    def blocking_directories(self, session: Session, operation: wire.Operation) -> list[InodeId]:
         """Return the directories that other mounts must return first, omitting those that the session may not use."""
         if isinstance(operation, wire.Delegate):  # it is refused: the mount's own returns may be waiting for the answer
             return []
@@ -119,7 +119,7 @@ class Requests:
         try:
             return await self._changes[type(operation)](session, seq, operation)
         finally:  # as in `look`
-            self._sessions.tell_changes()
+            self._sessions.send_invalidations()
 
     # ------------------------------------------------------------------------------------------- held by a session
 
@@ -134,11 +134,11 @@ class Requests:
 
     def _gave_back(self, session: Session, request: wire.GaveBack) -> wire.Result:
         if request.directories:
-            self._sessions.delegations.gave_back(session, request.directories)
+            self._sessions.delegations.release(session, request.directories)
         if request.idle:
             self._sessions.delegations.downgrade(session, request.idle)
         elif not session.acknowledge(request.number, refused=request.refused):
-            self._sessions.unsure_opens.is_back(session)
+            self._sessions.unreported_opens.returned(session)
         return self.done
 
     def _probed(self, session: Session, request: Probed) -> wire.Result:
@@ -158,13 +158,13 @@ class Requests:
                 session.files.update(files)
             return answer
         finally:  # a mount also caches the absence of a name
-            self._sessions.leaves.before_answer(session, files, name=(request.parent, request.name))
+            self._sessions.read_leases.before_answer(session, files, name=(request.parent, request.name))
 
     def _read_directory(self, session: Session, request: wire.ReadDirectory) -> wire.Entries:
         answer = self._reading.read_directory(session, request)
         session.files.update(answer.files)
         session.pages.add(request.ino)
-        self._sessions.leaves.before_answer(session, answer.files, directory=request.ino)
+        self._sessions.read_leases.before_answer(session, answer.files, directory=request.ino)
         return answer
 
     def _open_at_once(self, session: Session, request: wire.Open) -> wire.Attributes | None:
@@ -183,7 +183,7 @@ class Requests:
         if request.open_mode is not OpenMode.EXECUTE:
             return answer
         try:  # a transaction that found no program running may still be on its way, and must not come after the answer
-            await self._service.until_copied()
+            await self._service.until_replicated()
             return self._open(session, wire.Open(request.ino))
         finally:
             self._sessions.closed(session, request.ino, 1)
@@ -200,7 +200,7 @@ class Requests:
             self._sessions.closed(session, request.ino, 1)
             raise
         session.files.add(request.ino)
-        self._sessions.leaves.before_answer(session, [request.ino])
+        self._sessions.read_leases.before_answer(session, [request.ino])
         return self._with_receipt(session, answer)
 
     def _must_be_direct(self, session: Session, request: wire.Open, attr: Attr, is_new: bool) -> bool:
@@ -215,18 +215,18 @@ class Requests:
 
     def _has_receipt(self, session: Session, request: wire.Open) -> bool:
         now_s = self._service.now_ns() / 1e9
-        return self._receipts.is_receipt(request.receipt, request.ino, session.who, now_s)
+        return self._reclaim_tokens.is_valid_open_token(request.receipt, request.ino, session.who, now_s)
 
     def _with_receipt(self, session: Session, answer: wire.Attributes) -> wire.Attributes:
         """Add a reclaim token to the answer if a scoped session has the file open."""
         ino = answer.attr.ino
         if not session.who.is_bound or not session.opens[ino]:
             return answer
-        return replace(answer, receipt=self._receipts.receipt(ino, session.who, self._service.now_ns() / 1e9))
+        return replace(answer, receipt=self._reclaim_tokens.receipt(ino, session.who, self._service.now_ns() / 1e9))
 
     async def _sync(self, session: Session, seq: int, request: wire.Sync) -> wire.Done:
         # The client may have read data whose write has not been acknowledged yet, and may never be.
-        await self._service.until_copied()
+        await self._service.until_replicated()
         self._reading.require(session, request.ino)
         return await self._writing.sync(request)
 
@@ -243,7 +243,7 @@ class Requests:
         if request.kind == WRITE and not session.who.may_write:
             raise BadHandle("a read-only client cannot take a write lock")  # as in flock(2) over NFS
         locks = self._sessions.locks
-        proven = self._receipts.lock_grant(request) if request.reclaim else None
+        proven = self._reclaim_tokens.lock_grant(request) if request.reclaim else None
         try:
             generation = await locks.acquire(session.id, seq, request, recovering=session.recovering, proven=proven)
         except WouldBlock:
@@ -251,7 +251,7 @@ class Requests:
                 raise
             generation = await locks.acquire(session.id, seq, request)
         grant = None if request.reclaim or request.kind == UNLOCK else locks.grant_of(session.id, request)
-        receipt = b"" if grant is None else self._receipts.lock_receipt(request, grant)
+        receipt = b"" if grant is None else self._reclaim_tokens.lock_receipt(request, grant)
         return wire.Done(generation=generation, receipt=receipt)
 
     async def _probe_blockers(self, session: Session, request: wire.SetLock | wire.GetLock) -> bool:
@@ -341,12 +341,12 @@ class Requests:
         self, session: Session, seq: int, operation: Operation, *directories: InodeId, fence: Fence | None = None
     ) -> wire.Attributes:
         session.directories.update(directories)  # the mount has a lease on a new entry as soon as it exists
-        context = self._asking.context(session, seq, *directories, fence=fence)
+        context = self._contexts.context(session, seq, *directories, fence=fence)
         done, _, after = await self._service.run(operation, context)
         assert done.attr is not None
         return wire.Attributes(done.attr, done.created, directories=after)
 
     async def _done(self, session: Session, seq: int, operation: Operation, *directories: InodeId) -> wire.Done:
         session.directories.update(directories)
-        outcome = await self._service.run(operation, self._asking.context(session, seq, *directories))
+        outcome = await self._service.run(operation, self._contexts.context(session, seq, *directories))
         return wire.Done(outcome.directories)

@@ -23,11 +23,11 @@ from dfslib.namenode.sessions.connection import Connection
 from dfslib.runtime.clock_offset import ClockOffset
 from dfslib.wire.session import Answer, Attributes, Failure, Invalidate, Nodes, Recall, Waiting, encode
 
-LEAVE_S: Final = 1.0
+LEASE_S: Final = 1.0
 """For this long after a request that was answered, a mount may rely on its read leases and apply changes under its
 exclusive ones. A mount that hangs delays a change to what it has read for as long."""
-WAITED_S: Final = LEAVE_S * 1.25
-"""`LEAVE_S` with a margin, because the clock of the mount may run slower than this one."""
+LEASE_WAIT_S: Final = LEASE_S * 1.25
+"""`LEASE_S` with a margin, because the clock of the mount may run slower than this one."""
 _ANSWERS_BYTES: Final = 32 << 20
 """The limit on answers kept for retries. The oldest go first: so much was sent after them that they have arrived."""
 _OVERHEAD_BYTES: Final = 200
@@ -41,7 +41,7 @@ _RESERVED_MAX: Final = 16
 _LOOKED_UP_MAX: Final = 1 << 16
 """The limit on `looked_up`, at about 200 bytes each. Beyond it, the mount is sent an invalidation of the oldest."""
 
-HeardBy = Callable[[Principal, Sequence[Name], Container[Name]], Sequence[Name]]
+NameFilter = Callable[[Principal, Sequence[Name], Container[Name]], Sequence[Name]]
 """Filters changed entries down to those that a client may learn of, given the entries that it has looked up."""
 
 
@@ -94,7 +94,7 @@ class Session:
         self._answers: OrderedDict[int, bytes] = OrderedDict()
         """Encoded answers, oldest first, kept until the mount acknowledges them."""
         self._answers_bytes = 0
-        self.heard_s = now_s
+        self.last_request_s = now_s
         """The monotonic time of its last request."""
         self.may_rely = known_before
         """Whether it may hold read leases (read_leases.py)."""
@@ -113,7 +113,7 @@ class Session:
         """It is about to end, and cannot be resumed."""
         self.untold = self.lost = 0
         """Its unflushed operations, and its files with errors that no program has received, as last reported."""
-        self.following = 0
+        self.flushing = 0
         """The number of its flushes that are being applied."""
         self._recalls: dict[int, asyncio.Future[bool]] = {}
         """By number. The result is False if the mount refused."""
@@ -124,7 +124,7 @@ class Session:
         """The directories in which it may have cached entries."""
         self.listed: set[InodeId] = set()
         """Those of `directories` that it has listed. Kept only for a user's mount."""
-        self.asked: dict[Name, None] = {}
+        self.looked_up: dict[Name, None] = {}
         """The entries that a user's mount has looked up, oldest first. It gets their invalidations even if the user may
         not list the directory.
         """
@@ -136,7 +136,7 @@ class Session:
     @property
     def relies_until_s(self) -> float:
         """The monotonic time at which all of its current read leases have expired."""
-        return self.heard_s + WAITED_S
+        return self.last_request_s + LEASE_WAIT_S
 
     @property
     def looking(self) -> Context:
@@ -230,10 +230,10 @@ class Session:
         self.directories.add(parent)
         if self.who.user is None:
             return
-        self.asked[parent, name] = None
-        if len(self.asked) > _LOOKED_UP_MAX:
-            first = next(iter(self.asked))
-            del self.asked[first]
+        self.looked_up[parent, name] = None
+        if len(self.looked_up) > _LOOKED_UP_MAX:
+            first = next(iter(self.looked_up))
+            del self.looked_up[first]
             self.send(Invalidate([], [], [first]))
 
     def note_listing(self, directory: InodeId) -> None:
@@ -242,10 +242,10 @@ class Session:
         if self.who.user is not None:
             self.listed.add(directory)
 
-    def begins_anew(self, connection: Connection) -> None:
+    def attach(self, connection: Connection) -> None:
         """Attach a new connection. The mount has dropped all of its caches."""
         self.connection, self.gone_s = connection, None
-        for cached in (self.inodes, self.directories, self.listed, self.asked, self.files, self.pages):
+        for cached in (self.inodes, self.directories, self.listed, self.looked_up, self.files, self.pages):
             cached.clear()
         self._has_unknown_leases = False
         for recall in self._recalls.values():
@@ -335,7 +335,7 @@ class Session:
             elif kind == keys.DENTRIES:
                 self.note_lookup(keys.parent_of(key), keys.name_of(key))
 
-    def others_changed(self, writes: Writes, heard_by: HeardBy) -> None:
+    def others_changed(self, writes: Writes, name_filter: NameFilter) -> None:
         """Send invalidations for the changes that affect the mount's cache, and mark those items as no longer cached.
 
         `name_filter` removes the entries that the client may not learn of: it may have looked up a name outside its
@@ -356,7 +356,7 @@ class Session:
                     contents.append(ino)
             elif kind == keys.DENTRIES and self._may_have_names_of(parent := keys.parent_of(key)):
                 names.append((parent, keys.name_of(key)))
-        visible = list(heard_by(self.who, names, self.asked)) if names else []
+        visible = list(name_filter(self.who, names, self.looked_up)) if names else []
         if attributes or contents or visible:
             # The kernel keeps an open file's pages after an attribute change, without requesting them again.
             closed = [ino for ino in attributes if ino not in self.opens and ino not in self.files]
@@ -373,7 +373,7 @@ class Session:
         It would get no further invalidations for those entries.
         """
         if self.connection is not None and not may(self.who.user, directory, LIST):
-            self.connection.cut_off(b"it has cached entries that its user may no longer list")
+            self.connection.abort(b"it has cached entries that its user may no longer list")
 
 
 def _without_content(message: Answer | Failure) -> Answer | Failure:

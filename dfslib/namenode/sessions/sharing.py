@@ -57,7 +57,7 @@ class Sharing:
         """Note that the namenode has started, and that sessions from before may have files open."""
         self._reclaim_until_s = self._monotonic() + _RECLAIM_S
 
-    def everybody_is_back(self) -> None:
+    def end_reclaims(self) -> None:
         self._reclaim_until_s = 0.0
         self._complete.set()
 

@@ -26,14 +26,14 @@ from dfslib.namenode.operations.principal import Principal
 from dfslib.namenode.sessions.connection import Connection
 from dfslib.namenode.sessions.delegations import Delegations, read_grants
 from dfslib.namenode.sessions.evictions import Evictions
-from dfslib.namenode.sessions.leaves import Leaves
 from dfslib.namenode.sessions.locking.generations import new_session_id
 from dfslib.namenode.sessions.locking.waits import LockWaits
 from dfslib.namenode.sessions.probes import Probes
-from dfslib.namenode.sessions.reserves import space_grant
-from dfslib.namenode.sessions.session import HeardBy, Session
+from dfslib.namenode.sessions.read_leases import ReadLeases
+from dfslib.namenode.sessions.session import NameFilter, Session
 from dfslib.namenode.sessions.sharing import Sharing
-from dfslib.namenode.sessions.unsure_opens import UnsureOpens
+from dfslib.namenode.sessions.space_grants import space_grant
+from dfslib.namenode.sessions.unreported_opens import UnreportedOpens
 from dfslib.runtime.executor import Executor
 from dfslib.runtime.logs import event
 from dfslib.wire.session import Node, Nodes
@@ -54,15 +54,16 @@ class Sessions:
         self, engine: MetadataEngine, writer: BlockWriter, registry: Registry, grace_s: float,
         monotonic: Callable[[], float], stamp: Callable[[], int], chance: Random, executor: Executor,
         reading: Callable[[], str] = str,
-        is_good: Callable[[Principal], bool] = lambda _: True,
-        heard_by: HeardBy = lambda who, names, asked: names, free_bytes: Callable[[], int | None] = lambda: None,
+        is_valid: Callable[[Principal], bool] = lambda _: True,
+        name_filter: NameFilter = lambda who, names, looked_up: names,
+        free_bytes: Callable[[], int | None] = lambda: None,
     ) -> None:  # fmt: skip
-        """`reading` returns the access token with which mounts read blocks. `is_good` returns whether a client's
+        """`reading` returns the access token with which mounts read blocks. `is_valid` returns whether a client's
         credentials are still valid. `free_bytes` returns the free space that is shared out as space grants.
         """
         self._free_bytes = free_bytes
-        self._heard_by = heard_by
-        self._is_good = is_good
+        self._name_filter = name_filter
+        self._is_valid = is_valid
         self._reading = reading
         self._engine = engine
         self._writer = writer
@@ -83,11 +84,13 @@ class Sessions:
         self.locks = LockWaits(stamp)
         self.probes = Probes(self._sessions, stamp)
         self.sharing = Sharing(self.probes, monotonic)
-        self.unsure_opens = UnsureOpens(monotonic)
-        self.delegations = Delegations(engine, self._sessions, monotonic, self.unsure_opens.lost_sight)
+        self.unreported_opens = UnreportedOpens(monotonic)
+        self.delegations = Delegations(engine, self._sessions, monotonic, self.unreported_opens.went_silent)
         self.evictions = Evictions(monotonic)
         self._ticked_s = 0.0
-        self.leaves = Leaves(self._sessions, self.delegations, monotonic, self.unsure_opens.lost_sight, executor)
+        self.read_leases = ReadLeases(
+            self._sessions, self.delegations, monotonic, self.unreported_opens.went_silent, executor
+        )
 
     def load(self) -> None:
         """Load the stored sessions and start their grace period. The metadata must be open.
@@ -106,8 +109,8 @@ class Sessions:
         self._waiting_for_old = bool(self._sessions)
         self.sharing.expect_reclaims()
         if not self._waiting_for_old:
-            self.locks.everybody_is_back()
-            self.sharing.everybody_is_back()
+            self.locks.end_reclaims()
+            self.sharing.end_reclaims()
         self._engine.watch(self._committed)
 
     def all(self) -> list[Session]:
@@ -138,13 +141,13 @@ class Sessions:
         return session
 
     def connected(self, session: Session, connection: Connection) -> None:
-        session.begins_anew(connection)
+        session.attach(connection)
         if session.known_before:  # it reopens all of its files, and nothing is freed until then
             for ino, count in list(session.opens.items()):
                 self.closed(session, ino, count)
-        self.unsure_opens.is_back(session)
+        self.unreported_opens.returned(session)
 
-    def came_back(self, session: Session) -> None:
+    def reclaimed(self, session: Session) -> None:
         """Record that the session has reclaimed its open files and locks."""
         session.known_before = session.recovering = False
         self._settle()
@@ -153,7 +156,7 @@ class Sessions:
         """Record the loss of a connection. The mount drops its caches as soon as it notices."""
         if session.connection is connection:
             session.connection, session.gone_s = None, self._monotonic()
-            self.unsure_opens.lost_sight(session)
+            self.unreported_opens.went_silent(session)
 
     async def end(self, session: Session) -> None:
         """End a session. It becomes unresumable at once, so it cannot acquire anything more.
@@ -165,7 +168,7 @@ class Sessions:
         del self._sessions[session.id]
         connection, session.connection = session.connection, None
         if connection is not None:  # its requests are ignored from now on, so it must learn why
-            connection.cut_off(b"the session has ended")
+            connection.abort(b"the session has ended")
         for task in session.running.values():
             if task is not asyncio.current_task():
                 task.cancel()
@@ -195,7 +198,7 @@ class Sessions:
                 self.evictions.add(session.name, reason, session.version, held)
         if (connection := session.connection) is not None:
             self.disconnected(session, connection)
-            connection.cut_off(b"evicted")
+            connection.abort(b"evicted")
         if (left_s := session.relies_until_s - self._monotonic()) > 0:
             await asyncio.sleep(left_s)
         await self.end(session)
@@ -224,7 +227,7 @@ class Sessions:
         self.sharing.ended(session)
         for ino in list(session.opens):
             self.closed(session, ino, session.opens[ino])
-        self.unsure_opens.ended(session)
+        self.unreported_opens.ended(session)
         self.delegations.ended(session)
         for block in list(session.blocks):
             self.drop_block(session, block, used=False)
@@ -255,18 +258,18 @@ class Sessions:
         self.load()
         now = self._monotonic()
         for session in self.all():
-            if session.connection is not None and not self._is_good(session.who):
-                session.connection.cut_off(b"the token is no longer valid")
+            if session.connection is not None and not self._is_valid(session.who):
+                session.connection.abort(b"the token is no longer valid")
             if reason := self._why_evict(session, now):
                 await self._evict(session, reason)
         for session in list(self._ending):
             await self._finish(session)
-        self.unsure_opens.forget_told()
+        self.unreported_opens.expire()
         self._settle()
-        self.tell_nodes()
+        self.send_nodes()
         await self.delegations.clear_returned()
 
-    def tell_nodes(self) -> Nodes:
+    def send_nodes(self) -> Nodes:
         """Notify all mounts if the datanodes or the space grant have changed, and return both."""
         update = Nodes(self.nodes(), space_grant(self._free_bytes(), self._sessions.values(), self._monotonic()))
         if update != self._last_update:
@@ -279,8 +282,8 @@ class Sessions:
         """End the reclaim period if no session from before this process can still reclaim anything."""
         if self._waiting_for_old and not any(one.known_before for one in (*self._sessions.values(), *self._ending)):
             self._waiting_for_old = False
-            self.locks.everybody_is_back()
-            self.sharing.everybody_is_back()
+            self.locks.end_reclaims()
+            self.sharing.end_reclaims()
 
     async def close_connections(self) -> None:
         """Close all connections at shutdown, so that mounts look for the next namenode."""
@@ -297,7 +300,7 @@ class Sessions:
 
     def __contains__(self, ino: object) -> bool:
         """Return whether a file may be open on any mount."""
-        return self._loop is None or self._waiting_for_old or ino in self._opens or ino in self.unsure_opens
+        return self._loop is None or self._waiting_for_old or ino in self._opens or ino in self.unreported_opens
 
     def opened(self, session: Session, ino: InodeId) -> None:
         session.opens[ino] += 1
@@ -327,9 +330,9 @@ class Sessions:
         """Queue the invalidations for committed transactions. The engine calls this from any thread."""
         if self._sessions and self._loop is not None:
             self._unsent.extend(transactions)
-            self._loop.call_soon_threadsafe(self.tell_changes)
+            self._loop.call_soon_threadsafe(self.send_invalidations)
 
-    def tell_changes(self) -> None:
+    def send_invalidations(self) -> None:
         """Send the invalidations for all commits that any read has seen.
 
         If that fails for a session, its caches are wrong, so it is disconnected. The other sessions are not affected.
@@ -345,15 +348,15 @@ class Sessions:
                         continue
                     session.follow(writes)
                     if session.connection is not None:
-                        session.others_changed(writes, self._heard_by)
+                        session.others_changed(writes, self._name_filter)
                 except Exception:
                     log.exception(event("invalidation failed", mount=session.name, action="disconnect"))
                     if session.connection is not None:
-                        session.connection.cut_off(b"an invalidation failed")
+                        session.connection.abort(b"an invalidation failed")
 
 
 def seen_by(who: Principal, nodes: list[Node]) -> list[Node]:
-    """Return the datanodes as sent to a client. A scoped client gets a token per block range, and none for all blocks."""
+    """Return the datanodes as sent to a client. A scoped one gets tokens only for block ranges, and none here."""
     return [Node(node.id, node.public_url, drained=node.drained) for node in nodes] if who.is_bound else nodes
 
 

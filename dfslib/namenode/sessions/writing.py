@@ -22,7 +22,7 @@ from dfslib.namenode.operations.operation import Done
 from dfslib.namenode.operations.places import ByNumber
 from dfslib.namenode.operations.queries import FindUsable
 from dfslib.namenode.operations.service import Service
-from dfslib.namenode.sessions.asking import Asking, Fence
+from dfslib.namenode.sessions.contexts import Contexts, Fence
 from dfslib.namenode.sessions.session import Session
 from dfslib.namenode.sessions.table import Sessions
 from dfslib.transfer.fan_out import Recipient
@@ -35,14 +35,14 @@ _GRANTS_MAX = 64
 
 class Writing:
     def __init__(
-        self, service: Service, asking: Asking, sessions: Sessions, writer: BlockWriter, packer: Packer,
+        self, service: Service, contexts: Contexts, sessions: Sessions, writer: BlockWriter, packer: Packer,
         deferral: Deferral, unsynced: Unsynced,
         sending: Callable[[BlockId, int, Sequence[Recipient]], str] = lambda block, required, targets: "",
     ) -> None:  # fmt: skip
         """`sending` returns the access token with which a datanode forwards a block to these recipients."""
         self._sending = sending
         self._service = service
-        self._asking = asking
+        self._contexts = contexts
         self._sessions = sessions
         self._writer = writer
         self._packer = packer
@@ -77,7 +77,7 @@ class Writing:
         """
         context = self._context(session, seq, request)
         if (before := self._service.remembered(context)) is not None:
-            await self._service.until_copied()
+            await self._service.until_replicated()
             done, repeated = before.done, True
         else:
             self._check_commit(session, request)
@@ -100,7 +100,7 @@ class Writing:
         require_pieces(request.pieces)
         context = self._context(session, seq, request)
         if (before := self._service.remembered(context)) is not None:
-            await self._service.until_copied()
+            await self._service.until_replicated()
             return _answer(before.done, request.append, len(data))
         copies = self._copies(session, request.ino)
         admission = self._deferral.admit(request.ino, len(data), copies)
@@ -134,7 +134,7 @@ class Writing:
         source = Range(request.source, request.source_offset, request.source_offset + request.length)
         operation = CopyRange(source, request.target, request.target_offset, request.whole)
         fence = Fence(request.target, request.generation)
-        outcome = await self._service.run(operation, self._asking.context(session, seq, fence=fence))
+        outcome = await self._service.run(operation, self._contexts.context(session, seq, fence=fence))
         return _answer(outcome.done, append=False, length=0)
 
     async def sync(self, request: wire.Sync) -> wire.Done:
@@ -166,7 +166,7 @@ class Writing:
     def _context(self, session: Session, seq: int, request: wire.Write | wire.Commit) -> Context:
         fence = Fence(request.ino, request.generation)
         blocks = [ref.block for ref in request.blocks] if isinstance(request, wire.Commit) else []
-        return self._asking.context(session, seq, fence=fence, repeats=request.repeats, blocks=blocks)
+        return self._contexts.context(session, seq, fence=fence, repeats=request.repeats, blocks=blocks)
 
     def _copies(self, session: Session, ino: InodeId) -> int:
         return self._writer.copies(self._service.look(FindUsable(ByNumber(ino)), session.looking).replication)

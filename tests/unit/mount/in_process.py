@@ -18,7 +18,7 @@ from dfslib.model import BlockId, InodeId
 from dfslib.mount.options import Options
 from dfslib.mount.vfs import VFS
 from dfslib.namenode.access.entries import Entries
-from dfslib.namenode.access.receipts import Receipts
+from dfslib.namenode.access.reclaim_tokens import ReclaimTokens
 from dfslib.namenode.blocks.deferral import Admission
 from dfslib.namenode.blocks.write import BlockWriter
 from dfslib.namenode.cluster import Cluster
@@ -30,7 +30,7 @@ from dfslib.namenode.namespace.deferred import find_deferred
 from dfslib.namenode.operations.service import Service
 from dfslib.namenode.operations.steps import Steps
 from dfslib.namenode.sessions.app import SessionRoutes
-from dfslib.namenode.sessions.asking import Asking
+from dfslib.namenode.sessions.contexts import Contexts
 from dfslib.namenode.sessions.delegated import Delegated
 from dfslib.namenode.sessions.reading import Reading
 from dfslib.namenode.sessions.requests import Requests
@@ -54,9 +54,9 @@ class _Deferral:
     def new_id(self) -> BlockId:
         return BlockId(next(self._ids))
 
-    has_room = True
+    allows_write_back = True
 
-    def owe(self, size: int) -> Admission:
+    def admit_acknowledged(self, size: int) -> Admission:
         return Admission(lambda: None, lambda attr: True)
 
     def admit(self, ino: InodeId, size: int, copies: int) -> Admission:
@@ -145,15 +145,15 @@ class InProcess:
         )
         self.sessions.load()
         service, asking = (
-            Service(self.engine, time.time_ns, stamp, recalls=self.sessions.leaves),
-            Asking(self.sessions.locks.check),
+            Service(self.engine, time.time_ns, stamp, recalls=self.sessions.read_leases),
+            Contexts(self.sessions.locks.check),
         )
         writing = Writing(service, asking, self.sessions, blocks, nothing, self._deferral, unsynced)
         reading = Reading(
             service, Entries(self.engine, Steps(self.engine)), Steps(self.engine), cast(ClusterStatus, None)
         )
         delegated = Delegated(self.engine, service, self.sessions, asking, self._deferral)
-        requests = Requests(service, self.sessions, asking, reading, writing, Receipts(root_of(b"")), delegated)
+        requests = Requests(service, self.sessions, asking, reading, writing, ReclaimTokens(root_of(b"")), delegated)
         cluster = Cluster()
         self.routes = SessionRoutes(self.sessions, requests, cluster, self._tasks, NO_LIMITS)
 

@@ -92,7 +92,7 @@ def test_who_closes_a_small_file_is_told_that_there_is_no_space(monkeypatch: pyt
         def refuse(*_: object) -> None:
             raise NoSpace
 
-        monkeypatch.setattr(namenode._deferral, "has_room", False)
+        monkeypatch.setattr(namenode._deferral, "allows_write_back", False)
         monkeypatch.setattr(namenode._deferral, "admit", refuse)
         await one.mkdir(PROGRAM, directory, b"made", 0o755)
         await one._completing.told()

@@ -21,7 +21,7 @@ from dfslib.namenode.blocks.moving import MOVING
 from dfslib.namenode.metadata.engine import Txn
 from dfslib.namenode.namespace import records
 from dfslib.namenode.operations.recalls import Change, Held
-from dfslib.namenode.sessions.session import LEAVE_S
+from dfslib.namenode.sessions.session import LEASE_S
 from tests.cluster.vfs_and_directory import OWNER, Silent
 from tests.deadline import DEADLINE_S
 from tests.unit.mount.in_process import InProcess
@@ -166,7 +166,7 @@ def test_a_mount_that_hears_nothing_is_waited_for_until_it_may_not_rely_on_anyth
                 opened = other.find_open(PROGRAM, ino, os.O_RDONLY)
                 await asyncio.sleep(0.01)
             assert opened is None
-            assert loop.time() - begun_s < 2 * LEAVE_S + DEADLINE_S / 4, "once, and not for each step"
+            assert loop.time() - begun_s < 2 * LEASE_S + DEADLINE_S / 4, "once, and not for each step"
 
     with_two_mounts(run)
 
@@ -176,9 +176,9 @@ async def attempt(namenode: InProcess, ino: InodeId, change: Change, *, silent: 
 
     def write(txn: Txn) -> None:
         for session in namenode.sessions.all():
-            session.heard_s -= 2 * LEAVE_S * silent
+            session.last_request_s -= 2 * LEASE_S * silent
         records.put_attr(txn, records.get_attr(txn, ino))
-        namenode.sessions.leaves.require_free(txn, change)
+        namenode.sessions.read_leases.require_free(txn, change)
 
     try:
         await namenode.engine.transact(write, MOVING)  # of which mounts are not told
@@ -197,7 +197,7 @@ def test_who_asks_while_a_change_is_under_way_that_did_not_wait_for_it_gets_no_l
         await other.listxattr(PROGRAM, ROOT)
         assert other._session.has_leave
         assert other.find_open(PROGRAM, ino, os.O_RDONLY) is None
-        namenode.sessions.leaves.over(change)
+        namenode.sessions.read_leases.over(change)
 
     with_two_mounts(run)
 
@@ -208,7 +208,7 @@ def test_of_several_mounts_that_change_a_file_one_always_can() -> None:
         for vfs in mounts:
             await vfs.lookup(PROGRAM, ROOT, b"f")
             await vfs.release(await find(vfs, ino))
-        sessions, leaves = namenode.sessions.all(), namenode.sessions.leaves
+        sessions, leaves = namenode.sessions.all(), namenode.sessions.read_leases
         first, second = Change(sessions[0]), Change(sessions[1])
         held = await attempt(namenode, ino, first)
         assert held is not None
@@ -283,7 +283,7 @@ def test_a_machine_that_slept_has_no_leave() -> None:
         ino = await write(one, b"f", b"")
         await other.lookup(PROGRAM, ROOT, b"f")
         await other.release(await find(other, ino))
-        other._session._since_boot_s = lambda: time.monotonic() + LEAVE_S
+        other._session._since_boot_s = lambda: time.monotonic() + LEASE_S
         assert other.find_open(PROGRAM, ino, os.O_RDONLY) is None
 
     with_two_mounts(run)
@@ -292,8 +292,8 @@ def test_a_machine_that_slept_has_no_leave() -> None:
 @pytest.fixture
 def long_leave(monkeypatch: pytest.MonkeyPatch) -> None:
     """For who counts questions: on a busy machine a second is over at any moment."""
-    monkeypatch.setattr("dfslib.namenode.sessions.app.LEAVE_S", DEADLINE_S)
-    monkeypatch.setattr("dfslib.namenode.sessions.session.WAITED_S", DEADLINE_S)
+    monkeypatch.setattr("dfslib.namenode.sessions.app.LEASE_S", DEADLINE_S)
+    monkeypatch.setattr("dfslib.namenode.sessions.session.LEASE_WAIT_S", DEADLINE_S)
 
 
 @pytest.mark.usefixtures("long_leave")

@@ -30,7 +30,7 @@ async def leave_room(namenode: InProcess, vfs: VFS, room: int, monkeypatch: pyte
     monkeypatch.setattr(namenode._deferral, "admit", admit)
     monkeypatch.setattr(namenode.sessions, "_free_bytes", lambda: room)
     monkeypatch.setattr(Reading, "space", lambda _: wire.SpaceAnswer(room, room, 0))
-    namenode.sessions.tell_nodes()
+    namenode.sessions.send_nodes()
     await until(lambda: vfs._session.reserve is not None)
 
 
@@ -56,7 +56,7 @@ def test_datanodes_that_were_away_have_no_more_room_for_that(monkeypatch: pytest
     async def run(namenode: InProcess, one: VFS) -> None:
         await leave_room(namenode, one, 1024, monkeypatch)
         monkeypatch.setattr(namenode.sessions, "_free_bytes", lambda: None)
-        namenode.sessions.tell_nodes()
+        namenode.sessions.send_nodes()
         await until(lambda: one._session.reserve is None)
         _, opened = await one.create(PROGRAM, ROOT, b"file", 0o644, os.O_WRONLY | os.O_CREAT)
         with pytest.raises(NoSpace):

@@ -32,7 +32,7 @@ async def _approve_twice() -> None:
     engine, registry, cluster = MemoryEngine(EXECUTOR, chance=random.Random(1)), Registry(2, 5), Cluster()
     cluster.known("c" * 32, 0)
     cluster.state = State.OPEN
-    trust = Trust(root_of(b"secret"), CLOCK, random.Random(1), registry.standings.accepts, has_secret=True)
+    trust = Trust(root_of(b"secret"), CLOCK, random.Random(1), registry.approvals.accepts, has_secret=True)
     acceptance = Acceptance(
         engine, trust, cluster, registry, Orders(), Mock(), CLOCK.monotonic_s, CLOCK.wall_ns,
         Policy(False, None, None, None, None, False), lambda: False,
@@ -45,4 +45,4 @@ async def _approve_twice() -> None:
     salt = (await acceptance.enrol(NODE, ADDRESS, is_vouched=False)).salt
     acceptance.joined(NODE)
     await acceptance.approve(NODE)
-    assert registry.standings.accepts(NODE, salt)
+    assert registry.approvals.accepts(NODE, salt)

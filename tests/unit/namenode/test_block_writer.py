@@ -31,7 +31,7 @@ def join(registry: Registry, incarnation: str) -> None:
 def is_doubted(registry: Registry) -> bool:
     node = registry.get(NODE)
     assert node is not None
-    return node.unsure
+    return node.needs_report
 
 
 @pytest.fixture
@@ -76,6 +76,6 @@ def test_a_datanode_that_failed_reports_again_when_the_block_is_in_flight_no_mor
     block, _ = writer.grant(1)
     other = NodeId("b")
     writer.accept(FanOutResult(block, 1, 0, (other,), {NODE: Unavailable("too slow")}, (NODE,)), 1)
-    registry.joined(NODE, "first").unsure = False  # it has reported the block, which was left alone
+    registry.joined(NODE, "first").needs_report = False  # it has reported the block, which was left alone
     writer.release(block, [other], used=True)
     assert is_doubted(registry)

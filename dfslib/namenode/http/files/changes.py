@@ -185,7 +185,7 @@ class ChangeRoutes:
                 async for _ in self._body(request, identified):
                     pass
                 identified.check(before.fingerprint)
-        await self._service.until_copied()
+        await self._service.until_replicated()
         return answer_change(before.done, target.raw)
 
     async def _mkdir(self, request: web.Request, path: ClientPath, params: Params) -> web.StreamResponse:

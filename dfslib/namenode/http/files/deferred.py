@@ -42,11 +42,11 @@ class DeferredFiles:
         self, request: web.Request, ino: InodeId, seen: ResolvedFile, name: bytes, *, to_be_saved: bool
     ) -> web.Response | None:
         """Answer a GET or HEAD, or return None if a datanode must serve the file. Raises ConditionFailed."""
-        is_alone = self._deferral.is_alone
-        if request.headers.get("User-Agent") == _FOLLOWS_ONLY or not (is_alone or self._deferral.has_any):
+        is_metadata_only = self._deferral.is_metadata_only
+        if request.headers.get("User-Agent") == _FOLLOWS_ONLY or not (is_metadata_only or self._deferral.has_any):
             return None
-        find = partial(_find, ino=ino, seen=seen, extents=range(sys.maxsize) if is_alone else _EXTENTS)
-        found = await asyncio.to_thread(self._engine.read, find) if is_alone else self._engine.read(find)
+        find = partial(_find, ino=ino, seen=seen, extents=range(sys.maxsize) if is_metadata_only else _EXTENTS)
+        found = await asyncio.to_thread(self._engine.read, find) if is_metadata_only else self._engine.read(find)
         if found is None:
             return None
         attr, data = found

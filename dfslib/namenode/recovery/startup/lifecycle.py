@@ -26,9 +26,9 @@ from dfslib.namenode.membership.registry import Registry
 from dfslib.namenode.metadata.engine import MetadataEngine, ReadTxn, Txn
 from dfslib.namenode.metadata.history import UNKNOWN_RUN
 from dfslib.namenode.namespace import records
+from dfslib.namenode.namespace.approvals import scan_approvals
 from dfslib.namenode.namespace.create import make_root
 from dfslib.namenode.namespace.records import RestoringRecord
-from dfslib.namenode.namespace.standing import scan_standings
 from dfslib.namenode.recovery.joiner import Joiner
 from dfslib.namenode.recovery.restore.fetching import survey
 from dfslib.namenode.recovery.restore.filling import begin_epoch, clear, mark, save_outdated
@@ -456,7 +456,7 @@ class Recovery:
         self._serve()
 
     def _load_datanodes(self) -> None:
-        self._registry.standings.restore(self._engine.read(lambda txn: list(scan_standings(txn))))
+        self._registry.approvals.restore(self._engine.read(lambda txn: list(scan_approvals(txn))))
         self._registry.restore(
             self._engine.read(lambda txn: list(records.scan_nodes(txn))),
             self._clock.monotonic_s(),

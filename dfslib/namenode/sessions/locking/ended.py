@@ -29,10 +29,10 @@ class EndedLocks:
         while self._count > _LOCKS_MAX:
             self._drop(next(iter(self._locks)))
 
-    def overtaken(self, place: LockDomain, by: Held) -> None:
+    def invalidate(self, place: LockDomain, by: Held) -> None:
         """Forget every generation with a lock that conflicts with the newly granted lock `by`."""
         for generation in list(self._places.get(place, ())):
-            if any(at == place and lock.stands_against(by) for at, lock in self._locks[generation]):
+            if any(at == place and lock.conflicts_with(by) for at, lock in self._locks[generation]):
                 self._drop(generation)
 
     def may_claim(self, generation: int, place: LockDomain, wanted: Held) -> bool:

@@ -58,7 +58,7 @@ class LockGenerations:
             self._held.setdefault(session, {})[ino] = generation
         return self.granted(session, ino)
 
-    def given_up(self, session: str, ino: InodeId) -> None:
+    def released(self, session: str, ino: InodeId) -> None:
         """Record that the session has released its last lock on the inode."""
         held = self._held.get(session, {})
         held.pop(ino, None)
@@ -70,7 +70,7 @@ class LockGenerations:
         lost = self._lost.setdefault(session, {})
         lost[ino] = max(lost.get(ino, 0), generation)
         if self.of(session, ino) == generation:
-            self.given_up(session, ino)
+            self.released(session, ino)
 
     def ended(self, session: str) -> None:
         self._held.pop(session, None)

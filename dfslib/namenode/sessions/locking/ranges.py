@@ -25,7 +25,7 @@ class Held(NamedTuple):
     end: int
     pid: int
 
-    def stands_against(self, other: Held) -> bool:
+    def conflicts_with(self, other: Held) -> bool:
         return (
             self.owner != other.owner
             and (self.write or other.write)
@@ -57,7 +57,7 @@ class LockRanges:
     def __iter__(self) -> Iterator[Held]:
         return (lock for run in self._runs for lock in run.locks)
 
-    def meeting(self, start: int, end: int) -> Iterator[Held]:
+    def overlapping(self, start: int, end: int) -> Iterator[Held]:
         """Yield the locks that cover any byte of [start, end]."""
         for run in self._runs:
             if run.locks[0].start > end:

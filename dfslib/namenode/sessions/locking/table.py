@@ -38,7 +38,7 @@ class LockTable:
         """Yield the locks that conflict with `wanted`, sorted by start."""
         kinds = (True, False) if wanted.write else (True,)
         found = [
-            self._kinds[place, write].meeting(wanted.start, wanted.end)
+            self._kinds[place, write].overlapping(wanted.start, wanted.end)
             for write in kinds
             if (place, write) in self._kinds
         ]
@@ -51,7 +51,7 @@ class LockTable:
         Adjacent locks of the same mode are merged, which bounds their number.
         """
         self.release(place, lock)
-        for near in list(self._of(place, lock.owner).meeting(lock.start - 1, lock.end + 1)):
+        for near in list(self._of(place, lock.owner).overlapping(lock.start - 1, lock.end + 1)):
             if near.write == lock.write:
                 self._remove(place, near)
                 lock = lock._replace(start=min(near.start, lock.start), end=max(near.end, lock.end))
@@ -59,7 +59,7 @@ class LockTable:
 
     def release(self, place: LockDomain, lock: Held) -> None:
         """Remove the lock's range from its owner's locks."""
-        for held in list(self._of(place, lock.owner).meeting(lock.start, lock.end)):
+        for held in list(self._of(place, lock.owner).overlapping(lock.start, lock.end)):
             self._remove(place, held)
             if held.start < lock.start:
                 self._add(place, held._replace(end=lock.start - 1))
@@ -70,7 +70,7 @@ class LockTable:
         """Return whether a single lock of the owner covers this one, in the same mode."""
         return any(
             held.write == lock.write and held.start <= lock.start and lock.end <= held.end
-            for held in self._of(place, lock.owner).meeting(lock.start, lock.end)
+            for held in self._of(place, lock.owner).overlapping(lock.start, lock.end)
         )
 
     def has_any(self, session: str, ino: InodeId) -> bool:

@@ -11,7 +11,7 @@ from typing import Final
 
 from dfslib.errors import Deadlock, InvalidArgument, LockLost, TooManyLocks, WouldBlock
 from dfslib.model import InodeId
-from dfslib.namenode.access.receipts import LockGrant
+from dfslib.namenode.access.reclaim_tokens import LockGrant
 from dfslib.namenode.sessions.locking.ended import EndedLocks
 from dfslib.namenode.sessions.locking.generations import LockGenerations
 from dfslib.namenode.sessions.locking.ranges import Held, Owner
@@ -54,7 +54,7 @@ class LockWaits:
         self._cancelled: set[tuple[str, int]] = set()
         """Cancelled requests, including those that have not started to wait yet."""
 
-    def everybody_is_back(self) -> None:
+    def end_reclaims(self) -> None:
         """End the period after a start in which mounts reclaim their locks, and let other requests proceed."""
         self._reclaimed.set()
         self._proven.clear()
@@ -194,12 +194,12 @@ class LockWaits:
     def _grant(self, place: LockDomain, lock: Held) -> None:
         self._table.grant(place, lock)
         self._generations.granted(lock.owner.session, place.ino)
-        self._ended.overtaken(place, lock)
+        self._ended.invalidate(place, lock)
 
     def _release(self, place: LockDomain, lock: Held) -> None:
         self._table.release(place, lock)
         if not self._table.has_any(lock.owner.session, place.ino):
-            self._generations.given_up(lock.owner.session, place.ino)
+            self._generations.released(lock.owner.session, place.ino)
 
     async def _wait(self, waiter: _Waiter) -> None:
         place, owner = waiter.place, waiter.lock.owner
@@ -267,7 +267,7 @@ class LockWaits:
             self._waiters.pop(place, None)
 
     def _waits_for(self, owner: Owner, place: LockDomain, wanted: Held) -> Iterator[Owner]:
-        """Yield the owners whose byte-range locks block `owner`. For the owner of `wanted`, those that would block it."""
+        """Yield the owners whose byte-range locks block `owner`, or would block `wanted` if that is its lock."""
         if owner == wanted.owner:
             yield from (held.owner for held in self._table.conflicts(place, wanted))
             return

@@ -131,7 +131,7 @@ def test_what_a_mount_is_still_to_tell_is_known_also_while_it_fails() -> None:
         assert (session.untold, session.lost) == (4, 0)
         await change(session, 2, wire.Follow([], lost=5))
         assert (sessions.delegations.untold, sessions.delegations.lost) == (4, 5)
-        sessions.delegations.gave_back(session, [wire.ALL_OF_THEM])
+        sessions.delegations.release(session, [wire.ALL_OF_THEM])
         assert session.untold == 0
 
     run(scenario())

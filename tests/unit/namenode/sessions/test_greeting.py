@@ -56,7 +56,7 @@ class Namenode:
         writer, stamp = cast(BlockWriter, None), itertools.count(1).__next__
         self.sessions = Sessions(engine, writer, Registry(5, 60), 60.0, lambda: 0.0, stamp, CHANCE, EXECUTOR)
         self.requests = SimpleNamespace(
-            done=Done(), look=lambda session, operation: None, in_the_way=lambda session, operation: []
+            done=Done(), look=lambda session, operation: None, blocking_directories=lambda session, operation: []
         )
         self.routes = SessionRoutes(self.sessions, cast(Requests, self.requests), self.cluster, self.tasks, NO_LIMITS)
 

@@ -30,7 +30,7 @@ def test_a_session_keeps_its_generation_while_it_has_some_lock_on_the_inode() ->
     first = generations.granted("s", INO)
     assert generations.granted("s", INO) == first
     assert generations.granted("s", OTHER) > first
-    generations.given_up("s", INO)
+    generations.released("s", INO)
     assert generations.of("s", INO) == 0
     again = generations.granted("s", INO)
     assert again > first
@@ -86,7 +86,7 @@ def test_an_ended_lock_may_be_claimed_as_long_as_nobody_had_anything_against_it(
     assert not ended.may_claim(7, PLACE, lock("new", write=False)), "another kind"
     assert not ended.may_claim(7, PLACE, lock("new", 2)), "another owner"
     assert not ended.may_claim(8, PLACE, lock("new")), "another generation"
-    ended.overtaken(PLACE, lock("x", write=False, start=9, end=15))
+    ended.invalidate(PLACE, lock("x", write=False, start=9, end=15))
     assert not ended.may_claim(7, PLACE, lock("new", start=3, end=5)), "a generation is lost as a whole"
     assert not ended.may_claim(7, LockDomain(OTHER, flock=True), lock("new"))
     assert ended.may_claim(8, PLACE, lock("new", start=20, end=29))
@@ -126,7 +126,7 @@ def test_of_two_that_say_they_had_a_lock_the_one_to_whom_it_was_granted_later_ha
         for generation in (6, 7):
             with pytest.raises(LockLost):
                 locks.check("early", INO, generation)
-        locks.everybody_is_back()
+        locks.end_reclaims()
         with pytest.raises(WouldBlock):
             await locks.acquire("another", 1, SetLock(INO, 1, 1, 0, 9))
         with pytest.raises(LockLost):
@@ -156,7 +156,7 @@ class World:
     def __init__(self) -> None:
         self.count = itertools.count(1)
         self.namenode = self.start()
-        self.namenode.everybody_is_back()
+        self.namenode.end_reclaims()
         self.mounts = [Mount(new_session_id(next(self.count), CHANCE)) for _ in range(3)]
         self.overtaken: set[int] = set()
         self.forgotten: set[int] = set()
@@ -176,7 +176,7 @@ class World:
         if mount.away or number in mount.held:
             return
         stands = any(
-            wanted.stands_against(one) for other in self.mounts if not other.away for one in other.held.values()
+            wanted.conflicts_with(one) for other in self.mounts if not other.away for one in other.held.values()
         )
         try:
             generation = await self.ask(mount, wanted, int(write))
@@ -190,7 +190,7 @@ class World:
             mount.granted.add(generation)
         mount.held[number], mount.generation = wanted, generation
         for other in self.mounts:  # only who is away may have had something against it
-            if any(wanted.stands_against(one) for one in other.held.values()):
+            if any(wanted.conflicts_with(one) for one in other.held.values()):
                 self.overtaken.add(other.generation)
 
     async def unlock(self, who: int, number: int) -> None:
@@ -225,7 +225,7 @@ class World:
         for mount in there[order % 3 :] + there[: order % 3]:
             claimed = await self.claim(mount)
             assert claimed, "nobody else could have had it"
-        self.namenode.everybody_is_back()
+        self.namenode.end_reclaims()
 
     async def claim(self, mount: Mount) -> bool:
         for one in mount.held.values():

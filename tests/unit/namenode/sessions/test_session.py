@@ -27,7 +27,7 @@ class FakeConnection:
     def send(self, message: object) -> None:
         self.has_sent.set()
 
-    def cut_off(self, reason: bytes) -> None:
+    def abort(self, reason: bytes) -> None:
         self.is_cut_off = True
 
 
@@ -37,7 +37,7 @@ def test_a_chmod_cuts_off_who_has_listed_until_he_has_forgotten(has_listed: bool
     async def is_cut_off() -> bool:
         session, connection = Session("id", "name", 0), FakeConnection()
         session.who = Principal(user=User(1000, 1000))
-        session.begins_anew(cast(Connection, connection))
+        session.attach(cast(Connection, connection))
         session.note_lookup(DIRECTORY, b"name")
         if has_listed:
             session.note_listing(DIRECTORY)
@@ -58,7 +58,7 @@ def test_a_chmod_cuts_off_who_has_listed_until_he_has_forgotten(has_listed: bool
 def test_a_refusal_ends_the_recall_and_the_mount_keeps_getting_invalidations(refused):
     async def may_know():
         session, connection = Session("id", "name", 0), FakeConnection()
-        session.begins_anew(connection)
+        session.attach(connection)
         session.note_listing(DIRECTORY)
         forgetting = asyncio.create_task(session.forget_directory(DIRECTORY))
         await connection.has_sent.wait()

@@ -12,7 +12,7 @@ from typing import cast
 import aiohttp
 
 from dfslib.namenode.node import NameNode
-from dfslib.namenode.sessions.session import LEAVE_S
+from dfslib.namenode.sessions.session import LEASE_S
 from dfslib.runtime.serving import Node, serve_in_loop
 from dfslib.version import PROTOCOL_VERSION, VERSION
 from dfslib.wire import session as wire
@@ -53,7 +53,7 @@ def test_the_first_change_after_a_start_waits_for_mounts_that_have_not_come_back
         begun_s = time.monotonic()
         async with namenode() as client:
             await make(client, "two")
-        assert time.monotonic() - begun_s > LEAVE_S
+        assert time.monotonic() - begun_s > LEASE_S
 
     async def in_time() -> None:
         async with asyncio.timeout(DEADLINE_S):

@@ -17,7 +17,7 @@ from msgspec.structs import replace
 from dfslib.errors import LockLost, NoSpace, Stale, Unavailable, WouldBlock
 from dfslib.model import ROOT, BlockId, FileType, InodeId
 from dfslib.namenode.access.entries import Entries
-from dfslib.namenode.access.receipts import Receipts
+from dfslib.namenode.access.reclaim_tokens import ReclaimTokens
 from dfslib.namenode.blocks.deferral import Deferral
 from dfslib.namenode.blocks.discarding import BlockDiscarder
 from dfslib.namenode.blocks.in_flight import InFlight
@@ -31,8 +31,8 @@ from dfslib.namenode.namespace.create import NewInode, create, make_root
 from dfslib.namenode.operations.service import Service
 from dfslib.namenode.operations.steps import Steps
 from dfslib.namenode.sessions.app import SessionRoutes
-from dfslib.namenode.sessions.asking import Asking
 from dfslib.namenode.sessions.connection import Connection
+from dfslib.namenode.sessions.contexts import Contexts
 from dfslib.namenode.sessions.delegated import Delegated
 from dfslib.namenode.sessions.reading import Reading
 from dfslib.namenode.sessions.requests import Requests
@@ -147,7 +147,7 @@ def test_what_a_mount_says_once_more_since_its_connection_broke_is_counted_once(
             following.connected(session, Connection(FakeSocket()))
             assert ROOT in following, "perhaps open"
             following.opened(session, ROOT)
-        following.came_back(session)
+        following.reclaimed(session)
         assert ROOT in following
         following.closed(session, ROOT, 1)
         assert ROOT not in following
@@ -242,12 +242,12 @@ def test_blocks_that_were_granted_before_a_restart_and_are_given_up_are_looked_f
         for give_up, is_looked_for in cases:
             node = registry.join(join, "http://n/", 0.0, 0)
             give_up()
-            assert node.unsure == is_looked_for
+            assert node.needs_report == is_looked_for
         node = registry.join(join, "http://n/", 0.0, 0)
         await sessions.end(new)
-        assert not node.unsure
+        assert not node.needs_report
         await sessions.end(sessions.resume(old[1]))
-        assert node.unsure
+        assert node.needs_report
 
     run(scenario())
 
@@ -292,7 +292,7 @@ def test_what_comes_on_a_connection_that_another_one_has_replaced_is_not_done() 
         def __init__(self) -> None:
             self.done: list[wire.Operation] = []
 
-        def in_the_way(self, session: object, operation: wire.Operation) -> list[InodeId]:
+        def blocking_directories(self, session: object, operation: wire.Operation) -> list[InodeId]:
             return []
 
         def look(self, session: object, operation: wire.Operation) -> wire.Result:
@@ -319,13 +319,13 @@ def test_what_comes_on_a_connection_that_another_one_has_replaced_is_not_done() 
 def requests_on(engine: MemoryEngine, sessions: Sessions) -> Requests:
     """Where there are no datanodes."""
     service = Service(engine, time.time_ns, Stamps(time.time_ns, time.monotonic, 600, EXECUTOR).now)
-    asking, nobody = Asking(sessions.locks.check), cast(Any, SimpleNamespace(shared=lambda *_: None))
+    asking, nobody = Contexts(sessions.locks.check), cast(Any, SimpleNamespace(shared=lambda *_: None))
     writing = Writing(service, asking, sessions, nobody, nobody, nobody, nobody)
     reading = Reading(service, Entries(engine, Steps(engine)), Steps(engine), nobody)
     room = cast(Any, SimpleNamespace(check_space=lambda *_: None))
     deferral = Deferral(engine, room, nobody, lambda: BlockId(1 << 40))
     delegated = Delegated(engine, service, sessions, asking, deferral)
-    return Requests(service, sessions, asking, reading, writing, Receipts(root_of(b"")), delegated)
+    return Requests(service, sessions, asking, reading, writing, ReclaimTokens(root_of(b"")), delegated)
 
 
 def test_nothing_is_done_for_a_session_behind_its_end() -> None:

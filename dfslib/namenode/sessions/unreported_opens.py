@@ -17,7 +17,7 @@ _REPORT_S: Final = 5.0
 """A mount reports its opens within this time after it returns."""
 
 
-class UnsureOpens:
+class UnreportedOpens:
     def __init__(self, monotonic: Callable[[], float]) -> None:
         self._monotonic = monotonic
         self._files: dict[str, set[InodeId]] = {}
@@ -28,13 +28,13 @@ class UnsureOpens:
         """Safe to call from any thread."""
         return any(ino in files for files in list(self._files.values()))
 
-    def lost_sight(self, session: Session) -> None:
+    def went_silent(self, session: Session) -> None:
         """Record that a session has gone silent. It may have open any file on which it had a lease."""
         if session.may_rely and session.files:
             self._files[session.id] = session.files | self._files.get(session.id, set())
             self._until_s[session.id] = inf
 
-    def is_back(self, session: Session) -> None:
+    def returned(self, session: Session) -> None:
         if session.id in self._files:
             self._until_s[session.id] = self._monotonic() + _REPORT_S
 
@@ -42,7 +42,7 @@ class UnsureOpens:
         self._files.pop(session.id, None)
         self._until_s.pop(session.id, None)
 
-    def forget_told(self) -> None:
+    def expire(self) -> None:
         """Forget the files of mounts that have had time to report their opens."""
         now_s = self._monotonic()
         for session_id in [one for one, until_s in self._until_s.items() if until_s <= now_s]:

@@ -21,7 +21,7 @@ class Fence(NamedTuple):
     generation: int
 
 
-class Asking:
+class Contexts:
     def __init__(self, check_locks: Callable[[str, InodeId, int], None]) -> None:
         """`check_locks` raises LockLost if a session may no longer change an inode under a lock generation."""
         self._check_locks = check_locks

@@ -28,7 +28,7 @@ _COOLDOWN_S: Final = 2.0
 """How long a contended file or entry stays unleased after a change (see `over`)."""
 
 
-class Leaves:
+class ReadLeases:
     """Implements `recalls.Recalls`.
 
     `sessions` is keyed by session id. `is_late` is called for each session that does not answer a recall in time.
@@ -125,7 +125,7 @@ class Leaves:
         """
         now_s = self._monotonic()
         had_expired = session.relies_until_s <= now_s
-        session.heard_s = now_s
+        session.last_request_s = now_s
         if had_expired and session.may_rely and self._changing:
             with self._lock:
                 changing = list(self._changing)

@@ -33,7 +33,7 @@ class LockGrant(NamedTuple):
     end: int
 
 
-class Receipts:
+class ReclaimTokens:
     def __init__(self, root: Root) -> None:
         self._root = root
 
@@ -43,7 +43,7 @@ class Receipts:
         """
         return _receipt(self._root.first, ino, who, f"{int(now_s) + LASTS_S:x}")
 
-    def is_receipt(self, text: str, ino: InodeId, who: Principal, now_s: float) -> bool:
+    def is_valid_open_token(self, text: str, ino: InodeId, who: Principal, now_s: float) -> bool:
         """Return whether `text` is an unexpired reclaim token for this file and client, from an accepted root key."""
         end = text.partition(".")[0]
         is_ours = any(

@@ -19,7 +19,7 @@ from dfslib.namenode.namespace import keys
 _ENDED_KEPT: Final = 100
 
 
-class Standing(enum.StrEnum):
+class ApprovalState(enum.StrEnum):
     APPROVED = "approved"
     """The datanode gets a key when it enrols from the address for which it was approved."""
     MEMBER = "member"
@@ -27,7 +27,7 @@ class Standing(enum.StrEnum):
     REVOKED = "revoked"
 
 
-class StandingRecord(msgspec.Struct, frozen=True, array_like=True):
+class ApprovalRecord(msgspec.Struct, frozen=True, array_like=True):
     """An operator's decision about a datanode.
 
     `address` is the address it enrolled from, or its URL. `salt` identifies its only valid key, and is empty if it has
@@ -35,7 +35,7 @@ class StandingRecord(msgspec.Struct, frozen=True, array_like=True):
     """
 
     node_id: NodeId
-    standing: Standing
+    standing: ApprovalState
     since_ns: int
     address: str = ""
     salt: str = ""
@@ -48,17 +48,17 @@ class GenerationRecord(msgspec.Struct, frozen=True, array_like=True):
     ended_ns: list[int] = []
 
 
-_decode: Final = msgspec.msgpack.Decoder(StandingRecord).decode
+_decode: Final = msgspec.msgpack.Decoder(ApprovalRecord).decode
 _decode_generation: Final = msgspec.msgpack.Decoder(GenerationRecord).decode
 _encode: Final = msgspec.msgpack.Encoder().encode
 
 
-def put_standing(txn: Txn, record: StandingRecord) -> None:
-    txn.put(keys.standing(record.node_id), _encode(record))
+def put_approval(txn: Txn, record: ApprovalRecord) -> None:
+    txn.put(keys.approval(record.node_id), _encode(record))
 
 
-def scan_standings(txn: ReadTxn) -> Iterator[StandingRecord]:
-    for _, value in txn.scan(keys.STANDINGS, prefix_end(keys.STANDINGS)):
+def scan_approvals(txn: ReadTxn) -> Iterator[ApprovalRecord]:
+    for _, value in txn.scan(keys.APPROVALS, prefix_end(keys.APPROVALS)):
         yield _decode(value)
 
 

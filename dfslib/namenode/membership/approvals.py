@@ -6,7 +6,7 @@ from collections.abc import Iterable
 from typing import Final, NamedTuple
 
 from dfslib.model import NodeId
-from dfslib.namenode.namespace.standing import Standing, StandingRecord
+from dfslib.namenode.namespace.approvals import ApprovalRecord, ApprovalState
 from dfslib.security.keys import OF_SECRET
 
 WAITING_MAX: Final = 1000
@@ -16,23 +16,23 @@ _WAITS_S: Final = 30.0
 """A server leaves the list after this long without a request. A waiting datanode retries twice a second."""
 
 
-class Standings:
+class Approvals:
     """A cache of the approvals and revocations in the metadata, which every signed request is checked against."""
 
     def __init__(self) -> None:
-        self._records: dict[NodeId, StandingRecord] = {}
+        self._records: dict[NodeId, ApprovalRecord] = {}
 
-    def restore(self, records: Iterable[StandingRecord]) -> None:
+    def restore(self, records: Iterable[ApprovalRecord]) -> None:
         self._records = {record.node_id: record for record in records}
 
-    def put(self, record: StandingRecord) -> None:
+    def put(self, record: ApprovalRecord) -> None:
         """Cache a record. Start the transaction that commits it with no await in between."""
         self._records[record.node_id] = record
 
-    def get(self, node: NodeId) -> StandingRecord | None:
+    def get(self, node: NodeId) -> ApprovalRecord | None:
         return self._records.get(node)
 
-    def all(self) -> list[StandingRecord]:
+    def all(self) -> list[ApprovalRecord]:
         return list(self._records.values())
 
     def accepts(self, node: NodeId, salt: str) -> bool:
@@ -40,9 +40,9 @@ class Standings:
         derived from the cluster secret.
         """
         record = self._records.get(node)
-        if record is None or (record.standing is Standing.MEMBER and salt == OF_SECRET):
+        if record is None or (record.standing is ApprovalState.MEMBER and salt == OF_SECRET):
             return True
-        return record.standing is not Standing.REVOKED and record.salt == salt != ""
+        return record.standing is not ApprovalState.REVOKED and record.salt == salt != ""
 
 
 class Waiting(NamedTuple):

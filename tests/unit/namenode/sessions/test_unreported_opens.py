@@ -8,7 +8,7 @@ import pytest
 
 from dfslib.model import InodeId
 from dfslib.namenode.operations.recalls import Change, Held
-from dfslib.namenode.sessions import unsure_opens
+from dfslib.namenode.sessions import unreported_opens
 from dfslib.namenode.sessions.connection import Connection
 from tests.interleaving import memory_engine
 from tests.unit.namenode.sessions.test_table import FakeSocket, table
@@ -19,23 +19,23 @@ FILE = InodeId(5)
 @pytest.mark.parametrize("turns", range(1, 10))
 def test_in_whichever_turn_around_the_end_of_its_time_it_answers(turns: int, monkeypatch: pytest.MonkeyPatch) -> None:
     """Else a file that is removed would stay for as long as the mount."""
-    monkeypatch.setattr(unsure_opens, "_REPORT_S", 0.0)
+    monkeypatch.setattr(unreported_opens, "_REPORT_S", 0.0)
 
     async def scenario() -> None:
         sessions = table(memory_engine())
         session = await sessions.begin("mount")
         sessions.connected(session, Connection(FakeSocket()))
-        session.may_rely, session.heard_s = True, float("-inf")
+        session.may_rely, session.last_request_s = True, float("-inf")
         session.files.add(FILE)
-        recalling = asyncio.create_task(sessions.leaves.recall(Held({session.id: [FILE]}), Change(None)))
+        recalling = asyncio.create_task(sessions.read_leases.recall(Held({session.id: [FILE]}), Change(None)))
         while not session._recalls:  # noqa: ASYNC110 - turns are counted
             await asyncio.sleep(0)
         for _ in range(turns - 1):
             await asyncio.sleep(0)
         if not session.acknowledge(1):  # as for `GaveBack`
-            sessions.unsure_opens.is_back(session)
+            sessions.unreported_opens.returned(session)
         await recalling
-        sessions.unsure_opens.forget_told()
+        sessions.unreported_opens.expire()
         assert FILE not in sessions
 
     asyncio.run(scenario())
