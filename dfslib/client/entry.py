@@ -9,21 +9,8 @@ import os
 
 import msgspec
 
-from dfslib.client.path import DfsPath
+from dfslib.client.remote_paths import BareName, ClusterPath
 from dfslib.client.results import FileInfo
-
-
-class BareName(str):
-    """The result of `str(entry)`: a string that the client refuses as a path.
-
-    As a path it would mean the file of that name in the root directory, not the one in `parent`.
-    """
-
-    __slots__ = ("parent",)
-    parent: str
-
-    def __reduce__(self) -> tuple[type[str], tuple[str]]:
-        return str, (str(self),)
 
 
 class Flag(int):
@@ -38,7 +25,7 @@ class Flag(int):
         return repr(bool(self))
 
 
-class Entry(msgspec.Struct, frozen=True, eq=False):
+class Entry(msgspec.Struct, ClusterPath, frozen=True, eq=False):
     """A directory entry, with the interface of `os.DirEntry`, except that it never follows symbolic links.
 
     `str(entry)` is its name and `os.fspath(entry)` its full path. Entries compare and hash by path, and sort by the
@@ -119,10 +106,3 @@ class Entry(msgspec.Struct, frozen=True, eq=False):
 
 def _components(entry: Entry) -> list[bytes]:
     return os.fsencode(entry.path).split(b"/")
-
-
-def local_path(path: str | os.PathLike[str]) -> str:
-    """Return a local path as a string. Raises TypeError for an `Entry` or `DfsPath`, which are not local."""
-    if isinstance(path, (Entry, DfsPath)):
-        raise TypeError(f"a local path is required, but {os.fspath(path)!r} is a DFS path: pass a string instead")
-    return os.fspath(path)

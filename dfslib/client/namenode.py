@@ -17,10 +17,10 @@ from dfslib.client.administration import Administration
 from dfslib.client.bodies import Body, Data, Sent
 from dfslib.client.content import ContentChanged, RemoteContent
 from dfslib.client.copying import check_not_inside, copy_file
-from dfslib.client.entry import Entry, local_path
+from dfslib.client.entry import Entry
 from dfslib.client.operations import AttributeChange, Operations, WriteOptions
 from dfslib.client.parallel import Progress
-from dfslib.client.remote_paths import RemotePath
+from dfslib.client.remote_paths import RemotePath, local_path
 from dfslib.client.results import FileInfo
 from dfslib.client.retrying import Timing
 from dfslib.client.special_files import Sink, write_all

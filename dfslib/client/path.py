@@ -11,12 +11,11 @@ import glob
 import os
 from collections.abc import Iterator
 from pathlib import PurePosixPath
-from typing import IO, TYPE_CHECKING, Any, Final, Self
+from typing import IO, Any, Final, Self
 
+from dfslib.client.namenode import HttpNameNode
+from dfslib.client.remote_paths import ClusterPath
 from dfslib.client.results import FileInfo
-
-if TYPE_CHECKING:
-    from dfslib.client.namenode import HttpNameNode
 
 Segment = str | os.PathLike[str]
 _LINKS_MAX: Final = 40
@@ -24,7 +23,7 @@ _LINKS_MAX: Final = 40
 
 
 @functools.total_ordering
-class DfsPath:
+class DfsPath(ClusterPath):
     """An absolute path in the cluster that `client` connects to.
 
         notes = DfsPath(HttpNameNode("http://localhost:8180/"), "/notes")

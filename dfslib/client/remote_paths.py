@@ -10,10 +10,36 @@ from __future__ import annotations
 import errno
 import os
 
-from dfslib.client.entry import BareName
 from dfslib.wire import routes
 
 RemotePath = str | bytes | os.PathLike[str] | os.PathLike[bytes]
+
+
+class ClusterPath:
+    """Base class of `Entry` and `DfsPath`: path objects that name a file in DFS and are refused as local paths."""
+
+    __slots__ = ()
+
+
+class BareName(str):
+    """The result of `str(entry)`: a string that the client refuses as a path.
+
+    As a path it would mean the file of that name in the root directory, not the one in `parent`.
+    """
+
+    __slots__ = ("parent",)
+    parent: str
+
+    def __reduce__(self) -> tuple[type[str], tuple[str]]:
+        return str, (str(self),)
+
+
+def local_path(path: str | os.PathLike[str]) -> str:
+    """Return a local path as a string. Raises TypeError for an `Entry` or `DfsPath`, which are not local."""
+    text = os.fspath(path)
+    if isinstance(path, ClusterPath):
+        raise TypeError(f"a local path is required, but {text!r} is a DFS path: pass a string instead")
+    return text
 
 
 def to_bytes(path: RemotePath) -> bytes:
