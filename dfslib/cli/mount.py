@@ -26,8 +26,8 @@ from dfslib.client.namenode import HttpNameNode
 from dfslib.config import ConfigError, load
 from dfslib.errors import DfsError
 from dfslib.model import ID_MAX
-from dfslib.mount.mount_options import KERNEL_OPTIONS, MS_RDONLY, flags_of, is_ignored
-from dfslib.mount.running import MountSettings, run_mount
+from dfslib.mount.fuse.mount_options import KERNEL_OPTIONS, MS_RDONLY, flags_of, is_ignored
+from dfslib.mount.process.lifecycle import MountSettings, run_mount
 from dfslib.runtime import held_signals
 from dfslib.runtime.local_sockets import folders_of_mount
 from dfslib.runtime.logs import configure_logging

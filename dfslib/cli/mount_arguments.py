@@ -87,7 +87,7 @@ def looks_like_mountpoint(word: str) -> bool:
     except FileNotFoundError:
         return False
     except OSError:  # possibly a mount whose process has died
-        from dfslib.mount.mounted import is_mounted  # slow to import
+        from dfslib.mount.mount_table import is_mounted  # slow to import
 
         return is_mounted(Path(word))
 

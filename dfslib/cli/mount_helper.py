@@ -16,8 +16,8 @@ from typing import Final, NoReturn
 from dfslib.cli import mount
 from dfslib.cli.invocation import Invocation
 from dfslib.errors import DfsError
-from dfslib.mount.fuse_mounting import remount
-from dfslib.mount.mount_options import KERNEL_OPTIONS, flags_of
+from dfslib.mount.fuse.mount_options import KERNEL_OPTIONS, flags_of
+from dfslib.mount.fuse.mounting import remount
 from dfslib.server_urls import DEFAULT_PORT
 
 _USAGE: Final = 1

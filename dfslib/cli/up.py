@@ -33,8 +33,8 @@ from dfslib.client.namenode import HttpNameNode
 from dfslib.client.owners import own_user
 from dfslib.config import PEERS_MAX, load, parse_replication
 from dfslib.errors import DfsError
-from dfslib.mount.fuse_mounting import unmount
-from dfslib.mount.mounted import Life, life_of
+from dfslib.mount.fuse.mounting import unmount
+from dfslib.mount.mount_table import Life, life_of
 from dfslib.runtime import logins
 from dfslib.runtime.checkout import FOLDER, command_of
 from dfslib.runtime.shown_token import ShownToken

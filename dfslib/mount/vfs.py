@@ -15,18 +15,36 @@ from typing import Final
 
 from dfslib.errors import AccessDenied, DfsError, InvalidArgument, LockLost, NotFound, Stale, Unavailable
 from dfslib.model import TYPE_BITS, Attr, FileType, InodeId
-from dfslib.mount.ahead import Ahead
-from dfslib.mount.allocation import Allocation
-from dfslib.mount.block_cache import BlockCache
-from dfslib.mount.block_fetches import BlockFetches
-from dfslib.mount.budget import Budget
-from dfslib.mount.changing_attributes import ChangingAttributes
-from dfslib.mount.changing_names import ChangingNames, check_name
-from dfslib.mount.completing import Completing
-from dfslib.mount.datanodes import Datanodes
-from dfslib.mount.directories import OpenDirectories
-from dfslib.mount.file import File, open_mode
-from dfslib.mount.filesystem import (
+from dfslib.mount.revalidate.path_calls import PathCalls
+from dfslib.mount.revalidate.reconnect import Revalidation
+from dfslib.mount.shortcircuit.passthrough import Passthrough, writes
+from dfslib.mount.shortcircuit.reads import LocalBlocks
+from dfslib.mount.shortcircuit.writes import LocalWrites
+from dfslib.runtime.logs import event
+from dfslib.runtime.ports import Ports
+from dfslib.runtime.tasks import Tasks, run_forever
+from dfslib.runtime.tls import ClientTls
+from dfslib.transfer.block_client import BlockClient
+from dfslib.vfs.cache.file import File, open_mode
+from dfslib.vfs.cache.forget import Forgetting
+from dfslib.vfs.cache.invalidations import Invalidations
+from dfslib.vfs.cache.kernel import CACHE_S, KernelCache
+from dfslib.vfs.cache.open_directories import OpenDirectories
+from dfslib.vfs.cache.read_leases import Leaves
+from dfslib.vfs.cache.tree import KnownTree
+from dfslib.vfs.data.block_cache import BlockCache
+from dfslib.vfs.data.block_fetches import BlockFetches
+from dfslib.vfs.data.budget import Budget
+from dfslib.vfs.data.datanodes import Datanodes
+from dfslib.vfs.data.open_files import OpenFiles
+from dfslib.vfs.data.parts import Parts
+from dfslib.vfs.data.prefetch import Ahead
+from dfslib.vfs.data.reader import Reader
+from dfslib.vfs.data.salvage import Salvage
+from dfslib.vfs.data.space_grant import Reserve
+from dfslib.vfs.data.writer import Outlets
+from dfslib.vfs.filesystem import (
+    FLUSH_XATTR,
     AttrUpdate,
     Buffer,
     Caller,
@@ -40,41 +58,23 @@ from dfslib.mount.filesystem import (
     ReadDone,
     Space,
 )
-from dfslib.mount.forgetting import Forgetting
-from dfslib.mount.held_locks import Holder
-from dfslib.mount.invalidations import Invalidations
-from dfslib.mount.kernel_cache import CACHE_S, KernelCache
-from dfslib.mount.known_tree import KnownTree
-from dfslib.mount.leaves import Leaves
-from dfslib.mount.local_blocks import LocalBlocks
-from dfslib.mount.local_writes import LocalWrites
-from dfslib.mount.locks import Locks
-from dfslib.mount.lookups import Lookups
-from dfslib.mount.mounted import FLUSH_XATTR
-from dfslib.mount.open_files import OpenFiles
-from dfslib.mount.opening import Opening
-from dfslib.mount.options import Options
-from dfslib.mount.parts import Parts
-from dfslib.mount.passthrough import Passthrough, writes
-from dfslib.mount.path_calls import PathCalls
-from dfslib.mount.predecessors import Predecessors
-from dfslib.mount.reader import Reader
-from dfslib.mount.reading_directories import ReadingDirectories
-from dfslib.mount.reserve import Reserve
-from dfslib.mount.retries import OPEN_S, Retries
-from dfslib.mount.revalidation import Revalidation
-from dfslib.mount.salvage import Salvage
-from dfslib.mount.session import Call, SessionClient
-from dfslib.mount.sharing import Sharing
-from dfslib.mount.strange_directories import StrangeDirectories
-from dfslib.mount.syncing import Syncing
-from dfslib.mount.writer import Outlets
-from dfslib.mount.xattrs import Xattrs
-from dfslib.runtime.logs import event
-from dfslib.runtime.ports import Ports
-from dfslib.runtime.tasks import Tasks, run_forever
-from dfslib.runtime.tls import ClientTls
-from dfslib.transfer.block_client import BlockClient
+from dfslib.vfs.locks.held import Holder
+from dfslib.vfs.locks.manager import Locks
+from dfslib.vfs.locks.sharing import Sharing
+from dfslib.vfs.ops.allocation import Allocation
+from dfslib.vfs.ops.estale_retries import OPEN_S, Retries
+from dfslib.vfs.ops.foreign_delegations import StrangeDirectories
+from dfslib.vfs.ops.lookup import Lookups
+from dfslib.vfs.ops.namespace import ChangingNames, check_name
+from dfslib.vfs.ops.open import Opening
+from dfslib.vfs.ops.readdir import ReadingDirectories
+from dfslib.vfs.ops.setattr import ChangingAttributes
+from dfslib.vfs.ops.syncfs import Syncing
+from dfslib.vfs.ops.xattrs import Xattrs
+from dfslib.vfs.options import Options
+from dfslib.vfs.session.client import Call, SessionClient
+from dfslib.vfs.session.dead_sessions import Predecessors
+from dfslib.vfs.writeback.metadata import Completing
 from dfslib.wire import session as wire
 from dfslib.wire.open_modes import OpenMode, Probe
 

@@ -43,7 +43,7 @@ COMPOSED_IN = {
     "namenode/node.py": {"SYSTEM"},
     "datanode/node.py": {"SYSTEM"},
     "export/node.py": {"SYSTEM"},
-    "mount/running.py": {"SYSTEM"},
+    "mount/process/lifecycle.py": {"SYSTEM"},
     "mount/volumes/serving.py": {"CLOCK", "DISK"},
     "namenode/store/check_process.py": {"DISK", "EXECUTOR"},
 }

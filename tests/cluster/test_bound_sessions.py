@@ -23,13 +23,13 @@ from dfslib.cli.root_key import token_from_secret
 from dfslib.client.namenode import HttpNameNode
 from dfslib.errors import NotFound, from_code
 from dfslib.model import ROOT, BlockId, BlockRef, Extent, FileType, InodeId
-from dfslib.mount import receipts
-from dfslib.mount.filesystem import LockKind
-from dfslib.mount.lost_found import LostFound, look
-from dfslib.mount.options import Options
 from dfslib.mount.vfs import VFS
 from dfslib.runtime import local_sockets
 from dfslib.runtime.system import SYSTEM
+from dfslib.vfs.data import reclaim_tokens as receipts
+from dfslib.vfs.filesystem import LockKind
+from dfslib.vfs.options import Options
+from dfslib.vfs.writeback.lost_found import LostFound, look
 from dfslib.wire import local
 from dfslib.wire import session as wire
 from dfslib.wire.routes import HEADER_PASS

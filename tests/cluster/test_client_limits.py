@@ -12,9 +12,9 @@ from urllib.parse import urlsplit
 import pytest
 
 from dfslib.errors import LimitReached
-from dfslib.mount.options import Options
 from dfslib.mount.vfs import VFS
 from dfslib.runtime.system import SYSTEM
+from dfslib.vfs.options import Options
 from dfslib.wire import session as wire
 from http_client import AsyncNameNode, HttpNameNode
 from tests.cluster.plain_http import Answer, call

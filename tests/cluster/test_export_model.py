@@ -21,10 +21,10 @@ from hypothesis import strategies as st
 from dfslib.errors import NotFound
 from dfslib.model import ROOT, Attr, InodeId
 from dfslib.mount.exports.tree import TreeWithExports
-from dfslib.mount.options import Options
 from dfslib.mount.vfs import VFS
 from dfslib.runtime.clocks import Clock
 from dfslib.runtime.system import CHANCE, CLOCK, SYSTEM
+from dfslib.vfs.options import Options
 from dfslib.wire.exports import CACHED_S, WATCHED_S
 from tests.cluster.exporter import Exporter
 from tests.cluster.real_cluster import Cluster

@@ -11,10 +11,10 @@ from pathlib import Path
 import pytest
 
 from dfslib.model import ROOT
-from dfslib.mount.filesystem import AttrUpdate, Handle
-from dfslib.mount.options import Options
 from dfslib.mount.vfs import VFS
 from dfslib.runtime.system import SYSTEM
+from dfslib.vfs.filesystem import AttrUpdate, Handle
+from dfslib.vfs.options import Options
 from tests.cluster.real_cluster import LOCAL_SOCKETS, Cluster, MakeCluster, Server
 from tests.cluster.vfs_and_directory import CALLER, OWNER, Silent, remote
 from tests.deadline import until

@@ -18,9 +18,9 @@ import requests
 from dfslib.client.async_namenode import AsyncNameNode
 from dfslib.client.namenode import HttpNameNode
 from dfslib.model import ROOT as TOP
-from dfslib.mount.options import Options
 from dfslib.mount.vfs import VFS
 from dfslib.runtime.system import SYSTEM
+from dfslib.vfs.options import Options
 from tests.cluster.group import Group
 from tests.cluster.real_cluster import Server, wait_until
 from tests.cluster.vfs_and_directory import CALLER, Silent

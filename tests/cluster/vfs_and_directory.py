@@ -17,9 +17,9 @@ from typing import NamedTuple, ParamSpec, TypeVar
 
 from dfslib.errors import DfsError, IsADirectory, NotADirectory, NotFound, NotPermitted
 from dfslib.model import ROOT, Attr, FileType, InodeId
-from dfslib.mount.filesystem import AttrUpdate, Caller, Handle, LockOwner
 from dfslib.mount.vfs import VFS
 from dfslib.runtime.linux_calls import copy_file_range
+from dfslib.vfs.filesystem import AttrUpdate, Caller, Handle, LockOwner
 from dfslib.wire import session as wire
 from tests.stale import again_where_stale
 

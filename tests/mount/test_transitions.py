@@ -30,7 +30,7 @@ NAMES: Final = ("one", "two")
 SIZE: Final = 1_500_000
 OLDER_KERNEL: Final = """
 import os, runpy, sys
-from dfslib.mount import fuse_protocol
+from dfslib.mount.fuse import protocol as fuse_protocol
 fuse_protocol.WANTED &= ~fuse_protocol.Init.PASSTHROUGH
 sys.argv = sys.argv[2:]
 runpy.run_path(sys.argv[0], run_name="__main__")

@@ -17,7 +17,7 @@ from random import Random
 
 import pytest
 
-from dfslib.mount.kernel_cache import CACHE_S
+from dfslib.vfs.cache.kernel import CACHE_S
 from tests.cluster.real_cluster import wait_until
 from tests.mount.real_mount import MakeSharedMount, Mount, waits_for_mount
 

@@ -18,7 +18,7 @@ from msgspec.structs import asdict
 
 from dfslib.errors import Exists, NotFound, Stale, Unavailable
 from dfslib.model import ROOT, InodeId
-from dfslib.mount.filesystem import AttrUpdate, Handle, LockOwner
+from dfslib.vfs.filesystem import AttrUpdate, Handle, LockOwner
 from dfslib.wire import session as wire
 from tests.simulation.clients import Broken, HttpFiles
 from tests.simulation.cluster import Mount, World

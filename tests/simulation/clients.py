@@ -15,8 +15,8 @@ import aiohttp
 
 from dfslib.errors import DfsError, InvalidArgument, NotFound
 from dfslib.model import ROOT, InodeId
-from dfslib.mount.filesystem import Handle, LockOwner
 from dfslib.mount.vfs import VFS
+from dfslib.vfs.filesystem import Handle, LockOwner
 from tests.simulation.cluster import Died, Mount, World
 from tests.simulation.kernel import EXCHANGE, caller
 from tests.simulation.processes import Process

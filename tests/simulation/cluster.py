@@ -17,15 +17,15 @@ from typing import Any, Final, TypeVar
 
 from dfslib.datanode.node import DataNode
 from dfslib.errors import DfsError, Fenced, InputOutput, NoSpace
-from dfslib.mount.options import Options
+from dfslib.mount.process.watchdog import report_death
 from dfslib.mount.vfs import VFS
-from dfslib.mount.watchdog import report_death
 from dfslib.namenode.group.member import GroupMember
 from dfslib.namenode.node import NameNode
 from dfslib.namenode.sessions.session import LEASE_WAIT_S, Session
 from dfslib.namenode.sessions.table import Sessions
 from dfslib.runtime.ports import Ports
 from dfslib.runtime.serving import RestartProcess, serve_in_loop
+from dfslib.vfs.options import Options
 from dfslib.wire.session import Step
 from tests.simulation.disk import Disk
 from tests.simulation.kernel import Kernel

@@ -17,9 +17,9 @@ from weakref import WeakKeyDictionary
 
 from dfslib.errors import NotFound, Stale
 from dfslib.model import InodeId
-from dfslib.mount.file import OpenFile
-from dfslib.mount.filesystem import Caller
 from dfslib.mount.vfs import VFS
+from dfslib.vfs.cache.file import OpenFile
+from dfslib.vfs.filesystem import Caller
 
 Name = tuple[InodeId, bytes]
 EXCHANGE: Final = 2

@@ -25,7 +25,8 @@ from tests.simulation.workload import Registers
 
 _WORK_S: Final = 30.0
 _LATE_S: Final = (0.0, 0.0, 0.3, 2.0)
-"""The longest that a change, or its answer, is held up. The last one outlasts SETTLING_S (dfslib/mount/names.py)."""
+"""The longest that a change, or its answer, is held up. The last one outlasts SETTLING_S
+(dfslib/vfs/cache/dentries.py)."""
 _AWAITED: Final = (wire.Create, wire.Write, wire.Link, wire.Rename, wire.Unlink, wire.Rmdir)
 """Changes that a program waits for. Others are not held up: a mount would lose its lease on its own directories."""
 _READERS: Final = 2

@@ -16,7 +16,7 @@ from typing import Final
 
 from dfslib.errors import Deadlock, LockLost, SessionLost, Stale, Unavailable, WouldBlock
 from dfslib.model import ROOT
-from dfslib.mount.filesystem import Handle, Lock, LockKind, LockOwner
+from dfslib.vfs.filesystem import Handle, Lock, LockKind, LockOwner
 from dfslib.wire.session import LOCK_END
 from tests.simulation.clients import Broken
 from tests.simulation.cluster import Mount

@@ -14,7 +14,7 @@ from typing import Final
 
 from dfslib.errors import DfsError, NotFound, Stale, Unavailable
 from dfslib.model import ROOT, InodeId
-from dfslib.mount.filesystem import AttrUpdate, Handle, LockOwner
+from dfslib.vfs.filesystem import AttrUpdate, Handle, LockOwner
 from tests.simulation.clients import Broken
 from tests.simulation.cluster import Mount
 from tests.simulation.disturbances import GRACE_S, disturb

@@ -13,15 +13,6 @@ from msgspec.structs import replace
 from dfslib.datanode.store.block_writer import IncomingBlock
 from dfslib.errors import DfsError
 from dfslib.model import BlockId, InodeId
-from dfslib.mount import completing
-from dfslib.mount.file import File
-from dfslib.mount.file_states import FileStates
-from dfslib.mount.layout import Layouts
-from dfslib.mount.locks import Locks
-from dfslib.mount.own_directories import OwnDirectories
-from dfslib.mount.replay import Replay
-from dfslib.mount.session import SessionClient
-from dfslib.mount.writer import Writer
 from dfslib.namenode.blocks.deferral import Deferral, _count_bytes, _Counted
 from dfslib.namenode.blocks.in_flight import InFlight
 from dfslib.namenode.events.feed import Feed
@@ -42,6 +33,15 @@ from dfslib.namenode.sessions.delegations import Delegations
 from dfslib.namenode.sessions.session import LEASE_WAIT_S, Session
 from dfslib.runtime.shared_syncs import FilesystemSync
 from dfslib.transfer import open_block
+from dfslib.vfs.cache.file import File
+from dfslib.vfs.cache.layout import Layouts
+from dfslib.vfs.data.file_states import FileStates
+from dfslib.vfs.data.writer import Writer
+from dfslib.vfs.locks.manager import Locks
+from dfslib.vfs.session.client import SessionClient
+from dfslib.vfs.writeback import metadata as completing
+from dfslib.vfs.writeback.delegations import OwnDirectories
+from dfslib.vfs.writeback.replay import Replay
 from dfslib.wire.messages import JoinRequest
 from dfslib.wire.session import Attributes, GaveBack, Invalidate
 from tests.simulation.ports import DiskPort

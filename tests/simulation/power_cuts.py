@@ -15,8 +15,8 @@ from random import Random
 from typing import Final
 
 from dfslib.model import ROOT
-from dfslib.mount.filesystem import Handle
 from dfslib.mount.vfs import VFS
+from dfslib.vfs.filesystem import Handle
 from tests.simulation.clients import Broken, HttpFiles, Missing, MountFiles, Unknown, close
 from tests.simulation.cluster import Mount, World
 from tests.simulation.kernel import caller

@@ -9,8 +9,8 @@ import random
 from typing import Final
 
 from dfslib.model import ROOT
-from dfslib.mount.filesystem import AttrUpdate, Lock, LockKind, LockOwner
 from dfslib.mount.vfs import VFS
+from dfslib.vfs.filesystem import AttrUpdate, Lock, LockKind, LockOwner
 from dfslib.wire.session import LOCK_END
 from tests.simulation.clients import Broken, Files, Missing, MountFiles, Unknown, close
 from tests.simulation.cluster import World

@@ -17,8 +17,9 @@ from unittest.mock import patch
 
 from dfslib.errors import DfsError, Unavailable
 from dfslib.model import ROOT, InodeId
-from dfslib.mount import layout, reader
-from dfslib.mount.filesystem import AttrUpdate, Buffer, Handle, LockOwner
+from dfslib.vfs.cache import layout
+from dfslib.vfs.data import reader
+from dfslib.vfs.filesystem import AttrUpdate, Buffer, Handle, LockOwner
 from dfslib.wire import session as wire
 from tests.simulation.clients import Broken
 from tests.simulation.cluster import Mount

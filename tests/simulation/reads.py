@@ -17,7 +17,7 @@ from typing import Final
 
 from dfslib.errors import Unavailable
 from dfslib.model import ROOT, InodeId
-from dfslib.mount.filesystem import AttrUpdate, Handle
+from dfslib.vfs.filesystem import AttrUpdate, Handle
 from dfslib.wire import session as wire
 from tests.simulation.clients import Broken, HttpFiles
 from tests.simulation.cluster import Mount, World

@@ -21,8 +21,8 @@ import aiohttp
 
 from dfslib.errors import InvalidArgument, Unavailable
 from dfslib.model import ROOT
-from dfslib.mount.filesystem import Handle
 from dfslib.mount.vfs import VFS
+from dfslib.vfs.filesystem import Handle
 from dfslib.wire.messages import ClusterBody
 from tests.simulation.clients import Broken, HttpFiles, MountFiles, Unknown, close
 from tests.simulation.cluster import Mount, Server

@@ -9,12 +9,12 @@ from typing import Any
 from unittest.mock import patch
 
 from dfslib.errors import NoSpace
-from dfslib.mount.delivery import Delivery
-from dfslib.mount.grants import Grants
 from dfslib.namenode.operations.contents import Write
 from dfslib.namenode.operations.service import Service
 from dfslib.namenode.repair.scanner import Scanner
 from dfslib.namenode.store.lmdb_engine import LmdbEngine
+from dfslib.vfs.data.delivery import Delivery
+from dfslib.vfs.data.grants import Grants
 from tests.simulation.clients import MountFiles
 from tests.simulation.cluster import Mount, Server
 from tests.simulation.scenario import scenario

@@ -13,8 +13,8 @@ import pytest
 
 from dfslib.errors import NotFound
 from dfslib.model import ROOT, InodeId
-from dfslib.mount.filesystem import AttrUpdate, Lock, LockKind, LockOwner
 from dfslib.namenode.sessions.read_leases import ReadLeases
+from dfslib.vfs.filesystem import AttrUpdate, Lock, LockKind, LockOwner
 from dfslib.wire import session as wire
 from tests.simulation.cluster import Mount
 from tests.simulation.held_changes import answered_late, done_late

@@ -11,9 +11,9 @@ from unittest.mock import patch
 
 from dfslib.errors import Stale
 from dfslib.model import ROOT, InodeId
-from dfslib.mount.filesystem import AttrUpdate
-from dfslib.mount.retries import LOOK_S
 from dfslib.namenode.sessions.session import Session
+from dfslib.vfs.filesystem import AttrUpdate
+from dfslib.vfs.ops.estale_retries import LOOK_S
 from dfslib.wire.session import Answer, Failure
 from tests.simulation.cluster import Mount
 from tests.simulation.kernel import caller

@@ -9,9 +9,9 @@ import pytest
 
 from dfslib.errors import Exists, NotEmpty
 from dfslib.model import ROOT
-from dfslib.mount import own_directories
-from dfslib.mount.filesystem import AttrUpdate
-from dfslib.mount.own_directories import OwnDirectories
+from dfslib.vfs.filesystem import AttrUpdate
+from dfslib.vfs.writeback import delegations as own_directories
+from dfslib.vfs.writeback.delegations import OwnDirectories
 from tests.simulation.clients import close
 from tests.simulation.cluster import Mount
 from tests.simulation.kernel import caller

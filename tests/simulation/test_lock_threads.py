@@ -7,7 +7,7 @@ from random import Random
 from typing import NamedTuple
 
 from dfslib.errors import WouldBlock
-from dfslib.mount.filesystem import LockKind
+from dfslib.vfs.filesystem import LockKind
 from tests.simulation.scenario import scenario
 from tests.simulation.scene import Scene
 from tests.simulation.test_locks import READ, UNLOCK, WRITE, Program, programs

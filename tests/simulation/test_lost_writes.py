@@ -12,7 +12,6 @@ import pytest
 
 from dfslib.errors import InputOutput, NoSpace
 from dfslib.model import ROOT, InodeId
-from dfslib.mount.filesystem import Handle, LockOwner
 from dfslib.mount.vfs import VFS
 from dfslib.namenode.blocks.deferral import Deferral
 from dfslib.namenode.blocks.write import BlockWriter
@@ -21,6 +20,7 @@ from dfslib.namenode.operations.contents import Write
 from dfslib.namenode.operations.context import Context
 from dfslib.namenode.operations.operation import Operation
 from dfslib.namenode.operations.service import Service
+from dfslib.vfs.filesystem import Handle, LockOwner
 from dfslib.wire.session import Commit
 from tests.simulation.cluster import Mount
 from tests.simulation.held_changes import held

@@ -9,10 +9,10 @@ from unittest.mock import patch
 
 from dfslib.errors import InputOutput
 from dfslib.model import ROOT
-from dfslib.mount.filesystem import AttrUpdate, LockOwner
 from dfslib.mount.vfs import VFS
 from dfslib.namenode.sessions.session import Session
 from dfslib.namenode.store.watchers import Watchers
+from dfslib.vfs.filesystem import AttrUpdate, LockOwner
 from dfslib.wire import session as wire
 from tests.simulation import threads
 from tests.simulation.clients import Missing, MountFiles, close

@@ -12,10 +12,10 @@ import pytest
 
 from dfslib.errors import Stale, Unavailable
 from dfslib.model import ROOT
-from dfslib.mount.file import OpenFile
-from dfslib.mount.filesystem import AttrUpdate, Handle
 from dfslib.namenode.sessions.session import Session
 from dfslib.namenode.sessions.table import Sessions
+from dfslib.vfs.cache.file import OpenFile
+from dfslib.vfs.filesystem import AttrUpdate, Handle
 from dfslib.wire.session import Answer, Failure
 from tests.simulation.cluster import Mount
 from tests.simulation.kernel import caller
@@ -196,7 +196,7 @@ async def open_beside_a_change(scene: Scene) -> tuple[Mount, Task[tuple[OpenFile
     world, vfs = scene.world, mount.vfs
     ino, handle = await world.run(mount.process, write_new(vfs, directory, b"new"))
     await world.run(mount.process, close(vfs, handle))
-    with patch("dfslib.mount.own_directories._IDLE_S", 60):  # only an exclusive lease lets it complete the chmod
+    with patch("dfslib.vfs.writeback.delegations._IDLE_S", 60):  # only an exclusive lease lets it complete the chmod
         await sleep(2)  # its read lease expires, so the open goes to the namenode
         with answers_held_back():
             opening = world.start(mount.process, vfs._files.open(ino, os.O_RDWR, kill_privileges=False))

@@ -11,7 +11,7 @@ from typing import Any, TypeVar
 from unittest.mock import patch
 
 from dfslib.model import ROOT, Attr, InodeId
-from dfslib.mount.filesystem import AttrUpdate, Handle
+from dfslib.vfs.filesystem import AttrUpdate, Handle
 from dfslib.wire import session as wire
 from tests.simulation.cluster import Mount
 from tests.simulation.held_changes import held, unanswered

@@ -10,9 +10,9 @@ from typing import Any
 from unittest.mock import patch
 
 from dfslib.errors import BlockGone
-from dfslib.mount.filesystem import AttrUpdate
-from dfslib.mount.layout import WINDOW
-from dfslib.mount.reader import _ATTEMPTS
+from dfslib.vfs.cache.layout import WINDOW
+from dfslib.vfs.data.reader import _ATTEMPTS
+from dfslib.vfs.filesystem import AttrUpdate
 from dfslib.wire import session as wire
 from tests.simulation.held_changes import answered_late, held, unanswered
 from tests.simulation.kernel import caller

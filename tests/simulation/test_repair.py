@@ -17,11 +17,11 @@ import pytest
 
 from dfslib.datanode.registration import Registration
 from dfslib.model import ROOT
-from dfslib.mount.filesystem import LockOwner
 from dfslib.namenode.content import receive
 from dfslib.namenode.repair.scanner import Scanner
 from dfslib.transfer.block_file import BadBlock
 from dfslib.transfer.open_block import OpenBlock
+from dfslib.vfs.filesystem import LockOwner
 from tests.simulation.cluster import Mount, Server
 from tests.simulation.kernel import caller
 from tests.simulation.scenario import scenario

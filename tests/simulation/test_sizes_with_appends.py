@@ -7,7 +7,7 @@ from unittest.mock import patch
 
 from dfslib.errors import BlockGone
 from dfslib.model import Attr, InodeId
-from dfslib.mount.filesystem import AttrUpdate, Caller
+from dfslib.vfs.filesystem import AttrUpdate, Caller
 from dfslib.wire import session as wire
 from tests.simulation.held_changes import done_late, held, unanswered
 from tests.simulation.kernel import caller

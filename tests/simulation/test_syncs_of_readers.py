@@ -12,9 +12,9 @@ from unittest.mock import patch
 import pytest
 
 from dfslib.model import ROOT, InodeId
-from dfslib.mount.filesystem import AttrUpdate, Handle, LockOwner
 from dfslib.mount.vfs import VFS
 from dfslib.namenode.blocks.unsynced import Unsynced
+from dfslib.vfs.filesystem import AttrUpdate, Handle, LockOwner
 from tests.simulation.clients import close
 from tests.simulation.cluster import Mount
 from tests.simulation.kernel import caller

@@ -8,7 +8,7 @@ from collections.abc import Callable
 from unittest.mock import patch
 
 from dfslib.model import ROOT, InodeId
-from dfslib.mount.filesystem import AttrUpdate
+from dfslib.vfs.filesystem import AttrUpdate
 from tests.simulation.cluster import Mount
 from tests.simulation.kernel import caller
 from tests.simulation.scenario import scenario

@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Any, Final, TypeVar
 from unittest.mock import patch
 
-from dfslib.mount.filesystem import AttrUpdate, LockOwner
+from dfslib.vfs.filesystem import AttrUpdate, LockOwner
 from dfslib.wire import session as wire
 from tests.simulation.held_changes import unanswered
 from tests.simulation.kernel import caller

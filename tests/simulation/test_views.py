@@ -11,7 +11,7 @@ import pytest
 
 from dfslib.errors import NotFound, Stale
 from dfslib.model import ROOT, InodeId
-from dfslib.mount.filesystem import AttrUpdate
+from dfslib.vfs.filesystem import AttrUpdate
 from tests.simulation.cluster import Mount
 from tests.simulation.kernel import caller
 from tests.simulation.scenario import scenario

@@ -16,9 +16,9 @@ from typing import Final
 
 from dfslib.errors import Exists, NotFound, Stale, Unavailable
 from dfslib.model import ROOT, Attr, InodeId
-from dfslib.mount import forgetting
-from dfslib.mount.filesystem import AttrUpdate, Handle, LockOwner
-from dfslib.mount.names import Name
+from dfslib.vfs.cache import forget as forgetting
+from dfslib.vfs.cache.dentries import Name
+from dfslib.vfs.filesystem import AttrUpdate, Handle, LockOwner
 from tests.simulation.clients import Broken
 from tests.simulation.cluster import Mount
 from tests.simulation.disturbances import GRACE_S, disturb

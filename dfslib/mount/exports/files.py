@@ -29,8 +29,6 @@ from dfslib.errors import (
     Stale,
 )
 from dfslib.model import FIRST_EXPORT_INODE, Attr, Entry, FileType, InodeId
-from dfslib.mount.capabilities import may_open
-from dfslib.mount.directories import OpenDirectories, OpenDirectory
 from dfslib.mount.exports.connection import ExporterConnection
 from dfslib.mount.exports.kernel_cache import ExportedKernelCache
 from dfslib.mount.exports.locks import ExporterLocks, unless_too_late
@@ -38,7 +36,14 @@ from dfslib.mount.exports.open_file import OpenFile, OpenFiles
 from dfslib.mount.exports.places import ExportedInode, Places
 from dfslib.mount.exports.reading import Reading
 from dfslib.mount.exports.told import Dropped, Told, ToldNames
-from dfslib.mount.filesystem import (
+from dfslib.runtime.clocks import Clock
+from dfslib.runtime.tasks import Tasks
+from dfslib.runtime.tls import ClientTls
+from dfslib.transfer.peer_session import open_peer_session
+from dfslib.vfs.cache.invalidations import Invalidations
+from dfslib.vfs.cache.open_directories import OpenDirectories, OpenDirectory
+from dfslib.vfs.capabilities import may_open
+from dfslib.vfs.filesystem import (
     AttrUpdate,
     Buffer,
     Caller,
@@ -51,12 +56,7 @@ from dfslib.mount.filesystem import (
     ReadDone,
     Space,
 )
-from dfslib.mount.held_locks import Holder
-from dfslib.mount.invalidations import Invalidations
-from dfslib.runtime.clocks import Clock
-from dfslib.runtime.tasks import Tasks
-from dfslib.runtime.tls import ClientTls
-from dfslib.transfer.peer_session import open_peer_session
+from dfslib.vfs.locks.held import Holder
 from dfslib.wire import exports as wire
 
 _SEEK_HOLE: Final = 4

@@ -9,8 +9,8 @@ from typing import Final
 from dfslib.model import Attr, InodeId
 from dfslib.mount.exports.places import ExportedInode
 from dfslib.mount.exports.told import Dropped
-from dfslib.mount.filesystem import Notifier
 from dfslib.runtime.tasks import Tasks
+from dfslib.vfs.filesystem import Notifier
 
 _TAKEN_S: Final = 0.9
 """By then a program has taken the answer to its lookup, as good as surely."""

@@ -13,10 +13,10 @@ from weakref import WeakValueDictionary
 from dfslib.errors import DfsError, ExporterAway, InputOutput, WouldBlock
 from dfslib.model import Attr, InodeId
 from dfslib.mount.exports.places import ExportedInode
-from dfslib.mount.filesystem import Handle, Lock, LockKind, LockOwner
-from dfslib.mount.held_locks import HeldLocks, Holder, LockedThrough
 from dfslib.runtime.logs import event
 from dfslib.runtime.tasks import Tasks
+from dfslib.vfs.filesystem import Handle, Lock, LockKind, LockOwner
+from dfslib.vfs.locks.held import HeldLocks, Holder, LockedThrough
 from dfslib.wire import exports as wire
 from dfslib.wire.session import LOCK_END
 

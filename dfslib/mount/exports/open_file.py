@@ -12,7 +12,7 @@ from dfslib.model import FIRST_EXPORT_INODE
 from dfslib.mount.exports.places import ExportedInode
 from dfslib.mount.exports.reading import Reading
 from dfslib.mount.exports.unsynced import UnsyncedWrites
-from dfslib.mount.filesystem import Handle
+from dfslib.vfs.filesystem import Handle
 from dfslib.wire.exports import WATCHED_S
 
 _SQLITE: Final = b"SQLite format 3\0"

@@ -14,7 +14,9 @@ from dfslib.errors import DfsError, Exported, InvalidArgument, NotSupported, Sta
 from dfslib.model import Attr, FileType, InodeId
 from dfslib.mount.exports.files import ExportedFiles
 from dfslib.mount.exports.places import ExportedInode, is_exported
-from dfslib.mount.filesystem import (
+from dfslib.mount.vfs import VFS
+from dfslib.runtime.clocks import Clock
+from dfslib.vfs.filesystem import (
     AttrUpdate,
     Buffer,
     Caller,
@@ -27,8 +29,6 @@ from dfslib.mount.filesystem import (
     ReadDone,
     Space,
 )
-from dfslib.mount.vfs import VFS
-from dfslib.runtime.clocks import Clock
 from dfslib.wire.exports import Removal
 
 

@@ -14,9 +14,9 @@ from pathlib import Path
 from typing import Final
 
 from dfslib.errors import Unavailable
-from dfslib.mount.beneath import open_beneath
-from dfslib.mount.fuse_mounting import unmount
-from dfslib.mount.mounted import is_mounted, mounted
+from dfslib.mount.fuse.mounting import unmount
+from dfslib.mount.mount_table import is_mounted, mounted
+from dfslib.mount.process.subtree import open_beneath
 
 _MS_BIND: Final = 4096
 _PLACES_MAX: Final = 64

@@ -16,8 +16,8 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from dfslib.errors import InvalidArgument, NotFound, Unavailable
-from dfslib.mount.fuse_mounting import unmount
-from dfslib.mount.mounted import Flushed, Life, is_mounted, life_of, mounted
+from dfslib.mount.fuse.mounting import unmount
+from dfslib.mount.mount_table import Flushed, Life, is_mounted, life_of, mounted
 from dfslib.mount.volumes.binding import bind, current, release
 from dfslib.mount.volumes.catalog import Catalog
 from dfslib.mount.volumes.state import DockerVolume, State

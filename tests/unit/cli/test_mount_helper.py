@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from dfslib.cli import mount, mount_helper
-from dfslib.mount.mount_options import (
+from dfslib.mount.fuse.mount_options import (
     DEFAULT,
     KERNEL_OPTIONS,
     MS_NOATIME,

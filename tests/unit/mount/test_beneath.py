@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from dfslib.errors import InvalidArgument
-from dfslib.mount.beneath import open_beneath
+from dfslib.mount.process.subtree import open_beneath
 
 
 @pytest.fixture

@@ -18,8 +18,8 @@ from dfslib.model import InodeId
 from dfslib.mount.exports.connection import ExporterConnection
 from dfslib.mount.exports.files import ExportedFiles
 from dfslib.mount.exports.places import ExportedInode
-from dfslib.mount.filesystem import Caller
 from dfslib.runtime.system import CLOCK, DISK, EXECUTOR
+from dfslib.vfs.filesystem import Caller
 from dfslib.wire import exports as wire
 
 CALLER = Caller(os.getuid(), os.getgid(), os.getpid())

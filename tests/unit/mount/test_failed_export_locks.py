@@ -19,10 +19,10 @@ from dfslib.export.locks import Locks
 from dfslib.model import Attr, InodeId
 from dfslib.mount.exports.locks import ExporterLocks, Granted
 from dfslib.mount.exports.places import ExportedInode
-from dfslib.mount.filesystem import Handle, Lock, LockKind, LockOwner
-from dfslib.mount.held_locks import Holder
 from dfslib.runtime.system import DISK, EXECUTOR
 from dfslib.runtime.tasks import Tasks
+from dfslib.vfs.filesystem import Handle, Lock, LockKind, LockOwner
+from dfslib.vfs.locks.held import Holder
 from dfslib.wire import exports as wire
 from dfslib.wire.session import LOCK_END
 from tests.deadline import DEADLINE_S, until

@@ -23,14 +23,14 @@ from crc32c import crc32c
 
 from dfslib.errors import IncompleteBody, InvalidArgument, NotEnoughDatanodes, Unavailable
 from dfslib.model import BlockId, NodeId
-from dfslib.mount.filesystem import Buffer
-from dfslib.mount.local_blocks import LocalBlocks
-from dfslib.mount.local_writes import LocalWrites
+from dfslib.mount.shortcircuit.reads import LocalBlocks
+from dfslib.mount.shortcircuit.writes import LocalWrites
 from dfslib.runtime import local_sockets
 from dfslib.runtime.linux_calls import memfd_create
 from dfslib.runtime.system import DISK, EXECUTOR
 from dfslib.security import access_tokens
 from dfslib.transfer.open_block import OpenBlock
+from dfslib.vfs.filesystem import Buffer
 from dfslib.wire import local
 from dfslib.wire.session import Grant, Node, Target
 from tests.deadline import DEADLINE_S, until

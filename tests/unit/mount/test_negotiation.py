@@ -10,11 +10,11 @@ from unittest.mock import Mock
 import pytest
 
 from dfslib.cli import mount
-from dfslib.mount import fuse_protocol as fuse
-from dfslib.mount.fuse_mounting import MountOptions
-from dfslib.mount.fuse_protocol import Init, Op
-from dfslib.mount.fuse_requests import Owners
-from dfslib.mount.linux_binding import LinuxBinding
+from dfslib.mount.fuse import protocol as fuse
+from dfslib.mount.fuse.linux_binding import LinuxBinding
+from dfslib.mount.fuse.mounting import MountOptions
+from dfslib.mount.fuse.protocol import Init, Op
+from dfslib.mount.fuse.requests import Owners
 from dfslib.runtime.system import EXECUTOR
 
 

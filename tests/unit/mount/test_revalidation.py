@@ -6,11 +6,11 @@ import pytest
 
 from dfslib.errors import Stale
 from dfslib.model import ROOT
-from dfslib.mount.filesystem import Caller
+from dfslib.vfs.filesystem import Caller
 from dfslib.wire.session import Delegate
 from tests.deadline import DEADLINE_S, until
-from tests.unit.mount.test_kernel_cache import Kernel
-from tests.unit.mount.test_leaves import PROGRAM, with_two_mounts
+from tests.unit.vfs.test_kernel_cache import Kernel
+from tests.unit.vfs.test_read_leases import PROGRAM, with_two_mounts
 
 OTHER_THREAD = Caller(0, 0, 8)
 WORK, KEPT = (ROOT, b"work"), (ROOT, b"kept")

@@ -6,8 +6,8 @@ import pytest
 
 from dfslib.mount.vfs import VFS
 from dfslib.namenode.sessions import metrics
-from tests.unit.mount.in_process import InProcess
-from tests.unit.mount.test_leaves import with_mounts
+from tests.unit.vfs.in_process import InProcess
+from tests.unit.vfs.test_read_leases import with_mounts
 
 
 def test_of_too_many_mounts_those_that_lost_something_have_metrics(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -1,0 +1,480 @@
+"""The default binding on Linux: the kernel's FUSE protocol over `/dev/fuse`, on the event loop, without libfuse.
+
+Requests are read as long as there are any, those that have to wait become tasks, and answers go out in whatever order
+they come. The process that serves a mount must never touch it itself: its event loop would wait for its own answer.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import errno
+import logging
+import mmap
+import os
+import select
+import struct
+import threading
+from collections.abc import Callable, Sequence
+from functools import partial
+from pathlib import Path
+from typing import Final
+
+from dfslib.errors import DfsError
+from dfslib.model import InodeId
+from dfslib.mount.fuse import protocol as fuse
+from dfslib.mount.fuse.abort_watchdog import Guard, open_abort
+from dfslib.mount.fuse.mounting import READ_AHEAD_KIB, MountOptions, attach, unmount
+from dfslib.mount.fuse.notify import KernelBackings, KernelNotifier
+from dfslib.mount.fuse.protocol import Init, Op
+from dfslib.mount.fuse.requests import KernelAnswer, KernelRequest, Malformed, Owners, Requests
+from dfslib.mount.mount_table import device_at
+from dfslib.runtime.eager_tasks import EagerTasks
+from dfslib.runtime.executor import Executor
+from dfslib.runtime.logs import event
+from dfslib.vfs.capabilities import is_killed
+from dfslib.vfs.filesystem import Buffer, Caller, FileSystem, Handle, NotRevalidated
+
+log = logging.getLogger("dfs.fuse")
+
+_READS_A_TURN: Final = 16
+"""Requests read before others have their turn on the loop."""
+_QUEUED_MAX: Final = 1024
+"""Turns of reading to get to a RELEASE. Programs add requests all the time, so the queue may never be empty."""
+_READ_POLL_S: Final = 0.002
+"""Reads in progress are polled for, because an event for each would slow all reads."""
+_LONG: Final = fuse.REQUEST_MAX // 2
+"""Behind a write of this size another one is likely."""
+_BACKGROUND: Final = 128
+"""Read-ahead and direct I/O that may be under way at a time; the kernel's default of 12 leaves datanodes idle."""
+_PIECES_MAX: Final = 512
+"""Of one writev(2), which takes 1024."""
+_KILLED_CHECK_S: Final = 1.0
+"""A request that waits for a lock is interrupted at once. All others only when their program is being killed, looked
+at so often: programs that are sent signals all the time (timers, children) do not expect EINTR from close(2)."""
+_TO_THE_END: Final = frozenset({Op.FLUSH, Op.RELEASE, Op.RELEASEDIR})
+"""Not interrupted: they give up what a program held, its locks among it, above all when it is killed."""
+_SPECIAL: Final = frozenset({Op.INIT, Op.INTERRUPT, Op.DESTROY})
+"""The file system has no part in these."""
+_STOP_S: Final = 30.0
+_TAKEN_OFF_S: Final = 2.0
+"""The kernel tells at once that a mount is gone, but not while a mount namespace that was made meanwhile has it."""
+_HEAD: Final = fuse.IN_HEADER.size
+_WRITE_HEAD: Final = _HEAD + fuse.WRITE_IN.size
+_KEEPS_DENTRY: Final = errno.ENOMEM
+"""Linux 5.4 answers any other error of a LOOKUP by dropping the dentry that it was revalidating, and with it the mounts
+below it (fuse_dentry_revalidate). Linux 6 also spares it after EINTR, but not after EIO."""
+_ENDED: Final = (errno.ENODEV, errno.EBADF)
+_TRY_AGAIN: Final = (errno.EAGAIN, errno.EINTR, errno.ENOENT)
+"""ENOENT: the request was interrupted before it could be read."""
+
+
+class LinuxBinding:
+    """One mount. `serve` runs until it is taken off, or `stop` takes it off."""
+
+    def __init__(
+        self, filesystem: FileSystem, mountpoint: Path, options: MountOptions, owners: Owners, executor: Executor
+    ) -> None:
+        self._fs = filesystem
+        self._mountpoint = mountpoint
+        self._options = options
+        self._executor = executor
+        self._requests = Requests(filesystem, owners)
+        self._tasks = EagerTasks()
+        self._device = -1
+        self._own: str | None = None
+        """`Mounted.device` of this mount."""
+        self._references: dict[InodeId, int] = {}
+        """How often the kernel was given each inode, less what it forgot."""
+        self._running: dict[int, asyncio.Task[None]] = {}
+        self._brought: set[int] = set()
+        """Of those that wait, what the kernel brings: programs wrote it before."""
+        self._waits: dict[int, tuple[int, int]] = {}
+        """The operation of each request that is not answered, and the thread that waits for it. Reads that need no
+        task are only here."""
+        self._quiet = asyncio.Event()
+        """Set when the last of them is answered."""
+        self._reads: dict[int, InodeId] = {}
+        """The file of each READ among them."""
+        self._buffer = memoryview(bytearray(fuse.BUFFER_BYTES))
+        self._expects_long = False
+        self._attaching = asyncio.Lock()
+        self._ended = asyncio.Event()
+        self._loop: asyncio.AbstractEventLoop | None = None
+        self._thread = 0
+        self._notifier: KernelNotifier | None = None
+        self._ready: Callable[[], None] = lambda: None
+        filesystem.when_refused(self._refuse_all)
+        filesystem.when_probed(self._receive_closes)
+
+    async def serve(self, ready: Callable[[], None]) -> None:
+        """Mount, call `ready` when the kernel has, and serve until unmounted. Raises what mounting raises."""
+        self._ready = ready
+        loop = self._loop = asyncio.get_running_loop()
+        self._thread = threading.get_ident()
+        # mount(2) returns before the kernel asks anything; fusermount3 may look at the mount point
+        async with self._attaching:
+            self._device = await attach(self._mountpoint, self._options)
+            os.set_blocking(self._device, False)
+            self._own = await asyncio.to_thread(device_at, self._mountpoint)
+            abort = await asyncio.to_thread(open_abort, self._mountpoint)
+        guard = None if abort is None else Guard(abort)
+        loop.add_reader(self._device, self._read_requests)
+        try:
+            await self._ended.wait()
+        finally:
+            loop.remove_reader(self._device)
+            await self._finish()
+            if guard is not None:
+                guard.end()
+
+    async def stop(self) -> None:
+        """Take the mount off; although it is in use, if it has to be. `serve` returns then."""
+        loop = asyncio.get_running_loop()
+        async with self._attaching:
+            if self._device < 0:
+                return  # what is mounted there is somebody else's
+        if self._own is not None and await asyncio.to_thread(device_at, self._mountpoint) != self._own:
+            log.warning(event("not taken off", mountpoint=self._mountpoint, reason="it is gone from there, or covered"))
+            self._ended.set()
+            return
+        try:
+            await loop.run_in_executor(None, unmount, self._mountpoint)
+        except DfsError as error:
+            log.warning(event("in use, taken off all the same", mountpoint=self._mountpoint, reason=error))
+            try:
+                await loop.run_in_executor(None, lambda: unmount(self._mountpoint, lazy=True))
+            except DfsError as again:
+                log.warning(event("not taken off", mountpoint=self._mountpoint, reason=again))
+        else:
+            try:
+                async with asyncio.timeout(_TAKEN_OFF_S):
+                    await self._ended.wait()
+            except TimeoutError:
+                log.warning(event("another mount namespace has it still, and loses it", mountpoint=self._mountpoint))
+        self._ended.set()
+
+    async def _finish(self) -> None:
+        """Let what runs end, within bounds."""
+        try:
+            async with asyncio.timeout(_STOP_S):
+                while self._waits:
+                    self._quiet.clear()
+                    await self._quiet.wait()
+        except TimeoutError:
+            late = list(self._running.values())
+            for task in late:
+                task.cancel()
+            await asyncio.gather(*late, return_exceptions=True)
+        await self._tasks.close()
+        if self._notifier is not None:
+            self._notifier.close()
+        # the number stays taken: a thread that reads late would write to whatever has it next
+        nowhere = os.open(os.devnull, os.O_WRONLY | os.O_CLOEXEC)
+        os.dup2(nowhere, self._device, inheritable=False)
+        os.close(nowhere)
+
+    # ------------------------------------------------------------------------------------------------ reading
+
+    def _read_requests(self) -> None:
+        for _ in range(_READS_A_TURN):
+            try:
+                message = self._read_request()
+            except OSError as error:
+                if error.errno in _ENDED:
+                    self._ended.set()
+                    asyncio.get_running_loop().remove_reader(self._device)
+                elif error.errno not in _TRY_AGAIN:
+                    log.exception("reading requests failed")
+                    self._ended.set()
+                    asyncio.get_running_loop().remove_reader(self._device)
+                elif error.errno == errno.ENOENT:
+                    continue
+                return
+            self.take(message)
+            if len(self._waits) <= 1:
+                return  # whoever asks for one thing at a time has not asked for another yet
+
+    async def _receive_closes(self, ino: InodeId) -> None:
+        """See `FileSystem.when_probed`. close(2) queues the RELEASE before it returns, unless read-ahead through that
+        descriptor is still in progress: then the end of the last read does (`fuse_file_put` in fs/fuse/file.c)."""
+        await self._read_queued()
+        if reads := {unique for unique, one in self._reads.items() if one == ino}:
+            while not reads.isdisjoint(self._reads):  # noqa: ASYNC110
+                await asyncio.sleep(_READ_POLL_S)
+            await self._read_queued()
+
+    async def _read_queued(self) -> None:
+        if self._device < 0:
+            return
+        queue = select.poll()
+        queue.register(self._device, select.POLLIN)
+        for _ in range(_QUEUED_MAX):
+            if self._ended.is_set() or not queue.poll(0):
+                return
+            self._read_requests()
+            await asyncio.sleep(0)
+
+    def _read_request(self) -> memoryview:
+        """In memory of its own length. For a long one it is new, which nobody has filled with zeros. Raises OSError."""
+        if self._expects_long:
+            long = os.read(self._device, fuse.BUFFER_BYTES)
+            if len(long) >= _LONG:
+                return memoryview(long)
+            message = memoryview(long)
+        else:
+            message = self._buffer[: os.readv(self._device, [self._buffer])]
+        self._expects_long = len(message) >= _LONG
+        return memoryview(message.tobytes())
+
+    def take(self, message: memoryview) -> None:
+        """Begin what a message of the kernel asks for. Never raises: what cannot be understood is answered."""
+        try:
+            length, op, unique, node, uid, gid, pid, extensions, _ = fuse.IN_HEADER.unpack_from(message)
+        except struct.error:
+            log.error(event("malformed request", bytes=len(message)))  # noqa: TRY400  # no number to answer to
+            return
+        end = len(message) - extensions * 8
+        caller = Caller(uid, gid, pid)
+        try:
+            if length != len(message) or end < _HEAD:
+                raise Malformed(f"{len(message)} bytes that say {length}")
+            if op in _SPECIAL:
+                self._take_special(op, unique, message[_HEAD:end])
+                return
+            if op == Op.WRITE:
+                request = KernelRequest(op, unique, node, caller, message[_HEAD:_WRITE_HEAD], message[_WRITE_HEAD:end])
+            else:
+                request = KernelRequest(op, unique, node, caller, message[_HEAD:end])
+            if op == Op.FORGET or op == Op.BATCH_FORGET:
+                self._forget(request)
+                return
+            refusal = self._fs.refusal()
+            if refusal is not None and self._requests.is_refused(request):
+                self._reply_error(unique, refusal.errno)
+                return
+            if op != Op.WRITE:
+                if op == Op.READ and self._begin_read(request):
+                    return
+                if (answer := self._requests.at_once(request)) is not None:
+                    self._answer(unique, answer)
+                    return
+        except DfsError as error:
+            self._reply_error(unique, error.errno)
+            return
+        except (Malformed, struct.error) as error:
+            log.error(event("malformed request", operation=op, reason=error))  # noqa: TRY400
+            self._reply_error(unique, errno.EIO)
+            return
+        if refusal is not None and op == Op.FLUSH:  # it is done all the same, and the kernel takes no second answer
+            self._reply_error(unique, refusal.errno)
+            self._begin(request)
+            self._is_over(unique)
+        else:
+            self._begin(request)
+
+    def _begin(self, request: KernelRequest) -> None:
+        unique = request.unique
+        self._waits[unique] = request.op, request.caller.pid
+        task = self._tasks.start(self._serve(request))
+        if task is None:
+            self._is_over(unique)
+            return
+        task.add_done_callback(partial(self._end, unique))
+        self._running[unique] = task
+        if request.op == Op.WRITE and not self._requests.is_refused(request):
+            self._brought.add(unique)
+
+    def _begin_read(self, request: KernelRequest) -> bool:
+        """Whether it is answered, or going to be, without a task. Raises struct.error."""
+        handle, offset, size, *_ = fuse.READ_IN.unpack_from(request.data)
+        self._waits[request.unique] = request.op, request.caller.pid
+        self._reads[request.unique] = request.node
+        return self._fs.begin_read(Handle(handle), offset, size, partial(self._end_read, request))
+
+    def _end_read(self, request: KernelRequest, found: Buffer | DfsError | None) -> None:
+        """Bytes may come from another thread."""
+        if request.unique not in self._waits:
+            return  # it was interrupted
+        if found is None:
+            asyncio.get_running_loop().call_soon(self._read_again, request)  # whoever tells this is in mid-step
+        elif isinstance(found, DfsError):
+            self._is_over(request.unique)
+            self._reply_error(request.unique, found.errno)
+        else:
+            self._reply(request.unique, (found,))
+            if threading.get_ident() == self._thread:
+                self._is_over(request.unique)
+            elif self._loop is not None:
+                self._loop.call_soon_threadsafe(self._is_over, request.unique)
+
+    def _read_again(self, request: KernelRequest) -> None:
+        if request.unique in self._waits:
+            self._begin(request)
+
+    def _take_special(self, op: int, unique: int, data: memoryview) -> None:
+        if op == Op.INIT:
+            self._init(unique, data)
+        elif op == Op.INTERRUPT:
+            self._interrupt(*fuse.NODE.unpack_from(data))
+        else:
+            self._reply(unique, ())
+
+    def _forget(self, request: KernelRequest) -> None:
+        """Has no answer."""
+        try:
+            if request.op == Op.FORGET:
+                pairs = [(request.node, fuse.NODE.unpack_from(request.data)[0])]
+            else:
+                count, _ = fuse.TWO.unpack_from(request.data)
+                rest = request.data[fuse.TWO.size :][: count * fuse.FORGET_ONE.size]
+                pairs = list(fuse.FORGET_ONE.iter_unpack(rest))
+        except struct.error as error:
+            log.error(event("malformed request", operation=request.op, reason=error))  # noqa: TRY400
+            return
+        for ino, count in pairs:
+            self._drop(InodeId(ino), count)
+
+    def _drop(self, ino: InodeId, count: int) -> None:
+        left = self._references.get(ino, 0) - count
+        if left > 0:
+            self._references[ino] = left
+        elif ino in self._references:
+            del self._references[ino]
+            self._fs.forget(ino)
+
+    def _interrupt(self, unique: int) -> None:
+        if unique not in self._waits:
+            return  # answered already: interrupts are sent only after their request was read
+        op, pid = self._waits[unique]
+        if op in _TO_THE_END:
+            return
+        if op == Op.SETLKW or is_killed(pid):
+            if (task := self._running.get(unique)) is not None:
+                task.cancel()
+            else:
+                self._is_over(unique)
+                self._reply_error(unique, errno.EINTR)
+        else:  # the kernel tells once: a signal that kills may come after one that does not
+            asyncio.get_running_loop().call_later(_KILLED_CHECK_S, self._interrupt, unique)
+
+    def _refuse_all(self, refusal: DfsError) -> None:
+        for unique in list(self._waits):
+            self._refuse(unique, refusal)
+
+    def _refuse(self, unique: int, refusal: DfsError) -> None:
+        """No program waits until the mount may do something again. A close goes on without it: what was written, and
+        locks, are given up then."""
+        op, _ = self._waits[unique]
+        if op in (Op.RELEASE, Op.RELEASEDIR) or unique in self._brought:
+            return  # for which no program waits
+        task = self._running.get(unique)
+        if task is not None and op != Op.FLUSH:
+            task.cancel()
+        self._is_over(unique)
+        self._reply_error(unique, refusal.errno)
+
+    # ---------------------------------------------------------------------------------------------- answering
+
+    async def _serve(self, request: KernelRequest) -> None:
+        unique = request.unique
+        try:
+            # no await between the call's return and the answer: the kernel hears of later changes after it
+            answer = await self._requests.handle(request)
+            self._answer(unique, answer)
+        except NotRevalidated:
+            self._reply_error(unique, _KEEPS_DENTRY)
+        except DfsError as error:
+            self._reply_error(unique, error.errno)
+        except (Malformed, struct.error) as error:
+            log.error(event("malformed request", operation=request.op, reason=error))  # noqa: TRY400
+            self._reply_error(unique, errno.EIO)
+        except Exception:
+            log.exception(event("request failed unexpectedly", operation=request.op, inode=request.node))
+            self._reply_error(unique, errno.EIO)
+
+    def _end(self, unique: int, task: asyncio.Task[None]) -> None:
+        """Here, because a task that is cancelled before its first step runs none of its own lines."""
+        self._running.pop(unique, None)
+        op, _ = self._waits.get(unique, (0, 0))
+        self._is_over(unique)
+        if task.cancelled():  # only a killed program's LOOKUP is interrupted, so nobody sees that error
+            self._reply_error(unique, _KEEPS_DENTRY if op == Op.LOOKUP else errno.EINTR)
+
+    def _is_over(self, unique: int) -> None:
+        """Nothing waits for this request from here on."""
+        self._waits.pop(unique, None)
+        self._reads.pop(unique, None)
+        self._brought.discard(unique)
+        if not self._waits:
+            self._quiet.set()
+
+    def _answer(self, unique: int, answer: KernelAnswer) -> None:
+        if answer.error:
+            self._reply_error(unique, answer.error)
+            return
+        for ino in answer.nodes:
+            self._references[ino] = self._references.get(ino, 0) + 1
+        if not self._reply(unique, answer.pieces):
+            for ino in answer.nodes:  # the kernel did not take it, and will not forget them
+                self._drop(ino, 1)
+
+    def _reply(self, unique: int, pieces: Sequence[Buffer]) -> bool:
+        if len(pieces) > _PIECES_MAX:
+            pieces = [b"".join(pieces)]
+        size = fuse.OUT_HEADER.size + sum(map(len, pieces))
+        return self._write([fuse.OUT_HEADER.pack(size, 0, unique), *pieces])
+
+    def _reply_error(self, unique: int, code: int) -> None:
+        self._write([fuse.OUT_HEADER.pack(fuse.OUT_HEADER.size, -code, unique)])
+
+    def _write(self, pieces: Sequence[Buffer]) -> bool:
+        """False where the kernel does not want the answer any more."""
+        try:
+            os.writev(self._device, pieces)
+        except OSError as error:
+            if error.errno not in (errno.ENOENT, *_ENDED):
+                log.error(event("the kernel refused an answer", reason=error))  # noqa: TRY400
+            return False
+        return True
+
+    def _init(self, unique: int, data: memoryview) -> None:
+        """Agree on a version and on what both can. Raises Malformed."""
+        major, minor, read_ahead, low = fuse.INIT_IN.unpack_from(data)
+        if major > fuse.MAJOR:  # it is told our version, and asks again
+            self._reply(unique, [_init_out(fuse.MINOR_MOST, 0, Init(0))])
+            return
+        if major < fuse.MAJOR or minor < fuse.MINOR_LEAST:
+            log.error(event("the kernel's FUSE is too old", version=f"{major}.{minor}"))
+            self._reply_error(unique, errno.EPROTO)
+            self._ended.set()
+            return
+        high = 0
+        if low & Init.INIT_EXT and len(data) >= fuse.INIT_IN_EXT.size:
+            high = fuse.INIT_IN_EXT.unpack_from(data)[4]
+        offered = Init(low | high << 32)
+        if (cap := self._options.max_minor) is not None:
+            minor, offered = min(minor, cap), fuse.flags_up_to(cap, offered)
+        minor = min(minor, fuse.MINOR_MOST)
+        agreed = offered & fuse.WANTED
+        if os.geteuid() != 0:  # it would be of no use, and counts as a file system upon another one
+            agreed &= ~Init.PASSTHROUGH
+        self._reply(unique, [_init_out(minor, max(read_ahead, READ_AHEAD_KIB << 10), agreed)])
+        backings = KernelBackings(self._device) if Init.PASSTHROUGH in agreed else None
+        self._notifier = KernelNotifier(
+            self._device,
+            self._references,
+            self._executor,
+            backings,
+            can_expire=Init.HAS_EXPIRE_ONLY in offered,
+        )
+        self._fs.attach(self._notifier)
+        log.info(event("mounted", mountpoint=self._mountpoint, protocol=f"{major}.{minor}", agreed=repr(agreed)))
+        self._ready()
+
+
+def _init_out(minor: int, read_ahead: int, agreed: Init) -> bytes:
+    pages = fuse.REQUEST_MAX // mmap.PAGESIZE
+    return fuse.INIT_OUT.pack(
+        fuse.MAJOR, minor, read_ahead, agreed & 0xFFFFFFFF, _BACKGROUND, _BACKGROUND * 3 // 4, fuse.REQUEST_MAX, 1,
+        pages, 0, agreed >> 32, int(Init.PASSTHROUGH in agreed), 0, 0, 0, 0, 0, 0,
+    )  # fmt: skip

@@ -1,0 +1,484 @@
+"""From a request of the kernel to a call of the file system, and from its result to the bytes of the answer.
+
+Thin: each handler unpacks, calls, packs. Nothing here reads or writes the device.
+"""
+
+from __future__ import annotations
+
+import errno
+import os
+import stat
+from collections.abc import Awaitable, Callable, Sequence
+from typing import Final, NamedTuple
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from dfslib.errors import InvalidArgument
+from dfslib.model import Attr, FileType, InodeId
+from dfslib.mount.fuse import protocol as fuse
+from dfslib.mount.fuse.protocol import Op, Valid
+from dfslib.vfs.filesystem import (
+    FLUSH_XATTR,
+    KERNEL_PID,
+    AttrUpdate,
+    Buffer,
+    Caller,
+    DirectoryEntry,
+    FileSystem,
+    Handle,
+    Lock,
+    LockKind,
+    LockOwner,
+    Opened,
+)
+from dfslib.vfs.ops.xattrs import require_possible
+
+_NS: Final = 1_000_000_000
+_LOCK_KINDS: Final = {0: LockKind.READ, 1: LockKind.WRITE, 2: LockKind.UNLOCK}
+_LOCK_TYPES: Final = {kind: number for number, kind in _LOCK_KINDS.items()}
+
+
+class Malformed(Exception):
+    """Not a request of this protocol."""
+
+
+class KernelRequest(Struct, frozen=True, gc=False):
+    """`data`: what follows the header; WRITE's bytes apart, in `payload`."""
+
+    op: int
+    unique: int
+    node: InodeId
+    caller: Caller
+    data: memoryview
+    payload: Buffer = b""
+
+
+class KernelAnswer(Struct, frozen=True, gc=False):
+    """`nodes`: the inodes that the kernel counts one reference more to, if it takes the answer. `error`: an errno
+    in place of an answer."""
+
+    pieces: Sequence[Buffer] = ()
+    nodes: Sequence[InodeId] = ()
+    error: int = 0
+
+
+class Owners(NamedTuple):
+    """Whom all files are shown to belong to, where that was asked for."""
+
+    uid: int | None = None
+    gid: int | None = None
+
+
+_EMPTY: Final = KernelAnswer()
+_NOT_FOUND: Final = KernelAnswer(error=errno.ENOENT)
+_UNKNOWN: Final = KernelAnswer(error=errno.ENOSYS)
+"""The kernel does not ask again, or does without."""
+_GIVES_UP: Final = frozenset({Op.FORGET, Op.BATCH_FORGET, Op.FLUSH, Op.RELEASE, Op.RELEASEDIR})
+
+
+class Requests:
+    """`handle` raises Malformed, and what the file system raises."""
+
+    def __init__(self, filesystem: FileSystem, owners: Owners) -> None:
+        self._fs = filesystem
+        self._owners = owners
+        self._handlers: dict[int, Callable[[KernelRequest], Awaitable[KernelAnswer]]] = {
+            Op.LOOKUP: self._lookup,
+            Op.GETATTR: self._getattr,
+            Op.SETATTR: self._setattr,
+            Op.READLINK: self._readlink,
+            Op.SYMLINK: self._symlink,
+            Op.MKNOD: self._mknod,
+            Op.MKDIR: self._mkdir,
+            Op.UNLINK: self._unlink,
+            Op.RMDIR: self._rmdir,
+            Op.RENAME: self._rename,
+            Op.RENAME2: self._rename2,
+            Op.LINK: self._link,
+            Op.OPEN: self._open,
+            Op.CREATE: self._create,
+            Op.READ: self._read,
+            Op.WRITE: self._write,
+            Op.STATFS: self._statfs,
+            Op.RELEASE: self._release,
+            Op.FSYNC: self._fsync,
+            Op.FLUSH: self._flush,
+            Op.SETXATTR: self._setxattr,
+            Op.GETXATTR: self._getxattr,
+            Op.LISTXATTR: self._listxattr,
+            Op.REMOVEXATTR: self._removexattr,
+            Op.OPENDIR: self._opendir,
+            Op.READDIR: self._readdir,
+            Op.READDIRPLUS: self._readdir,
+            Op.FSYNCDIR: self._fsyncdir,
+            Op.SYNCFS: self._syncfs,
+            Op.GETLK: self._getlk,
+            Op.SETLK: self._setlk,
+            Op.SETLKW: self._setlkw,
+            Op.FALLOCATE: self._fallocate,
+            Op.LSEEK: self._lseek,
+            Op.COPY_FILE_RANGE: self._copy_file_range,
+        }
+        self._finders: dict[int, Callable[[KernelRequest], KernelAnswer | None]] = {
+            Op.LOOKUP: self._find_name,
+            Op.GETATTR: self._find_attr,
+            Op.OPEN: self._find_open,
+            Op.FLUSH: self._find_flushed,
+            Op.RELEASE: self._find_released,
+            Op.OPENDIR: self._find_directory,
+            Op.READDIR: self._find_entries,
+            Op.READDIRPLUS: self._find_entries,
+            Op.RELEASEDIR: self._releasedir,
+            Op.GETXATTR: self._find_xattr,
+        }
+
+    def at_once(self, request: KernelRequest) -> KernelAnswer | None:
+        """The answer, where the file system knows it without asking anybody; `handle` gives all others. Raises
+        DfsError, Malformed, struct.error."""
+        if (find := self._finders.get(request.op)) is not None:
+            return find(request)
+        return None if request.op in self._handlers else _UNKNOWN
+
+    def is_refused(self, request: KernelRequest) -> bool:
+        """Whether a mount that may do nothing refuses it, too. Raises struct.error."""
+        if request.op == Op.WRITE:  # what a program wrote into memory before, the kernel brings now
+            return not fuse.WRITE_IN.unpack_from(request.data)[3] & fuse.WRITE_CACHE
+        if request.op == Op.GETXATTR:
+            return request.data[fuse.TWO.size : -1].tobytes() != FLUSH_XATTR
+        return request.op not in _GIVES_UP
+
+    def handle(self, request: KernelRequest) -> Awaitable[KernelAnswer]:
+        return self._handlers[request.op](request)
+
+    # ------------------------------------------------------------------------------------------ what is known
+
+    def _find_name(self, request: KernelRequest) -> KernelAnswer | None:
+        (name,) = _names(request.data, 1)
+        if (attr := self._fs.find_name(request.caller, request.node, name)) is not None:
+            return self._entry(attr)
+        return _NOT_FOUND if self._fs.is_missing(request.caller, request.node, name) else None
+
+    def _find_attr(self, request: KernelRequest) -> KernelAnswer | None:
+        attr = self._fs.find_attr(request.node)
+        return None if attr is None else self._attr(attr)
+
+    def _find_open(self, request: KernelRequest) -> KernelAnswer | None:
+        flags, _ = fuse.TWO.unpack_from(request.data)
+        opened = self._fs.find_open(request.caller, request.node, flags)
+        return None if opened is None else KernelAnswer([_opened(opened)])
+
+    def _find_flushed(self, request: KernelRequest) -> KernelAnswer | None:
+        handle, _, _, owner = fuse.FLUSH_IN.unpack_from(request.data)
+        return _EMPTY if self._fs.has_flushed(handle, owner) else None
+
+    def _find_released(self, request: KernelRequest) -> KernelAnswer | None:
+        return _EMPTY if self._fs.begin_release(fuse.RELEASE_IN.unpack_from(request.data)[0]) else None
+
+    def _find_directory(self, request: KernelRequest) -> KernelAnswer | None:
+        opened = self._fs.find_directory(request.caller, request.node)
+        return None if opened is None else KernelAnswer([_opened(opened)])
+
+    def _find_entries(self, request: KernelRequest) -> KernelAnswer | None:
+        handle, cookie, size, *_ = fuse.READ_IN.unpack_from(request.data)
+        entries = self._fs.find_entries(handle, cookie)
+        return None if entries is None else self._listed(request.op, entries, size)
+
+    def _releasedir(self, request: KernelRequest) -> KernelAnswer:
+        self._fs.releasedir(fuse.RELEASE_IN.unpack_from(request.data)[0])
+        return _EMPTY
+
+    def _find_xattr(self, request: KernelRequest) -> None:
+        require_possible(*_names(request.data[fuse.TWO.size :], 1))
+
+    # ------------------------------------------------------------------------------------------------ answers
+
+    def _shown(self, attr: Attr) -> Attr:
+        uid, gid = self._owners
+        if uid is None and gid is None:
+            return attr
+        return replace(attr, uid=attr.uid if uid is None else uid, gid=attr.gid if gid is None else gid)
+
+    def _entry(self, attr: Attr) -> KernelAnswer:
+        return KernelAnswer([fuse.pack_entry(self._shown(attr), self._fs.cache_s(attr.ino))], [attr.ino])
+
+    def _attr(self, attr: Attr) -> KernelAnswer:
+        return KernelAnswer([fuse.pack_attr_out(self._shown(attr), self._fs.cache_s(attr.ino))])
+
+    # ------------------------------------------------------------------------------------- names, attributes
+
+    async def _lookup(self, request: KernelRequest) -> KernelAnswer:
+        (name,) = _names(request.data, 1)
+        return self._entry(await self._fs.lookup(request.caller, request.node, name))
+
+    async def _getattr(self, request: KernelRequest) -> KernelAnswer:
+        flags, _, handle = fuse.GETATTR_IN.unpack_from(request.data)
+        known = Handle(handle) if flags & fuse.GETATTR_FH else None
+        return self._attr(await self._fs.getattr(request.caller, request.node, known))
+
+    async def _setattr(self, request: KernelRequest) -> KernelAnswer:
+        (
+            valid, _, handle, size, _, atime, mtime, _, atime_ns, mtime_ns, _, mode, _, uid, gid, _,
+        ) = fuse.SETATTR_IN.unpack_from(request.data)  # fmt: skip
+        update = AttrUpdate(
+            mode=stat.S_IMODE(mode) if valid & Valid.MODE else None,
+            uid=uid if valid & Valid.UID else None,
+            gid=gid if valid & Valid.GID else None,
+            size=size if valid & Valid.SIZE else None,
+            atime_ns=atime * _NS + atime_ns if valid & Valid.ATIME and not valid & Valid.ATIME_NOW else None,
+            mtime_ns=mtime * _NS + mtime_ns if valid & Valid.MTIME and not valid & Valid.MTIME_NOW else None,
+            now_atime=bool(valid & Valid.ATIME_NOW),
+            now_mtime=bool(valid & Valid.MTIME_NOW),
+            kill_privileges=bool(valid & Valid.KILL_SUIDGID),
+        )
+        known = Handle(handle) if valid & Valid.FH else None
+        return self._attr(await self._fs.setattr(request.caller, request.node, update, known))
+
+    async def _readlink(self, request: KernelRequest) -> KernelAnswer:
+        return KernelAnswer([await self._fs.readlink(request.caller, request.node)])
+
+    async def _symlink(self, request: KernelRequest) -> KernelAnswer:
+        name, target = _names(request.data, 2)
+        return self._entry(await self._fs.symlink(request.caller, request.node, name, target))
+
+    async def _mknod(self, request: KernelRequest) -> KernelAnswer:
+        mode, rdev, umask, _ = fuse.FOUR.unpack_from(request.data)
+        (name,) = _names(request.data[fuse.FOUR.size :], 1)
+        return self._entry(await self._fs.mknod(request.caller, request.node, name, mode & ~umask, rdev))
+
+    async def _mkdir(self, request: KernelRequest) -> KernelAnswer:
+        mode, umask = fuse.TWO.unpack_from(request.data)
+        (name,) = _names(request.data[fuse.TWO.size :], 1)
+        mode = stat.S_IMODE(mode & ~umask)
+        return self._entry(await self._fs.mkdir(request.caller, request.node, name, mode))
+
+    async def _unlink(self, request: KernelRequest) -> KernelAnswer:
+        (name,) = _names(request.data, 1)
+        await self._fs.unlink(request.caller, request.node, name)
+        return _EMPTY
+
+    async def _rmdir(self, request: KernelRequest) -> KernelAnswer:
+        (name,) = _names(request.data, 1)
+        await self._fs.rmdir(request.caller, request.node, name)
+        return _EMPTY
+
+    async def _rename(self, request: KernelRequest) -> KernelAnswer:
+        (parent,) = fuse.NODE.unpack_from(request.data)
+        old, new = _names(request.data[fuse.NODE.size :], 2)
+        await self._fs.rename(request.caller, request.node, old, InodeId(parent), new, 0)
+        return _EMPTY
+
+    async def _rename2(self, request: KernelRequest) -> KernelAnswer:
+        parent, flags, _ = fuse.RENAME2_IN.unpack_from(request.data)
+        old, new = _names(request.data[fuse.RENAME2_IN.size :], 2)
+        await self._fs.rename(request.caller, request.node, old, InodeId(parent), new, flags)
+        return _EMPTY
+
+    async def _link(self, request: KernelRequest) -> KernelAnswer:
+        (ino,) = fuse.NODE.unpack_from(request.data)
+        (name,) = _names(request.data[fuse.NODE.size :], 1)
+        return self._entry(await self._fs.link(request.caller, InodeId(ino), request.node, name))
+
+    # -------------------------------------------------------------------------------------------------- files
+
+    async def _open(self, request: KernelRequest) -> KernelAnswer:
+        flags, how = fuse.TWO.unpack_from(request.data)
+        kill = _kills_privileges(request.caller, how)
+        return KernelAnswer([_opened(await self._fs.open(request.caller, request.node, flags, kill_privileges=kill))])
+
+    async def _create(self, request: KernelRequest) -> KernelAnswer:
+        flags, mode, umask, how = fuse.FOUR.unpack_from(request.data)
+        (name,) = _names(request.data[fuse.FOUR.size :], 1)
+        mode = stat.S_IMODE(mode & ~umask)
+        kill = _kills_privileges(request.caller, how)
+        attr, opened = await self._fs.create(request.caller, request.node, name, mode, flags, kill_privileges=kill)
+        entry = self._entry(attr)
+        return KernelAnswer([*entry.pieces, _opened(opened)], entry.nodes)
+
+    async def _read(self, request: KernelRequest) -> KernelAnswer:
+        handle, offset, size, *_ = fuse.READ_IN.unpack_from(request.data)
+        return KernelAnswer(await self._fs.read(Handle(handle), offset, size))
+
+    async def _write(self, request: KernelRequest) -> KernelAnswer:
+        handle, offset, size, flags, _, open_flags, _ = fuse.WRITE_IN.unpack_from(request.data)
+        if size != len(request.payload):
+            raise Malformed(f"a write of {size} bytes carries {len(request.payload)}")
+        caller = replace(request.caller, pid=KERNEL_PID) if flags & fuse.WRITE_CACHE else request.caller
+        written = await self._fs.write(
+            caller,
+            Handle(handle),
+            offset,
+            request.payload,
+            append=bool(open_flags & os.O_APPEND),
+            kill_privileges=bool(flags & fuse.WRITE_KILL_SUIDGID),
+            sync=bool(open_flags & os.O_DSYNC),
+        )
+        return KernelAnswer([fuse.WRITE_OUT.pack(written, 0)])
+
+    async def _statfs(self, request: KernelRequest) -> KernelAnswer:
+        return KernelAnswer([fuse.pack_statfs(await self._fs.statfs(request.node))])
+
+    async def _release(self, request: KernelRequest) -> KernelAnswer:
+        handle, *_ = fuse.RELEASE_IN.unpack_from(request.data)
+        await self._fs.release(Handle(handle))
+        return _EMPTY
+
+    async def _fsync(self, request: KernelRequest) -> KernelAnswer:
+        handle, flags, _ = fuse.FSYNC_IN.unpack_from(request.data)
+        await self._fs.fsync(Handle(handle), data_only=bool(flags & fuse.FSYNC_FDATASYNC))
+        return _EMPTY
+
+    async def _flush(self, request: KernelRequest) -> KernelAnswer:
+        handle, _, _, owner = fuse.FLUSH_IN.unpack_from(request.data)
+        await self._fs.flush(Handle(handle), LockOwner(owner))
+        return _EMPTY
+
+    async def _fallocate(self, request: KernelRequest) -> KernelAnswer:
+        handle, offset, length, mode, _ = fuse.FALLOCATE_IN.unpack_from(request.data)
+        await self._fs.fallocate(request.caller, Handle(handle), mode, offset, length)
+        return _EMPTY
+
+    async def _lseek(self, request: KernelRequest) -> KernelAnswer:
+        handle, offset, whence, _ = fuse.LSEEK_IN.unpack_from(request.data)
+        return KernelAnswer([fuse.NODE.pack(await self._fs.seek(Handle(handle), offset, whence))])
+
+    async def _copy_file_range(self, request: KernelRequest) -> KernelAnswer:
+        source, source_offset, _, target, target_offset, length, _ = fuse.COPY_IN.unpack_from(request.data)
+        length = min(length, (1 << 32) - 4096)  # the answer has 32 bits
+        copied = await self._fs.copy_range(
+            request.caller, Handle(source), source_offset, Handle(target), target_offset, length
+        )
+        return KernelAnswer([fuse.WRITE_OUT.pack(copied, 0)])
+
+    # -------------------------------------------------------------------------------------------- directories
+
+    async def _opendir(self, request: KernelRequest) -> KernelAnswer:
+        return KernelAnswer([_opened(await self._fs.opendir(request.caller, request.node))])
+
+    async def _readdir(self, request: KernelRequest) -> KernelAnswer:
+        handle, cookie, size, *_ = fuse.READ_IN.unpack_from(request.data)
+        return self._listed(request.op, await self._fs.readdir(request.caller, Handle(handle), cookie), size)
+
+    def _listed(self, op: int, entries: Sequence[DirectoryEntry], size: int) -> KernelAnswer:
+        """As many of them as fit into the size."""
+        return (self._with_attributes if op == Op.READDIRPLUS else _alone)(entries, size)
+
+    def _with_attributes(self, entries: Sequence[DirectoryEntry], size: int) -> KernelAnswer:
+        out: list[bytes] = []
+        nodes: list[InodeId] = []
+        for entry in entries:
+            dirent = fuse.pack_dirent(entry)
+            size -= len(fuse.NO_ENTRY) + _ATTR_BYTES + len(dirent)
+            if size < 0:
+                break
+            if entry.name in (b".", b".."):
+                out += (fuse.NO_ENTRY, fuse.pack_attr(self._shown(entry.attr)), dirent)
+            else:
+                out += (fuse.pack_entry(self._shown(entry.attr), self._fs.cache_s(entry.attr.ino)), dirent)
+                nodes.append(entry.attr.ino)
+        return KernelAnswer([b"".join(out)], nodes)
+
+    async def _fsyncdir(self, request: KernelRequest) -> KernelAnswer:
+        """Of the top directory it stands for syncfs(2), which most kernels keep to themselves."""
+        handle, *_ = fuse.FSYNC_IN.unpack_from(request.data)
+        if request.node == fuse.ROOT_ID:
+            await self._fs.syncfs()
+        await self._fs.fsyncdir(Handle(handle))
+        return _EMPTY
+
+    async def _syncfs(self, _: KernelRequest) -> KernelAnswer:
+        await self._fs.syncfs()
+        return _EMPTY
+
+    # ----------------------------------------------------------------------------- extended attributes, locks
+
+    async def _setxattr(self, request: KernelRequest) -> KernelAnswer:
+        size, flags = fuse.TWO.unpack_from(request.data)
+        rest = bytes(request.data[fuse.TWO.size :])
+        name, _, value = rest.partition(b"\0")
+        if len(value) < size:
+            raise Malformed("an extended attribute is shorter than it says")
+        await self._fs.setxattr(request.caller, request.node, name, value[:size], flags)
+        return _EMPTY
+
+    async def _getxattr(self, request: KernelRequest) -> KernelAnswer:
+        size, _ = fuse.TWO.unpack_from(request.data)
+        (name,) = _names(request.data[fuse.TWO.size :], 1)
+        return _sized(await self._fs.getxattr(request.caller, request.node, name), size)
+
+    async def _listxattr(self, request: KernelRequest) -> KernelAnswer:
+        size, _ = fuse.TWO.unpack_from(request.data)
+        names = await self._fs.listxattr(request.caller, request.node)
+        return _sized(b"".join(name + b"\0" for name in names), size)
+
+    async def _removexattr(self, request: KernelRequest) -> KernelAnswer:
+        (name,) = _names(request.data, 1)
+        await self._fs.removexattr(request.caller, request.node, name)
+        return _EMPTY
+
+    async def _getlk(self, request: KernelRequest) -> KernelAnswer:
+        handle, owner, lock, _ = _lock(request.data)
+        held = await self._fs.get_lock(handle, owner, lock)
+        if held is None:
+            return KernelAnswer([fuse.LOCK_OUT.pack(0, 0, _LOCK_TYPES[LockKind.UNLOCK], 0)])
+        return KernelAnswer([fuse.LOCK_OUT.pack(held.start, held.end, _LOCK_TYPES[held.kind], held.pid)])
+
+    async def _setlk(self, request: KernelRequest) -> KernelAnswer:
+        handle, owner, lock, flock = _lock(request.data)
+        await self._fs.set_lock(handle, owner, lock, flock=flock, wait=False)
+        return _EMPTY
+
+    async def _setlkw(self, request: KernelRequest) -> KernelAnswer:
+        handle, owner, lock, flock = _lock(request.data)
+        await self._fs.set_lock(handle, owner, lock, flock=flock, wait=True)
+        return _EMPTY
+
+
+_ATTR_BYTES: Final = len(fuse.pack_attr(Attr(InodeId(fuse.ROOT_ID), FileType.DIRECTORY, 0o755)))
+
+
+def _names(data: memoryview, count: int) -> list[bytes]:
+    """Names that each end in NUL. Raises Malformed."""
+    parts = bytes(data).split(b"\0")
+    if len(parts) <= count:
+        raise Malformed(f"{len(parts) - 1} names where there should be {count}")
+    return parts[:count]
+
+
+def _kills_privileges(caller: Caller, how: int) -> bool:
+    """Whether O_TRUNC clears setuid and setgid; kernels that do not say so leave it to us."""
+    return bool(how & fuse.OPEN_KILL_SUIDGID) or caller.uid != 0
+
+
+def _opened(opened: Opened) -> bytes:
+    flags = (fuse.FOPEN_KEEP_CACHE if opened.keep_cache else 0) | (fuse.FOPEN_DIRECT_IO if opened.direct else 0)
+    flags |= fuse.FOPEN_PASSTHROUGH if opened.backing else 0
+    return fuse.OPEN_OUT.pack(opened.handle, flags, opened.backing)
+
+
+def _alone(entries: Sequence[DirectoryEntry], size: int) -> KernelAnswer:
+    """Names without attributes."""
+    out: list[bytes] = []
+    for entry in entries:
+        packed = fuse.pack_dirent(entry)
+        size -= len(packed)
+        if size < 0:
+            break
+        out.append(packed)
+    return KernelAnswer([b"".join(out)])
+
+
+def _sized(value: bytes, size: int) -> KernelAnswer:
+    """A value, or, for a size of 0, how long it is: getxattr(2)."""
+    if not size:
+        return KernelAnswer([fuse.TWO.pack(len(value), 0)])
+    if len(value) > size:
+        return KernelAnswer(error=errno.ERANGE)
+    return KernelAnswer([value])
+
+
+def _lock(data: memoryview) -> tuple[Handle, LockOwner, Lock, bool]:
+    handle, owner, start, end, kind, pid, flags, _ = fuse.LOCK_IN.unpack_from(data)
+    if kind not in _LOCK_KINDS:
+        raise InvalidArgument(f"no kind of lock has the number {kind}")
+    return Handle(handle), LockOwner(owner), Lock(_LOCK_KINDS[kind], start, end, pid), bool(flags & fuse.LOCK_FLOCK)

@@ -1,0 +1,1 @@
+"""Checks of the kernel's cached path walks against the namenode."""

@@ -1,0 +1,1 @@
+"""Block I/O through a datanode on the same host, without HTTP."""

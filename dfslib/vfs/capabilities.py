@@ -1,0 +1,74 @@
+"""Facts about a calling thread that FUSE requests lack, read from /proc: capabilities, groups and a pending SIGKILL."""
+
+from __future__ import annotations
+
+import enum
+import os
+import signal
+from pathlib import Path
+
+from dfslib.model import Attr
+from dfslib.security.modes import READ, WRITE
+from dfslib.vfs.filesystem import Caller
+
+
+class Capability(enum.IntEnum):
+    DAC_OVERRIDE = 1
+    FSETID = 4
+    SYS_ADMIN = 21
+
+
+def has_capability(caller: Caller, capability: Capability) -> bool:
+    """Whether the caller has it in the mount's own user namespace. Of a thread that cannot be seen from here, root is
+    believed to have all, and nobody else any."""
+    try:
+        if caller.pid <= 0 or not _same_user_namespace(caller.pid):
+            return caller.pid <= 0 and caller.uid == 0
+        effective = _status(caller.pid, b"CapEff:") or [b"0"]
+    except OSError:
+        return caller.uid == 0
+    return bool(int(effective[0], 16) >> capability & 1)
+
+
+def may_open(caller: Caller, attr: Attr, flags: int) -> bool:
+    """Whether the mode allows it: the kernel checks nothing of a file that it has asked to be made, also where another
+    host has made it first. Of a thread that cannot be seen from here: whatever further groups it has."""
+    access = flags & os.O_ACCMODE
+    wanted = (READ if access != os.O_WRONLY else 0) | (WRITE if access != os.O_RDONLY or flags & os.O_TRUNC else 0)
+    if caller.uid == attr.uid:
+        allowed = attr.mode >> 6
+    elif caller.gid == attr.gid:
+        allowed = attr.mode >> 3
+    elif (groups := _groups(caller)) is None:
+        allowed = attr.mode >> 3 & attr.mode
+    else:
+        allowed = attr.mode >> 3 if attr.gid in groups else attr.mode
+    return allowed & wanted == wanted or has_capability(caller, Capability.DAC_OVERRIDE)
+
+
+def is_killed(thread: int) -> bool:
+    """Return whether SIGKILL is pending for the thread. The kernel turns every fatal signal into one."""
+    try:
+        masks = [mask for label in (b"SigPnd:", b"ShdPnd:") for mask in _status(thread, label) or ()]
+    except OSError:  # the thread has exited, or is in another PID namespace
+        return False
+    return any(int(mask, 16) >> (signal.SIGKILL - 1) & 1 for mask in masks)
+
+
+def _groups(caller: Caller) -> list[int] | None:
+    try:
+        words = _status(caller.pid, b"Groups:")
+    except OSError:
+        return None
+    return None if words is None else [int(word) for word in words]
+
+
+def _status(pid: int, label: bytes) -> list[bytes] | None:
+    """The words behind a label of proc_pid_status(5). Raises OSError. A thread gives itself the name that stands there:
+    any bytes, of which the kernel escapes the line feed, and not the carriage return."""
+    lines = Path(f"/proc/{pid}/status").read_bytes().split(b"\n")
+    return next((line.split()[1:] for line in lines if line.startswith(label)), None)
+
+
+def _same_user_namespace(pid: int) -> bool:
+    return Path(f"/proc/{pid}/ns/user").stat().st_ino == Path("/proc/self/ns/user").stat().st_ino

@@ -1,0 +1,1 @@
+"""File locks, and files that are open on several hosts at once."""

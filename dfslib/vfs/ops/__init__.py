@@ -1,0 +1,1 @@
+"""The file system operations, built on the other packages of `vfs`."""

@@ -1,0 +1,170 @@
+"""Holes and ranges of open files: fallocate(2), lseek(2) with SEEK_DATA and SEEK_HOLE, copy_file_range(2)."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Callable
+from contextlib import suppress
+from typing import Final
+
+from msgspec.structs import replace
+
+from dfslib.errors import ConditionFailed, FileTooLarge, InvalidArgument, NoSpace, NoSuchOffset, NotSupported
+from dfslib.model import FILE_SIZE_MAX, InodeId
+from dfslib.vfs.cache.file import File
+from dfslib.vfs.cache.invalidations import Invalidations
+from dfslib.vfs.cache.kernel import KernelCache
+from dfslib.vfs.cache.layout import WINDOW, window_of
+from dfslib.vfs.capabilities import Capability, has_capability
+from dfslib.vfs.data.open_files import OpenFiles
+from dfslib.vfs.filesystem import Caller, Handle
+from dfslib.vfs.session.client import SessionClient
+from dfslib.wire import session as wire
+
+_KEEP_SIZE: Final = 0x01
+_PUNCH_HOLE: Final = 0x02
+_ZERO_RANGE: Final = 0x10
+_FIRST_REACH: Final = 64 << 10
+"""Bytes that a seek asks about first: cp(1) seeks twice for each hole, and a window of many extents takes a second."""
+_REACH_GROWTH: Final = 64
+"""A seek that goes far asks for whole windows from its third request on."""
+
+
+class Allocation:
+    def __init__(
+        self, session: SessionClient, files: OpenFiles, invalidations: Invalidations, kernel: KernelCache
+    ) -> None:
+        self._session = session
+        self._files = files
+        self._invalidations = invalidations
+        self._kernel = kernel
+
+    async def fallocate(self, caller: Caller, number: Handle, mode: int, offset: int, length: int) -> None:
+        """Raises NoSpace for a range that does not fit into the cluster now. Space is not reserved."""
+        file = self._files.get(number).file
+        if offset < 0 or length <= 0:
+            raise InvalidArgument("an offset is not negative, and a length more than 0")
+        if offset + length > FILE_SIZE_MAX:
+            raise FileTooLarge
+        if mode not in (0, _KEEP_SIZE, _PUNCH_HOLE | _KEEP_SIZE, _ZERO_RANGE, _ZERO_RANGE | _KEEP_SIZE):
+            raise NotSupported("only holes, zeros and growth")
+        await self._files.before_changing(file.ino, number)
+        if not mode & _PUNCH_HOLE:
+            await self._require_space(file, offset, length)
+        await self._kill_privileges(caller, file)
+        if mode == _KEEP_SIZE:
+            return
+        if mode & (_PUNCH_HOLE | _ZERO_RANGE):
+            await self._change(file.ino, lambda held: wire.Punch(file.ino, offset, offset + length, held))
+        if not mode & _KEEP_SIZE:
+            await self._files.states.refresh(file)
+            if file.attr.size < offset + length:
+                size = offset + length
+                await self._change(file.ino, lambda held: wire.SetAttr(file.ino, size=size, generation=held, grow=True))
+
+    async def _require_space(self, file: File, offset: int, length: int) -> None:
+        """Count the file's stored bytes as lying in the range as far as possible, so nothing that fits is refused."""
+        if self._session.reserve is None or length <= self._session.reserve:  # None: datanodes are away
+            return
+        await self._files.states.refresh(file)
+        needed = length - max(0, min(file.attr.allocated, file.attr.size - offset))
+        space = await self._session.call(wire.GetSpace())
+        assert isinstance(space, wire.SpaceAnswer)
+        if space.reserve is not None and needed > space.available:
+            raise NoSpace(f"cannot allocate {needed} bytes: the cluster has {space.available} bytes free")
+
+    async def _kill_privileges(self, caller: Caller, file: File) -> None:
+        """The kernel leaves it to a file system, and does not say whether the caller may keep them."""
+        await self._files.states.refresh(file)
+        if file.attr.unprivileged_mode == file.attr.mode or has_capability(caller, Capability.FSETID):
+            return
+        await self._change(file.ino, lambda held: wire.SetAttr(file.ino, kill_privileges=True, generation=held))
+        self._kernel.drop_attributes(file.ino)
+
+    async def _change(self, ino: InodeId, make: Callable[[int], wire.Operation]) -> None:
+        mark = self._invalidations.now()
+        answer = await self._files.change(ino, make)
+        self._files.states.changed_here(answer.attr, mark)
+
+    async def seek(self, number: Handle, offset: int, whence: int) -> int:
+        if whence not in (os.SEEK_DATA, os.SEEK_HOLE):
+            raise InvalidArgument("only SEEK_DATA and SEEK_HOLE are asked of a file system")
+        file = self._files.usable(number).file
+        if self._files.may_be_mapped(file.ino):  # what was stored in mapped pages is no hole
+            with suppress(NoSuchOffset):
+                found = await self._seek(file, offset, whence)
+                if found == (offset if whence == os.SEEK_DATA else file.attr.size):
+                    return found
+            await self._kernel.write_back(file.ino)
+        return await self._seek(file, offset, whence)
+
+    async def _seek(self, file: File, offset: int, whence: int) -> int:
+        await self._files.written(file.ino)  # what is lost is a hole, and who writes next is told
+        await self._files.states.refresh(file)
+        size = file.attr.size
+        if not 0 <= offset < size:
+            raise NoSuchOffset
+        position, reach = offset, _FIRST_REACH
+        while position < size:
+            start, end = await self._next_data(file, position, min(size, position + reach))
+            if whence == os.SEEK_DATA and start < end:
+                return start
+            if whence == os.SEEK_HOLE and (start > position or start == end):
+                return position
+            if end == position + reach:
+                reach = min(WINDOW, reach * _REACH_GROWTH)
+            position = end
+        if whence == os.SEEK_HOLE:
+            return size
+        raise NoSuchOffset
+
+    async def _next_data(self, file: File, position: int, until: int) -> tuple[int, int]:
+        """The first run of data from `position` on, as far as one answer tells and at most `until`; empty, at the end
+        of that, where there is none."""
+        window_end = min(window_of(position) + WINDOW, until)
+        answer = await self._session.call(wire.GetLayout(file.ino, position, window_end, may_cut=True))
+        assert isinstance(answer, wire.Layout)
+        start = end = known_to = answer.cut_at or window_end
+        for extent in sorted(answer.extents, key=lambda one: one.offset):
+            low, high = max(position, extent.offset), min(known_to, extent.end)
+            if low >= high:
+                continue
+            if start == end:
+                start, end = low, high
+            elif low == end:
+                end = high
+            else:
+                break
+        return start, end
+
+    async def copy_range(
+        self, caller: Caller, source: Handle, source_offset: int, target: Handle, target_offset: int, length: int
+    ) -> int:
+        """No byte moves: the two files share the blocks from then on."""
+        if min(source_offset, target_offset, length) < 0:
+            raise InvalidArgument("an offset or length is not negative")
+        origin = self._files.get(source).file
+        goal = self._files.get(target).file
+        ino = goal.ino
+        await self._files.before_changing(origin.ino, source)
+        await self._files.before_changing(ino, target)
+        while True:
+            await self._files.states.refresh(origin)
+            there = min(length, origin.attr.size - source_offset)
+            if there <= 0:
+                return 0
+            if target_offset + there > FILE_SIZE_MAX:
+                raise FileTooLarge
+            await self._kill_privileges(caller, goal)
+            if await self._copy(wire.CopyRange(origin.ino, source_offset, ino, target_offset, there, whole=True)):
+                goal.committed_unsynced()  # the blocks of the source may be in the datanodes' memory only
+                return there
+
+    async def _copy(self, request: wire.CopyRange) -> bool:
+        """False where others have cut the source, and nothing was done."""
+        try:
+            await self._change(request.target, lambda held: replace(request, generation=held))
+        except ConditionFailed:
+            self._files.states.content_changed(request.source)
+            return False
+        return True

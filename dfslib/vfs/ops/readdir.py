@@ -1,0 +1,65 @@
+"""opendir(3) and readdir(3): from memory where a directory is known, else by asking for its entries."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+
+from dfslib.errors import NotFound, Stale
+from dfslib.model import Attr, FileType, InodeId
+from dfslib.vfs.cache.dentries import Names
+from dfslib.vfs.cache.invalidations import Invalidations
+from dfslib.vfs.cache.open_directories import OpenDirectories, OpenDirectory
+from dfslib.vfs.filesystem import Caller, DirectoryEntry, Handle, Opened
+from dfslib.vfs.ops.estale_retries import OPEN_S, Retries
+from dfslib.vfs.ops.lookup import Lookups
+
+
+class ReadingDirectories:
+    """`changes`, `invalidations`: as directories.OpenDirectory."""
+
+    def __init__(
+        self, directories: OpenDirectories, lookups: Lookups, names: Names, retries: Retries,
+        changes: Callable[[], int], invalidations: Invalidations,
+    ) -> None:  # fmt: skip
+        self._directories = directories
+        self._lookups = lookups
+        self._names = names
+        self._retries = retries
+        self._changes = changes
+        self._invalidations = invalidations
+
+    async def open(self, caller: Caller, ino: InodeId) -> Opened:
+        directory = OpenDirectory(ino, self._lookups.entries, self._changes, self._invalidations)
+        since_s, asked = self._retries.since_s(caller, ino), self._retries.resumed.asked(caller)
+        await directory.begin()  # when that is answered, all is heard of that others did before
+        if self._names.are_suspect(ino, since_s=since_s, asked=asked) and self._retries.refuse(caller, ino, OPEN_S):
+            raise Stale
+        self._retries.done(caller)
+        return Opened(self._directories.add(directory))
+
+    def find_open(self, caller: Caller, ino: InodeId) -> Opened | None:
+        """See FileSystem.find_directory."""
+        since_s = self._retries.since_s(caller, ino)
+        if self._names.are_suspect(ino, since_s=since_s) or (entries := self._lookups.known_entries(ino)) is None:
+            return None
+        directory = OpenDirectory(ino, self._lookups.entries, self._changes, self._invalidations)
+        directory.begin_with(entries)
+        self._retries.done(caller)
+        return Opened(self._directories.add(directory))
+
+    async def read(self, caller: Caller, handle: Handle, cookie: int) -> Sequence[DirectoryEntry]:
+        directory = self._directories.get(handle)
+        own = Attr(directory.ino, FileType.DIRECTORY, 0o755)
+        if cookie < 2:
+            with suppress(NotFound):
+                own = await self._lookups.getattr(caller, directory.ino)
+        return await directory.read(cookie, own)
+
+    def find(self, handle: Handle, cookie: int) -> Sequence[DirectoryEntry] | None:
+        """See FileSystem.find_entries."""
+        directory = self._directories.get(handle)
+        if cookie >= 2:
+            return directory.find(cookie, Attr(directory.ino, FileType.DIRECTORY, 0o755))
+        own = self._lookups.find_attr(directory.ino)
+        return None if own is None else directory.find(cookie, own)

@@ -1,0 +1,101 @@
+"""chmod(2), chown(2), truncate(2), utimensat(2): attributes are set behind all that programs here have written."""
+
+from __future__ import annotations
+
+import os
+import stat
+from collections.abc import Callable
+
+from msgspec.structs import replace
+
+from dfslib.errors import NotFound, Stale
+from dfslib.model import Attr, InodeId, clamped_time
+from dfslib.runtime.clocks import Clock
+from dfslib.vfs.cache.invalidations import Invalidations
+from dfslib.vfs.cache.kernel import KernelCache
+from dfslib.vfs.data.open_files import OpenFiles
+from dfslib.vfs.filesystem import AttrUpdate, Caller, Handle
+from dfslib.vfs.ops.lookup import Lookups
+from dfslib.vfs.ops.open import Opening
+from dfslib.wire import session as wire
+
+
+class ChangingAttributes:
+    """`has_changed` is told before the namenode is asked."""
+
+    def __init__(
+        self,
+        clock: Clock,
+        files: OpenFiles,
+        kernel: KernelCache,
+        invalidations: Invalidations,
+        lookups: Lookups,
+        opening: Opening,
+        has_changed: Callable[[], None],
+    ) -> None:
+        self._clock = clock
+        self._files = files
+        self._kernel = kernel
+        self._invalidations = invalidations
+        self._lookups = lookups
+        self._opening = opening
+        self._has_changed = has_changed
+
+    async def set(self, caller: Caller, ino: InodeId, update: AttrUpdate, handle: Handle | None) -> Attr:
+        """See FileSystem.setattr."""
+        if update.size is None or handle is not None:
+            return await self._set(caller, ino, update, handle)
+        # truncate(2) comes by a cached name, and must not cut a file that others have just renamed or replaced.
+        opened = await self._opening.open_if_current(caller, ino, os.O_WRONLY, kill_privileges=False)
+        try:
+            return await self._set(caller, ino, update, None)
+        finally:
+            self._files.release(opened)
+
+    async def _set(self, caller: Caller, ino: InodeId, update: AttrUpdate, handle: Handle | None) -> Attr:
+        is_stale = self._lookups.staleness(caller, ino)
+        now_ns = self._clock.wall_ns()
+        atime_ns = now_ns if update.now_atime else update.atime_ns
+        mtime_ns = now_ns if update.now_mtime else update.mtime_ns
+        atime_ns = None if atime_ns is None else clamped_time(atime_ns)
+        mtime_ns = None if mtime_ns is None else clamped_time(mtime_ns)
+        if mtime_ns is not None and self._files.may_be_mapped(ino):
+            await self._kernel.write_back(ino)  # later it would set the time again
+        if update.size == 0:
+            if handle is not None:
+                self._files.usable(handle)
+            await self._files.written(ino)  # nothing is too little of what was written to be cut to nothing
+        elif update.size is not None or atime_ns is not None or mtime_ns is not None:
+            await self._files.before_changing(ino, handle)  # a commit behind it would set the time again
+            if update.size is not None and handle is not None:
+                self._files.check_growth(handle, update.size)
+        elif update.mode is not None and update.mode & (stat.S_ISUID | stat.S_ISGID):
+            await self._files.written(ino)  # a commit behind it would clear them again
+        if atime_ns is not None:
+            await self._files.accesses.before_setting(ino)
+        self._invalidations.changed(ino)
+        mark = self._invalidations.now()
+        self._has_changed()
+        operation = wire.SetAttr(
+            ino, update.mode, update.uid, update.gid, update.size, atime_ns, mtime_ns, update.kill_privileges
+        )
+
+        def under(generation: int) -> wire.SetAttr:
+            return operation if update.size is None else replace(operation, generation=generation)
+
+        try:
+            answer = await self._files.change(ino, under)
+        except NotFound:
+            if handle is None and is_stale():
+                raise Stale from None
+            raise
+        may_lack_commit = not self._files.is_open(ino) and self._invalidations.has_changed(ino, mark)
+        if may_lack_commit or self._invalidations.others_have_changed(ino, mark):
+            self._kernel.attributes_are_old(ino)
+        if update.size is not None:
+            self._files.states.changed_here(answer.attr, mark)
+        else:
+            self._files.states.learn(answer.attr, mark)
+            self._lookups.learn([answer.attr], mark)
+            self._invalidations.outdate_answers(ino)
+        return self._files.states.present(self._files.states.latest(answer.attr))

@@ -1,0 +1,72 @@
+"""Extended attributes through a mount: which names there are, and for whom."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+from typing import Final
+
+from dfslib.errors import NoAttribute, NotPermitted, NotSupported
+from dfslib.model import InodeId
+from dfslib.vfs.capabilities import Capability, has_capability
+from dfslib.vfs.filesystem import FLUSH_XATTR, Caller
+from dfslib.wire import session as wire
+
+_CREATE: Final = 1
+_REPLACE: Final = 2
+_TRUSTED: Final = b"trusted."
+"""Who has no CAP_SYS_ADMIN does not see these (xattr(7)); in a list the kernel leaves that to the file system."""
+_IMMUTABLE: Final = b"trusted.dfs.immutable"
+"""In no list: `cp -a` and `rsync -X` would give it to a copy that they have not finished."""
+
+
+class Xattrs:
+    def __init__(self, call: Callable[[Caller, InodeId, wire.Operation], Awaitable[wire.Result]]) -> None:
+        """`call` gives the answer to what is asked of an inode."""
+        self._call = call
+
+    async def get(self, caller: Caller, ino: InodeId, name: bytes) -> bytes:
+        require_possible(name)
+        if name.startswith(_TRUSTED) and not has_capability(caller, Capability.SYS_ADMIN):
+            raise NoAttribute
+        answer = await self._call(caller, ino, wire.GetXattr(ino, name))
+        assert isinstance(answer, wire.Value)
+        return answer.value
+
+    async def set(self, caller: Caller, ino: InodeId, name: bytes, value: bytes, flags: int) -> None:
+        _check_change(caller, name)
+        operation = wire.SetXattr(ino, name, value, bool(flags & _CREATE), bool(flags & _REPLACE))
+        await self._call(caller, ino, operation)
+
+    async def list(self, caller: Caller, ino: InodeId) -> list[bytes]:
+        answer = await self._call(caller, ino, wire.ListXattrs(ino))
+        assert isinstance(answer, wire.Names)
+        names = [name for name in answer.names if name != _IMMUTABLE]
+        trusted = [name for name in names if name.startswith(_TRUSTED)]
+        if not trusted or has_capability(caller, Capability.SYS_ADMIN):
+            return names
+        return [name for name in names if name not in trusted]
+
+    async def remove(self, caller: Caller, ino: InodeId, name: bytes) -> None:
+        _check_change(caller, name)
+        await self._call(caller, ino, wire.RemoveXattr(ino, name))
+
+
+def require_possible(name: bytes) -> None:
+    """Raises NoAttribute, NotSupported for what no file has. The kernel asks at every write, and ls(1) for each file,
+    until it hears that there are no labels."""
+    if name == FLUSH_XATTR:
+        return
+    if name.startswith(b"security.") and name != b"security.selinux":
+        raise NoAttribute
+    _check(name)
+
+
+def _check_change(caller: Caller, name: bytes) -> None:
+    _check(name)
+    if name.startswith(_TRUSTED) and not has_capability(caller, Capability.SYS_ADMIN):
+        raise NotPermitted
+
+
+def _check(name: bytes) -> None:
+    if not name.startswith((b"user.", _TRUSTED)):
+        raise NotSupported("no ACLs, capabilities or labels")

@@ -1,0 +1,1 @@
+"""The connection to the namenode: pipelined requests, timeouts and reconnects."""
