@@ -11,13 +11,14 @@ from unittest.mock import patch
 import aiohttp
 
 from dfslib.datanode.namenode_client import NamenodeClient
-from dfslib.errors import DfsError
+from dfslib.errors import DfsError, NoSpace
 from dfslib.model import BlockId
+from dfslib.namenode.heartbeats import reporting
 from dfslib.namenode.node import NameNode
 from dfslib.wire import routes
 from tests.simulation.cluster import PORT, Server
 from tests.simulation.scenario import scenario
-from tests.simulation.scene import Scene
+from tests.simulation.scene import Scene, blocks
 
 _DATA = random.Random(1).randbytes(300_000)
 
@@ -74,3 +75,22 @@ async def test_a_report_that_was_held_up_strikes_no_block_that_came_since(scene:
     late = await scene.call("POST", routes.CLUSTER_REPORT, held[0]["data"], **held[0]["headers"])
     assert await scene.is_healthy()
     assert late.status == 503
+
+
+@scenario(2)
+async def test_on_a_full_disk_only_a_datanode_that_has_lost_blocks_must_wait(scene: Scene) -> None:
+    await scene.write("/file", _DATA)
+    intact, emptied = scene.datanodes
+    for datanode in scene.datanodes:
+        scene.kill(datanode)
+    for path in blocks(emptied).values():
+        path.unlink()
+    with patch.object(reporting, "reconcile", side_effect=NoSpace("the namenode's disk is full")):
+        for datanode in scene.datanodes:
+            datanode.start()
+        await sleep(20)
+        assert (await scene.state(intact), await scene.state(emptied)) == ("alive", "suspect")
+        assert await scene.read("/file") == _DATA
+    await scene.until(scene.all_alive, "both have reported")
+    await scene.until(scene.is_healthy, "the lost replica is copied again")
+    assert blocks(emptied).keys() == blocks(intact).keys()
