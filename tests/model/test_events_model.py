@@ -14,8 +14,8 @@ from dfslib.errors import DfsError
 from dfslib.model import ROOT, Attr, FileType, InodeId
 from dfslib.namenode.events.app import concerns
 from dfslib.namenode.events.changes import decode_changes, encode_changes
-from dfslib.namenode.events.kept import LAST, EventCursor, Kept
-from dfslib.namenode.events.telling import Event, Kind
+from dfslib.namenode.events.deriving import Event, Kind
+from dfslib.namenode.events.event_store import LAST, EventCursor, EventStore
 from dfslib.namenode.metadata.engine import ReadTxn, Txn
 from dfslib.namenode.namespace import content, records
 from dfslib.namenode.namespace.attrs import AttrChange, note_access, set_attrs
@@ -93,7 +93,7 @@ def follow(found: Tree, event: Event) -> None:
 @pytest.mark.parametrize("seed", range(30))
 def test_events_lead_from_one_tree_to_the_next(tmp_path: Path, seed: int) -> None:
     random = Random(seed)
-    engine, kept = LmdbEngine(tmp_path / "db", SYSTEM), Kept(tmp_path / "kept", DISK, EXECUTOR)
+    engine, kept = LmdbEngine(tmp_path / "db", SYSTEM), EventStore(tmp_path / "kept", DISK, EXECUTOR)
     now = iter(range(1, 1 << 30))
 
     def steps(txn: Txn) -> None:

@@ -12,7 +12,7 @@ from typing import Final, NamedTuple
 import msgspec
 
 from dfslib.model import ROOT, Attr, InodeId
-from dfslib.namenode.events.kept import LAST
+from dfslib.namenode.events.event_store import LAST
 from dfslib.namenode.events.positions import Position, parse_position
 from dfslib.namenode.metadata.engine import Writes
 from dfslib.namenode.metadata.history import Lineage

@@ -15,8 +15,8 @@ from dfslib.errors import DfsError
 from dfslib.model import BlockId, InodeId
 from dfslib.namenode.blocks.deferral import Deferral, _count_bytes, _Counted
 from dfslib.namenode.blocks.in_flight import InFlight
+from dfslib.namenode.events.event_store import EventStore
 from dfslib.namenode.events.feed import Feed
-from dfslib.namenode.events.kept import Kept
 from dfslib.namenode.heartbeats import joining
 from dfslib.namenode.log.raft import leading
 from dfslib.namenode.log.raft.driver import RaftLog
@@ -240,7 +240,7 @@ def cached_record() -> None:
 def untold_commits() -> None:
     """A namenode that starts makes no events of the commits that the process before has not come to."""
 
-    def skip_to_head(feed: Feed, kept: Kept) -> None:
+    def skip_to_head(feed: Feed, kept: EventStore) -> None:
         kept._about = replace(kept._about, done=feed._engine.history.head.number)
 
     Feed._require_next_commit = skip_to_head  # type: ignore[method-assign,assignment]

@@ -25,8 +25,8 @@ import aiohttp
 from dfslib.errors import DfsError, InvalidArgument
 from dfslib.model import ROOT, InodeId
 from dfslib.mount.vfs import VFS
-from dfslib.namenode.events import app, kept
-from dfslib.namenode.events.kept import Kept
+from dfslib.namenode.events import app, event_store
+from dfslib.namenode.events.event_store import EventStore
 from dfslib.namenode.log import tail
 from dfslib.wire.events import RESET, Message, Parser, PositionBody
 from dfslib.wire.messages import ListingBody, decode
@@ -237,11 +237,11 @@ def _patch_events(chance: Random, *, may_forget: bool) -> None:
         return written
 
     slow_s = chance.choice((0.002, 0.05, 0.5))
-    for kind, method, longest_s in ((Kept, "fill", 2 * slow_s), (Kept, "add", slow_s)):
+    for kind, method, longest_s in ((EventStore, "fill", 2 * slow_s), (EventStore, "add", slow_s)):
         setattr(kind, method, on_disk(getattr(kind, method), longest_s))
     vars(app)["_PAGE"] = chance.choice((1, 3, 200))
     if may_forget:
-        vars(kept)["KEEP_BYTES"] = chance.choice((1000, 1 << 20, 1 << 20))
+        vars(event_store)["KEEP_BYTES"] = chance.choice((1000, 1 << 20, 1 << 20))
         vars(tail)["BYTES_MAX"] = chance.choice((20_000, 1 << 20, 1 << 20))
 
 

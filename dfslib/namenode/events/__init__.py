@@ -1,1 +1,1 @@
-"""`GET /events`: what changes in the tree, told to whoever watches it."""
+"""`GET /events`: a stream of the changes to the tree."""

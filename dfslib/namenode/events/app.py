@@ -17,10 +17,10 @@ from dfslib.errors import AccessDenied, InvalidArgument, NoToken, Unavailable
 from dfslib.namenode.access.admission import reauthenticate
 from dfslib.namenode.access.clients import Clients
 from dfslib.namenode.cluster import Cluster, State
+from dfslib.namenode.events.deriving import Event, Kind
+from dfslib.namenode.events.event_store import EventCursor
 from dfslib.namenode.events.feed import Feed
-from dfslib.namenode.events.kept import EventCursor
 from dfslib.namenode.events.positions import Position, parse_position, position_of
-from dfslib.namenode.events.telling import Event, Kind
 from dfslib.namenode.metadata.engine import MetadataEngine
 from dfslib.wire import routes
 from dfslib.wire.api import allowed
@@ -142,7 +142,7 @@ class _Watcher:
         sent = place
         while not self._feed.stopping:
             await self._feed.begin()
-            news = self._feed.told
+            news = self._feed.news
             page = self._feed.read(place, _PAGE)
             if page is None:
                 place = sent = await self._reset("the events after the position are no longer stored")

@@ -1,6 +1,6 @@
 """Turns commits into events, in its own thread, while anyone watches and for a day afterwards.
 
-    log ─► cursor ─► Kept: the index of names, and the events ─► each watcher reads on from its position
+    log ─► cursor ─► EventStore: the index of names, and the events ─► each watcher reads on from its position
 
 Nothing is stored or done before the first watcher arrives; all names of the tree are indexed then. The events survive a
 restart on the same boot of the machine, or after a clean stop. Otherwise they start over.
@@ -21,7 +21,7 @@ from typing import Final
 from dfslib.errors import DfsError, Unavailable
 from dfslib.model import InodeId
 from dfslib.namenode.events.changes import decode_changes, encode_changes
-from dfslib.namenode.events.kept import KEEP_S, LAST, EventCursor, Kept, Page
+from dfslib.namenode.events.event_store import KEEP_S, LAST, EventCursor, EventStore, Page
 from dfslib.namenode.log.tail import Cursor, LogTail, Trimmed
 from dfslib.namenode.metadata.engine import MetadataEngine, ReadTxn
 from dfslib.namenode.metadata.lineage import lineage_of
@@ -64,7 +64,7 @@ class Feed:
         """Holds the id of the boot that wrote the event store, or says that the store was synced."""
         self._monotonic_s = monotonic_s
         self._cursor: Cursor | None = None
-        self._kept: Kept | None = None
+        self._store: EventStore | None = None
         self._thread: threading.Thread | None = None
         self._starting: asyncio.Task[None] | None = None
         self._ending = executor.lock()
@@ -79,7 +79,7 @@ class Feed:
         self._watched_s = monotonic_s()
         """When the last watcher left."""
         self._failed_s = -_RETRY_S
-        self._told = asyncio.Event()
+        self._news = asyncio.Event()
         self._loop: asyncio.AbstractEventLoop | None = None
 
     # ----------------------------------------------------------------------------------------- start and stop
@@ -108,22 +108,22 @@ class Feed:
             return
         self._is_resuming = False
         try:
-            self._kept = kept = Kept(self._folder / "kept", self._disk, self._executor)
-            self._require_next_commit(kept)
+            self._store = store = EventStore(self._folder / "kept", self._disk, self._executor)
+            self._require_next_commit(store)
         except Exception as error:  # noqa: BLE001 - the tree is served whatever is wrong with the events
             log.warning(event("events start over", reason=repr(error)))
             self._discard()
         else:
-            self._start(kept, None)
+            self._start(store, None)
 
-    def _require_next_commit(self, kept: Kept) -> None:
+    def _require_next_commit(self, store: EventStore) -> None:
         """Raise Trimmed unless the log continues from the last commit that became events."""
         assert self._cursor is not None
         head = self._engine.history.head
-        if kept.done is None or kept.done > head.number:
+        if store.done is None or store.done > head.number:
             raise Trimmed("the index of names was not finished, or the metadata is older")
-        following = self._cursor.read(0, after=kept.done)
-        if kept.chain != (following[0].before if following else head.chain):
+        following = self._cursor.read(0, after=store.done)
+        if store.chain != (following[0].before if following else head.chain):
             raise Trimmed("the events belong to another history of the metadata")
 
     def stop(self) -> None:
@@ -138,11 +138,11 @@ class Feed:
         with self._ending:
             if self._thread is not None:
                 self._thread.join()
-            if self._kept is None:
+            if self._store is None:
                 return
             try:
                 self._mark.unlink(missing_ok=True)  # first: after a failed sync, a later one proves nothing
-                self._kept.close(sync=True)
+                self._store.close(sync=True)
                 self._disk.replace_file(self._mark, _STOPPED_CLEANLY.encode())
             except Exception as error:  # noqa: BLE001 - a disk error; the process still stops cleanly
                 log.warning(event("cannot save the events", reason=error))
@@ -191,11 +191,11 @@ class Feed:
         if self._monotonic_s() - self._failed_s < _RETRY_S:
             raise Unavailable("events cannot be stored at the moment: see the namenode's log")
         try:
-            kept = await asyncio.to_thread(self._start_over)
+            store = await asyncio.to_thread(self._start_over)
         except Exception as error:
             self._failed(error)
             raise Unavailable(f"events cannot be stored: {error}") from error
-        self._kept = kept
+        self._store = store
         self._follow_log(self._tail.committed)
         try:
             await self._engine.transact(lambda _: None)  # every later commit is logged with its changes
@@ -203,20 +203,20 @@ class Feed:
             self._leave_log()
             raise Unavailable(f"events cannot be started: {error}") from error
         began: asyncio.Future[None] = asyncio.get_running_loop().create_future()
-        self._start(kept, began)
+        self._start(store, began)
         await began
 
     def read(self, after: EventCursor, most: int) -> Page | None:
         """Return the events after a position, or None if they are no longer stored."""
-        kept = self._kept
-        if kept is None or kept.done is None:  # the names are being indexed, from a commit before `after`
+        store = self._store
+        if store is None or store.done is None:  # the names are being indexed, from a commit before `after`
             return Page([], after)
-        return kept.read(after, most)
+        return store.read(after, most)
 
     @property
-    def told(self) -> asyncio.Event:
+    def news(self) -> asyncio.Event:
         """Is set when there are new events. Get it before reading them."""
-        return self._told
+        return self._news
 
     # ---------------------------------------------------------------------------------------------- the thread
 
@@ -229,23 +229,23 @@ class Feed:
         if self._cursor is not None:
             self._cursor.close()
 
-    def _start(self, kept: Kept, began: asyncio.Future[None] | None) -> None:
+    def _start(self, store: EventStore, began: asyncio.Future[None] | None) -> None:
         """With `began`, index the names first, and resolve it once the snapshot for that is taken."""
         assert self._cursor is not None
         self._loop = asyncio.get_running_loop()
         self._is_running = True
         if not self._stopping:
             self._interrupted.clear()
-        self._thread = self._executor.thread(partial(self._run, kept, self._cursor, began), "events", daemon=True)
+        self._thread = self._executor.thread(partial(self._run, store, self._cursor, began), "events", daemon=True)
         self._thread.start()
 
-    def _run(self, kept: Kept, cursor: Cursor, began: asyncio.Future[None] | None) -> None:
+    def _run(self, store: EventStore, cursor: Cursor, began: asyncio.Future[None] | None) -> None:
         try:
             if began is not None:
-                self._engine.read_long(lambda txn: self._index(txn, kept, began))
+                self._engine.read_long(lambda txn: self._index(txn, store, began))
                 self._wake()
             while not self._interrupted.is_set():
-                self._run_round(kept, cursor)
+                self._run_round(store, cursor)
         except Trimmed as error:
             log.warning(event("events start over", reason=error))
         except Exception as error:  # noqa: BLE001 - of the disk, or of a store that has been closed
@@ -256,12 +256,12 @@ class Feed:
         self._is_running = False
         self._wake(began)
 
-    def _run_round(self, kept: Kept, cursor: Cursor) -> None:
-        assert kept.done is not None
-        cursor.advance(kept.done)
+    def _run_round(self, store: EventStore, cursor: Cursor) -> None:
+        assert store.done is not None
+        cursor.advance(store.done)
         self._has_commits.clear()
         if commits := cursor.read(_ROUND_BYTES):
-            if kept.add([decode_changes(record) for record in commits]):
+            if store.add([decode_changes(record) for record in commits]):
                 self._wake()
             self._interrupted.wait(_PAUSE_S)
         elif not self._interrupted.is_set():
@@ -271,10 +271,10 @@ class Feed:
         self._interrupted.set()
         self._has_commits.set()
 
-    def _index(self, txn: ReadTxn, kept: Kept, began: asyncio.Future[None]) -> None:
+    def _index(self, txn: ReadTxn, store: EventStore, began: asyncio.Future[None]) -> None:
         head = lineage_of(txn)
         self._wake(began)
-        kept.fill(self._names(txn), txn.number, b"" if head is None else head.chain)
+        store.fill(self._names(txn), txn.number, b"" if head is None else head.chain)
 
     def _names(self, txn: ReadTxn) -> Iterator[tuple[InodeId, tuple[InodeId, bytes]]]:
         for parent, name, dentry in records.scan_all_dentries(txn):
@@ -290,19 +290,19 @@ class Feed:
     def _notify(self, began: asyncio.Future[None] | None = None) -> None:
         if began is not None and not began.done():
             began.set_result(None)
-        told, self._told = self._told, asyncio.Event()
-        told.set()
+        news, self._news = self._news, asyncio.Event()
+        news.set()
 
     def _failed(self, error: Exception) -> None:
         self._failed_s = self._monotonic_s()
         if not self._stopping:
-            log.error(event("events cannot be kept", reason=repr(error), again_in_s=_RETRY_S), exc_info=error)
+            log.error(event("events cannot be store", reason=repr(error), again_in_s=_RETRY_S), exc_info=error)
 
-    def _start_over(self) -> Kept:
+    def _start_over(self) -> EventStore:
         self._discard()
         self._folder.mkdir(parents=True, exist_ok=True)
         self._mark.write_text(boot_id())
-        return Kept(self._folder / "kept", self._disk, self._executor)
+        return EventStore(self._folder / "kept", self._disk, self._executor)
 
     def _discard(self) -> None:
         """End the thread and delete the events."""
@@ -312,7 +312,7 @@ class Feed:
                 self._thread.join()
                 self._thread = None
             self._leave_log()
-            kept, self._kept = self._kept, None
-            if kept is not None:
-                kept.close(sync=False)
+            store, self._store = self._store, None
+            if store is not None:
+                store.close(sync=False)
             shutil.rmtree(self._folder, ignore_errors=True)

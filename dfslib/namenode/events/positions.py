@@ -13,7 +13,7 @@ import re
 from typing import Final, NamedTuple
 
 from dfslib.errors import InvalidArgument
-from dfslib.namenode.events.kept import LAST, EventCursor
+from dfslib.namenode.events.event_store import LAST, EventCursor
 from dfslib.namenode.metadata.history import UNKNOWN_RUN, History
 
 _FORM: Final = re.compile(r"(\d{1,18})(?:\.(\d{1,9}))?-([0-9a-f]{16})?", re.ASCII)

@@ -85,7 +85,7 @@ class Trust:
         self._newcomer = self._life[:8]
         """The salt prefix of keys that this process issued to datanodes that were not in the metadata."""
         self.readings: Final = ReadingKeys(root, lambda: self.now_s)
-        self._heard = ReplayWindow()
+        self._replay_window = ReplayWindow()
         self._numbers = count(1)
         self._latest: dict[NodeId, _Process] = {}
         """The latest process of each node that has connected."""
@@ -137,7 +137,7 @@ class Trust:
         for root in self.root.keys:
             key = root.of_datanode(signature.node, signature.salt)
             if is_signed(key, signature, message):
-                is_new = self._heard.is_new(signature.by, signature.number)
+                is_new = self._replay_window.is_new(signature.by, signature.number)
                 return Signed(signature, key, root.name) if is_new else None
         return None
 

@@ -15,11 +15,11 @@ import pytest
 
 from dfslib.errors import InvalidArgument, NoSpace, Unavailable
 from dfslib.model import ROOT, FileType, InodeId
-from dfslib.namenode.events import app, feed, kept
+from dfslib.namenode.events import app, event_store, feed
+from dfslib.namenode.events.deriving import Event, Kind
+from dfslib.namenode.events.event_store import LAST, EventCursor
 from dfslib.namenode.events.feed import Feed
-from dfslib.namenode.events.kept import LAST, EventCursor
 from dfslib.namenode.events.positions import parse_position, position_of
-from dfslib.namenode.events.telling import Event, Kind
 from dfslib.namenode.log import tail
 from dfslib.namenode.log.local import LocalLog
 from dfslib.namenode.namespace.create import NewInode, create, make_root
@@ -51,7 +51,7 @@ class Process:
         found: list[str] = []
         async with asyncio.timeout(DEADLINE_S):
             while after < (head, LAST):
-                told = self.feed.told
+                told = self.feed.news
                 page = self.feed.read(after, 2)
                 if page is None:
                     return None
@@ -98,7 +98,7 @@ async def given_up(process: Process) -> None:
     """Wait until nothing becomes an event any more."""
     async with asyncio.timeout(DEADLINE_S):
         while process.feed._is_running:
-            await process.feed.told.wait()
+            await process.feed.news.wait()
 
 
 async def go_on(after: EventCursor, process: Process) -> list[str] | None:
@@ -301,11 +301,11 @@ def test_how_much_is_kept(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> No
         assert await process.names(place) == ["a", "b"]
         page = process.feed.read(place, 1)
         assert page is not None
-        monkeypatch.setattr(kept, "KEEP_BYTES", 2 * len(kept._encode(page.events[0][1])) + 8)
+        monkeypatch.setattr(event_store, "KEEP_BYTES", 2 * len(event_store._encode(page.events[0][1])) + 8)
         await process.mkdir("c")
         assert await process.names(behind_a) == ["b", "c"]
         assert await process.names(place) is None
-        monkeypatch.setattr(kept, "KEEP_S", 0.0)
+        monkeypatch.setattr(event_store, "KEEP_S", 0.0)
         await process.mkdir("d")
         assert await process.names(EventCursor(behind_a.number + 2, LAST)) == ["d"]
         assert await process.names(behind_a) is None
@@ -337,12 +337,12 @@ def test_nothing_is_done_before_and_a_day_after_somebody_watches(tmp_path: Path)
         assert not folder.exists()
         await begin(process)
         with process.feed.watching():
-            process.now_s = 2 * kept.KEEP_S
+            process.now_s = 2 * event_store.KEEP_S
             await process.feed.run_once()
             assert folder.exists()
         await process.feed.run_once()
         assert folder.exists()
-        process.now_s += kept.KEEP_S + 1
+        process.now_s += event_store.KEEP_S + 1
         await process.feed.run_once()
         assert not folder.exists()
         await process.mkdir("unseen")
@@ -360,7 +360,7 @@ def test_a_disk_that_takes_no_events(tmp_path: Path, monkeypatch: pytest.MonkeyP
         def full(*_: object) -> None:
             raise OSError(28, "No space left on device")
 
-        monkeypatch.setattr(kept.Kept, "fill", full)
+        monkeypatch.setattr(event_store.EventStore, "fill", full)
         await process.feed.begin()
         await given_up(process)
         with pytest.raises(Unavailable, match="cannot be stored"):

@@ -67,7 +67,7 @@ _decode_dentry: Final = msgspec.msgpack.Decoder(Dentry).decode
 _decode_attr: Final = msgspec.msgpack.Decoder(Attr).decode
 
 
-def tell(names: Names, changes: Sequence[Change], time_ns: int) -> list[Event]:
+def derive_events(names: Names, changes: Sequence[Change], time_ns: int) -> list[Event]:
     """Return the events of one transaction, in an order in which they can be replayed, and apply it to `names`."""
     removed_names: list[tuple[Place, Dentry]] = []
     added_names: list[tuple[Place, Dentry]] = []

@@ -23,8 +23,8 @@ import msgspec
 
 from dfslib.model import InodeId
 from dfslib.namenode.events.changes import Commit
+from dfslib.namenode.events.deriving import Event, derive_events
 from dfslib.namenode.events.names import Names, key_of
-from dfslib.namenode.events.telling import Event, tell
 from dfslib.namenode.store.environment import DATA
 from dfslib.namenode.store.map_size import due_growth, grow, initial_map_bytes
 from dfslib.namenode.store.reader import Reader
@@ -92,7 +92,7 @@ class _Index:
                 yield from cursor.iternext(keys=True, values=False)
 
 
-class Kept:
+class EventStore:
     """One thread writes, and any thread may read. Methods raise OSError or lmdb.Error if the disk fails."""
 
     def __init__(self, folder: Path, disk: Disk, executor: Executor) -> None:
@@ -143,7 +143,9 @@ class Kept:
         with self._write() as txn:
             names = Names(_Index(txn), self._paths)
             for commit in commits:
-                events = [event for changes in commit.transactions for event in tell(names, changes, commit.time_ns)]
+                events = [
+                    event for changes in commit.transactions for event in derive_events(names, changes, commit.time_ns)
+                ]
                 for index, event in enumerate(events, 1):
                     data = _encode(event)
                     txn.put(_EVENT.pack(_EVENTS, commit.number, index), data)
