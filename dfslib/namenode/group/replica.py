@@ -1,8 +1,7 @@
-"""The store of a namenode that does not lead, in the folder in which it will once it does.
+"""Manages a follower's store: checks and opens it, applies commits, and writes and installs snapshots.
 
-commits of the log     ─► metadata/follower.py, in a thread ─► LMDB
-a snapshot for others  ◄─ a process of its own reads the store, and checks what it has written
-a snapshot of others   ─► `incoming/`, checked there by such a process ─► a rename puts it in the store's place
+A snapshot is a checkpoint file, which a child process writes while it verifies the store. The receiver's child process
+builds and verifies a store in `incoming/`, and a rename then puts that into place.
 """
 
 from __future__ import annotations
@@ -46,16 +45,16 @@ T = TypeVar("T")
 ReadCommits = Callable[[int], Awaitable[Sequence[Commit]]]
 _INCOMING: Final = "incoming"
 _CHECK_AGAIN_S: Final = 60.0
-"""What a check has lacked, such as memory, does not come back at once."""
+"""What made a check fail, such as a lack of memory, usually lasts a while."""
 
 
 class StoreReplica:
-    """Raises Unavailable where another process has the folder, OSError. It is to be opened first."""
+    """A `Replica` (log/shared.py). The constructor locks the folder, and raises Unavailable or OSError."""
 
     def __init__(
         self, folder: Path, wall_ns: Callable[[], int], disk: Disk, executor: Executor, *, has_log: bool
     ) -> None:
-        """`has_log`: whether the group's log is in this folder, too, and not elsewhere."""
+        """`has_log` says whether the group's log is in this folder too."""
         self._folder = folder
         self._wall_ns = wall_ns
         self._disk = disk
@@ -65,45 +64,49 @@ class StoreReplica:
         self._checker = Checker(folder, self._forget_dead_readers, self._keep_undo)
         self._engine: LmdbEngine | None = None
         self._is_doubted = asyncio.Event()
-        self._ending: RestartProcess | None = None
+        self._restart: RestartProcess | None = None
         self._installed = 0
-        """Counts the stores that have taken the place of the one before."""
+        """The number of snapshots installed."""
         self._damage = ""
 
     async def open(self) -> None:
-        """Open the store, or begin it; one that is damaged is set aside, since others have all of it. Raises
-        InputOutput, OSError; Unavailable for a store of a newer format."""
+        """Open or create the store. A damaged one is quarantined, because the other namenodes have all its commits.
+
+        Raises InputOutput or OSError, and Unavailable if the store has a newer format.
+        """
         await self._clear_incoming()
         damage = await asyncio.to_thread(roll_back_unsynced, self._folder / DATA, self._folder / LOCKS, self._disk)
         marker, crashes = read_marker(self._folder) or Marker(begun=True), Crashes(self._folder)
         suspicion = crashes.told() or ("" if marker.absolved else marker.suspect)
         if not damage and (self._folder / DATA).exists():
             if suspicion:
-                log.warning(event("the metadata is checked before this namenode takes part", reason=suspicion))
-            # of another large one, what opening reads is looked at: a guard checks the rest once it is served
-            verdict = await _check(self._folder, self._disk, all_of_large=bool(suspicion))
+                log.warning(event("checking the metadata before joining the group", reason=suspicion))
+            # A large store that is not suspect gets only a quick check; the verifier does the rest once it leads.
+            verdict = await _check(self._folder, self._disk, whole=bool(suspicion))
             verdict.require_known_format()
             damage = verdict.damage
         if damage:
             await self._set_aside(damage)
-        if suspicion:  # it is settled, also for later starts
+        if suspicion:  # so that later starts do not repeat the check
             absolved = "" if damage else suspicion
-            self._note_settled(replace(marker, suspect=absolved, absolved=absolved), crashes)
+            self._record_check(replace(marker, suspect=absolved, absolved=absolved), crashes)
         await asyncio.to_thread(self._store.open)
 
-    def _note_settled(self, marker: Marker, crashes: Crashes) -> None:
-        """A full disk may keep the suspicion: the next start checks the store once more. Raises OSError."""
+    def _record_check(self, marker: Marker, crashes: Crashes) -> None:
+        """Record that the store was checked. On a full disk, the next start checks it again. Raises OSError."""
         try:
             write_marker(self._folder, marker, self._disk)
             crashes.file_away()
         except OSError as error:
             if error.errno not in NO_SPACE:
                 raise
-            log.warning(event("what is known of the metadata is not noted", reason=error, action="going on"))
+            log.warning(event("cannot record the metadata check", reason=error, action="continuing"))
 
     async def _set_aside(self, reason: str) -> None:
         aside = await asyncio.to_thread(set_aside, self._folder, reason, self._wall_ns(), self._disk)
-        log.critical(event("metadata set aside", reason=reason, path=aside, action="taking it from the others"))
+        log.critical(
+            event("metadata set aside", reason=reason, path=aside, action="fetching it from the other namenodes")
+        )
 
     @property
     def history(self) -> History:
@@ -118,25 +121,30 @@ class StoreReplica:
         return self._store.durable
 
     def read(self, fn: Callable[[ReadTxn], T]) -> T:
-        """See MetadataReader. Not while there are commits to apply: it waits for them."""
+        """See `MetadataReader`. It blocks while commits are being applied."""
         return self._store.read(fn)
 
     async def apply(self, commits: Sequence[Commit]) -> None:
         doubts = self._store.doubts
-        await self._while_sound(partial(_repeat, self._store, commits))
+        await self._run_unless_damaged(partial(_apply, self._store, commits))
         if self._store.doubts > doubts:
             self._is_doubted.set()
 
     async def require_fit_to_lead(self) -> None:
-        """Raise DamagedMetadata where the store is known to be damaged, or has gone back: its next commit would have a
-        number that the log has already, and no member could go on from there."""
-        await self._while_sound(self._store.require_head)
+        """Raise DamagedMetadata if the store is known to be damaged or has lost commits.
 
-    async def _while_sound(self, work: Callable[[], None]) -> None:
-        """Have a thread do it. Raise DamagedMetadata where the store is known to be damaged, before or by that. It is
-        set aside then: at the next start, nobody might find that in a large one."""
-        if self._ending is not None:
-            raise self._ending
+        Its next commit would reuse a number that the log already has, and no member could continue from there.
+        """
+        await self._run_unless_damaged(self._store.require_head)
+
+    async def _run_unless_damaged(self, work: Callable[[], None]) -> None:
+        """Run `work` in a thread. If the store is damaged, before or during that, quarantine it and raise
+        DamagedMetadata.
+
+        The quarantine cannot wait for the next start, whose quick check of a large store might miss the damage.
+        """
+        if self._restart is not None:
+            raise self._restart
         if not self._damage:
             try:
                 await asyncio.to_thread(work)
@@ -148,8 +156,11 @@ class StoreReplica:
             raise DamagedMetadata(self._damage)
 
     async def check_when_doubted(self) -> None:
-        """Wait until a commit has shown that the store may be damaged, and have all of it checked. That takes minutes
-        with millions of files, in which commits go on; once it is found damaged, the next one sets it aside."""
+        """Wait until a commit suggests that the store is damaged, and then run a full check.
+
+        Commits continue during the minutes that this can take. If it finds damage, the next commit quarantines the
+        store.
+        """
         await self._is_doubted.wait()
         self._is_doubted.clear()
         installed = self._installed
@@ -195,14 +206,17 @@ class StoreReplica:
         await self.install_with((path, number), _no_commits)
 
     async def install_with(self, snapshot: tuple[Path, int] | None, read: ReadCommits) -> None:
-        """As `install`, or from an empty store, with all commits behind that: some thousand a second, since the disk
-        has to have them in the end only. `read` gives some behind a number, and none in the end."""
+        """Install a snapshot, or an empty store, together with all later commits.
+
+        This applies thousands of commits per second, because it syncs only at the end. `read` returns some of the
+        commits after a number, and none at the end.
+        """
         await self._clear_incoming()
         self._incoming.mkdir()
         try:
             if snapshot is not None:
                 await self._unpack(*snapshot)
-            await self._go_on(read)
+            await self._catch_up(read)
             await self._replace()
             self._installed, self._damage = self._installed + 1, ""
         finally:
@@ -213,7 +227,7 @@ class StoreReplica:
         try:
             if is_lmdb_file(path):  # releases up to 0.2.0 stored a copy of the store's file in the log's database
                 path.rename(self._incoming / DATA)
-                verdict = await _check(self._incoming, self._disk, all_of_large=True)
+                verdict = await _check(self._incoming, self._disk, whole=True)
             else:
                 verdict = await Checker(self._incoming).build(path)
         except CheckFailed as error:
@@ -232,39 +246,43 @@ class StoreReplica:
         except (InputOutput, OSError) as error:
             if self._store.is_open:
                 raise
-            self._ending = RestartProcess(f"the metadata cannot be opened behind a snapshot: {error}")
-            raise self._ending from error
+            self._restart = RestartProcess(f"the metadata cannot be opened after installing a snapshot: {error}")
+            raise self._restart from error
 
     async def _clear_incoming(self) -> None:
-        """In a thread: a store may have many GB, and the group would take this member for gone."""
+        """Uses a thread: deleting gigabytes takes so long that the group would consider this member dead."""
         await asyncio.to_thread(shutil.rmtree, self._incoming, ignore_errors=True)
 
-    async def _go_on(self, read: ReadCommits) -> None:
+    async def _catch_up(self, read: ReadCommits) -> None:
         store = FollowerStore(self._incoming, self._disk, self._executor, Syncs.NONE)
         try:
             await asyncio.to_thread(store.open)
             while commits := await read(store.history.head.number):
-                await asyncio.to_thread(_repeat, store, commits)
+                await asyncio.to_thread(_apply, store, commits)
         finally:
             store.close()
 
     def _require_same_cluster(self, cluster_id: str) -> None:
-        """What is noted beside the store outlives it, and a guard goes by that once this namenode leads."""
+        """Compare with `store.json`, which outlives the store and which the verifier relies on once this namenode
+        leads.
+        """
         marker = read_marker(self._folder)
         if marker is not None and marker.cluster_id not in ("", cluster_id):
             raise InputOutput(
-                f"this is the metadata of cluster {cluster_id or '(none)'}, and the folder is cluster "
-                f"{marker.cluster_id}'s: to take part in the other one, start with an empty folder",
+                f"the snapshot belongs to cluster {cluster_id or '(none)'}, but this folder belongs to cluster "
+                f"{marker.cluster_id}: to join the other cluster, start with an empty folder",
                 str(self._folder),
             )
 
     def close(self) -> None:
-        """Give the folder to who opens it next: an engine of this process goes on from the last commit. Waits for the
-        one that is being written. Raises InputOutput, OSError where the disk has failed: then nobody may go on."""
+        """Flush and release the store, so that an engine can continue from its last commit.
+
+        Raises InputOutput or OSError if the disk has failed; the store must not be used then.
+        """
         self._store.close()
 
 
-def _repeat(store: FollowerStore, commits: Sequence[Commit]) -> None:
+def _apply(store: FollowerStore, commits: Sequence[Commit]) -> None:
     for number, data in commits:
         if number > store.history.head.number:
             store.apply(number, decode_writes(data))
@@ -275,11 +293,11 @@ async def _no_commits(_: int) -> Sequence[Commit]:
     return ()
 
 
-async def _check(folder: Path, disk: Disk, *, all_of_large: bool) -> Verdict:
-    """Of a store that nobody has open."""
+async def _check(folder: Path, disk: Disk, *, whole: bool) -> Verdict:
+    """Check a closed store. A small one is always checked in full."""
     try:
         if (folder / DATA).stat().st_size <= SMALL_BYTES:
-            return await asyncio.to_thread(check_store, folder, disk, at_rest=True)  # sooner than a process starts
-        return await Checker(folder).check(whole=all_of_large, at_rest=True, in_turn=False)
+            return await asyncio.to_thread(check_store, folder, disk, at_rest=True)  # faster than starting a process
+        return await Checker(folder).check(whole=whole, at_rest=True, in_turn=False)
     except CheckFailed as error:
         raise InputOutput(str(error), str(folder)) from error

@@ -1,8 +1,7 @@
-"""The port between the namespace and whatever keeps its keys.
+"""The interface between the namespace and the key-value store that holds it.
 
-A transaction is a plain function of a `Txn` without other side effects: an engine may run it again, may
-run it together with others, and commits all or nothing of it. Keys are 1 to KEY_MAX bytes (LMDB's bound),
-values any bytes; order is that of the bytes.
+A transaction is a function of a `Txn` with no other side effects: an engine may run it again or together with others,
+and commits all of its writes or none. Keys have 1 to KEY_MAX bytes and are ordered bytewise. Values are any bytes.
 """
 
 from __future__ import annotations
@@ -18,43 +17,47 @@ from dfslib.namenode.metadata.history import History
 T = TypeVar("T")
 
 KEY_MAX: Final = 511
-"""Bytes in a key: LMDB's bound."""
+"""LMDB's limit on the length of a key, in bytes."""
 CHECKSUMS: Final = b"#checksums"
-"""Who puts this key, with an empty value, has the store keep a checksum with each value (lmdb_txn.py). It comes before
-all others, so that a store which is filled from a copy has them from its first key on."""
+"""If this key exists, with an empty value, the store keeps a checksum with each value (store/lmdb_txn.py). It sorts
+before all other keys, so a store that is filled from a checkpoint has checksums from the start.
+"""
 FORMAT: Final = b"skcluster"
-"""The key whose value has no checksum behind it: each build reads in it whether it knows the store's format."""
+"""The only key whose value has no checksum appended, because every release must be able to read the format from it."""
 UNCOUNTED: Final = b"\xff" * KEY_MAX
-"""The engine's: how many more commits there were than LMDB has counted (lmdb_txn.py). No scan reaches it, so that it is
-in no sum and in no copy."""
+"""Reserved for the engine: the commit number minus LMDB's transaction ID (store/lmdb_txn.py). Scans end before it, so
+it is in no digest and no checkpoint.
+"""
 
 Writes = Mapping[bytes, bytes | None]
-"""What a commit changed: new values by key, None for a key that was deleted."""
+"""New values by key. None means that the key is deleted."""
 Watch = Callable[[Sequence[tuple[object, Writes]]], None]
-"""Is told who made the transactions of a commit, and what each of them wrote, in their order."""
+"""A listener that receives the author (`by`) and the writes of each transaction of a commit, in order."""
 
 
 class Undecided(Unavailable):
-    """A transaction may be committed or not: whoever opens the store next finds out."""
+    """The transaction may or may not have been committed. That is decided when the store is next opened."""
 
 
 class DamagedMetadata(Exception):
-    """What a transaction has read cannot have been written; says what. An engine gives Unavailable to those who asked:
-    it is going to be mended, or found to be our own mistake."""
+    """A transaction has read something that cannot have been written.
+
+    The engine reports Unavailable to the caller, because the store is then checked and, if necessary, restored.
+    """
 
 
 class ReadTxn(Protocol):
-    """A consistent snapshot, valid inside the function it is given to."""
+    """A consistent snapshot. It is valid only inside the function that receives it."""
 
     @property
     def number(self) -> int:
-        """Of the last commit that this snapshot contains. In a `Txn`: of the one that it is going to be."""
+        """The number of the last commit in this snapshot. In a `Txn`, the number of the commit being made."""
         ...
 
     def get(self, key: bytes) -> bytes | None: ...
 
     def scan(self, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
-        """Keys in [start, end) and their values, in order, as they are when the scan begins."""
+        """Yield the keys in [start, end) with their values, in order, as they are when the scan begins."""
         ...
 
 
@@ -62,29 +65,28 @@ class Txn(ReadTxn, Protocol):
     """A snapshot that sees its own writes."""
 
     def put(self, key: bytes, value: bytes) -> None:
-        """Raises ValueError for a key that is empty, too long or the engine's own (UNCOUNTED, lineage.OWN_KEYS)."""
+        """Raises ValueError if the key is empty, too long or reserved for the engine."""
         ...
 
     def delete(self, key: bytes) -> None:
-        """Remove a key; one that is not there is fine. Raises as `put`."""
+        """Delete a key if it exists. Raises as `put`."""
         ...
 
     def write_all(self, writes: Writes) -> None:
-        """As `put` or `delete` of each, in their order: for thousands of keys. Raises as `put`."""
+        """Apply many puts and deletes in order, faster than one by one. Raises as `put`."""
         ...
 
     @property
     def writes(self) -> Writes:
-        """What was written up to now."""
+        """The writes of this transaction so far."""
         ...
 
     def before(self, key: bytes) -> bytes | None:
-        """What the key had when the transaction began."""
+        """Return the value that the key had when the transaction began."""
         ...
 
     def end_step(self) -> None:
-        """The follower of commits is told what was written up to here apart from what comes: of several changes of
-        names, their sum does not tell the order."""
+        """Separate the writes so far from later ones, for the event feed: the sum of several renames hides their order."""
         ...
 
 
@@ -105,12 +107,14 @@ class Short(Generic[T]):
 
 @dataclass(frozen=True)
 class Summed:
-    """A transaction that puts keys, and knows what they add up to with their values (lineage.Digest). Where they are in
-    order and all new, an engine may take its word for that and hash none. It tells no watch of them then: this is for a
-    store that is being filled, and not served.
+    """A transaction that puts keys whose digest (`hash_chain.Digest`) is already known, for a restore.
 
-    Each of the `parts` gives some keys with their values, as often as it is called. They are made one part at a time,
-    since all of them together are too many for the processor's cache and for Python's collector."""
+    If the keys are sorted and new, an engine may trust `digest` and skip the hashing. It then calls no listener, so
+    this is only for a store that is not being served.
+
+    Each of `parts` returns some records, and may be called repeatedly. Only one part exists at a time, because all of
+    them together would overwhelm the CPU cache and the garbage collector.
+    """
 
     parts: Sequence[Callable[[], Sequence[tuple[bytes, bytes]]]]
     digest: bytes
@@ -124,24 +128,26 @@ class Summed:
 
 class MetadataReader(Protocol):
     def read(self, fn: Callable[[ReadTxn], T]) -> T:
-        """`fn`'s result on the last committed state. From any thread; a long one should not be the event
-        loop's. Raises what `fn` raises, Unavailable after `close` and where the store is damaged."""
+        """Return `fn`'s result on the last committed state. Any thread may call it; keep long reads off the event loop.
+
+        Raises what `fn` raises, and Unavailable if the store is closed or damaged.
+        """
         ...
 
 
 class MetadataEngine(MetadataReader, Protocol):
     def read_long(self, fn: Callable[[ReadTxn], T]) -> T:
-        """As `read`, for a thread that goes through much of the store: that does not grow for it meanwhile."""
+        """Like `read`, for a thread that scans much of the store. It does not make the store's file grow."""
         ...
 
     async def transact(self, fn: Callable[[Txn], T], by: object = None) -> T:
-        """`fn`'s result, once its writes are durable. Serializable, in the order in which one event loop asks: whoever
-        asks after another's call, answered or not, sees what that one's did, or it is never done. `by` is for who
-        watches.
+        """Run `fn` and return its result once its writes are durable. `by` is passed to listeners.
 
-        What `fn` raises is raised here and nothing of it is written. NoSpace or InputOutput where the
-        store fails, Unavailable after `close`. After Undecided, and if the caller is cancelled, the transaction may
-        still commit.
+        Transactions are serializable, in the order of the calls on one event loop: a later one sees the writes of an
+        earlier one, answered or not, unless that one never commits.
+
+        If `fn` raises, the error is raised here and nothing is written. Raises NoSpace or InputOutput if the store
+        fails, and Unavailable after `close`. After Undecided or a cancellation, the transaction may still commit.
         """
         ...
 
@@ -162,31 +168,33 @@ class MetadataEngine(MetadataReader, Protocol):
 
     @property
     def history(self) -> History:
-        """Up to the last durable commit; this run is in it from its first commit on."""
+        """The history up to the last durable commit. It includes the current timeline after its first commit."""
         ...
 
     @property
     def positions(self) -> tuple[int, int]:
-        """The numbers of the last commit that the store has, and of the last one that is durable in a log before it."""
+        """The numbers of the last commit in LMDB and of the last durable commit in the log."""
         ...
 
     @property
     def is_shared(self) -> bool:
-        """Whether other namenodes repeat its commits."""
+        """Whether other namenodes apply the same commits."""
         ...
 
     @property
     def run(self) -> bytes:
-        """What this opening of the store is called in its history."""
+        """The ID of the timeline that began when the store was opened."""
         ...
 
     def close(self) -> None:
-        """Finish what was queued and the reads that run, then release the store, also where the disk does not take
-        what was left to write: that raises InputOutput."""
+        """Finish queued transactions and running reads, and release the store.
+
+        Raises InputOutput if the last writes fail; the store is released even then.
+        """
         ...
 
 
 def prefix_end(prefix: bytes) -> bytes:
-    """The smallest key after all keys that start with `prefix` (which is not all 0xff)."""
+    """Return the smallest key after all keys that start with `prefix`, which must not consist of 0xff only."""
     stripped = prefix.rstrip(b"\xff")
     return stripped[:-1] + bytes([stripped[-1] + 1])

@@ -1,8 +1,8 @@
-"""The past of a store, commit by commit, and whether a commit belongs to it. Pure.
+"""The history of a store, and whether a given commit belongs to it. No I/O.
 
-A commit's number says how far a store had come, and nothing of where: a copy that was put back and went on has the same
-numbers as what it lacks. So commits belong to runs. A run begins whenever a store is opened, under a random id; a store
-that has commit 7 of a run has all that came before it, and only one store can have made it.
+A commit number alone does not identify a commit: an old copy of a store that is used again reuses numbers. So each
+commit also belongs to a timeline, which begins under a random ID whenever a store is opened. Only one store can have
+made commit 7 of a timeline, and any store that has that commit has all commits before it.
 """
 
 from __future__ import annotations
@@ -14,12 +14,15 @@ from typing import Final, NamedTuple
 import msgspec
 
 UNKNOWN_RUN: Final = b""
-"""Of commits that a release made that kept no lineage."""
+"""The timeline ID of commits made by a release that kept no hash chain."""
 
 
 class Lineage(msgspec.Struct, frozen=True, array_like=True):
-    """A commit: its run and number, the hash of it and all before it (`chain`), what the store's keys added up to after
-    it (`digest`), and when it was made. `number` is 0 before the first one."""
+    """The identity of a commit.
+
+    `run` is its timeline's ID, `chain` the hash of this commit and all earlier ones, and `digest` the digest of all
+    keys after it. `number` is 0 before the first commit.
+    """
 
     run: bytes
     number: int
@@ -29,8 +32,7 @@ class Lineage(msgspec.Struct, frozen=True, array_like=True):
 
 
 class Run(msgspec.Struct, frozen=True, array_like=True):
-    """A run's commits begin with `first`. `before` is the chain of the commit before that one, empty where it is not
-    known."""
+    """A timeline. `first` is its first commit, and `before` the hash chain of the commit before, or empty if unknown."""
 
     id: bytes
     first: int
@@ -38,26 +40,25 @@ class Run(msgspec.Struct, frozen=True, array_like=True):
 
 
 class History(NamedTuple):
-    """`head` is the last commit; `runs` are in the order of their numbers. The earliest ones may have been dropped."""
+    """The last commit and the timelines that led to it, oldest first. The oldest may have been dropped."""
 
     head: Lineage
     runs: tuple[Run, ...]
 
 
 class Kinship(enum.Enum):
-    """Where a commit stands towards a history."""
+    """How a commit relates to a history."""
 
     PAST = enum.auto()
-    """It is one of the history's commits."""
+    """The history includes the commit."""
     LATER = enum.auto()
-    """The history's last commit is in its own past."""
+    """The commit continues the history."""
     APART = enum.auto()
-    """Neither: both went on from where they parted, or too little is known of the commit."""
+    """The two have diverged, or too little is known about the commit."""
 
 
 def place_of(run: bytes, number: int, chain: bytes, history: History) -> Kinship:
-    """Of a commit of which no more than this is known. One from before the earliest run that the history has kept
-    counts as its past."""
+    """Relate a commit to a history. A commit from before the oldest remembered timeline counts as included."""
     head, runs = history
     if number == 0:
         return Kinship.PAST
@@ -70,14 +71,14 @@ def place_of(run: bytes, number: int, chain: bytes, history: History) -> Kinship
     after: Run | None = None
     for one in reversed(runs):
         if one.first <= number:
-            parted = after is not None and after.first == number + 1 and after.before not in (b"", chain)
-            return Kinship.APART if one.id != run or parted else Kinship.PAST
+            has_diverged = after is not None and after.first == number + 1 and after.before not in (b"", chain)
+            return Kinship.APART if one.id != run or has_diverged else Kinship.PAST
         after = one
     return Kinship.PAST
 
 
 def place_of_history(other: History, history: History) -> Kinship:
-    """Of another history's last commit."""
+    """Relate the last commit of `other` to `history`."""
     head = other.head
     place = place_of(head.run, head.number, head.chain, history)
     if place is Kinship.APART:
@@ -88,9 +89,11 @@ def place_of_history(other: History, history: History) -> Kinship:
 
 
 def place_of_unknown(number: int, history: History) -> Kinship:
-    """Of a commit of which only the number is known, and that a release made which kept no lineage: it is one of the
-    history's where that has commits of such a release there, or later. For that release restores the records of the
-    lineage like any key, and counts anew: the runs before its own may be those of an earlier epoch."""
+    """Relate a commit of a release without hash chains, of which only the number is known, to a history.
+
+    It is included if the history has an unknown timeline at that number or later. Such a release restores the history's
+    records like any other keys and restarts the numbering, so earlier timelines may belong to an earlier epoch.
+    """
     head, runs = history
     if number > head.number:
         return Kinship.LATER if head.run == UNKNOWN_RUN else Kinship.APART
@@ -100,7 +103,7 @@ def place_of_unknown(number: int, history: History) -> Kinship:
 
 
 def was_dropped(run: bytes, number: int, history: History) -> bool:
-    """Return whether a commit directly follows the last one of its run, and the next run has reused its number.
+    """Return whether a commit directly follows the last one of its timeline, and the next timeline reused its number.
 
     The standby datanode gets each commit while the namenode syncs it. After a power cut it may therefore have one that
     was never acknowledged, and the namenode may have continued without it.

@@ -1,10 +1,9 @@
-"""The records of a store's history, and what all of its keys add up to: written with each commit, in its transaction.
+"""Computes the hash chain and the digest, and the two records in which each commit stores them.
 
-The digest is the sum of a hash of every key with its value, but for the two keys of this module. It is kept by adding
-and subtracting what a commit changes, so that one scan tells whether a store is what its commits made it.
+The digest is the sum of the hashes of all keys with their values, except these two records. Each commit updates it by
+its changes, so a single scan shows whether a store holds what was committed.
 
-A release that keeps no such records goes on without them. Then they end at another number than the store does, and are
-begun anew.
+Old releases commit without these records. The records then end at another number than the store, and are restarted.
 """
 
 from __future__ import annotations
@@ -29,28 +28,28 @@ log = logging.getLogger("dfs.metadata")
 LINEAGE: Final = b"sklineage"
 RUNS: Final = b"skruns"
 OWN_KEYS: Final = frozenset({LINEAGE, RUNS})
-"""The engine writes them, nobody else; they are no part of the digest."""
+"""Only the engine writes these keys. They are not part of the digest."""
 
 RUN_BYTES: Final = 8
 HASH_BYTES: Final = 16
 RUNS_MAX: Final = 1000
-"""Starts that are remembered: 30 KB, written once a start."""
+"""The number of timelines that a store remembers. The list has 30 KB and is written once per start."""
 _DIGESTS: Final = 1 << 8 * HASH_BYTES
 _NUMBER_BYTES: Final = 8
 _HASHED_AT_ONCE: Final = 100
-"""Records of a scan: few, since a value may have megabytes."""
+"""Records hashed in one batch. It is small because a value may have megabytes."""
 _ORDER: Final[Literal["little"]] = "little"
 
 
 class Step(NamedTuple):
-    """What a commit makes of a history, and the records that say so."""
+    """The history after a commit, and the records that store it."""
 
     history: History
     records: dict[bytes, bytes]
 
 
 class _Change(NamedTuple):
-    """Of a commit: what stands for its writes in the chain, and what they add to the digest."""
+    """A commit's input to the hash chain, and its change to the digest."""
 
     chained: bytes
     added: int
@@ -62,55 +61,55 @@ _decode_runs = msgspec.msgpack.Decoder(tuple[Run, ...]).decode
 
 
 def decode_lineage(data: bytes) -> Lineage:
-    """Of a LINEAGE key's value. Raises InputOutput."""
+    """Decode the value of the LINEAGE key. Raises InputOutput."""
     try:
         return _decode_lineage(data)
     except UNDECODABLE as error:
-        raise InputOutput(f"the metadata's lineage cannot be read: {error}") from None
+        raise InputOutput(f"the metadata's hash chain cannot be read: {error}") from None
 
 
 def lineage_of(txn: ReadTxn) -> Lineage | None:
-    """The last commit that a snapshot has; None where a release without these records made it. Raises InputOutput."""
+    """Return the last commit of a snapshot, or None if a release without hash chains made it. Raises InputOutput."""
     data = txn.get(LINEAGE)
     found = None if data is None else decode_lineage(data)
     return found if found is not None and found.number == txn.number else None
 
 
 def runs_of(txn: ReadTxn) -> tuple[Run, ...]:
-    """The runs that a snapshot has commits of. Raises InputOutput."""
+    """Return the timelines of a snapshot. Raises InputOutput."""
     data = txn.get(RUNS)
     return () if data is None else decode_runs(data)
 
 
 def decode_runs(data: bytes) -> tuple[Run, ...]:
-    """Of a RUNS key's value. Raises InputOutput."""
+    """Decode the value of the RUNS key. Raises InputOutput."""
     try:
         return _decode_runs(data)
     except UNDECODABLE as error:
-        raise InputOutput(f"the metadata's runs cannot be read: {error}") from None
+        raise InputOutput(f"the metadata's timelines cannot be read: {error}") from None
 
 
 class Digest:
-    """What keys with their values add up to, in whatever order they come and go."""
+    """An order-independent sum of the hashes of keys with their values. It ignores OWN_KEYS."""
 
     def __init__(self, value: bytes = bytes(HASH_BYTES)) -> None:
         self._total = _number_of(value)
 
     def change(self, key: bytes, old: bytes | None, new: bytes | None) -> None:
-        """A key's value was `old` and is `new`; None where there is none. This module's own keys do not count."""
+        """Replace a key's value. None means that the key is absent."""
         if old is not None:
             self._total -= _sum_of(_hashes([(key, old)]))
         if new is not None:
             self._total += _sum_of(_hashes([(key, new)]))
 
     def add_records(self, records: Iterable[tuple[bytes, bytes]]) -> None:
-        """As `change`, of keys that were not there: for scans."""
+        """Add keys that are not in the digest yet."""
         rest = iter(records)
         while some := list(islice(rest, _HASHED_AT_ONCE)):
             self._total += _sum_of(_hashes(some))
 
     def add(self, other: bytes) -> None:
-        """What other keys add up to."""
+        """Add the digest of other keys."""
         self._total += _number_of(other)
 
     @property
@@ -119,8 +118,10 @@ class Digest:
 
 
 def scan_digest(txn: ReadTxn) -> bytes:
-    """What all keys of a store add up to: equal to `lineage_of(txn).digest` unless something has damaged it. Two
-    seconds for a million keys."""
+    """Compute the digest of a whole store, at about two seconds per million keys.
+
+    It equals the digest of the last commit unless the store is damaged.
+    """
     digest = Digest()
     digest.add_records(txn.scan(b"", b"\xff" * KEY_MAX))
     return digest.value
@@ -131,12 +132,14 @@ def _new_hasher(key_bytes: int) -> blake2b:
 
 
 _HASHERS: Final = list(map(_new_hasher, range(KEY_MAX + 1)))
-"""By a key's length. To be copied: to set one up takes as long as to hash a record."""
+"""Hashers by key length, to be copied: creating one takes as long as hashing a record."""
 
 
 def _hashes(records: Iterable[tuple[bytes, bytes | None]]) -> list[bytes]:
-    """Hashes each key with its value, but for this module's own; a missing value counts as an empty one. It takes many
-    records, since calls of Python's for each one cost as much as BLAKE2 does."""
+    """Hash each key with its value, except OWN_KEYS. None counts as an empty value.
+
+    It takes many records because a Python call for each would cost as much as BLAKE2.
+    """
     digests = []
     for key, value in records:
         if key not in OWN_KEYS:
@@ -150,7 +153,7 @@ def _hashes(records: Iterable[tuple[bytes, bytes | None]]) -> list[bytes]:
 
 
 def _sum_of(digests: Sequence[bytes]) -> int:
-    """As of `_number_of` each, without a step of Python's for each."""
+    """Add up hashes without running Python code for each."""
     return sum(map(int.from_bytes, digests, repeat(_ORDER)))
 
 
@@ -163,17 +166,17 @@ def _digest_of(total: int) -> bytes:
 
 
 class Recorder:
-    """The history of one open store. For the thread that commits; `history` may be read from any."""
+    """Tracks the history of an open store. Only the commit thread calls it; any thread may read `history`."""
 
     def __init__(self, history: History, run: bytes, wall_ns: Callable[[], int], record: bytes | None = None) -> None:
-        """`record` is what LINEAGE is in the store."""
+        """`record` is the stored value of LINEAGE."""
         self.history = history
         self._run = run
         self._wall_ns = wall_ns
         self._record = record
         self._off_by = b""
         self.doubts = 0
-        """How often `repeat` has found that either this store or the other engine's is damaged."""
+        """How often `repeat` has found that either this store or the leader's is damaged."""
 
     @classmethod
     def load(
@@ -182,33 +185,39 @@ class Recorder:
         run: bytes,
         wall_ns: Callable[[], int],
     ) -> Recorder:
-        """A new run of the store, by an id that no other has. Reads all of it where its records do not end where it
-        does. Raises InputOutput where they cannot be read."""
+        """Read a store's history, and prepare a new timeline with the unique ID `run`.
+
+        If the records are missing or out of date, this scans the whole store. Raises InputOutput if they are
+        unreadable.
+        """
         head = lineage_of(txn)
         runs = runs_of(txn)
         data = txn.get(LINEAGE)
         if head is None:
-            head, runs = _begun_anew(txn, None if data is None else decode_lineage(data), runs)
+            head, runs = _restarted_history(txn, None if data is None else decode_lineage(data), runs)
         return cls(History(head, runs), run, wall_ns, data)
 
     @property
     def run(self) -> bytes:
-        """This run's id; it is in the history from its first commit on."""
+        """The ID of the new timeline."""
         return self._run
 
     def has_head(self, txn: ReadTxn) -> bool:
-        """Whether the last commit that a transaction sees is the last one that is known here. Its number does not tell:
-        LMDB has that from its lock file."""
+        """Return whether a snapshot ends with the last commit known here.
+
+        Comparing numbers would not do, because LMDB takes its transaction ID from the lock file.
+        """
         return txn.get(LINEAGE) == self._record
 
     def step(self, number: int, written: Writes, before: Writes) -> Step:
-        """What this commit makes of the history; `before` has the keys' values before it. The records are to be
-        written in its transaction, and the history is `adopted` once that is durable."""
+        """Compute the history after a commit. `before` has the previous values of the written keys.
+
+        The caller writes the step's records with the commit, and calls `adopted` once that is durable.
+        """
         return self._step(number, _hashed(written, before))
 
     def step_by_sum(self, number: int, digest: bytes) -> Step:
-        """As `step`, of a commit whose keys are all new, and add up to this. Its chain is another one than `repeat`
-        comes to."""
+        """Like `step`, for new keys with a known digest. `repeat` cannot reproduce the resulting hash chain."""
         return self._step(number, _Change(b"=" + digest, _number_of(digest)))
 
     def _step(self, number: int, change: _Change) -> Step:
@@ -220,31 +229,34 @@ class Recorder:
         return Step(after, records)
 
     def repeat(self, number: int, writes: Writes, before: Writes) -> Step:
-        """Like `step`, for a commit made elsewhere; `writes` includes its lineage records.
+        """Like `step`, for a commit made elsewhere; `writes` includes its history records.
 
         Raises InputOutput if it belongs to another history or its writes have changed since.
         """
         records = {key: value for key in (RUNS, LINEAGE) if (value := writes.get(key)) is not None}
         if LINEAGE not in records:
-            raise InputOutput(f"commit {number} does not tell what it goes on from")
-        told = decode_lineage(records[LINEAGE])
+            raise InputOutput(f"commit {number} has no hash chain record")
+        theirs = decode_lineage(records[LINEAGE])
         written = {key: value for key, value in writes.items() if key not in OWN_KEYS}
-        after = _after(self.history, told.run, number, _hashed(written, before), told.time_ns)
+        after = _after(self.history, theirs.run, number, _hashed(written, before), theirs.time_ns)
         runs = decode_runs(records[RUNS]) if RUNS in records else self.history.runs
-        if (replace(after.head, digest=told.digest), after.runs) != (told, runs):
+        if (replace(after.head, digest=theirs.digest), after.runs) != (theirs, runs):
             raise InputOutput(
-                f"commit {number} does not go on from what is here: this is commit {self.history.head.number} of "
-                "another past, or one of them has changed since it was written"
+                f"commit {number} does not follow commit {self.history.head.number} of this store: "
+                "their histories have diverged, or one of them is damaged"
             )
-        if told.digest != after.head.digest:
-            self._doubt(after.head, told)
+        if theirs.digest != after.head.digest:
+            self._doubt(after.head, theirs)
             records[LINEAGE] = _encode(after.head)
         return Step(after, records)
 
     def _doubt(self, ours: Lineage, theirs: Lineage) -> None:
-        """The same writes have replaced other values there than here: one of the two stores is damaged. This one goes
-        on with its own digest, so a scan of any later commit tells whether it is the one; else one leader's bad disk
-        would end all who follow, for good. That leader's further digests are off by as much."""
+        """Note that the same writes replaced other values here than on the leader, so one of the two stores is damaged.
+
+        This store continues with its own digest, so that a later scan shows whether it is the damaged one. Otherwise a
+        leader's bad disk would stop all followers for good. The leader's later digests differ by the same amount, which
+        is reported only once.
+        """
         off_by = _digest_of(_number_of(theirs.digest) - _number_of(ours.digest))
         if off_by != self._off_by:
             log.critical(event("this store or its leader's is damaged", commit=ours.number, action="checking this one"))
@@ -252,7 +264,7 @@ class Recorder:
             self.doubts += 1
 
     def adopted(self, step: Step) -> None:
-        """The commit is durable."""
+        """Advance the history to a commit that is now durable."""
         self.history = step.history
         self._record = step.records[LINEAGE]
 
@@ -263,14 +275,14 @@ def _hashed(written: Writes, before: Writes) -> _Change:
         both = list(zip(written.values(), added, strict=True))
         chained = b"".join([(b"-" if new is None else b"+") + digest for new, digest in both])
         added = [digest for new, digest in both if new is not None]
-    else:  # the same, without a step of Python's for each key
+    else:  # the same, without running Python code for each key
         chained = b"+".join([b"", *added])
     replaced = [(key, old) for key in written if (old := before[key]) is not None]
     return _Change(chained, _sum_of(added) - _sum_of(_hashes(replaced)))
 
 
 def _after(history: History, run: bytes, number: int, change: _Change, time_ns: int) -> History:
-    """What a run's commit makes of a history; the runs are the same object where it was not the run's first one."""
+    """Return the history after a commit. `runs` stays the same object unless the commit begins a timeline."""
     head, runs = history
     if not runs or runs[-1].id != run:
         runs = (*runs, Run(run, number, head.chain))[-RUNS_MAX:]
@@ -279,16 +291,20 @@ def _after(history: History, run: bytes, number: int, change: _Change, time_ns: 
     return History(Lineage(run, number, chain, _digest_of(_number_of(head.digest) + change.added), time_ns), runs)
 
 
-def _begun_anew(txn: ReadTxn, last: Lineage | None, runs: tuple[Run, ...]) -> tuple[Lineage, tuple[Run, ...]]:
-    """For a store that was changed without these records, or never had them: its commits behind `last`, the last one
-    that was recorded, are of an unknown run."""
+def _restarted_history(txn: ReadTxn, last: Lineage | None, runs: tuple[Run, ...]) -> tuple[Lineage, tuple[Run, ...]]:
+    """Return a history for a store that was written without records since `last`, or never had any.
+
+    The unrecorded commits are assigned to an unknown timeline.
+    """
     number = txn.number
     if number == 0:
         return Lineage(UNKNOWN_RUN, 0, bytes(HASH_BYTES), bytes(HASH_BYTES), 0), ()
     recorded = last.number if last is not None else 0
-    log.warning(event("lineage of the metadata begins", commits=number, recorded=recorded, action="reading all keys"))
+    log.warning(
+        event("restarting the metadata's hash chain", commits=number, recorded=recorded, action="reading all keys")
+    )
     digest = scan_digest(txn)
-    if last is None or recorded > number:  # its numbers began anew, too: LMDB's compacting copy does that
+    if last is None or recorded > number:  # LMDB's compacting copy restarts the numbers
         runs = (Run(UNKNOWN_RUN, 1, b""),)
     else:
         runs = (*runs, Run(UNKNOWN_RUN, recorded + 1, last.chain))

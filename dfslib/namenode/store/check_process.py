@@ -1,7 +1,7 @@
-"""The process that checks a store, so that a damage that ends whoever reads it ends this one.
+"""The child process that checks a store, so that damage which crashes a reader does not crash the namenode.
 
-Its standard input has an `Order` alone, and is held open by the process that started it: it ends when that one does,
-however that came. What it has to say are lines of JSON on its standard output.
+It reads one `Order` from standard input and writes lines of JSON to standard output. The parent holds standard input
+open, so the child exits when the parent does.
 """
 
 from __future__ import annotations
@@ -25,17 +25,20 @@ from dfslib.runtime.parent_death import die_with_parent
 from dfslib.runtime.system import DISK, EXECUTOR
 
 _NICE: Final = 10
-"""Requests come first."""
+"""Leaves the CPU to requests."""
 _REST_S: Final = 0.002
-"""Behind each MiB, while it brings the store into memory: at full speed that has the slowest requests take two to three
-times as long. It adds a tenth to a check. Longer rests on slower disks would use up the undo log, and time to stop."""
+"""The pause after each MiB while the store is read into the page cache. At full speed, the slowest requests take two to
+three times as long. It adds a tenth to a check; longer pauses would exhaust the undo log and delay a stop.
+"""
 _READ_BYTES: Final = 1 << 16
 
 
 class Order(msgspec.Struct, frozen=True):
-    """What is to be checked; not `whole`: what is read to open it. `checkpoint` is where a file of it is to be made,
-    about which `header` tells; `copy`, where the store itself is copied to, and checked there; `in_turn`: others are
-    served meanwhile, and come first; `undo`: a descriptor that the process is started with (metadata/undo.py)."""
+    """The arguments of `Checker.check` or `Checker.build`.
+
+    `checkpoint` and `header` describe a checkpoint to write, `source` one to build the store from first. `undo` is an
+    inherited descriptor (undo.py).
+    """
 
     folder: str
     whole: bool
@@ -48,7 +51,7 @@ class Order(msgspec.Struct, frozen=True):
 
 
 class Progress(msgspec.Struct, frozen=True, tag=True):
-    """So many keys were read."""
+    """The number of keys read so far."""
 
     keys: int
 
@@ -58,7 +61,7 @@ class Done(msgspec.Struct, frozen=True, tag=True):
 
 
 class Refused(msgspec.Struct, frozen=True, tag=True):
-    """It could not be found out: the disk takes no checkpoint, for example."""
+    """The check could not finish, for example because the checkpoint could not be written."""
 
     reason: str
 
@@ -69,33 +72,35 @@ Line = Progress | Done | Refused
 def main() -> None:
     die_with_parent()
     line = _read_line()
-    if not line.endswith(b"\n"):  # the parent has ended before it gave its order
+    if not line.endswith(b"\n"):  # the parent exited before it sent the order
         sys.exit(1)
     order = msgspec.json.decode(line, type=Order)
-    if select.select([0], [], [], 0)[0]:  # the parent has ended since, and the folder may be another namenode's
+    if select.select([0], [], [], 0)[0]:  # the parent has exited since; another namenode may own the folder
         sys.exit(1)
-    EXECUTOR.thread(_end_with_the_parent, "parent", daemon=True).start()
+    EXECUTOR.thread(_exit_with_parent, "parent", daemon=True).start()
     if order.in_turn:
         with contextlib.suppress(OSError):
             os.nice(_NICE)
-    answer(order, _say, DISK, partial(EXECUTOR.event().wait, _REST_S if order.in_turn else 0))
+    answer(order, _write_line, DISK, partial(EXECUTOR.event().wait, _REST_S if order.in_turn else 0))
 
 
-def answer(order: Order, say: Callable[[bytes], object], disk: Disk, rest: Callable[[], object] = lambda: None) -> None:
-    """Carry it out, and say each line of the output. `rest`: as of `check_store`; a copy is made without."""
+def answer(
+    order: Order, write: Callable[[bytes], object], disk: Disk, rest: Callable[[], object] = lambda: None
+) -> None:
+    """Execute an order and pass each output line to `write`. `rest` is as in `check_store`."""
 
-    def tell(line: Line) -> None:
-        say(msgspec.json.encode(line) + b"\n")
+    def send(line: Line) -> None:
+        write(msgspec.json.encode(line) + b"\n")
 
     try:
-        verdict = _carry_out(order, lambda keys: tell(Progress(keys)), disk, rest)
+        verdict = _execute(order, lambda keys: send(Progress(keys)), disk, rest)
     except OSError as error:
-        tell(Refused(str(error)))
+        send(Refused(str(error)))
     else:
-        tell(Done(verdict))
+        send(Done(verdict))
 
 
-def _carry_out(order: Order, progress: Callable[[int], None], disk: Disk, rest: Callable[[], object]) -> Verdict:
+def _execute(order: Order, progress: Callable[[int], None], disk: Disk, rest: Callable[[], object]) -> Verdict:
     """Raises OSError."""
     folder = Path(order.folder)
     if order.source:
@@ -110,23 +115,23 @@ def _carry_out(order: Order, progress: Callable[[int], None], disk: Disk, rest: 
 
 
 def _read_line() -> bytes:
-    """Past Python's own buffer, whose lock the thread below would hold when this process ends."""
+    """Read without Python's buffer, whose lock the thread in `_exit_with_parent` would hold at exit."""
     line = b""
     while not line.endswith(b"\n") and (piece := os.read(0, _READ_BYTES)):
         line += piece
     return line
 
 
-def _say(line: bytes) -> None:
+def _write_line(line: bytes) -> None:
     try:
         sys.stdout.buffer.write(line)
         sys.stdout.buffer.flush()
-    except BrokenPipeError:  # nobody is there to be told
+    except BrokenPipeError:  # the parent has exited
         os._exit(1)
 
 
-def _end_with_the_parent() -> None:
-    """Where the kernel does not see to that: off Linux, or where the parent starts anew by exec."""
+def _exit_with_parent() -> None:
+    """Cover the cases that `die_with_parent` does not: other systems than Linux, and a parent that restarts by exec."""
     while os.read(0, 1):
         pass
     os._exit(1)

@@ -1,4 +1,4 @@
-"""Has a process of its own check a store (child.py), and waits for what it finds, within a bounded time."""
+"""Checks a store in a child process (check_process.py), with a timeout."""
 
 from __future__ import annotations
 
@@ -20,22 +20,22 @@ from dfslib.namenode.store.environment import DATA
 from dfslib.namenode.store.store_check import Verdict
 from dfslib.runtime.checkout import command_of
 
-_PATIENCE_S: Final = 300.0
-_SLOWEST_BYTES: Final = 1 << 20
-"""A second: a disk on which every page is a seek, and a machine that has other things to do."""
+_TIMEOUT_S: Final = 300.0
+_SLOWEST_BYTES_PER_S: Final = 1 << 20
+"""Allows for a disk that seeks for every page, on a busy machine."""
 _COMPRESSION: Final = 20
 """A generous ratio of a store's size to that of its checkpoint."""
 _LINE_BYTES: Final = 1 << 24
-"""A verdict may carry the header of a checkpoint, which names all datanodes."""
+"""The limit of an output line. A verdict may include a checkpoint's header, which lists all datanodes."""
 _START_DESCRIPTORS: Final = 12
-"""uvloop 0.23 holds nine at once while it starts a process with two pipes, and more for its first one."""
+"""uvloop 0.23 needs nine descriptors to start a process with two pipes, and more for its first process."""
 
 _DAMAGE_SIGNALS: Final = frozenset({signal.SIGBUS, signal.SIGSEGV, signal.SIGABRT, signal.SIGFPE, signal.SIGILL})
-"""What ends a process that reads damaged pages; SIGKILL and SIGTERM are somebody's will."""
+"""Signals that a read of damaged pages causes. SIGKILL and SIGTERM do not indicate damage."""
 
 
 class CheckFailed(Exception):
-    """Whether the store is damaged could not be found out; says why."""
+    """The check did not finish, so it is unknown whether the store is damaged."""
 
 
 class Checker:
@@ -45,8 +45,10 @@ class Checker:
         after_end: Callable[[], object] = lambda: None,
         undo: Callable[[], contextlib.AbstractAsyncContextManager[int | None]] = contextlib.nullcontext,
     ) -> None:
-        """`folder` is the store's. `after_end` is called when a check's process has ended, however that came: it may
-        have left a snapshot open, which the engine is to give up. `undo`: the engine's `shared_with_child`."""
+        """`after_end` runs after each child has exited, to release a snapshot that it may have left open.
+
+        `undo` provides an undo log for the child, like `LmdbEngine.shared_with_child`.
+        """
         self._undo = undo
         self._folder = folder
         self._after_end = after_end
@@ -60,29 +62,31 @@ class Checker:
         in_turn: bool = True,
         checkpoint: tuple[Header, Path] | None = None,
     ) -> Verdict:
-        """As `store_check.check_store`, or `look_at_store` where not `whole`. `in_turn`: others are served meanwhile,
-        and come first. Raises CheckFailed."""
+        """Run `check_store`, or `look_at_store` unless `whole`. Raises CheckFailed.
+
+        With `in_turn`, the child runs at low priority because requests are being served.
+        """
         header, path = checkpoint if checkpoint is not None else (None, "")
         try:
             async with self._undo() if whole and not at_rest else contextlib.nullcontext() as undo:
                 order = Order(str(self._folder), whole, at_rest, in_turn, str(path), header, undo=undo)
-                return await self._ask(order, progress)
+                return await self._run_with_timeout(order, progress)
         except DfsError as error:
             raise CheckFailed(f"the store cannot be checked: {error}") from error
 
     async def build(self, checkpoint: Path) -> Verdict:
         """Create the store from a checkpoint file, and check it. The folder must be empty. Raises CheckFailed."""
         order = Order(str(self._folder), whole=True, at_rest=True, in_turn=False, source=str(checkpoint))
-        return await self._ask(order, lambda _: None)
+        return await self._run_with_timeout(order, lambda _: None)
 
-    async def _ask(self, order: Order, progress: Callable[[int], object]) -> Verdict:
+    async def _run_with_timeout(self, order: Order, progress: Callable[[int], object]) -> Verdict:
         try:
             file, factor = (Path(order.source), _COMPRESSION) if order.source else (self._folder / DATA, 1)
-            patience_s = _PATIENCE_S + file.stat().st_size * factor / _SLOWEST_BYTES
-            async with asyncio.timeout(patience_s):
+            timeout_s = _TIMEOUT_S + file.stat().st_size * factor / _SLOWEST_BYTES_PER_S
+            async with asyncio.timeout(timeout_s):
                 return await self._run(order, progress)
         except TimeoutError:
-            raise CheckFailed(f"the check of the store has not ended within {patience_s:.0f} s") from None
+            raise CheckFailed(f"the check of the store did not finish within {timeout_s:.0f} s") from None
         except OSError as error:
             raise CheckFailed(f"the store cannot be checked: {error}") from error
 
@@ -94,13 +98,13 @@ class Checker:
             stdout=asyncio.subprocess.PIPE,
             limit=_LINE_BYTES,
             pass_fds=() if order.undo is None else (order.undo,),
-            start_new_session=True,  # Ctrl-C is for this process
+            start_new_session=True,  # so that Ctrl-C reaches only the parent
         )
         verdict: Verdict | None = None
         reason = ""
         try:
             assert process.stdin is not None and process.stdout is not None
-            if not process.stdin.is_closing():  # it has ended already: uvloop would raise RuntimeError
+            if not process.stdin.is_closing():  # uvloop raises RuntimeError if the child has already exited
                 process.stdin.write(msgspec.json.encode(order) + b"\n")
             async for text in process.stdout:
                 line = msgspec.json.decode(text, type=Line)
@@ -120,17 +124,19 @@ class Checker:
         if verdict is not None:
             return verdict
         if status < 0 and -status in _DAMAGE_SIGNALS:
-            return Verdict(f"a process that reads it is ended by {signal.Signals(-status).name}")
-        raise CheckFailed(f"the store cannot be checked: {reason or _how_it_ended(status)}")
+            return Verdict(f"reading it crashes the process with {signal.Signals(-status).name}")
+        raise CheckFailed(f"the store cannot be checked: {reason or _describe_exit(status)}")
 
 
 def _require_descriptors() -> None:
-    """Raises OSError where too few are free. A start that runs out of them halfway never closes those that it has
-    taken, so its repetitions would leave the namenode none."""
+    """Raise OSError if too few descriptors are free to start a child.
+
+    A start that runs out halfway leaks those that it has opened, so retries would use up all that the namenode has.
+    """
     with contextlib.ExitStack() as taken:
         for _ in range(_START_DESCRIPTORS):
             taken.callback(os.close, os.open(os.devnull, os.O_RDONLY))
 
 
-def _how_it_ended(status: int) -> str:
-    return f"its process was ended by signal {-status}" if status < 0 else f"its process ended with status {status}"
+def _describe_exit(status: int) -> str:
+    return f"the child was killed by signal {-status}" if status < 0 else f"the child exited with status {status}"

@@ -1,7 +1,7 @@
-"""Whether a file of metadata is, to the last byte, what its name and its header say. For a thread.
+"""Verifies that a checkpoint or an archived segment matches its name and its header. Run it in a thread.
 
-A checkpoint is checked in two steps. `check` finds what a disk or a network has done to it, at the speed of reading.
-`summed_frames` finds what was written wrongly, and hashes each key for that.
+A checkpoint is verified in two steps. `check` finds damage from a disk or a network, as fast as the file can be read.
+`summed_frames` hashes every key, and so finds a file that was written incorrectly.
 """
 
 from __future__ import annotations
@@ -27,11 +27,11 @@ from dfslib.namenode.store.checkpoint_format import (
 from dfslib.namenode.store.frame_sums import FrameSum, sum_of, sums_by_children
 
 _SMALL_BYTES: Final = 1 << 20
-"""Its keys are hashed in a fraction of a second: so no store is filled with a wrong one, and has to be cleared."""
+"""A checkpoint of this size is hashed in a fraction of a second, so that is done before a restore starts to load it."""
 
 
 def check_file(path: Path, name: FileName, cluster_id: str, *, is_doubted: bool = False) -> Header:
-    """As `check`; of a checkpoint that is small or doubted, both steps. Raises OSError, too."""
+    """Run `check`, and also hash the keys of a small or doubted checkpoint. Raises Damaged, TooNew or OSError."""
     with path.open("rb") as file:
         header = check(file, name, cluster_id)
         is_small = file.tell() <= _SMALL_BYTES
@@ -42,10 +42,10 @@ def check_file(path: Path, name: FileName, cluster_id: str, *, is_doubted: bool 
 
 
 def check(file: BinaryIO, name: FileName, cluster_id: str) -> Header:
-    """Read all of a file, but unpack nothing of a checkpoint. Raises Damaged, TooNew."""
+    """Read a whole file and return its header. A checkpoint is not decompressed. Raises Damaged or TooNew."""
     header = read_header(file)
     if name_of(header) != name or header.cluster_id != cluster_id:
-        raise Damaged(f"it says that it is {name_of(header)} of cluster {header.cluster_id}")
+        raise Damaged(f"its header identifies it as {name_of(header)} of cluster {header.cluster_id}")
     _check_head(header)
     if name.is_checkpoint:
         for _ in PackedFrames(file):
@@ -58,9 +58,10 @@ def check(file: BinaryIO, name: FileName, cluster_id: str) -> Header:
 def summed_frames(
     path: Path, wanted: frozenset[bytes], *, is_busy: bool = False
 ) -> Generator[tuple[Frame, FrameSum], None, None]:
-    """The frames of a checkpoint, each with its sum; they are known to be right behind the last one. Other processes
-    hash ahead of the caller where that is quicker (`sums_by_children`), until this is closed. Raises Damaged, TooNew,
-    OSError."""
+    """Yield each frame of a checkpoint with its digest. The total is verified only after the last frame.
+
+    Child processes may hash ahead of the caller until the generator is closed. Raises Damaged, TooNew or OSError.
+    """
     count, digest = 0, Digest()
     with path.open("rb") as file, closing(sums_by_children(path, wanted, is_busy)) as known:
         header, frames = read_header(file), PackedFrames(file)
@@ -74,12 +75,12 @@ def summed_frames(
             yield frame, summed
     frames.require_records(count)
     if header.head is not None and digest.value != header.head.digest:
-        raise Damaged("its keys do not add up to what they did")
+        raise Damaged("its keys do not match its digest")
 
 
 def _check_head(header: Header) -> None:
     if header.head is not None and header.head.number != header.last:
-        raise Damaged(f"it says that it leads to commit {header.head.number}")
+        raise Damaged(f"its header names both commit {header.last} and commit {header.head.number}")
 
 
 def _check_commits(file: BinaryIO, header: Header) -> None:
@@ -93,4 +94,4 @@ def _check_commits(file: BinaryIO, header: Header) -> None:
     if last is None or last[0] != header.last:
         raise Damaged(f"it does not end with commit {header.last}")
     if header.head is not None and lineage_in(last) != header.head:
-        raise Damaged(f"its commit {header.last} is another one than it says")
+        raise Damaged(f"its commit {header.last} is not the one that its header names")

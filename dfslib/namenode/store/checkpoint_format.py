@@ -1,11 +1,11 @@
-"""The files that metadata is copied in: bytes to structs and back, and their names. No I/O of its own.
+"""The format and the names of checkpoint files and archived segments.
 
-    header   magic, then one frame with a `Header`
-    frames   kind, length and CRC32C, then zlib of msgpack: keys and values in order, or whole commits
-    end      a frame with the count of all records, so that a file that was cut off shows
+    header   a magic string, then a frame with a `Header`
+    frames   kind, length, CRC32C and zlib-compressed MessagePack: sorted keys with their values, or whole commits
+    end      a frame with the number of records, which reveals a truncated file
 
-A checkpoint is every key at one commit, a journal is what commits `first` to `last` changed. Reading is strict:
-whatever is not exactly as written raises Damaged before anyone is given the frame.
+A checkpoint has every key at one commit. An archived segment, of kind "journal", has the writes of the commits `first`
+to `last`. Each frame is verified before it is returned, and any deviation raises Damaged.
 """
 
 from __future__ import annotations
@@ -34,32 +34,33 @@ _MAGIC: Final = b"DFSmeta\n"
 _FRAME: Final = struct.Struct("<cII")
 _HEADER, _RECORDS, _END = b"h", b"r", b"e"
 _FRAME_MAX: Final = 1 << 30
-"""Longer than any frame that is written: a length that was damaged asks for no memory."""
+"""Larger than any real frame. It keeps a damaged length from exhausting memory."""
 _UNPACKED_MAX: Final = 1 << 30
-"""Bytes that a frame may unpack to, whoever has written it. The release before puts 1,000 records into each, whatever
-their size: 440 MB of a file that was written in pieces of 4 KiB."""
+"""The limit of a decompressed frame. Older releases put 1,000 records of any size into one, which came to 440 MB for a
+file written in 4 KiB pieces.
+"""
 FRAME_RECORDS: Final = 1000
 FRAME_BYTES: Final = 8 << 20
-"""Records or bytes with which a frame is full."""
+"""A frame is full at either limit."""
 _LEVEL: Final = 1
-"""zlib's fastest: the namenode's time is dearer than the datanodes' disks."""
+"""zlib's fastest level: the namenode's CPU time is scarcer than the datanodes' disk space."""
 
 _NAME: Final = re.compile(r"(checkpoint|journal)-(\d{6})-(\d{20})(?:-(\d{20}))?", re.ASCII)
 
 RUNS_KEPT: Final = 64
-"""Runs that a header names: the journal of every few seconds has them, some 30 bytes each."""
+"""The number of timelines in a header. Each takes 30 bytes, and a segment is archived every few seconds."""
 
 HEADER_BYTES: Final = 1 << 20
-"""More than any header has: it names the datanodes, some 36 bytes each, and the runs."""
+"""Larger than any header, which lists the timelines and the datanodes, at 36 bytes each."""
 
 Record = tuple[Annotated[bytes, msgspec.Meta(min_length=1, max_length=KEY_MAX)], bytes]
 """A key and its value."""
 Commit = tuple[int, list[tuple[bytes, bytes | None]]]
-"""A commit's number, and the keys that it changed; None for one that was deleted."""
+"""A commit's number and its writes. None means that the key is deleted."""
 
 
 class Frame(NamedTuple):
-    """One whose payload is as its checksum says."""
+    """A frame whose checksum has been verified."""
 
     kind: bytes
     checksum: int
@@ -67,11 +68,11 @@ class Frame(NamedTuple):
 
 
 class Damaged(Exception):
-    """A file of metadata is cut off or changed."""
+    """A checkpoint or an archived segment is invalid."""
 
 
 class Torn(Damaged):
-    """Its bytes are not those that were written. What is damaged otherwise was written wrongly."""
+    """The file has changed since it was written. Other damage means that it was written incorrectly."""
 
 
 class TooNew(Damaged):
@@ -83,10 +84,16 @@ class TooNew(Damaged):
 
 
 class Header(msgspec.Struct, frozen=True, array_like=True):
-    """`time_ns`: all commits that were acknowledged before then, in the file's range, are in it. `format`: of the
-    store at the last of them. `nodes`: the datanodes that are to have a copy of it. `head` is commit `last`, `runs` the
-    latest ones up to it, and `before` the chain of the commit before `first`; the first release wrote none of these
-    three."""
+    """Describes a file.
+
+    - `time_ns`: the file has all commits of its range that were acknowledged before this time.
+    - `format`: the store's format at commit `last`.
+    - `nodes`: the datanodes that should hold a replica of the file.
+    - `head`, `runs`: commit `last`, and the most recent timelines up to it.
+    - `before`: the hash chain of the commit before `first`.
+
+    The first release did not write the last three.
+    """
 
     kind: str
     cluster_id: str
@@ -102,17 +109,17 @@ class Header(msgspec.Struct, frozen=True, array_like=True):
 
     @property
     def history(self) -> History | None:
-        """Of what the file leads to; None where that is not told."""
+        """The history at the file's last commit, or None if the header has none."""
         return None if self.head is None else History(self.head, self.runs)
 
     @property
     def position(self) -> Position | None:
-        """What the file leads to; None where that is not told."""
+        """The position of the file's last commit, or None if the header has no history."""
         return None if self.head is None else Position(self.epoch, self.last, self.head.run, self.head.chain)
 
 
 class FileName(NamedTuple):
-    """What a file's name says of it. `first` of a checkpoint is 0."""
+    """The parts of a file's name. `first` is 0 for a checkpoint."""
 
     kind: str
     epoch: int
@@ -129,7 +136,7 @@ class FileName(NamedTuple):
 
 
 def parse_name(text: str) -> FileName | None:
-    """None where it is no name of ours."""
+    """Return None unless `text` is the name of a checkpoint or an archived segment."""
     match = _NAME.fullmatch(text)
     if match is None or (match[1] == "journal") != (match[4] is not None):
         return None
@@ -142,7 +149,7 @@ def name_of(header: Header) -> FileName:
 
 
 class Encoder:
-    """The bytes of one file: `header`, then `records` any number of times, then `end`."""
+    """Encodes one file. Call `header`, then `records` any number of times, then `end`."""
 
     def __init__(self) -> None:
         self._count = 0
@@ -159,7 +166,7 @@ class Encoder:
 
 
 def write_journal(file: BinaryIO, header: Header, commits: Sequence[Commit]) -> None:
-    """All of a journal's file. Raises OSError."""
+    """Write a whole archived segment. Raises OSError."""
     encoder = Encoder()
     file.write(encoder.header(header))
     for some in in_frames(commits, _size_of):
@@ -168,7 +175,7 @@ def write_journal(file: BinaryIO, header: Header, commits: Sequence[Commit]) -> 
 
 
 def in_frames(records: Iterable[T], size_of: Callable[[T], int]) -> Iterator[list[T]]:
-    """The records in lists that each fill a frame."""
+    """Split records into lists that each fill a frame."""
     frame: list[T] = []
     size = 0
     for record in records:
@@ -190,21 +197,21 @@ def commit_of(number: int, writes: Mapping[bytes, bytes | None]) -> Commit:
 
 
 def lineage_in(commit: Commit) -> Lineage | None:
-    """What the engine recorded of a commit; None of a release without lineage. Raises InputOutput."""
+    """Return a commit's identity, or None if its release kept no hash chain. Raises InputOutput."""
     data = dict(commit[1]).get(LINEAGE)
     return None if data is None else decode_lineage(data)
 
 
 def run_begun_in(commit: Commit) -> Run | None:
-    """The run that began with a commit, where one did. Raises InputOutput."""
+    """Return the timeline that began with a commit, if any. Raises InputOutput."""
     data = dict(commit[1]).get(RUNS)
     return None if data is None else decode_runs(data)[-1]
 
 
 def read_header(file: BinaryIO) -> Header:
-    """Raises Damaged, TooNew. The file is left behind the header."""
+    """Read the header, and leave the file positioned after it. Raises Damaged or TooNew."""
     if file.read(len(_MAGIC)) != _MAGIC:
-        raise Torn("it does not begin as a file of metadata does")
+        raise Torn("it is not a DFS metadata file")
     kind, _, payload = _read_frame(file)
     if kind != _HEADER:
         raise Damaged("it has no header")
@@ -215,7 +222,7 @@ def read_header(file: BinaryIO) -> Header:
 
 
 class PackedFrames:
-    """The frames of records behind a file's header, to be gone through once. That raises Damaged."""
+    """Iterates once over the compressed frames after a file's header. Iteration raises Damaged."""
 
     def __init__(self, file: BinaryIO) -> None:
         self._file = file
@@ -225,13 +232,13 @@ class PackedFrames:
         while (frame := _read_frame(self._file)).kind == _RECORDS:
             yield frame
         if frame.kind != _END:
-            raise Damaged("a frame is of no known kind")
+            raise Damaged("a frame has an unknown kind")
         if self._file.read(1):
-            raise Torn("something stands behind its end")
+            raise Torn("it has data after its last frame")
         self._records = _decoded(frame.payload, int)
 
     def require_records(self, count: int) -> None:
-        """Behind the last one: raise Damaged unless the file has as many records as the caller has found."""
+        """After the iteration, raise Damaged unless the file's last frame states this number of records."""
         if count != self._records:
             raise Damaged("records are missing")
 
@@ -256,12 +263,12 @@ def _read_frames(file: BinaryIO, kind: type[list[T]]) -> Iterator[list[T]]:
 
 
 def records_in(data: bytes) -> list[Record]:
-    """Of a checkpoint's frame that is `unpacked`. Raises Damaged."""
+    """Decode a decompressed frame of a checkpoint. Raises Damaged."""
     return _decoded(data, list[Record])
 
 
 def unpacked(frame: Frame) -> bytes:
-    """Raises Damaged."""
+    """Decompress a frame. Raises Damaged."""
     unpacker = zlib.decompressobj()
     try:
         data = unpacker.decompress(frame.payload, _UNPACKED_MAX)
@@ -270,7 +277,7 @@ def unpacked(frame: Frame) -> bytes:
     if unpacker.unconsumed_tail:
         raise Damaged(f"a frame unpacks to more than {_UNPACKED_MAX} bytes")
     if not unpacker.eof or unpacker.unused_data:
-        raise Damaged("a frame cannot be unpacked: it does not end where it is to")
+        raise Damaged("a frame cannot be unpacked: its compressed data has the wrong length")
     return data
 
 
@@ -281,13 +288,13 @@ def _frame(kind: bytes, payload: bytes) -> bytes:
 def _read_frame(file: BinaryIO) -> Frame:
     head = file.read(_FRAME.size)
     if len(head) != _FRAME.size:
-        raise Torn("it is cut off")
+        raise Torn("it is truncated")
     kind, length, checksum = _FRAME.unpack(head)
     if length > _FRAME_MAX:
         raise Torn("a frame has an impossible length")
     payload = file.read(length)
     if len(payload) != length:
-        raise Torn("it is cut off")
+        raise Torn("it is truncated")
     if crc32c(payload, crc32c(kind)) != checksum:
         raise Torn("a frame's checksum does not match")
     return Frame(kind, checksum, payload)

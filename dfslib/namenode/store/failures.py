@@ -1,4 +1,4 @@
-"""What it means when LMDB, or a function that reads it, raises something."""
+"""Classifies the errors of LMDB and of transactions: damage, a failed disk, a full disk or a limit."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from dfslib.namenode.metadata.engine import DamagedMetadata
 from dfslib.runtime.disk import NO_DESCRIPTORS, Disk
 
 FULL_BYTES: Final = 1 << 20
-"""Less is free on a disk on which a write has just been cut short."""
+"""A disk with less free space than this counts as full after a failed write."""
 
 NO_DAMAGE: Final = (
     lmdb.MapFullError,
@@ -28,9 +28,9 @@ NO_DAMAGE: Final = (
     lmdb.TlsFullError,
     lmdb.InvalidParameterError,
 )
-"""What LMDB raises where its file is right. All else tells of pages that are none, or of a disk that has failed."""
+"""LMDB errors that occur with an intact file. All others indicate damaged pages or a failed disk."""
 DAMAGE: Final = (lmdb.Error, msgspec.DecodeError, struct.error, DamagedMetadata)
-"""What a function raises that reads a store, where what it reads is not what was written."""
+"""What a transaction may raise when it reads damaged data."""
 
 
 def is_of_the_disk(error: Exception) -> bool:
@@ -44,7 +44,7 @@ def is_of_the_disk(error: Exception) -> bool:
 
 
 def is_full(folder: Path, disk: Disk) -> bool:
-    """LMDB tells a write that was cut short as EIO, and a full disk cuts writes short."""
+    """Return whether the disk is full. LMDB reports the resulting short write as EIO, so its error does not say."""
     try:
         return free_bytes(folder, disk) < FULL_BYTES
     except OSError:
@@ -52,13 +52,13 @@ def is_full(folder: Path, disk: Disk) -> bool:
 
 
 def free_bytes(file: Path | int, disk: Disk) -> int:
-    """On the file system that has it. Raises OSError."""
+    """Return the free space of the file system that holds `file`. Raises OSError."""
     space = disk.space(file)
     return space.f_bavail * space.f_frsize
 
 
 def for_callers(error: Exception) -> DfsError:
-    """Of what is no damage."""
+    """Convert an error that is not a sign of damage into the error for callers."""
     if isinstance(error, lmdb.MapFullError):
         return NoSpace("the namenode cannot map more metadata: try again, or raise its limit on address space")
     if isinstance(error, lmdb.DiskError):

@@ -1,7 +1,7 @@
-"""What the keys of each frame of a checkpoint add up to, which several processes find out together.
+"""Computes the digest of each frame of a checkpoint, in parallel child processes.
 
-As a program this is one of them. Its argument is a `_Share` in JSON. It writes an `_ANSWER` for each of those frames,
-and ends at the first one that nobody reads: so it outlives no parent by more than a frame.
+Run as a program, this module is one such child. Its argument is a `_Share` in JSON, and it writes an `_ANSWER` for each
+frame. It dies of SIGPIPE when its parent has gone, so it outlives it by one frame at most.
 """
 
 from __future__ import annotations
@@ -31,17 +31,17 @@ from dfslib.runtime.logs import event
 log = logging.getLogger("dfs.checkpoint")
 
 _SHARE_BYTES: Final = 1 << 20
-"""Of the file, for each process at least: with fewer keys it takes as long to start as it saves."""
+"""The least file size per child. For fewer keys, starting it costs more than it saves."""
 _CHILDREN_MAX: Final = 4
-"""With more, the time goes into filling the store, or into reading the file."""
-_PATIENCE_S: Final = 30.0
-"""For one frame, which takes a millisecond, and for a process's start before its first one."""
+"""With more children, loading the store or reading the file is the bottleneck."""
+_TIMEOUT_S: Final = 30.0
+"""For one frame, which takes a millisecond, and for the child's start."""
 _ANSWER: Final = struct.Struct(f"<II{HASH_BYTES}s?")
-"""A `FrameSum`. A pipe gives so few bytes in one piece (pipe(7))."""
+"""A packed `FrameSum`. It is small enough to pass through a pipe atomically (pipe(7))."""
 
 
 class FrameSum(NamedTuple):
-    """Of the frame that has this checksum."""
+    """The record count and digest of the frame with this checksum."""
 
     checksum: int
     records: int
@@ -50,7 +50,7 @@ class FrameSum(NamedTuple):
 
 
 class _Share(msgspec.Struct, frozen=True):
-    """Each `step`-th frame of a file, from `first` on."""
+    """Every `step`-th frame of a file, starting at `first`."""
 
     path: bytes
     first: int
@@ -59,7 +59,7 @@ class _Share(msgspec.Struct, frozen=True):
 
 
 def sum_of(frame: Frame, wanted: frozenset[bytes]) -> FrameSum:
-    """`wanted`: keys that the caller looks for. Raises Damaged."""
+    """Hash a frame's records, and note whether it has one of the `wanted` keys. Raises Damaged."""
     records, digest = records_in(unpacked(frame)), Digest()
     digest.add_records(records)
     has_wanted = not wanted.isdisjoint(map(itemgetter(0), records))
@@ -67,9 +67,11 @@ def sum_of(frame: Frame, wanted: frozenset[bytes]) -> FrameSum:
 
 
 def sums_by_children(path: Path, wanted: frozenset[bytes], is_busy: bool) -> Generator[FrameSum, None, None]:
-    """Of the frames in their order. It gives none of a small file, and no more once a process has failed: the caller
-    sums up the others, and so finds what is wrong with the file. `is_busy`: the caller has other work
-    meanwhile. For a thread, and to be closed. Raises OSError."""
+    """Yield the sums of the frames in order. Run it in a thread, and close it. Raises OSError.
+
+    It yields nothing for a small file, and stops when a child fails. The caller then hashes the remaining frames
+    itself, which also reveals any damage. `is_busy` leaves one core to the caller.
+    """
     busy_cores = 1 if is_busy else 0
     count = min(_cores() - busy_cores, _CHILDREN_MAX, path.stat().st_size // _SHARE_BYTES)
     if count + busy_cores < 2:
@@ -80,7 +82,7 @@ def sums_by_children(path: Path, wanted: frozenset[bytes], is_busy: bool) -> Gen
             for pipe in cycle([_start(share, stack) for share in shares]):
                 yield FrameSum(*_ANSWER.unpack(_read_answer(pipe)))
     except OSError as error:
-        log.warning(event("a process that checks a copy has failed", reason=error, action="going on without it"))
+        log.warning(event("a child that verifies a checkpoint failed", reason=error, action="continuing without it"))
 
 
 def _cores() -> int:
@@ -88,9 +90,9 @@ def _cores() -> int:
 
 
 def _start(share: _Share, stack: ExitStack) -> int:
-    """The descriptor of its output. It ends with the stack. Raises OSError."""
+    """Start a child that is killed when the stack closes, and return its output's descriptor. Raises OSError."""
     command = [*command_of(__name__), msgspec.json.encode(share).decode()]
-    # A session of its own, since Ctrl-C is for this process.
+    # In its own session, so that Ctrl-C reaches only the parent.
     child = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, start_new_session=True)
     stack.enter_context(child)
     stack.callback(child.kill)
@@ -99,21 +101,21 @@ def _start(share: _Share, stack: ExitStack) -> int:
 
 
 def _read_answer(pipe: int) -> bytes:
-    """Raises OSError where none comes."""
+    """Raises OSError if the child exits or times out."""
     waiting = select.poll()
     waiting.register(pipe, select.POLLIN)
-    if not waiting.poll(_PATIENCE_S * 1000):
-        raise TimeoutError(f"it has said nothing for {_PATIENCE_S:g} s")
+    if not waiting.poll(_TIMEOUT_S * 1000):
+        raise TimeoutError(f"no output for {_TIMEOUT_S:g} s")
     if len(answer := os.read(pipe, _ANSWER.size)) != _ANSWER.size:
-        raise ChildProcessError("it has ended before its last frame")
+        raise ChildProcessError("it exited before its last frame")
     return answer
 
 
 def _main() -> None:
     signal.signal(signal.SIGPIPE, signal.SIG_DFL)
-    gc.disable()  # it makes no cycles
+    gc.disable()  # this process creates no cycles
     share = msgspec.json.decode(sys.argv[1], type=_Share)
-    with Path(os.fsdecode(share.path)).open("rb") as file, suppress(Damaged):  # the parent meets that, too
+    with Path(os.fsdecode(share.path)).open("rb") as file, suppress(Damaged):  # the parent finds the damage too
         read_header(file)
         for frame in islice(PackedFrames(file), share.first, None, share.step):
             os.write(sys.stdout.fileno(), _ANSWER.pack(*sum_of(frame, share.wanted)))

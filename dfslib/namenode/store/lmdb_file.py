@@ -1,7 +1,7 @@
-"""The engine's files, read without the engine: whether their structure is sound, and what they hold.
+"""Verifies and reads a store's files without an engine.
 
-The structure is checked by py-lmdb's own verifier, which walks the bytes of a file that nobody has open, and never maps
-them: no damage of the file can end this process. What follows is read through LMDB, as the engine does.
+py-lmdb's verifier checks the structure of a closed file without mapping it, so damage cannot crash the process. The
+contents are then read through LMDB.
 """
 
 from __future__ import annotations
@@ -26,28 +26,28 @@ from dfslib.namenode.store.replay import read_any_log, replay
 from dfslib.namenode.store.undo import past_commit
 
 UNREADABLE: Final = frozenset({errno.EIO, errno.EBADMSG, getattr(errno, "EUCLEAN", errno.EIO)})
-"""What a disk or a file system answers that has lost what it was given."""
+"""Errors with which a disk or a file system reports lost data."""
 
 _META: Final = struct.Struct("=II16xIH42xIH50xQ")
-"""Of a meta page, behind its header: magic and version; the page's size and the flags of the tree of free pages; the
-same of the other tree, which has no size; the number of its commit."""
+"""The fields of a meta page after its header: magic, version, page size, flags of the free-page tree, the unused size
+field and the flags of the main tree, and the transaction ID.
+"""
 _MAGIC: Final = 0xBEEFC0DE
 _VERSION: Final = 1
 _META_AT: Final = 16
 _FREE_FLAGS: Final = 8
-"""MDB_INTEGERKEY. The other tree has no flags: with any, keys would be sorted or values kept in another way."""
+"""MDB_INTEGERKEY. The main tree has no flags; any flag would change how keys are sorted or values stored."""
 _READ_BYTES: Final = 1 << 20
 _KEYS_TOGETHER: Final = 100
-"""A value may have half a megabyte."""
+"""The batch size of a scan. It is small because a value may have half a megabyte."""
 
 
 class DamagedStore(Exception):
-    """The store is not what was written; says in what respect."""
+    """The store is damaged; the message says how."""
 
 
 def read_through(path: Path, rest: Callable[[], object]) -> None:
-    """Read a file in its order, so that what reads it in another one finds it in memory; `rest` is called behind each
-    MiB. Raises OSError where the disk does not give it."""
+    """Read a file sequentially into the page cache, calling `rest` after each MiB. Raises OSError."""
     with path.open("rb", buffering=0) as file:
         while file.read(_READ_BYTES):
             rest()
@@ -60,8 +60,10 @@ def is_lmdb_file(path: Path) -> bool:
 
 
 def verify_at_rest(folder: Path) -> None:
-    """Raise DamagedStore unless the structure of a store that nobody has open is sound: pages, trees, free pages. Some
-    seven seconds for a million files. Raises OSError."""
+    """Raise DamagedStore unless the pages, trees and free list of a closed store are intact.
+
+    It takes about seven seconds per million files. Raises OSError.
+    """
     try:
         problems = lmdb.verify.verify(str(folder / DATA))  # type: ignore[no-untyped-call]
         if not problems:
@@ -69,14 +71,16 @@ def verify_at_rest(folder: Path) -> None:
     except lmdb.verify.VerifyError as error:
         raise DamagedStore(str(error)) from None
     except (ValueError, ArithmeticError, LookupError, RecursionError, MemoryError, struct.error) as error:
-        raise DamagedStore(f"its pages cannot be followed: {error!r}") from error
+        raise DamagedStore(f"its page structure is invalid: {error!r}") from error
     if problems:
         raise DamagedStore(f"{problems[0]}" + (f", and {len(problems) - 1} more" if len(problems) > 1 else ""))
 
 
 def _check_metas(path: Path) -> None:
-    """Each commit writes the meta page that the one before did not: the two follow one another. Where one of them does
-    not, LMDB would quietly go on from the other, without the last commit. (Of another version nothing is known.)"""
+    """Check that the two meta pages, which transactions write in turn, have consecutive transaction IDs.
+
+    Otherwise LMDB could silently continue from the older one and lose a commit. Other LMDB versions are not checked.
+    """
     with path.open("rb") as file:
         numbers = []
         page_size = 0
@@ -86,21 +90,21 @@ def _check_metas(path: Path) -> None:
             if (magic, version) != (_MAGIC, _VERSION):
                 return
             if (free_flags, no_size, flags) != (_FREE_FLAGS, 0, 0):
-                raise DamagedStore(f"meta page {page} has flags that the store does not have")
+                raise DamagedStore(f"meta page {page} has unexpected flags")
             numbers.append(number)
     if abs(numbers[0] - numbers[1]) != 1 and numbers != [0, 0]:
         raise DamagedStore(
-            f"its meta pages are of commits {numbers[0]} and {numbers[1]}, which do not follow one another"
+            f"its meta pages have transaction IDs {numbers[0]} and {numbers[1]}, which are not consecutive"
         )
 
 
 @contextmanager
 def reading(folder: Path, undo: int | None = None, *, with_log: bool = True) -> Iterator[ReadTxn]:
-    """The last commit of a store that nobody has open. Not `with_log`: the last one that LMDB has, and others may go on
-    with it. Not in a process that has the store open (lmdb.open). `undo`: the file of `past_commit`.
+    """Yield the last commit of a store that this process does not have open.
 
-    Raises DamagedStore for what is found wrong, also while the snapshot is read. Where the file is cut off, or a
-    page leads nowhere, the process may end instead, by SIGBUS or SIGSEGV.
+    `with_log` includes the commits in its log, and requires that no process has the store open. `undo` is as in
+    `past_commit`. Raises DamagedStore, also during the read. A truncated file or an invalid page number may instead
+    kill the process with SIGBUS or SIGSEGV.
     """
     try:
         map_bytes = initial_map_bytes(folder / DATA)
@@ -130,14 +134,16 @@ def _logged(folder: Path, store: ReadTxn) -> Memtable:
 
 
 def scan_checked(txn: ReadTxn) -> Iterator[list[tuple[bytes, bytes]]]:
-    """Every key and value, in order, some at a time. Raises DamagedStore where a key is out of order, or is not found
-    where it is looked for: no scan shows that a page on the way to it has changed."""
+    """Yield all keys and values in sorted batches. Raises DamagedStore if a key is out of order or a lookup misses it.
+
+    The lookup is needed because a scan does not show damage to a branch page.
+    """
     last, scan, get = b"", txn.scan(b"", b"\xff" * KEY_MAX), txn.get
     while some := list(islice(scan, _KEYS_TOGETHER)):
         for key, value in some:
             if key <= last:
-                raise DamagedStore(f"key {key!r} comes behind {last!r}")
+                raise DamagedStore(f"key {key!r} is out of order after {last!r}")
             if get(key) != value:
-                raise DamagedStore(f"key {key!r} is not found where it is looked for")
+                raise DamagedStore(f"a lookup does not find key {key!r}")
             last = key
         yield some

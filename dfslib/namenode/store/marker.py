@@ -1,7 +1,7 @@
-"""What is known of a store beside the store itself: a small file that is there when the store is not, or is damaged.
+"""`store.json`: facts about a store that must be known even if the store is missing or damaged.
 
-It says whose metadata the folder holds, so that a store that has been emptied is not taken for a new one, and what the
-last check of the store found, so that the next start knows whether it may open it at once.
+It names the folder's cluster, so that an emptied store is not mistaken for a new one. It also has the result of the
+last check, so that the next start knows whether it can open the store right away.
 """
 
 from __future__ import annotations
@@ -20,8 +20,7 @@ NO_COMMIT: Final = (0, 0)
 
 
 class SetAside(msgspec.Struct, frozen=True):
-    """A store that was damaged: what was wrong with it, when that was found, and the folder that it is in now.
-    `replaced`: there is another one in its place."""
+    """A quarantined store: its damage, when that was found, its new folder, and whether a store has `replaced` it."""
 
     reason: str
     time_ns: int
@@ -30,12 +29,15 @@ class SetAside(msgspec.Struct, frozen=True):
 
 
 class Marker(msgspec.Struct, frozen=True):
-    """`begun`: something may have been acknowledged, by the cluster of this id (empty where it is not known).
+    """The contents of `store.json`.
 
-    `suspect`: why the store is to be checked before it is opened. `absolved`: what a process has met in a store that
-    was right when it was checked then. `starts`: how often the store was opened since all of it was last checked, at
-    `checked_ns`. `ended`: the epoch and the number of its last commit, where its namenode has stopped in order.
-    `suspect` and `absolved` are the same where a follower has checked the store, and no leader has opened it since.
+    - `cluster_id`: empty if unknown.
+    - `begun`: a change may have been acknowledged.
+    - `suspect`: why the store must be checked before it is opened.
+    - `absolved`: a suspicion that a check has not confirmed. It equals `suspect` if a follower made that check and no
+      leader has opened the store since.
+    - `starts`: how often the store was opened since its last full check, at `checked_ns`.
+    - `ended`: the epoch and number of the last commit, after a clean stop.
     """
 
     cluster_id: str = ""
@@ -54,7 +56,7 @@ class _File(msgspec.Struct, frozen=True):
 
 
 def read_marker(folder: Path) -> Marker | None:
-    """None where there is none. One that was changed tells no more than that there was a store. Raises OSError."""
+    """Return the marker, or None if there is none. A damaged one makes the store suspect. Raises OSError."""
     try:
         data = (folder / NAME).read_bytes()
     except FileNotFoundError:
@@ -65,11 +67,11 @@ def read_marker(folder: Path) -> Marker | None:
             return msgspec.json.decode(file.store, type=Marker)
     except UNDECODABLE:
         pass
-    return Marker(begun=True, suspect=f"{NAME} is damaged, which says what was known of the store")
+    return Marker(begun=True, suspect=f"{NAME} is damaged, so the state of the store is unknown")
 
 
 def write_marker(folder: Path, marker: Marker, disk: Disk) -> None:
-    """Durable when it returns. Raises OSError."""
+    """Replace the marker durably. Raises OSError."""
     store = msgspec.json.encode(marker)
     disk.replace_file(folder / NAME, msgspec.json.encode(_File(_sum(store), msgspec.Raw(store))) + b"\n")
 

@@ -1,7 +1,6 @@
-"""Commits that a log has and LMDB has not yet, and what a reader sees of both together.
+"""Holds the commits that the log has and LMDB does not have yet, and overlays them on LMDB for readers.
 
-A commit of LMDB's writes anew each page on the way to each key, and waits for the disk twice. So it is made for many of
-ours at a time, and until then they lie over it, in memory.
+An LMDB transaction copies every page on the path to each key and syncs twice, so many commits share one.
 """
 
 from __future__ import annotations
@@ -16,14 +15,14 @@ from dfslib.namenode.metadata.engine import ReadTxn, Writes
 from dfslib.namenode.metadata.lineage import LINEAGE
 
 _FEW_KEYS: Final = 100
-"""So many are put into their places one by one."""
+"""Up to this many keys are inserted one by one; for more, the list is sorted again."""
 
 
 class Memtable(NamedTuple):
-    """The commits `first` to `last`. It never changes, so that any thread reads it without a lock.
+    """The commits `first` to `last`. It is immutable, so any thread can read it without a lock.
 
-    `base`: the record of the commit before them (LINEAGE); `writes`: what they come to together; `keys`: those of
-    `writes`, in order; `size`: the bytes that they have written.
+    `base` is the LINEAGE record of the commit before them, `writes` their combined effect, `keys` the sorted keys of
+    `writes`, and `size` the bytes that they wrote.
     """
 
     base: bytes | None
@@ -34,8 +33,10 @@ class Memtable(NamedTuple):
     size: int
 
     def over(self, store: ReadTxn) -> ReadTxn:
-        """The last commit, of a snapshot that was begun after this memtable was taken. One that has gone on from `base`
-        has these commits by itself."""
+        """Overlay these commits on a snapshot that began after this memtable was obtained.
+
+        A snapshot that has moved past `base` already contains them.
+        """
         if self.writes and store.get(LINEAGE) == self.base:
             return Overlay(store, self.last, self.writes, self.keys)
         return store
@@ -45,7 +46,7 @@ EMPTY: Final = Memtable(None, 0, 0, {}, (), 0)
 
 
 class Overlay:
-    """A ReadTxn: a snapshot with writes laid over it. `keys`: as a memtable's."""
+    """A `ReadTxn` that shows `writes` on top of a snapshot. `keys` are the sorted keys of `writes`."""
 
     def __init__(self, base: ReadTxn, number: int, writes: Writes, keys: Sequence[bytes]) -> None:
         self.number: Final = number
@@ -61,7 +62,7 @@ class Overlay:
 
 
 def add_keys(keys: list[bytes], new: list[bytes]) -> None:
-    """Put new keys among sorted ones."""
+    """Insert new keys into a sorted list."""
     if len(new) > _FEW_KEYS:
         keys[:] = sorted(keys + new)
     else:
@@ -72,7 +73,7 @@ def add_keys(keys: list[bytes], new: list[bytes]) -> None:
 def scan_over(
     base: ReadTxn, writes: Writes, keys: Sequence[bytes], start: bytes, end: bytes
 ) -> Iterator[tuple[bytes, bytes]]:
-    """`Overlay.scan`, with the writes as they are now."""
+    """Scan a snapshot with `writes` on top. Later changes to `writes` do not affect the scan."""
     ours = {key: writes[key] for key in keys[bisect_left(keys, start) : bisect_left(keys, end)]}
     if not ours:
         return base.scan(start, end)

@@ -1,7 +1,7 @@
-"""A damaged store is moved out of the way, whole and under a name, and never deleted.
+"""Moves a damaged store into a folder of its own. It is never deleted.
 
-The files that metadata was to be shipped in go with it: they were made of what was committed, not of what the store
-holds now, and may have commits that no datanode has.
+Its log and unsent archive files move with it: they are independent of the damage, and may have commits that no datanode
+has.
 """
 
 from __future__ import annotations
@@ -20,10 +20,9 @@ REASON: Final = "reason.txt"
 
 
 def set_aside(folder: Path, reason: str, time_ns: int, disk: Disk, others: tuple[str, ...] = ()) -> Path:
-    """Move the store, and the folders named `others`, into a folder of their own; that one. Durable when it returns.
+    """Durably move the store, its log and the folders in `others` to a new folder, and return that. Raises OSError.
 
-    The store is moved behind these, and before its log: where this is broken off, it is found to be damaged once more,
-    or missing. Raises OSError.
+    The store moves after `others` and before its log, so after a crash it is found damaged again, or missing.
     """
     aside = _make(folder, time.strftime("%Y%m%dT%H%M%SZ", time.gmtime(time_ns / 1e9)))
     disk.replace_file(aside / REASON, f"{reason}\n".encode())

@@ -1,11 +1,10 @@
-"""What was read of LMDB's last commit, for as long as that is its last one.
+"""Caches reads of LMDB's latest transaction.
 
-Nearly each request reads the same few keys. Each call of LMDB gives up the interpreter's lock, and to hand that from
-thread to thread costs more than the call. LMDB gets a commit about once a second, and each has a dict of its own: so
-nothing is ever out of date.
+Nearly every request reads the same few keys. Each LMDB call releases the GIL, and passing that between threads costs
+more than the call. Each LMDB transaction, about one a second, gets a new cache, so nothing is ever stale.
 
-Most other keys are new ones. Inodes and blocks are numbered upwards, so the new keys of one kind lie in the same gap
-between two old ones: one search answers for all of them.
+Most other lookups are for keys that do not exist yet. Inode and block numbers increase, so new keys of one kind fall
+into the same gap between two stored keys, and one search answers for all of them.
 """
 
 from __future__ import annotations
@@ -17,13 +16,13 @@ from dfslib.namenode.store.lmdb_txn import NO_GAP, Gap, LmdbTxn
 
 _KEYS_MAX: Final = 10_000
 _VALUE_MAX: Final = 1000
-"""Bytes: inodes and names, not the bytes of small files."""
+"""In bytes: enough for inodes and directory entries, but not for the contents of small files."""
 _KIND_BYTES: Final = 2
-"""So many bytes tell the kind of a key (namespace/keys.py). The last gap of each kind is kept."""
+"""The length of the prefix that gives a key's kind (namespace/keys.py). The last gap of each kind is cached."""
 
 
-class _Known:
-    """Of one commit of LMDB's. `gaps`: by the kind of the key that was searched for."""
+class _Cached:
+    """The values read in one LMDB transaction, and the last gap found for each kind of key."""
 
     def __init__(self, commit: int) -> None:
         self.commit: Final = commit
@@ -32,35 +31,35 @@ class _Known:
 
 
 class ReadCache:
-    """For any thread."""
+    """Safe for use from any thread."""
 
     def __init__(self) -> None:
-        self._last = _Known(-1)
+        self._last = _Cached(-1)
 
     def over(self, txn: Any) -> CachedTxn:
-        """`txn` is LMDB's, and reads only."""
-        known = self._last
-        if known.commit != txn.id() or len(known.values) > _KEYS_MAX:
-            self._last = known = _Known(txn.id())
-        return CachedTxn(txn, known)
+        """Wrap a read-only LMDB transaction."""
+        cached = self._last
+        if cached.commit != txn.id() or len(cached.values) > _KEYS_MAX:
+            self._last = cached = _Cached(txn.id())
+        return CachedTxn(txn, cached)
 
     def clear(self) -> None:
-        """The file may have been another one than it should."""
-        self._last = _Known(-1)
+        """Forget everything, because it may have been read from a damaged file."""
+        self._last = _Cached(-1)
 
 
 class CachedTxn:
-    """As LmdbTxn."""
+    """A `ReadTxn` that consults the cache first. It raises as `LmdbTxn`."""
 
-    def __init__(self, txn: Any, known: _Known) -> None:
+    def __init__(self, txn: Any, cached: _Cached) -> None:
         self._txn = txn
-        self._values = known.values
-        self._gaps = known.gaps
+        self._values = cached.values
+        self._gaps = cached.gaps
         self._store: LmdbTxn | None = None
 
     @property
     def store(self) -> LmdbTxn:
-        """Past the cache."""
+        """The same snapshot without the cache."""
         if self._store is None:
             self._store = LmdbTxn(self._txn)
         return self._store

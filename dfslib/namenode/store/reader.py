@@ -1,8 +1,8 @@
-"""A reading transaction of LMDB that gives its place back when it ends.
+"""A read-only LMDB transaction that frees its reader slot as soon as it ends.
 
-LMDB has places for 126 readers. Its binding keeps the place of one that has ended until the object is freed, and each
-exception that has passed through a read keeps the object, in its traceback, until the collector of cycles comes by. So
-the only strong reference is here, and who reads gets a weak one.
+LMDB has 126 reader slots, and py-lmdb holds a slot until the transaction object is freed. An exception raised during a
+read keeps that object alive through its traceback, until the cycle collector runs. So the only strong reference is kept
+here, and callers get a weak one.
 """
 
 from __future__ import annotations
@@ -12,17 +12,17 @@ from typing import Any, Final
 
 
 class Reader:
-    """At the last commit of an environment. Raises lmdb.Error."""
+    """A snapshot of an environment's last transaction. Raises lmdb.Error."""
 
     __slots__ = ("_txn", "txn")
 
     def __init__(self, env: Any) -> None:
         self._txn = env.begin()
         self.txn: Final[Any] = weakref.proxy(self._txn)
-        """LMDB's transaction. Nobody may keep a method of it: that is a strong reference."""
+        """LMDB's transaction. Do not keep one of its bound methods, which is a strong reference."""
 
     def close(self) -> None:
-        """Does nothing the second time."""
+        """End the transaction. It may be called twice."""
         txn, self._txn = self._txn, None
         if txn is not None:
             txn.abort()

@@ -1,9 +1,8 @@
-"""The whole check of a store: its structure, and everything in it against what its commits added up to.
+"""The full check of a store: its structure, and its contents against the digest of its last commit.
 
-One scan finds any change of any key or value, also one that can be decoded: each commit keeps the sum of the hashes
-of all keys with their values (metadata/lineage.py). A store whose sum is right and that breaks an invariant was not
-damaged: we have written it so. Then its copies are alike, and it is told and served. Of a store that an older release
-has written, and that has no such sum, the invariants are all that is known.
+One scan finds any changed key or value, even one that still decodes. A store that matches its digest but breaks an
+invariant is not damaged: a bug wrote it that way, and all copies are the same. That is reported, and the store is
+served. A store from an old release has no digest, so only its invariants can be checked.
 """
 
 from __future__ import annotations
@@ -42,22 +41,27 @@ from dfslib.wire.undecodable import UNDECODABLE
 
 PROGRESS_KEYS: Final = 100_000
 _FAULTS_SHOWN: Final = 10
-_FAULTS_LOOKED_FOR_KEYS: Final = 200_000
-"""The invariants take seven times as long as the digest: where that is right, only small stores are asked."""
+_INVARIANTS_KEYS_MAX: Final = 200_000
+"""Invariants take seven times as long as the digest, so they are skipped in larger stores that match it."""
 
 UNREADABLE_RECORD: Final = (*UNDECODABLE, struct.error, ArithmeticError, LookupError, ValueError, DfsError)
-"""What reading records of any bytes raises."""
+"""What decoding an arbitrary value as a record may raise."""
 
 Progress = Callable[[int], None]
-"""Is told how many keys were read, now and then."""
+"""Called periodically with the number of keys read."""
 
 
 class Verdict(msgspec.Struct, frozen=True):
-    """`damage` says what is wrong with the store; empty where nothing is. `epoch` is its cluster's where it is whole
-    and of a known format, `number` that of its last commit, `keys` how many it has; `is_summed`: they add up to what
-    the commits say, rather than that nothing is known of it. `faults` are invariants that the commits themselves have
-    broken. `header` is that of the checkpoint that was written, and `files` how many it has. `newer_format` is
-    that of a store at rest, where this build does not know it: what it takes for damage may be right then."""
+    """The result of a check.
+
+    - `damage`: what is wrong with the store, or empty.
+    - `epoch`: the cluster's, if the store is complete and of a known format.
+    - `number`, `keys`, `files`: its last commit and its size.
+    - `is_summed`: it has a digest and matches it.
+    - `faults`: invariants that its own commits have broken.
+    - `header`: of the checkpoint that was written.
+    - `newer_format`: the format of a closed store, if this release does not know it. `damage` is unreliable then.
+    """
 
     damage: str = ""
     cluster_id: str = ""
@@ -71,13 +75,13 @@ class Verdict(msgspec.Struct, frozen=True):
     newer_format: int | None = None
 
     def require_known_format(self) -> None:
-        """Raises Unavailable."""
+        """Raise Unavailable if a newer release has written the store."""
         if self.newer_format is not None:
             raise Unavailable(too_new("the metadata", self.newer_format))
 
 
-class _Summed:
-    """A snapshot whose scan checks what it reads, and adds it up."""
+class _HashingTxn:
+    """A `ReadTxn` whose scan verifies each key and computes the digest."""
 
     def __init__(self, txn: ReadTxn, progress: Progress) -> None:
         self._txn = txn
@@ -91,7 +95,7 @@ class _Summed:
         return self._txn.number
 
     def scan(self, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
-        """All of it, whatever is asked for."""
+        """Scan the whole store, whatever the range."""
         return chain.from_iterable(map(self._added, scan_checked(self._txn)))
 
     def _added(self, some: list[tuple[bytes, bytes]]) -> list[tuple[bytes, bytes]]:
@@ -112,12 +116,14 @@ def check_store(
     undo: int | None = None,
     rest: Callable[[], object] = lambda: None,
 ) -> Verdict:
-    """Check all of a store's last commit; `at_rest`: nobody has it open, so that its pages and its log are checked.
-    Else `undo` keeps it from growing meanwhile (metadata/undo.py). `rest`: as of `read_through`.
+    """Check the last commit of a store, at about 13 s per million files.
 
-    `checkpoint` asks for a file of it, about which the header tells: durable when this returns, and there only where
-    the verdict names no damage. Some 13 s for a million files. Raises OSError for what the disk refuses, but for
-    reading; no damage of a store at rest ends the process, for others see `reading`.
+    `at_rest` means that no process has it open; then its pages and its log are checked too, and damage cannot crash
+    this process (otherwise see `reading`). `undo` keeps an open store from growing (undo.py). `rest` is called after
+    each MiB that is read ahead.
+
+    With `checkpoint`, the same scan writes a durable checkpoint, which is deleted if the store is damaged. Read errors
+    count as damage; other disk errors raise OSError.
     """
     try:
         read_through(folder / DATA, rest)
@@ -137,9 +143,8 @@ def check_store(
 
 
 def look_at_store(folder: Path) -> Verdict:
-    """Read what opening a store reads. No more is known of the rest afterwards than before; for the process, see
-    `reading`."""
-    verdict, (cluster_id, newer_format) = _look(folder), _identify(folder)
+    """Check only the records that opening the store reads. Damage may crash this process (see `reading`)."""
+    verdict, (cluster_id, newer_format) = _read_essentials(folder), _identify(folder)
     return replace(verdict, cluster_id=verdict.cluster_id or cluster_id, newer_format=newer_format)
 
 
@@ -156,13 +161,13 @@ def _identify(folder: Path) -> tuple[str, int | None]:
     return "" if record is None else record.cluster_id, format if format > FORMAT_VERSION else None
 
 
-def _look(folder: Path) -> Verdict:
+def _read_essentials(folder: Path) -> Verdict:
     try:
         with reading(folder) as txn:
             record, restoring = records.get_cluster(txn), records.get_restoring(txn)
-            _expected(txn)
+            _expected_digest(txn)
             runs_of(txn)
-            if restoring is None:  # else they may be a wrong copy's, and are going to be cleared
+            if restoring is None:  # otherwise they may come from a bad checkpoint, and will be cleared
                 records.get_restored(txn)
                 records.get_totals(txn)
                 records.last_inode(txn)
@@ -183,8 +188,8 @@ def _look(folder: Path) -> Verdict:
 
 
 def _check(txn: ReadTxn, progress: Progress, checkpoint: tuple[Header, Path] | None, disk: Disk) -> Verdict:
-    summed = _Summed(txn, progress)
-    expected = _expected(txn)
+    summed = _HashingTxn(txn, progress)
+    expected = _expected_digest(txn)
     header = None
     if checkpoint is None:
         for _ in summed.scan(b"", b"\xff" * KEY_MAX):
@@ -194,19 +199,16 @@ def _check(txn: ReadTxn, progress: Progress, checkpoint: tuple[Header, Path] | N
         header = write_snapshot(summed, about, path, disk)
     try:
         if expected is not None and summed.digest.value != expected:
-            raise DamagedStore(
-                "its keys and values are not what its commits made them: something has changed them since"
-            )
-        return _judged(txn, summed, header, is_summed=expected is not None)
+            raise DamagedStore("its keys and values do not match the digest of its last commit")
+        return _check_invariants(txn, summed, header, is_summed=expected is not None)
     except DamagedStore:
         if checkpoint is not None:
             checkpoint[1].unlink(missing_ok=True)
         raise
 
 
-def _expected(txn: ReadTxn) -> bytes | None:
-    """What the last commit says that everything adds up to; None where the store does not know. Raises
-    DamagedStore."""
+def _expected_digest(txn: ReadTxn) -> bytes | None:
+    """Return the digest of the last commit, or None if the store has no current one. Raises DamagedStore."""
     data = txn.get(LINEAGE)
     if data is None:
         return None
@@ -214,26 +216,26 @@ def _expected(txn: ReadTxn) -> bytes | None:
         lineage = decode_lineage(data)
     except DfsError as error:
         raise DamagedStore(str(error)) from error
-    # Each release that reads checksums keeps the lineage. One bit in LMDB's older meta page has it pass for the newer.
+    # Every release with checksums keeps this record current. A flipped bit can make LMDB's older meta page look newer.
     if lineage.number < txn.number and txn.get(CHECKSUMS) is not None:
-        raise DamagedStore(f"it passes for commit {txn.number}, and has only those up to {lineage.number}")
+        raise DamagedStore(f"its commit number is {txn.number}, but its last commit is {lineage.number}")
     return lineage.digest if lineage.number == txn.number else None
 
 
-def _judged(txn: ReadTxn, summed: _Summed, header: Header | None, *, is_summed: bool) -> Verdict:
+def _check_invariants(txn: ReadTxn, summed: _HashingTxn, header: Header | None, *, is_summed: bool) -> Verdict:
     cluster_id, epoch, faults, files = "", None, [], 0
     try:
         record, restoring = records.get_cluster(txn), records.get_restoring(txn)
         if restoring is not None:
             cluster_id = restoring.cluster_id
         elif record is not None:
-            is_known = record.format <= FORMAT_VERSION  # else it is not opened, and its rules may be others
+            is_known = record.format <= FORMAT_VERSION  # a newer format may have other invariants
             cluster_id, files = record.cluster_id, records.get_totals(txn).files
             epoch = record.epoch if is_known else None
-            if is_known and (not is_summed or summed.keys <= _FAULTS_LOOKED_FOR_KEYS):
-                faults = [_text(fault) for fault in islice(check(txn), _FAULTS_SHOWN)]
+            if is_known and (not is_summed or summed.keys <= _INVARIANTS_KEYS_MAX):
+                faults = [_describe(fault) for fault in islice(check(txn), _FAULTS_SHOWN)]
         elif summed.keys:
-            faults = ["it names no cluster"]
+            faults = ["it has no cluster record"]
     except UNREADABLE_RECORD as error:
         faults = [f"a record cannot be read: {error}"]
     if faults and not is_summed:
@@ -241,6 +243,6 @@ def _judged(txn: ReadTxn, summed: _Summed, header: Header | None, *, is_summed: 
     return Verdict("", cluster_id, epoch, txn.number, summed.keys, is_summed, tuple(faults), header, files)
 
 
-def _text(problem: Problem) -> str:
+def _describe(problem: Problem) -> str:
     where = "" if problem.ino is None else f"inode {problem.ino}: "
     return f"{where}{problem.detail}"

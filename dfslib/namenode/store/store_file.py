@@ -1,6 +1,6 @@
-"""The file of an open store, and whether anybody but its engine has written into it, or has taken its name.
+"""Detects that another program has written to an open store's file, or has deleted or replaced it.
 
-LMDB reads the file as it is at that moment, and notices neither.
+LMDB notices neither, and reads whatever the file holds.
 """
 
 from __future__ import annotations
@@ -16,11 +16,11 @@ from dfslib.namenode.store.environment import DATA
 
 
 class WrittenByOthers(DamagedMetadata):
-    """The file's time is not that of the engine's last write."""
+    """The file's modification time is not that of the engine's last write."""
 
 
 class StoreFile:
-    """`require_untouched` is for any thread. Each method raises OSError."""
+    """Any thread may call `require_untouched`. Every method raises OSError."""
 
     def __init__(self, folder: Path) -> None:
         self._name = str(folder / DATA)
@@ -28,18 +28,18 @@ class StoreFile:
         status = os.fstat(self.fd)
         self._inode = status.st_ino
         self._written_ns: int | None = status.st_mtime_ns
-        """When the engine has written last; None while it writes, and behind `give_up_watching`."""
+        """The time of the engine's last write. None during a write, and after `give_up_watching`."""
 
     def require_untouched(self) -> None:
         """Raises WrittenByOthers."""
         written_ns = self._written_ns
         if written_ns is None or os.fstat(self.fd).st_mtime_ns == written_ns:
             return
-        if self._written_ns == written_ns:  # else the engine has begun to write meanwhile
-            raise WrittenByOthers(f"somebody else has written into {DATA}")
+        if self._written_ns == written_ns:  # otherwise the engine has started a write meanwhile
+            raise WrittenByOthers(f"another program has written to {DATA}")
 
     def is_in_place(self) -> bool:
-        """Whether it has its name still. Raises as `require_untouched`, with one call of the system for both."""
+        """Return whether the file still has its name. The same system call also serves `require_untouched`."""
         try:
             status = os.stat(self._name)  # noqa: PTH116 - before each commit
         except FileNotFoundError:
@@ -52,7 +52,7 @@ class StoreFile:
 
     @contextlib.contextmanager
     def writing(self) -> Iterator[None]:
-        """Around each write of the engine's. Raises as `require_untouched`."""
+        """Enclose a write by the engine. Raises WrittenByOthers."""
         self.require_untouched()
         was_untouched, self._written_ns = self._written_ns is not None, None
         try:
@@ -62,7 +62,7 @@ class StoreFile:
                 self._written_ns = os.fstat(self.fd).st_mtime_ns
 
     def give_up_watching(self) -> None:
-        """Others have written, and the store is served all the same: WrittenByOthers is raised no more."""
+        """Stop raising WrittenByOthers, because the store is served despite a foreign write."""
         self._written_ns = None
 
     def close(self) -> None:

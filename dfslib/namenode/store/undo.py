@@ -1,11 +1,10 @@
-"""Reads that take minutes: they see one commit, and hold no snapshot of LMDB for long.
+"""Lets a read that takes minutes see a single commit without holding an LMDB snapshot for long.
 
-While a snapshot is open, LMDB uses no page again that a later commit has left: the file grows by some 30 KB with each
-change, and never shrinks. So a long read moves on to newer snapshots, and undoes what has changed since its own commit.
-What that was it reads in a file, where the engine notes what each commit replaces: some 300 bytes a change. This is the
-undo log of InnoDB and Oracle, kept only while somebody reads.
+While a snapshot is open, LMDB cannot reuse freed pages: the file grows by about 30 KB per transaction, and never
+shrinks. So a long read moves on to newer snapshots and undoes the changes since its own commit. For that, the engine
+writes the replaced values to an undo log, about 300 bytes per change, while such a read is running.
 
-    file     frames (wire/frames.py) of msgpack, an `_Undo` each; it has no name, and ends with its readers
+Each reader has its own log: an unnamed file of frames (wire/frames.py), each an `_Undo` in MessagePack.
 """
 
 from __future__ import annotations
@@ -36,16 +35,18 @@ from dfslib.wire.frames import frame, read_frames
 log = logging.getLogger("dfs.metadata")
 
 SNAPSHOT_KEYS: Final = 10_000
-"""Keys that are scanned in one snapshot at least: some 30 ms."""
+"""The least number of keys scanned in one snapshot: about 30 ms."""
 UNDONE_BYTES: Final = 64 << 20
-"""Of the file, which a reader has in its memory. Behind these it stays with its snapshot, and the store grows."""
-_STRETCH_KEYS: Final = (4, 256)
-"""A scan reads so many keys at a time, first and at most: most scans end after one or two."""
+"""The size limit of an undo log, which the reader holds in memory. Beyond it, the reader keeps its snapshot."""
+_BATCH_KEYS: Final = (4, 256)
+"""The first and the largest batch size of a scan. Most scans end after one or two keys."""
 
 
 class _Undo(msgspec.Struct, frozen=True, array_like=True):
-    """What keys had before the commits from `number` on that LMDB is given together. That may have failed: `chain`, of
-    the last of them, tells them from those that got their numbers."""
+    """The values replaced by one LMDB transaction, which holds the commits from `number` on.
+
+    That transaction may have failed. `chain`, of its last commit, distinguishes it from one that reused the numbers.
+    """
 
     number: int
     chain: bytes
@@ -57,67 +58,71 @@ _decode = msgspec.msgpack.Decoder(_Undo).decode
 
 
 class UndoLog:
-    """The engine's side. For the thread that commits and for readers, at the same time."""
+    """Writes the undo logs. The commit thread and readers may call it concurrently."""
 
     def __init__(self, folder: Path, executor: Executor) -> None:
         self._folder = folder
         self._lock = executor.lock()
-        self._room: dict[int, int] = {}
-        """The files that are appended to, by their descriptors, and how many bytes each may still take."""
+        self._bytes_left: dict[int, int] = {}
+        """How much more each open undo log may take, by descriptor."""
 
     @contextmanager
     def kept(self) -> Iterator[int | None]:
-        """The descriptor of a file for `past_commit`, with all commits that begin inside; None where the disk takes no
-        file."""
+        """Yield the descriptor of a new undo log for `past_commit`, or None if no file can be created."""
         with ExitStack() as stack:
             yield self._begin(stack)
 
     @property
     def is_kept(self) -> bool:
-        """Whether `note` does anything."""
-        return bool(self._room)
+        """Whether any undo log is open."""
+        return bool(self._bytes_left)
 
     def _begin(self, stack: ExitStack) -> int | None:
         try:
             file = stack.enter_context(tempfile.TemporaryFile(dir=self._folder, buffering=0)).fileno()  # noqa: SIM115
         except OSError as error:
-            _tell(error)
+            _warn(error)
             return None
-        stack.callback(self._give_up, file)
+        stack.callback(self._end, file)
         with self._lock:
-            self._room[file] = UNDONE_BYTES
+            self._bytes_left[file] = UNDONE_BYTES
         return file
 
     def note(self, commits: Memtable, chain: bytes, store: LmdbTxn) -> None:
-        """Before the store is given these; `chain` is the last one's. A file that misses one commit gets no later
-        one."""
+        """Log the values that these commits are about to replace. `chain` is that of the last commit.
+
+        An undo log that misses one record gets no more.
+        """
         if not self.is_kept:
             return
         record = frame(_encode(_Undo(commits.first, chain, {key: store.replaced(key) for key in commits.keys})))
         with self._lock:
-            for file in list(self._room):
-                room = self._room.pop(file) - len(record)
+            for file in list(self._bytes_left):
+                left = self._bytes_left.pop(file) - len(record)
                 try:
-                    if room >= 0 and os.write(file, record) == len(record):
-                        self._room[file] = room
+                    if left >= 0 and os.write(file, record) == len(record):
+                        self._bytes_left[file] = left
                     else:
-                        _tell("there is no room for more of them")
+                        _warn("the undo log or the disk is full")
                 except OSError as error:
-                    _tell(error)
+                    _warn(error)
 
-    def _give_up(self, file: int) -> None:
+    def _end(self, file: int) -> None:
         with self._lock:
-            self._room.pop(file, None)
+            self._bytes_left.pop(file, None)
 
 
-def _tell(reason: object) -> None:
-    log.warning(event("changes are not noted for a long read", reason=reason, action="the store grows until it ends"))
+def _warn(reason: object) -> None:
+    log.warning(event("cannot keep an undo log", reason=reason, action="the store grows until the long read ends"))
 
 
 @contextmanager
 def past_commit(env: Any, file: int | None) -> Iterator[ReadTxn]:
-    """The last commit of an LMDB environment, whatever is committed later. `file`: of `UndoLog.kept`, in this process
-    or in another one; without it this is a plain snapshot. Reading raises as `LmdbTxn`, and OSError."""
+    """Yield a view of an environment's last commit that later commits do not change.
+
+    `file` comes from `UndoLog.kept`, possibly in another process. Without it, this is a plain snapshot. Reads raise as
+    `LmdbTxn`, and OSError.
+    """
     if file is None:
         with Reader(env) as txn:
             yield LmdbTxn(txn)
@@ -133,16 +138,16 @@ class _PastCommit:
     def __init__(self, env: Any, file: int) -> None:
         self._env = env
         self._file: int | None = file
-        """None where it lacks a commit."""
+        """None if the undo log has missed a commit."""
         self._read_bytes = 0
         self._reader = Reader(env)
         self._snapshot = LmdbTxn(self._reader.txn)
         self.number: Final = self._snapshot.number
         self._undone = {key: self._snapshot.get(key) for key in OWN_KEYS}
-        """What the commit has of all keys that may have changed since."""
+        """The original values of all keys that may have changed since."""
         self._sorted = sorted(self._undone)
         self._scanned = 0
-        """Keys, in the present snapshot."""
+        """The number of keys scanned in the current snapshot."""
 
     def close(self) -> None:
         self._reader.close()
@@ -152,24 +157,24 @@ class _PastCommit:
         return value
 
     def scan(self, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
-        """No cursor is open while the caller has a key: so any scan may move on to another snapshot."""
-        count, most = _STRETCH_KEYS
+        """No cursor stays open across a yield, so any scan may switch to a newer snapshot."""
+        count, most = _BATCH_KEYS
         while start < end:
-            if self._scanned >= max(SNAPSHOT_KEYS, len(self._sorted)):  # which are sorted anew for it
-                self._move_on()
+            if self._scanned >= max(SNAPSHOT_KEYS, len(self._sorted)):  # a switch sorts these again
+                self._renew_snapshot()
             found = list(islice(self._snapshot.scan(start, end), count + 1))
             self._scanned += len(found)
             stop = found.pop()[0] if len(found) > count else end
             if stop <= start:
-                raise lmdb.CorruptedError(f"key {stop!r} comes behind {start!r}")
+                raise lmdb.CorruptedError(f"key {stop!r} is out of order after {start!r}")
             if undone := self._sorted[bisect_left(self._sorted, start) : bisect_left(self._sorted, stop)]:
                 merged = dict(found) | {key: self._undone[key] for key in undone}
                 found = sorted((key, value) for key, value in merged.items() if value is not None)
             yield from found
             start, count = stop, min(2 * count, most)
 
-    def _move_on(self) -> None:
-        """To the newest snapshot, if the file has all that leads to it."""
+    def _renew_snapshot(self) -> None:
+        """Switch to the newest snapshot, if the undo log covers all commits up to it."""
         self._scanned = 0
         try:
             newer = Reader(self._env)
@@ -177,21 +182,21 @@ class _PastCommit:
             return
         try:
             head = lineage_of(LmdbTxn(newer.txn))
-            if head is not None and head.chain in self._read_on():
+            if head is not None and head.chain in self._read_new_records():
                 self._reader, newer = newer, self._reader
                 self._snapshot = LmdbTxn(self._reader.txn)
         finally:
             newer.close()
 
-    def _read_on(self) -> set[bytes]:
-        """The chains of the commits that were noted since the last time."""
+    def _read_new_records(self) -> set[bytes]:
+        """Read the records added since the last call, and return their hash chains."""
         if self._file is None:
             return set()
         at, chains = self._read_bytes, set()
         rest = io.BytesIO(os.pread(self._file, os.fstat(self._file).st_size - at, at))
         for payload in read_frames(rest, UNDONE_BYTES):
             undo = _decode(payload)
-            if not self._read_bytes and undo.number > self.number + 1:  # one was under way when the file was begun
+            if not self._read_bytes and undo.number > self.number + 1:  # a commit was under way when the log began
                 self._file = None
                 break
             self._read_bytes = at + rest.tell()

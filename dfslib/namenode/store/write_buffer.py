@@ -1,5 +1,4 @@
-"""The writes of one transaction, held back until it has run to its end. Every engine uses it, so that a
-function that raises leaves no trace, and so that a transaction's writes can be had as a value."""
+"""Buffers the writes of one transaction, so that a transaction that raises leaves no trace."""
 
 from __future__ import annotations
 
@@ -15,12 +14,12 @@ ENGINES_KEYS: Final = OWN_KEYS | {UNCOUNTED}
 
 
 class WriteBuffer:
-    """A Txn over a snapshot: reads see the snapshot with the buffered writes laid over it."""
+    """A `Txn` whose reads see a snapshot with the buffered writes on top."""
 
     def __init__(self, base: ReadTxn) -> None:
         self._base = base
         self._sorted: list[bytes] = []
-        """The keys that were written before the last scan, in order."""
+        """The sorted keys that were written before the last scan."""
         self._writes: dict[bytes, bytes | None] = {}
         self._steps: list[dict[bytes, bytes | None]] = []
 
@@ -30,12 +29,11 @@ class WriteBuffer:
 
     @property
     def writes(self) -> Writes:
-        """New values by key; None for a key that is deleted."""
         return self._writes
 
     @property
     def steps(self) -> Sequence[Writes]:
-        """The same, divided at each `end_step`."""
+        """The writes, divided at each `end_step`."""
         return self._steps or [self._writes]
 
     def end_step(self) -> None:
@@ -64,10 +62,10 @@ class WriteBuffer:
                 self.put(key, value)
 
     def put(self, key: bytes, value: bytes | None) -> None:
-        if not 0 < len(key) <= KEY_MAX:  # here, where one function fails, not in the commit, where its whole group does
+        if not 0 < len(key) <= KEY_MAX:  # checked here, where only this transaction fails
             raise ValueError(f"a key has 1 to {KEY_MAX} bytes, not {len(key)}")
         if key in ENGINES_KEYS:
-            raise ValueError(f"the engine alone writes {key!r}")
+            raise ValueError(f"key {key!r} is reserved for the engine")
         self._writes[key] = value
         if self._steps:
             self._steps[-1][key] = value
