@@ -18,14 +18,13 @@ from dfslib.client.async_namenode import AsyncNameNode
 from dfslib.client.namenode import HttpNameNode
 from dfslib.namenode.namespace import keys
 from dfslib.namenode.recovery.restore.from_backup import examine
-from dfslib.namenode.store.checkpoint_format import Encoder, Header, read_header
+from dfslib.namenode.store.checkpoint_format import Encoder, Header, read_header, read_records
 from dfslib.wire import session as wire
 from tests.children import child
 from tests.cluster.real_cluster import AT_ONCE, ROOT, Cluster, MakeCluster, wait_until
 from tests.cluster.test_restore import detail, lose_namenode, metadata, wait_copied
 from tests.cluster.test_sessions import Client, file
 from tests.deadline import DEADLINE_S
-from tests.unit.namenode.checkpoints import read_records
 
 DFS = [sys.executable, str(ROOT / "dfs.py")]
 
@@ -204,10 +203,10 @@ def without_a_cluster(data: bytes) -> bytes:
 
 HARMS: dict[str, tuple[Callable[[bytes], bytes], str]] = {
     **{f"changed at {part}": (changed(part), "damaged") for part in (0, 0.01, 0.3, 0.6, 0.9, 1)},
-    "cut off": (lambda data: data[:-1], "cut off"),
-    "half": (lambda data: data[: len(data) // 2], "cut off"),
+    "cut off": (lambda data: data[:-1], "truncated"),
+    "half": (lambda data: data[: len(data) // 2], "truncated"),
     "empty": (lambda _: b"", "not a backup"),
-    "longer": (lambda data: data + b"\0", "behind its end"),
+    "longer": (lambda data: data + b"\0", "after its last frame"),
     "something else": (lambda _: bytes(5 << 20), "not a backup"),
     "of a later version": (of_a_newer_format, "format 99"),
     "without a cluster": (without_a_cluster, "names no cluster"),

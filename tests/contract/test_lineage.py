@@ -162,7 +162,7 @@ def test_the_log_has_the_records_and_watchers_do_not(tmp_path: Path) -> None:
 def test_nobody_else_writes_the_records(kind: str, key: bytes) -> None:
     with opened(kind) as engine:
         for value in (b"x", None):
-            with pytest.raises(ValueError, match="engine alone"):
+            with pytest.raises(ValueError, match="reserved for the engine"):
                 write(engine, {key: value})
         assert engine.history.head.number == 0
 
@@ -255,7 +255,7 @@ def test_what_a_release_without_lineage_did_is_an_unknown_run(tmp_path: Path, ca
     by_a_release_without_lineage(tmp_path, {b"a": b"2", b"b": b"1"})
     by_a_release_without_lineage(tmp_path, {b"c": b"2"})
     engine = LmdbEngine(tmp_path, SYSTEM)
-    assert "lineage of the metadata begins" in caplog.text
+    assert "restarting the metadata" in caplog.text
     assert engine.read(lineage_of) is None
     assert engine.history.head.number == 3
     assert added_up(engine) == engine.history.head.digest

@@ -371,7 +371,7 @@ def test_memtable_and_store_read_as_one(tmp_path: Path, chance: random.Random) -
         engine.read(compare)
         engine.read_long(compare)
         asyncio.run(engine.transact(compare))
-    with pytest.raises(ValueError, match="the engine alone"):
+    with pytest.raises(ValueError, match="reserved for the engine"):
         write(engine, {UNCOUNTED: b""})
     engine.close()
 

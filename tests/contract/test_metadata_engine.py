@@ -10,7 +10,8 @@ import sys
 import tempfile
 import threading
 from collections.abc import AsyncIterator, Callable, Iterable, Iterator
-from contextlib import asynccontextmanager, contextmanager
+from contextlib import asynccontextmanager, closing, contextmanager
+from functools import partial
 from pathlib import Path
 from typing import TypeVar
 from unittest.mock import Mock
@@ -25,6 +26,7 @@ from dfslib.namenode.metadata.engine import (
     UNCOUNTED,
     MetadataEngine,
     ReadTxn,
+    Short,
     Txn,
     prefix_end,
 )
@@ -156,7 +158,7 @@ def test_many_writes_at_once_are_as_one_after_the_other(engine: MetadataEngine) 
 
 @pytest.mark.parametrize("key", [b"", bytes(KEY_MAX + 1), UNCOUNTED, *sorted(OWN_KEYS)], ids=len)
 def test_many_writes_at_once_take_no_key_that_one_does_not(engine: MetadataEngine, key: bytes) -> None:
-    with pytest.raises(ValueError, match=r"a key has|the engine alone"):
+    with pytest.raises(ValueError, match=r"a key has|reserved for the engine"):
         asyncio.run(engine.transact(lambda txn: txn.write_all({b"a": b"", key: b""})))
     assert everything(engine) == {}
 
@@ -495,7 +497,7 @@ def test_callers_whose_loop_is_gone_disturb_nobody(lmdb: LmdbEngine, caplog: pyt
     asyncio.run(leave())
     release.set()
     assert asyncio.run(lmdb.transact(putting(b"a"))) == b"a"
-    assert "no receiver" in caplog.text
+    assert "closed event loop" in caplog.text
 
 
 def test_close_finishes_what_was_queued(tmp_path: Path) -> None:
@@ -555,3 +557,36 @@ def test_all_that_was_acknowledged_is_there_after_sigkill(tmp_path: Path) -> Non
     values = everything(engine)
     engine.close()
     assert [number for number in acknowledged if values.get(b"k%d" % number) != b"v%d" % number] == []
+
+
+@pytest.mark.parametrize("seed", range(5))
+def test_short_and_other_transactions_form_one_sequence(tmp_path: Path, seed: int) -> None:
+    """Short ones run on the event loop, unless they read too much. Some transactions fail, and some force a flush."""
+    chance = random.Random(seed)
+
+    def increment(txn: Txn, kind: str) -> int:
+        value = int(txn.get(b"n") or b"0") + 1
+        txn.put(b"n", b"%d" % value)
+        if kind == "fails":
+            raise NotFound
+        if kind == "reads much":
+            assert not any(txn.get(b"absent %d" % number) for number in range(3000))
+        if kind == "writes much":
+            txn.put(b"large", bytes(5 << 20))
+        return value
+
+    async def run() -> list[object]:
+        calls = []
+        for kind in chance.choices(["plain", "fails", "reads much", "writes much"], [40, 5, 2, 1], k=150):
+            fn = partial(increment, kind=kind)
+            calls.append(asyncio.create_task(engine.transact(Short(fn) if chance.random() < 0.8 else fn)))
+            await (calls[-1] if kind == "plain" and chance.random() < 0.2 else asyncio.sleep(0))
+        return await asyncio.gather(*calls, return_exceptions=True)
+
+    with closing(LmdbEngine(tmp_path, SYSTEM)) as engine:
+        cursor = engine.tail.cursor(0)
+        values = [result for result in asyncio.run(run()) if not isinstance(result, NotFound)]
+    assert values == list(range(1, len(values) + 1))
+    assert [record.head.number for record in cursor.read()] == list(range(1, engine.history.head.number + 1))
+    with closing(LmdbEngine(tmp_path, SYSTEM)) as again:
+        assert (again.history, again.read(getting(b"n"))) == (engine.history, b"%d" % len(values))

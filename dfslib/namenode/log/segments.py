@@ -82,8 +82,8 @@ def read_segment(path: Path, mark: bytes | None = None) -> Segment:
     repairs = _repair(content)
     file, at, records = BytesIO(content), 0, []
     if mark is None:
-        mark = next(read_frames(file, _RECORD_MAX), b"")[:MARK_BYTES]
-    while mark and (found := content.find(mark, at)) >= 0:
+        mark = bytes(content[_FRAME_HEAD_BYTES : _FRAME_HEAD_BYTES + MARK_BYTES])  # even if that record is damaged
+    while len(mark) == MARK_BYTES and any(mark) and (found := content.find(mark, at)) >= 0:
         start = file.seek(max(found - _FRAME_HEAD_BYTES, 0))
         payload = next(read_frames(file, _RECORD_MAX), b"")
         at = found + 1

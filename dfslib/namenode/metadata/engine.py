@@ -86,7 +86,7 @@ class Txn(ReadTxn, Protocol):
         ...
 
     def end_step(self) -> None:
-        """Separate the writes so far from later ones, for the event feed: the sum of several renames hides their order."""
+        """Separate the writes so far from later ones, so that the event feed can tell the order of renames."""
         ...
 
 

@@ -32,7 +32,7 @@ class Lineage(msgspec.Struct, frozen=True, array_like=True):
 
 
 class Run(msgspec.Struct, frozen=True, array_like=True):
-    """A timeline. `first` is its first commit, and `before` the hash chain of the commit before, or empty if unknown."""
+    """A timeline. `first` is its first commit, and `before` the previous commit's hash chain, or empty if unknown."""
 
     id: bytes
     first: int

@@ -132,7 +132,7 @@ class LmdbTxn:
             )
 
     def _append_commits(self, commits: Memtable) -> bool:
-        """Append a memtable, if it deletes nothing and its keys sort after nearly all others. Otherwise return False."""
+        """Append a memtable that deletes nothing and whose keys sort after nearly all others. Else return False."""
         keys = commits.keys
         values: list[Any] = list(map(commits.writes.__getitem__, keys))
         if None in values or (after := self._remove_from(keys[0])) is None:

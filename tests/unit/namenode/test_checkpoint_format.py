@@ -24,9 +24,9 @@ from dfslib.namenode.store.checkpoint_format import (
     parse_name,
     read_commits,
     read_header,
+    read_records,
 )
 from dfslib.version import FORMAT_VERSION
-from tests.unit.namenode.checkpoints import read_records
 
 KEYS, VALUES = st.binary(min_size=1, max_size=20), st.binary(max_size=40)
 RECORDS = st.lists(st.lists(st.tuples(KEYS, VALUES), max_size=5), max_size=5)

@@ -44,7 +44,7 @@ FRAMES: list[list[Record]] = [
 
 @pytest.fixture(autouse=True)
 def three_children(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(frame_sums, "_PATIENCE_S", DEADLINE_S)
+    monkeypatch.setattr(frame_sums, "_TIMEOUT_S", DEADLINE_S)
     monkeypatch.setattr(frame_sums, "_SHARE_BYTES", 1)
     monkeypatch.setattr(frame_sums, "_cores", lambda: 3)
 
@@ -99,7 +99,7 @@ def test_the_store_is_filled_without_hashing_the_keys_again(tmp_path: Path) -> N
 def test_a_changed_value_is_found_in_each_child_s_share(tmp_path: Path, frame: int) -> None:
     changed = [*FRAMES[:frame], [(key, b"other") for key, _ in FRAMES[frame]], *FRAMES[frame + 1 :]]
     header = write(tmp_path / "file", changed, FRAMES)
-    with pytest.raises(Damaged, match="do not add up"):
+    with pytest.raises(Damaged, match="do not match"):
         check_file(tmp_path / "file", name_of(header), CLUSTER)
 
 
@@ -107,7 +107,7 @@ def test_a_file_that_is_cut_off_is_no_failure_of_a_child(tmp_path: Path, caplog:
     path = tmp_path / "file"
     header = write(path, FRAMES)
     path.write_bytes(path.read_bytes()[:-100])
-    with pytest.raises(Damaged, match="cut off"):
+    with pytest.raises(Damaged, match="truncated"):
         check_file(path, name_of(header), CLUSTER)
     assert not caplog.records
 
@@ -120,9 +120,9 @@ def test_the_check_goes_on_without_children_that_fail(
     wanted = examine(tmp_path / "file")
     command = [str(tmp_path / "missing")] if program is None else [sys.executable, "-c", program]
     monkeypatch.setattr(frame_sums, "command_of", lambda _: command)
-    monkeypatch.setattr(frame_sums, "_PATIENCE_S", 0.5)
+    monkeypatch.setattr(frame_sums, "_TIMEOUT_S", 0.5)
     assert examine(tmp_path / "file") == wanted
-    assert "going on without it" in caplog.text
+    assert "continuing without it" in caplog.text
 
 
 def test_the_sum_of_another_frame_is_not_taken(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -131,7 +131,7 @@ def test_the_sum_of_another_frame_is_not_taken(tmp_path: Path, monkeypatch: pyte
     sums = [summed for _, summed in summed_frames(path, frozenset())]
     write(path, [[(key, b"other") for key, _ in FRAMES[0]], *FRAMES[1:]], FRAMES)
     monkeypatch.setattr(checking, "sums_by_children", lambda *_: (summed for summed in sums))
-    with pytest.raises(Damaged, match="do not add up"):
+    with pytest.raises(Damaged, match="do not match"):
         examine(path)
 
 

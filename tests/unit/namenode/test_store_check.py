@@ -19,14 +19,13 @@ from dfslib.namenode.namespace import keys, records
 from dfslib.namenode.namespace.records import RestoringRecord, Totals
 from dfslib.namenode.store import checkpoint_check as checking
 from dfslib.namenode.store import checkpoint_format as files
-from dfslib.namenode.store.checkpoint_format import Header, name_of
+from dfslib.namenode.store.checkpoint_format import Header, name_of, read_records
 from dfslib.namenode.store.environment import DATA, LOCKS
 from dfslib.namenode.store.lmdb_txn import LmdbTxn
 from dfslib.namenode.store.store_check import check_store
 from dfslib.runtime.system import DISK
 from dfslib.version import FORMAT_VERSION
 from tests.cluster.store_harms import meta_numbers
-from tests.unit.namenode.checkpoints import read_records
 from tests.unit.namenode.stores import CLUSTER, HARMS, change_store, everything, harm_store, make_store, open_store
 
 FILES = 60
@@ -133,7 +132,7 @@ def test_a_changed_value_that_can_be_read_is_found(good: Path, tmp_path: Path) -
         data = txn.get(LINEAGE)
         assert data is not None
         assert txn.put(LINEAGE, records.encode(replace(decode_lineage(data), number=number)))
-    assert "not what its commits made them" in check_store(folder, DISK, at_rest=True).damage
+    assert "do not match the digest" in check_store(folder, DISK, at_rest=True).damage
 
 
 @without_checksums

@@ -161,7 +161,7 @@ def test_a_store_of_another_past_is_not_gone_on_with(leader: Leader, folder: Pat
     other.engine.close()
     replica = replica_of(folder)
     asyncio.run(replica.apply(leader.commits))
-    with pytest.raises(InputOutput, match="another past"):
+    with pytest.raises(InputOutput, match="diverged"):
         asyncio.run(replica.apply(other.commits))
     replica.close()
     assert state_in(folder) == state_of(leader.engine)
@@ -387,7 +387,7 @@ def test_a_suspect_store_is_opened_on_a_full_disk(
     write_marker(folder, suspect, DISK)
     with patch.object(DISK, "replace_file", side_effect=OSError(errno.ENOSPC, "No space left on device")):
         replica_of(folder).close()
-    assert "is not noted" in caplog.text
+    assert "cannot record" in caplog.text
     assert read_marker(folder) == suspect
     replica = StoreReplica(folder, CLOCK.wall_ns, DISK, EXECUTOR, has_log=False)
     with (

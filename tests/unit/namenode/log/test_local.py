@@ -5,6 +5,7 @@ import os
 import random
 import shutil
 from contextlib import closing
+from pathlib import Path
 
 import pytest
 
@@ -23,7 +24,7 @@ class Disk(SystemDisk):
         self.synced = []
 
     def sync_file(self, fd):
-        self.synced.append(os.readlink(f"/proc/self/fd/{fd}").rpartition("/")[2])
+        self.synced.append(Path(f"/proc/self/fd/{fd}").readlink().name)
 
     sync_data = sync_file
 

@@ -37,12 +37,12 @@ from dfslib.namenode.store.checkpoint_format import (
     lineage_in,
     name_of,
     read_header,
+    read_records,
 )
 from dfslib.namenode.store.lmdb_engine import LmdbEngine
 from dfslib.runtime.system import CHANCE, CLOCK, DISK, SYSTEM
 from dfslib.version import FORMAT_VERSION
 from tests.deadline import DEADLINE_S
-from tests.unit.namenode.checkpoints import read_records
 from tests.unit.namenode.nobody import NOBODY
 from tests.unit.namenode.open_gate import OpenGate, no_migration
 

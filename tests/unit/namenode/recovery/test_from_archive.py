@@ -40,13 +40,13 @@ from dfslib.namenode.store.checkpoint_format import (
     parse_name,
     read_commits,
     read_header,
+    read_records,
 )
 from dfslib.namenode.store.frame_sums import FrameSum, sum_of
 from dfslib.namenode.store.lmdb_engine import LmdbEngine
 from dfslib.runtime.system import DISK, SYSTEM
 from dfslib.transfer.peer_session import PeerSession, open_peer_session
 from dfslib.wire.positions import Position
-from tests.unit.namenode.checkpoints import read_records
 from tests.unit.namenode.fake_datanode import FakeDatanode
 
 FILE = NewInode(type=FileType.FILE, mode=0o644)

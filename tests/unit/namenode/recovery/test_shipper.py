@@ -31,14 +31,13 @@ from dfslib.namenode.recovery.archive.shipper import Shipper
 from dfslib.namenode.store import committer
 from dfslib.namenode.store.checkpoint import write_snapshot
 from dfslib.namenode.store.checkpoint_check import check
-from dfslib.namenode.store.checkpoint_format import Header, parse_name, read_commits, read_header
+from dfslib.namenode.store.checkpoint_format import Header, parse_name, read_commits, read_header, read_records
 from dfslib.namenode.store.lmdb_engine import LmdbEngine
 from dfslib.runtime.system import DISK, SYSTEM
 from dfslib.transfer.peer_session import PeerSession, open_peer_session
 from dfslib.version import FORMAT_VERSION
 from dfslib.wire.messages import JoinRequest
 from tests.deadline import DEADLINE_S
-from tests.unit.namenode.checkpoints import read_records
 from tests.unit.namenode.fake_datanode import FakeDatanode
 from tests.unit.namenode.stores import go_on
 
