@@ -1,4 +1,4 @@
-"""Which cluster this namenode is, and whether it may speak for it yet."""
+"""The identity of the namenode's cluster, and whether its metadata is being served yet."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from dfslib.errors import Unavailable
 
 class State(enum.StrEnum):
     CHECKING = "checking"
-    """Whether the store is damaged is found out before it is opened."""
+    """The store is being checked for damage before it is opened."""
     OPEN = "open"
     WAITING = "waiting"
     RESTORING = "restoring"
@@ -17,25 +17,26 @@ class State(enum.StrEnum):
 
 
 class Cluster:
-    """Shared by whatever needs the id; changed by `opening` and `restoring` alone."""
+    """The cluster's id, epoch and state. Many parts read them, and only recovery changes them."""
 
     def __init__(self) -> None:
         self.id = ""
         self.epoch = 0
-        """How often the metadata was restored."""
+        """The number of times that the metadata has been restored."""
         self.state = State.WAITING
         self.detail = ""
-        """What it waits for, for people."""
+        """What the namenode is waiting for, as text for operators."""
         self.restored_until_ns: int | None = None
         self.copied_until_ns: int | None = None
         self.copied: int | None = None
-        """The last commit that the copies on a datanode lead to."""
+        """The last commit that can be restored from the archive on a datanode."""
         self.begins_epoch = False
-        """This process has begun the cluster, restored its metadata or opened it by force: no copy of before is a
-        beginning for what changes now."""
+        """Whether this process has created the cluster, restored its metadata or opened it by force. New commits then
+        cannot continue an older archive.
+        """
 
     def known(self, cluster_id: str, epoch: int) -> None:
-        """There is metadata, which is not served yet."""
+        """Record the identity of metadata that has been found but is not served yet."""
         self.id, self.epoch = cluster_id, epoch
 
     def opened(self, cluster_id: str, epoch: int, restored_until_ns: int | None) -> None:
@@ -44,6 +45,6 @@ class Cluster:
         self.state, self.detail = State.OPEN, ""
 
     def require_open(self) -> None:
-        """Raises Unavailable."""
+        """Raise Unavailable unless the metadata is being served."""
         if self.state is not State.OPEN:
             raise Unavailable(f"the namenode is {self.state}: {self.detail}")

@@ -102,7 +102,7 @@ class Delegated:
         session.lost = request.lost
         if not request.steps:
             return wire.Followed(self._deferral.allows_write_back)
-        session.untold = len(request.steps) + request.untold
+        session.unflushed = len(request.steps) + request.untold
         size = _written_bytes(request.steps)
         operation = followed(request.steps, self._deferral.new_id, partial(self._sessions.delegations.has, session))
         made = self._claim(session, request.steps)
@@ -121,7 +121,7 @@ class Delegated:
             for ino in opened:
                 self._sessions.closed(session, ino, 1)
             raise
-        session.untold = request.untold
+        session.unflushed = request.untold
         session.files.update(step.ino for step in request.steps if isinstance(step.operation, wire.Create | wire.Open))
         for step in request.steps:
             if step.opens < 0:

@@ -94,9 +94,9 @@ class Delegations:
         return Counter(holder.id for one, holder in self._holders.items() if one not in self._idle)
 
     @property
-    def untold(self) -> int:
+    def unflushed(self) -> int:
         """Unflushed operations of all mounts, as they last reported."""
-        return sum(session.untold for session in self._sessions.values())
+        return sum(session.unflushed for session in self._sessions.values())
 
     @property
     def lost(self) -> int:
@@ -193,7 +193,7 @@ class Delegations:
     def release(self, session: Session, directories: Collection[InodeId]) -> None:
         """End the leases on directories that the session has flushed. ALL_OF_THEM stands for all that it holds."""
         if wire.ALL_OF_THEM in directories:
-            session.untold = 0
+            session.unflushed = 0
             directories = list(self._holders)
         recall, now_s = self._recalls.get(session), self._monotonic()
         for one in directories:

@@ -31,13 +31,13 @@ class DelegationsCollector(Collector):
         delegations = self._delegations
         recalls = "Recalls of delegated directories"
         fences = "Directories that were taken from evicted mounts"
-        untold = "Operations that mounts have applied locally and not yet flushed"
+        unflushed = "Operations that mounts have applied locally and not yet flushed"
         lost = "Files with write-back errors that no program has received"
         return [
             GaugeMetricFamily("dfs_delegations", "Exclusive leases on directories", value=delegations.counts().total()),
             CounterMetricFamily("dfs_delegation_recalls", recalls, value=delegations.recalls),
             CounterMetricFamily("dfs_delegation_fences", fences, value=delegations.fences),
-            GaugeMetricFamily("dfs_delegation_untold", untold, value=delegations.untold),
+            GaugeMetricFamily("dfs_delegation_untold", unflushed, value=delegations.unflushed),
             GaugeMetricFamily("dfs_delegation_lost", lost, value=delegations.lost),
         ]
 
@@ -65,7 +65,7 @@ class MountsCollector(Collector):
         for one in mounts[:MOUNTS_MAX]:
             labels = mount_labels(one)
             is_connected = one.connection is not None
-            values = is_connected, directories[one.id], one.recalls, fences.get(one.name, 0), one.untold, one.lost
+            values = is_connected, directories[one.id], one.recalls, fences.get(one.name, 0), one.unflushed, one.lost
             for family, value in zip(families, values, strict=True):
                 family.add_metric(labels, value)
         return [GaugeMetricFamily("dfs_mounts", "Mounts that have a session", value=len(mounts)), *families]

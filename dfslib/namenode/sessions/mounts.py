@@ -32,7 +32,7 @@ def mounts_of(sessions: Sessions, limit: int | None) -> MountsBody:
             directories=directories[session.id],
             recalls=session.recalls,
             fences=0 if eviction is None else eviction.directories,
-            untold=session.untold,
+            untold=session.unflushed,
             lost=session.lost,
             blocking_s=round(delegations.stalled_s(session), 1) if delegations.is_overdue(session) else 0.0,
             evicted="" if eviction is None else eviction.reason,

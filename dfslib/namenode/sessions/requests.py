@@ -182,7 +182,7 @@ class Requests:
         answer = self._open(session, request)
         if request.open_mode is not OpenMode.EXECUTE:
             return answer
-        try:  # a transaction that found no program running may still be on its way, and must not come after the answer
+        try:  # a transaction that found no program running may still be in flight, and must precede the answer
             await self._service.until_replicated()
             return self._open(session, wire.Open(request.ino))
         finally:

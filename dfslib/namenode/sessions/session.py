@@ -111,7 +111,7 @@ class Session:
         """The number of exclusive leases recalled from it."""
         self.is_evicted = False
         """It is about to end, and cannot be resumed."""
-        self.untold = self.lost = 0
+        self.unflushed = self.lost = 0
         """Its unflushed operations, and its files with errors that no program has received, as last reported."""
         self.flushing = 0
         """The number of its flushes that are being applied."""

@@ -128,11 +128,11 @@ def test_what_a_mount_is_still_to_tell_is_known_also_while_it_fails() -> None:
         removal = wire.Step(wire.Unlink(ROOT, b"f"), NOW_NS, InodeId(9))
         with pytest.raises(Stale):
             await change(session, 1, wire.Follow([removal], untold=3))
-        assert (session.untold, session.lost) == (4, 0)
+        assert (session.unflushed, session.lost) == (4, 0)
         await change(session, 2, wire.Follow([], lost=5))
-        assert (sessions.delegations.untold, sessions.delegations.lost) == (4, 5)
+        assert (sessions.delegations.unflushed, sessions.delegations.lost) == (4, 5)
         sessions.delegations.release(session, [wire.ALL_OF_THEM])
-        assert session.untold == 0
+        assert session.unflushed == 0
 
     run(scenario())
 
