@@ -12,9 +12,11 @@ from unittest.mock import patch
 import aiohttp
 import pytest
 
+from dfslib.namenode.log.segments import SegmentWriter
 from dfslib.namenode.recovery.startup.lifecycle import Recovery
 from dfslib.wire.positions import parse_position
 from tests.cluster.store_harms import go_back_one_commit
+from tests.simulation import threads
 from tests.simulation.cluster import Server
 from tests.simulation.scenario import scenario
 from tests.simulation.scene import Scene
@@ -142,21 +144,21 @@ async def test_a_folder_that_is_several_commits_behind_is_restored(scene: Scene)
 async def test_a_heartbeat_during_the_local_sync_changes_nothing(scene: Scene) -> None:
     await sleep(70)
     starts, logged, agrees = scene.namenode.starts, (await scene.status()).metadata.logged, Recovery.agrees
-    reported = asyncio.Event()
+    reported, sync = asyncio.Event(), SegmentWriter.sync
 
     def agrees_noting(recovery: Recovery, position: str) -> bool:
-        if parse_position(position).number == logged + 1 and not request.done():
+        if position and parse_position(position).number == logged + 1 and not request.done():
             reported.set()
         assert agrees(recovery, position)
         return True
 
+    def sync_slowly(writer: SegmentWriter, number: int) -> None:
+        threads.sleep(10)
+        sync(writer, number)
+
     scene.world.warnings.clear()
-    scene.namenode.disk.slowness = _STALLED / 100
-    request = asyncio.create_task(make(scene, "slow"))
-    with patch.object(Recovery, "agrees", agrees_noting):
-        await sleep(0.1)
-        scene.namenode.disk.slowness = 1.0
-        await request
+    with patch.object(Recovery, "agrees", agrees_noting), patch.object(SegmentWriter, "sync", sync_slowly):
+        await (request := asyncio.create_task(make(scene, "slow")))
     assert reported.is_set()
     await require_open(scene, "slow", is_restored=False)
     assert (scene.namenode.starts, scene.world.warnings) == (starts, [])
