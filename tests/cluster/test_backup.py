@@ -162,7 +162,7 @@ def test_datanodes_have_newer_copies(make_cluster: MakeCluster, cluster: Cluster
     start_empty(ours)
     wait_until(lambda: "names 2 datanodes" in detail(ours), "one has come")
     assert "the connected datanodes are of" in refused(ours, "restore", foreign, "--yes")
-    with pytest.raises(OSError, match="datanodes have copies up to commit") as error:
+    with pytest.raises(OSError, match="archive reaches commit") as error:
         dfs.restore(file=backup)
     assert error.value.errno == errno.EINVAL
     assert run(ours, "restore", backup).returncode == 2, "needs confirmation"
