@@ -6,17 +6,20 @@ import asyncio
 import itertools
 import signal
 from collections.abc import Callable, Iterator
-from contextlib import closing
+from contextlib import AsyncExitStack, closing
 from pathlib import Path
 from urllib.parse import urlsplit
 
 import pytest
 import redis
 
+from dfslib.errors import InputOutput
 from dfslib.namenode.log.database import driver
 from dfslib.namenode.log.database import redis as redis_log
+from dfslib.namenode.log.database.backend import DatabaseUnavailable
 from dfslib.namenode.log.database.postgres import PostgresDatabase
 from dfslib.namenode.log.database.redis import RedisDatabase
+from dfslib.namenode.metadata.engine import DamagedMetadata
 from tests.contract.databases import PostgresServer, RedisServer
 from tests.contract.members import Member, keys, keys_of, put, until
 from tests.deadline import DEADLINE_S
@@ -167,5 +170,157 @@ def test_a_seat_is_not_that_of_a_redis_which_has_just_been_replaced(
         await database.close()
         assert state is not None
         assert state.number == 20
+
+    asyncio.run(run())
+
+
+class LaggingReplica:
+    """A Redis that can fail over to its state at the time of `fall_behind`."""
+
+    def __init__(self, folder: Path) -> None:
+        self.server = RedisServer(folder / "database")
+
+    def fall_behind(self) -> None:
+        with redis.Redis.from_url(self.server.url) as client:
+            self._state = client.hgetall("dfs:state")
+
+    def fail_over(self) -> None:
+        with redis.Redis.from_url(self.server.url) as client:
+            kept = client.xrange("dfs:log", max=self._state[b"number"] + b"-0")
+            with client.pipeline() as atomically:
+                atomically.delete("dfs:log").hset("dfs:state", mapping=self._state)
+                for name, fields in kept:
+                    atomically.xadd("dfs:log", fields, id=name)
+                atomically.execute()
+
+    def close(self) -> None:
+        self.server.stop()
+
+
+@pytest.fixture
+def lagging(tmp_path: Path) -> Iterator[LaggingReplica]:
+    with closing(LaggingReplica(tmp_path)) as made:
+        yield made
+
+
+async def crash(member: Member) -> None:
+    """Stop a leader without releasing its lease."""
+    member.life.cancel()
+    await asyncio.wait([member.life])
+
+
+def test_a_standby_waits_for_the_leader_to_repeat_a_commit_that_a_failover_has_lost(lagging, tmp_path) -> None:
+    async def run() -> None:
+        database = lagging.server.connect()
+        async with Member(tmp_path / "a", database) as leader:
+            engine = await leader.lead()
+            await put(engine, b"kept")
+            async with Member(tmp_path / "b", lagging.server.connect()) as standby:
+                append = database.append
+
+                async def append_and_fail_over(*arguments):
+                    database.append = append
+                    lagging.fall_behind()
+                    await append(*arguments)
+                    await until(lambda: standby.replica.number == 2 and standby.log.is_newest)
+                    lagging.fail_over()
+                    await until(lambda: standby.life.done() or not standby.log.is_newest)
+                    raise DatabaseUnavailable("the primary is gone")
+
+                await until(lambda: standby.replica.number == 1)
+                database.append = append_and_fail_over
+                await put(engine, b"in flight")
+                await put(engine, b"later")
+                await until(lambda: standby.life.done() or standby.replica.number == 3)
+                assert not standby.life.done()
+                assert standby.replica.history == engine.history
+
+    asyncio.run(run())
+
+
+async def lose_with_the_leader(lagging, tmp_path, standby: Member, lost: list[bytes]) -> None:
+    """Let the standby read commits, then lose them in a failover together with their leader."""
+    async with Member(tmp_path / "a", lagging.server.connect()) as leader:
+        await put(await leader.lead(), b"kept")
+        await standby.__aenter__()
+        lagging.fall_behind()
+        for key in lost:
+            await put(leader.engine, key)
+        await until(lambda: standby.replica.number == 1 + len(lost))
+        await crash(leader)
+    lagging.fail_over()
+
+
+def test_a_standby_that_takes_over_appends_the_lost_commit_again(lagging, tmp_path) -> None:
+    async def run() -> None:
+        async with AsyncExitStack() as stack:
+            standby = stack.push_async_exit(Member(tmp_path / "b", lagging.server.connect()))
+            await lose_with_the_leader(lagging, tmp_path, standby, [b"lost"])
+            await put(await standby.lead(), b"later")
+            assert not standby.log.is_newest, "the datanodes may know of further lost commits"
+        async with Member(tmp_path / "empty", lagging.server.connect()) as other:
+            assert keys_of(await other.lead()) == {b"kept", b"lost", b"later"}
+
+    asyncio.run(run())
+
+
+def test_a_standby_does_not_hide_the_loss_of_an_acknowledged_commit(lagging, tmp_path) -> None:
+    async def run() -> None:
+        async with AsyncExitStack() as stack:
+            standby = stack.push_async_exit(Member(tmp_path / "b", lagging.server.connect()))
+            await lose_with_the_leader(lagging, tmp_path, standby, [b"acknowledged", b"in flight"])
+            with pytest.raises(InputOutput, match="ends with commit 1, and commit 3 is here"):
+                await standby.lead()
+
+    asyncio.run(run())
+
+
+@pytest.mark.parametrize("others", [[b"other"], [b"other", b"another"]], ids=["one commit", "two commits"])
+def test_a_standby_follows_a_leader_that_has_replaced_the_lost_commit(lagging, tmp_path, others) -> None:
+    async def run() -> None:
+        database, may_look = lagging.server.connect(), asyncio.Event()
+        state = database.state
+
+        async def state_after_the_others():
+            if standby.replica.number == 2:
+                await may_look.wait()
+            return await state()
+
+        database.state = state_after_the_others
+        async with AsyncExitStack() as stack:
+            standby = Member(tmp_path / "b", database)
+            stack.push_async_exit(standby)
+            await lose_with_the_leader(lagging, tmp_path, standby, [b"lost"])
+            leader = await stack.enter_async_context(Member(tmp_path / "c", lagging.server.connect()))
+            await leader.lead()
+            for key in others:
+                await put(leader.engine, key)
+            may_look.set()
+            with pytest.raises(DamagedMetadata):  # which restarts the process
+                await standby.lead()
+        assert len(list((tmp_path / "b").glob("damaged-*"))) == 1
+        async with Member(tmp_path / "b", lagging.server.connect()) as restarted:
+            assert keys_of(await restarted.lead()) == {b"kept", *others}
+
+    asyncio.run(run())
+
+
+def test_a_standby_outlives_a_failover_between_two_of_its_requests(lagging, tmp_path) -> None:
+    async def run() -> None:
+        async with Member(tmp_path / "a", lagging.server.connect()) as leader:
+            await put(await leader.lead(), b"kept")
+            lagging.fall_behind()
+            await put(leader.engine, b"lost")
+            await crash(leader)
+        database = lagging.server.connect()
+        read = database.read
+
+        async def read_after_a_failover(*arguments):
+            lagging.fail_over()
+            return await read(*arguments)
+
+        database.read = read_after_a_failover
+        async with Member(tmp_path / "b", database) as standby:
+            assert keys_of(await standby.lead()) == {b"kept"}
 
     asyncio.run(run())

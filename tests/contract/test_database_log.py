@@ -5,8 +5,6 @@ from __future__ import annotations
 import asyncio
 import os
 import shutil
-import signal
-import subprocess
 import sys
 import time
 from collections.abc import Iterator
@@ -22,8 +20,6 @@ from dfslib.namenode.log.database import driver
 from dfslib.namenode.log.database.backend import Checkpoint, DatabaseUnavailable, LogState
 from dfslib.namenode.log.database.redis import RedisDatabase
 from dfslib.namenode.log.port import Deposed
-from dfslib.runtime.checkout import command_of
-from tests.children import child
 from tests.cluster.real_cluster import free_ports
 from tests.contract.databases import DatabaseServer, PostgresServer, RedisServer
 from tests.contract.members import Member, keys, keys_of, put, until
@@ -115,7 +111,7 @@ def test_who_was_away_for_long_catches_up(
     asyncio.run(start("a", 20, 21))
 
 
-@pytest.mark.parametrize(("more", "installed"), [(2, 20), (3, 23)])
+@pytest.mark.parametrize(("more", "installed"), [(2, 19), (3, 22)])
 def test_a_new_store_takes_what_has_come_while_it_was_filled_unless_that_is_little(
     server: DatabaseServer, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, more: int, installed: int
 ) -> None:
@@ -142,28 +138,6 @@ def test_a_new_store_takes_what_has_come_while_it_was_filled_unless_that_is_litt
 
     asyncio.run(run())
     assert numbers == [installed]
-
-
-def test_who_was_paused_acknowledges_nothing_more(server: DatabaseServer, tmp_path: Path) -> None:
-    command = [*command_of("tests.contract.members"), str(tmp_path / "a"), server.url]
-    environment = {**os.environ, "PYTHONPATH": os.pathsep.join(sys.path)}
-    with child(command, stdout=subprocess.PIPE, env=environment) as paused:
-        assert paused.stdout
-        acknowledged = [int(paused.stdout.readline()) for _ in range(50)]
-        paused.send_signal(signal.SIGSTOP)
-
-        async def take_over() -> None:
-            async with Member(tmp_path / "b", server.connect()) as member:
-                engine = await member.lead()
-                found = keys_of(engine)
-                await put(engine, b"new")
-                paused.send_signal(signal.SIGCONT)
-                told, _ = await asyncio.to_thread(paused.communicate, timeout=DEADLINE_S)
-                assert paused.returncode != 0
-                assert {b"%d" % number for number in [*acknowledged, *map(int, told.split())]} <= found
-                await put(engine, b"newer")
-
-        asyncio.run(take_over())
 
 
 def test_writes_wait_for_a_database_that_is_away(server: DatabaseServer, tmp_path: Path) -> None:

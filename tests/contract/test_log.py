@@ -39,7 +39,7 @@ KEY = b"value"
 
 
 class Store(MemoryReplica):
-    fixed = 0
+    durable = 0
 
     @property
     def values(self):
@@ -252,7 +252,7 @@ async def test_trimming_drops_old_records_and_no_later_one(backend, monkeypatch)
     await writer.append(*values)
     await until(lambda: all(store.number == 40 for store in backend.stores))
     for store in backend.stores:
-        store.fixed = 30
+        store.durable = 30
     writer.log.trim(30)
     while (first := await backend.first_kept()) == 1:  # noqa: ASYNC110
         await asyncio.sleep(0.01)

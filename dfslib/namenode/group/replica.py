@@ -117,7 +117,7 @@ class StoreReplica:
         return self.history.head.number
 
     @property
-    def fixed(self) -> int:
+    def durable(self) -> int:
         return self._store.durable
 
     def read(self, fn: Callable[[ReadTxn], T]) -> T:
@@ -151,9 +151,14 @@ class StoreReplica:
             except DamagedMetadata as error:
                 self._damage = self._damage or str(error)
         if self._damage:
-            self._store.close()
-            await self._set_aside(self._damage)
-            raise DamagedMetadata(self._damage)
+            await self.quarantine(self._damage)
+
+    async def quarantine(self, reason: str) -> None:
+        """Close the store, move it out of the way, and raise DamagedMetadata."""
+        self._damage = reason
+        self._store.close()
+        await self._set_aside(reason)
+        raise DamagedMetadata(reason)
 
     async def check_when_doubted(self) -> None:
         """Wait until a commit suggests that the store is damaged, and then run a full check.

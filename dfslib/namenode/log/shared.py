@@ -29,7 +29,7 @@ class Replica(Protocol):
         ...
 
     @property
-    def fixed(self) -> int:
+    def durable(self) -> int:
         """The last commit that survives a power cut. The log must keep the later ones."""
         ...
 
@@ -70,6 +70,10 @@ class DatabaseReplica(Replica, Protocol):
 
         `read` returns some of the commits after a number, and none at the end.
         """
+        ...
+
+    async def quarantine(self, reason: str) -> None:
+        """Move the store out of the way, and raise DamagedMetadata. The member must then restart."""
         ...
 
 

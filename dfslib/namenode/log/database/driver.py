@@ -31,7 +31,7 @@ from contextlib import suppress
 from functools import partial
 from pathlib import Path
 from random import Random
-from typing import Final, TypeVar
+from typing import Final, NamedTuple, TypeVar
 
 from dfslib.errors import DfsError, InputOutput
 from dfslib.namenode.log.database.backend import PART_BYTES, Checkpoint, Database, DatabaseUnavailable, LogState
@@ -82,6 +82,14 @@ _LOST: Final = "lost: "
 """The prefix of the marker that replaces the leader's URL when it finds commits missing."""
 
 
+class _Newest(NamedTuple):
+    """The last commit that a standby has applied, the hash chain before it, and the state in which it was found."""
+
+    commit: Commit
+    before: bytes
+    found_in: LogState
+
+
 class DatabaseLog:
     on_durable = None
 
@@ -117,6 +125,7 @@ class DatabaseLog:
         self._epoch = 0
         """The log's id and this namenode's epoch, once it has the lease."""
         self._seen_epoch = 0
+        self._newest: _Newest | None = None
         self._lease_until_s = 0.0
         self._leading = asyncio.Event()
         self._deposed: str = ""
@@ -248,7 +257,9 @@ class DatabaseLog:
         seen_s = self._clock.monotonic_s()
         noted_s = -math.inf
         while True:
-            self._require_match(state)
+            if self._lost_commit(state) is None:
+                await self._quarantine_if_replaced(state)
+                self._require_match(state)
             self._seen_epoch = state.epoch
             # our own URL was left by an earlier process
             self._leader_url = state.url if state.url not in ("", self._url) else None
@@ -264,10 +275,34 @@ class DatabaseLog:
             if found is None:
                 raise InputOutput(f"the database has lost the log: {_ADVICE}")
             state = found
+            if state.number < last.number:
+                self.is_newest = False
+                log.warning(event("the shared log has lost commits", had=last.number, has=state.number))
             self.is_newest |= state[:2] == last[:2] and state.number > last.number
             # The leader could not renew its lease during an outage, so it gets a full lease period afterwards.
             if state[:3] != last[:3] or self._outages != outages:
                 seen_s = self._clock.monotonic_s()
+
+    def _lost_commit(self, state: LogState) -> Commit | None:
+        """Return this store's last commit if the log lacks only that one, and no leader has marked it as lost."""
+        newest = self._newest
+        if newest is None or state.url.startswith(_LOST) or newest.commit.number != self._replica.number:
+            return None
+        return newest.commit if (state.number + 1, state.chain) == (newest.commit.number, newest.before) else None
+
+    async def _quarantine_if_replaced(self, state: LogState) -> None:
+        """Raise DamagedMetadata if a new leader has replaced this store's last commit, and no earlier one."""
+        newest = self._newest
+        if newest is None or state.url.startswith(_LOST):
+            return
+        number, found_in = newest.commit.number, newest.found_in
+        if (state.epoch, state.url) == (found_in.epoch, found_in.url) or state.number < number:
+            return
+        logged = {one.number: one for one in await self._read(max(number - 2, 0), number)}
+        self._newest = newest._replace(found_in=state)
+        has_same_past = number == 1 or (number - 1 in logged and _chain_of(logged[number - 1]) == newest.before)
+        if has_same_past and logged.get(number, newest.commit) != newest.commit:
+            await self._replica.quarantine(f"the database has lost commit {number}, and a new leader has replaced it")
 
     async def _take(self, state: LogState) -> bool:
         sent_s = self._clock.monotonic_s()
@@ -311,11 +346,19 @@ class DatabaseLog:
         """Apply the commits up to `state`, or as many as a failover has left."""
         while (number := self._replica.number) < state.number:
             commits = await self._read(number, state.number)
+            if not commits:  # a failover may have come since `state` was read
+                current = await self._retry(self._database.state)
+                if current is None or current.number <= number:
+                    return
+                commits = await self._read(number, current.number)
             is_missing = not commits or commits[0].number != number + 1
             if is_missing or state.number - number > _MANY:
-                await self._start_over(state.number, is_missing=is_missing)
+                self._newest = None
+                await self._start_over(state.number - 1, is_missing=is_missing)  # the last one becomes `_newest`
             else:
+                before = _chain_of(commits[-2]) if len(commits) > 1 else self._replica.history.head.chain
                 await self._replica.apply(commits)
+                self._newest = _Newest(commits[-1], before, state)
 
     async def _read(self, after: int, last: int) -> list[Commit]:
         return await self._retry(lambda: self._database.read(after, last))
@@ -329,8 +372,8 @@ class DatabaseLog:
 
         async def read(after: int) -> list[Commit]:
             nonlocal last
-            if after >= last and (state := await self._retry(self._database.state)) and state.number - after > _FEW:
-                last = state.number
+            if after >= last and (state := await self._retry(self._database.state)) and state.number - 1 - after > _FEW:
+                last = state.number - 1
             return await self._read(after, last)
 
         checkpoint = await self._newest_checkpoint()
@@ -410,10 +453,17 @@ class DatabaseLog:
         if state is None or state.epoch != self._epoch:
             self._depose("another namenode has taken over")
             return
-        await self._catch_up(state)
-        self._require_match(state)
-        self._last, self._checkpoint = state.number, state.checkpoint
-        log.warning(event("this namenode leads", epoch=self._epoch, commits=state.number))
+        if (lost := self._lost_commit(state)) is not None:
+            log.warning(event("appending a commit that the database has lost", commit=lost.number))
+            await self.append(lost)
+        else:
+            await self._catch_up(state)
+            self._require_match(state)
+        if self._replica.number < state.number:
+            self._depose("the database has lost commits during the takeover")
+            return
+        self._last, self._checkpoint, self._newest = self._replica.number, state.checkpoint, None
+        log.warning(event("this namenode leads", epoch=self._epoch, commits=self._last))
         self._leading.set()
         begun_s = -_CHECKPOINT_EVERY_S
         while True:
@@ -455,7 +505,7 @@ class DatabaseLog:
         return Checkpoint(name, number, index)
 
     async def append(self, commit: Commit) -> None:
-        chain = decode_lineage(decode_writes(commit.data)[LINEAGE] or b"").chain
+        chain = _chain_of(commit)
         until_s = self._clock.monotonic_s() + _COMMIT_TIMEOUT_S
         while not self._deposed:
             sent_s = self._clock.monotonic_s()
@@ -544,6 +594,10 @@ class DatabaseLog:
         if self._is_unavailable:
             self._is_unavailable = False
             log.warning(event("the database of the shared log is back"))
+
+
+def _chain_of(commit: Commit) -> bytes:
+    return decode_lineage(decode_writes(commit.data)[LINEAGE] or b"").chain
 
 
 _ADVICE: Final = (

@@ -167,7 +167,7 @@ class RaftLog:
         await self.append(commit)
 
     def on_durable(self, number: int) -> None:
-        self._store.fixed = number
+        self._store.durable = number
 
     async def resign(self) -> None:
         self._is_resigning = True

@@ -36,7 +36,7 @@ class Store:
         self._later: asyncio.TimerHandle | None = None
         self.is_given = asyncio.Event()
         """Set once the store belongs to the engine."""
-        self.fixed = 0
+        self.durable = 0
         """The last commit that is durable in the engine's store."""
 
     def look(self) -> None:
@@ -81,7 +81,7 @@ class Store:
                 await self._replica.apply(commits)
             self.applied = entries[-1].index
         if core.leading is not None and core.leading.has_begun and self.applied >= core.log.committed:
-            self.fixed = self._replica.fixed
+            self.durable = self._replica.durable
             self.is_given.set()
 
     async def install(self, path: Path, base: Base, now_s: float) -> None:
@@ -108,5 +108,5 @@ class Store:
     def kept(self) -> int:
         """The last entry that this store no longer needs, even after a power cut."""
         if self.is_given.is_set():
-            return self._core.log.index_of(self.fixed, self._core.settled) or 0
-        return self._core.log.index_of(self._replica.fixed, self.applied) or 0
+            return self._core.log.index_of(self.durable, self._core.settled) or 0
+        return self._core.log.index_of(self._replica.durable, self.applied) or 0

@@ -19,7 +19,7 @@ class MemoryReplica:
         return self.commits[-1].number if self.commits else 0
 
     @property
-    def fixed(self) -> int:
+    def durable(self) -> int:
         return self.number - 1
 
     async def apply(self, commits: Sequence[Commit]) -> None:

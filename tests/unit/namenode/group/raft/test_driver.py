@@ -83,7 +83,7 @@ class Member:
             commit = Commit(self.replica.number + 1, text.encode())
             await self.log.append(commit)
             self.replica.commits.append(commit)
-            self.log.on_durable(self.replica.fixed)
+            self.log.on_durable(self.replica.durable)
 
     @property
     def texts(self) -> list[str]:
