@@ -28,8 +28,8 @@ from dfslib.namenode.log.raft.messages import (
     AskLast,
     AskVote,
     Beat,
+    BeatReply,
     HandOver,
-    Heard,
     Last,
     Outdated,
     Refused,
@@ -103,7 +103,7 @@ class Core:
         self._election_timeout = election_timeout
         self._life = life
         self._now_s = now_s
-        self._heard_s = now_s
+        self._last_contact_s = now_s
         """When a leader was last heard. A member that has just started assumes that this was a moment ago."""
         self._deadline_s = now_s + election_timeout()
         self._has_waited = False
@@ -229,7 +229,7 @@ class Core:
     def _is_bound_to_leader(self) -> bool:
         if self.leading is not None:
             return not self.leading.has_handed_over
-        return self._now_s < self._heard_s + SILENCE_S
+        return self._now_s < self._last_contact_s + SILENCE_S
 
     def _start_pre_vote(self) -> None:
         """Start a pre-vote, so that an election that cannot succeed does not end the current leader's term."""
@@ -347,7 +347,7 @@ class Core:
         self.leader = message.sender
         self._elections = 0
         self._has_waited = False
-        self._heard_s = self._now_s
+        self._last_contact_s = self._now_s
         self._deadline_s = self._now_s + self._election_timeout()
         match message:
             case Append():
@@ -357,7 +357,7 @@ class Core:
                 # The reply says nothing about the log, so it need not wait for a slow disk.
                 is_known = self._durable.term == self.term
                 (self._messages if is_known else self._answers).append(
-                    Heard(self.own, message.sender, self.term, sent_s)
+                    BeatReply(self.own, message.sender, self.term, sent_s)
                 )
                 if self.state.is_damaged:
                     self._messages.append(AskLast(self.own, message.sender, self.term, self.log.last, self._life))

@@ -28,7 +28,7 @@ from dfslib.namenode.log.raft.entries import Base
 from dfslib.namenode.log.raft.leading import Leading
 from dfslib.namenode.log.raft.log import LogFiles
 from dfslib.namenode.log.raft.members import Members, MemberStatus, Peer, present, with_peer, without
-from dfslib.namenode.log.raft.messages import AnyMessage, Append, Beat, Heard, described
+from dfslib.namenode.log.raft.messages import AnyMessage, Append, Beat, BeatReply, described
 from dfslib.namenode.log.raft.snapshots import Snapshots
 from dfslib.namenode.log.raft.sockets import Identity
 from dfslib.namenode.log.raft.store import Store
@@ -215,7 +215,7 @@ class RaftLog:
             lag = None if core.leading is None or index is None else core.log.last - index
             if core.leading is None and member.name == core.own:
                 lag = max(core.log.committed - self._store.applied, 0)
-            silent_s = None if other is None else now_s - other.heard_s
+            silent_s = None if other is None else now_s - other.last_contact_s
             leads = core.leader != "" and member.name == core.leader  # an expected member has no name yet
             role: Any = "leader" if leads else "follower" if member.votes else "learner"
             found.append(MemberStatus(member.peer.id, member.peer.url, role, core.term, index, lag, silent_s))
@@ -328,8 +328,8 @@ class RaftLog:
     def _receive(self, peer: Peer, messages: Sequence[AnyMessage]) -> None:
         was_damaged = self._core.state.is_damaged
         for message in messages:
-            if log.isEnabledFor(logging.DEBUG) and not isinstance(message, Beat | Heard):
-                log.debug(event("heard", id=peer.id, message=described(message)))
+            if log.isEnabledFor(logging.DEBUG) and not isinstance(message, Beat | BeatReply):
+                log.debug(event("received", id=peer.id, message=described(message)))
             self._core.step(message, self._clock())
             if not self.is_newest and isinstance(message, Append | Beat):
                 self.is_newest = self._core.log.has_commit_of(message.term)

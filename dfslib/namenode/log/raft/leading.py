@@ -14,8 +14,8 @@ from dfslib.namenode.log.raft.messages import (
     Appended,
     AskLast,
     Beat,
+    BeatReply,
     HandOver,
-    Heard,
     Last,
     Refused,
     Removed,
@@ -162,14 +162,14 @@ class Leading:
             return
         match message:
             case Appended(index=index):
-                other.heard_s = now_s
+                other.last_contact_s = now_s
                 if other.appended(index) and index > self._log.committed:
                     self._advance_commit()
             case Refused(index=index, hint=hint, hint_term=hint_term):
-                other.heard_s = now_s
+                other.last_contact_s = now_s
                 other.refused(index, self._log.last_before(hint, hint_term) + 1)
-            case Heard(sent_s=sent_s):
-                other.heard_s = now_s
+            case BeatReply(sent_s=sent_s):
+                other.last_contact_s = now_s
                 other.beat_s = max(other.beat_s, sent_s)
                 self._renew_lease()
                 self._resend_lost(message.sender, other, sent_s)
@@ -198,11 +198,11 @@ class Leading:
     def tick(self, now_s: float) -> None:
         if (stalled_s := now_s - self._now_s) > STALL_S:
             for other in self.others.values():
-                other.heard_s += stalled_s
+                other.last_contact_s += stalled_s
         self._now_s = now_s
         if now_s - self._beaten_s >= BEAT_S:
             self._beat()
-        if self._majority_value(lambda one: one.heard_s, math.inf) < now_s - ALONE_S:
+        if self._majority_value(lambda one: one.last_contact_s, math.inf) < now_s - ALONE_S:
             self.is_over = True
         if now_s >= self._hand_over_until_s:
             self.is_over |= self.has_handed_over
@@ -243,7 +243,7 @@ class Leading:
         other = self.others.get(name)
         if other is None or other.mode is not Mode.STREAM:
             return False
-        return other.match + _CAUGHT_UP >= self._log.last and other.heard_s > self._now_s - SILENCE_S
+        return other.match + _CAUGHT_UP >= self._log.last and other.last_contact_s > self._now_s - SILENCE_S
 
     def change_members(self, members: Members) -> int:
         """Append a change of one member and return its index. Requires `may_change_members` and `is_ready_for`."""

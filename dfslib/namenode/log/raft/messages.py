@@ -63,7 +63,7 @@ class Beat(Message, frozen=True, tag=6):
     committed: int
 
 
-class Heard(Message, frozen=True, tag=7):
+class BeatReply(Message, frozen=True, tag=7):
     """The reply to the heartbeat sent at `sent_s`."""
 
     sent_s: float
@@ -110,7 +110,7 @@ AnyMessage = (
     | Appended
     | Refused
     | Beat
-    | Heard
+    | BeatReply
     | Outdated
     | HandOver
     | TakeSnapshot

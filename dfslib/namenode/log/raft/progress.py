@@ -29,7 +29,7 @@ class Progress:
         """When the outstanding probe was sent."""
         self.ahead: deque[int] = deque()
         """The last index of each unacknowledged message."""
-        self.heard_s = now_s
+        self.last_contact_s = now_s
         """When the follower last sent anything."""
         self.beat_s = -math.inf
         """When the newest heartbeat that it has answered was sent."""

@@ -33,7 +33,7 @@ import pytest
 from dfslib.namenode.log.raft.core import Core, Write
 from dfslib.namenode.log.raft.entries import Entry
 from dfslib.namenode.log.raft.members import with_peer, without
-from dfslib.namenode.log.raft.messages import AnyMessage, Beat, Heard, described
+from dfslib.namenode.log.raft.messages import AnyMessage, Beat, BeatReply, described
 from dfslib.namenode.log.raft.timing import BEAT_S, SILENCE_MAX_S, SILENCE_S
 from tests.unit.namenode.group.raft.members import Disk, group_of, member
 
@@ -169,7 +169,7 @@ class Scenario:
     def _hear(self, message: AnyMessage) -> None:
         way = f"{message.sender}>{message.receiver}"
         lost = message.receiver not in self.cores or self.cuts.intersection((message.sender, message.receiver))
-        if not isinstance(message, Beat | Heard):
+        if not isinstance(message, Beat | BeatReply):
             self.said.append(f"{way} {described(message)}{' (lost)' if lost else ''}")
         if not lost:
             self.cores[message.receiver].step(message, self.now_s)
