@@ -264,8 +264,7 @@ def test_cut_off_while_it_runs(make_cluster: MakeCluster) -> None:
 
 
 def test_an_older_store_is_put_over_the_one_that_is_open(make_cluster: MakeCluster) -> None:
-    """The next write finds that it does not go on from what was committed last. Another one that has begun, and could
-    not succeed, is not waited for."""
+    """The namenode restarts and loses nothing. It does not wait for an upload that can no longer succeed."""
     cluster = make_cluster(2, DFS_CHECKPOINT_EVERY="1")
     cluster.namenode.stop()
     cluster.namenode.env["DFS_STOP_TIMEOUT"] = "3600"
@@ -289,11 +288,9 @@ def test_an_older_store_is_put_over_the_one_that_is_open(make_cluster: MakeClust
         pass
     else:
         assert (answer.status, answer.error) == (503, "EUNAVAILABLE")
-    # By what datanodes have, or sooner by what is kept beside the store, if that has a commit that they have not.
-    wait_until(
-        lambda: any(store.parent.glob("outdated-*")) or any(store.parent.glob("damaged-*")),
-        "it is found to be an older one, and set aside",
-    )
+    # The log repairs the store if it still has the missing commits. Otherwise the store is quarantined and restored.
+    outcomes = ("the metadata passed its check", "metadata restored")
+    wait_until(lambda: any(line in cluster.namenode.log.read_text() for line in outcomes), "it has recovered")
     wait_open(cluster)
     slow.close()
     require_everything(cluster, FILES | {"/old": b"old"})
