@@ -115,6 +115,7 @@ def slow_down_commits(seconds: float) -> None:
         threads.sleep(seconds)
         return commit(engine, group)
 
+    LmdbEngine.start = lambda *_: False  # every commit goes through the thread
     LmdbEngine.commit = slow_commit  # type: ignore[method-assign,assignment]
 
 

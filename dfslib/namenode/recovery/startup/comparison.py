@@ -103,9 +103,8 @@ class Comparison:
             if self.place(reported) is Kinship.PAST:
                 return Report(Kinship.PAST, "")
             if self._was_dropped(reported):
-                log.info(
-                    event("ignoring an unacknowledged commit on a datanode", node=joiner.node, commit=reported.number)
-                )
+                message = "ignoring a commit that was in flight at a crash, and reached only this datanode"
+                log.warning(event(message, node=joiner.node, commit=reported.number))
                 return Report(Kinship.PAST, "")
         if logged.header is not None and self._place_of_copy(logged.header) is Kinship.LATER:
             return self._report(joiner, Kinship.LATER, f"has {described(logged.header)} in its log")
@@ -236,5 +235,7 @@ class Comparison:
 
 
 def _is_archived(position: Position, newest: Newest) -> bool:
-    """Return whether a datanode's archive reaches a commit. If so, that commit was durable on its namenode."""
+    """Return whether a datanode's archive has a commit. If so, that commit was durable on its namenode."""
+    if isinstance(newest, Header) and newest.history is not None and newest.epoch == position.epoch:
+        return place_of(position.run, position.number, position.chain, newest.history) is Kinship.PAST
     return newest is not None and (newest.epoch, newest.last) >= (position.epoch, position.number)
