@@ -13,6 +13,7 @@ import msgspec
 import pytest
 
 from dfslib.namenode.store.check_process import Order
+from dfslib.namenode.store.checkpoint_format import Header
 from tests.children import child, pidfd_open
 from tests.cluster.real_cluster import ROOT
 from tests.deadline import DEADLINE_S
@@ -62,8 +63,9 @@ uvloop.run(main())
 PARENT = "import subprocess, sys; subprocess.run([sys.executable, '-c', sys.argv[1]])"
 
 
-def order_to_copy(folder: Path) -> bytes:
-    order = Order(str(folder), whole=True, at_rest=False, in_turn=False, copy=str(folder / "copy"))
+def order_a_checkpoint(folder: Path) -> bytes:
+    header = Header("checkpoint", "", 0, 0, 0, 0)
+    order = Order(str(folder), True, at_rest=False, in_turn=False, checkpoint=str(folder / "copy"), header=header)
     return msgspec.json.encode(order) + b"\n"
 
 
@@ -78,7 +80,7 @@ def test_the_order_of_a_namenode_that_has_ended_is_not_begun(tmp_path: Path) -> 
     lmdb.open(str(tmp_path)).close()
     before = set(tmp_path.iterdir())
     theirs, ours = os.pipe()
-    os.write(ours, order_to_copy(tmp_path))
+    os.write(ours, order_a_checkpoint(tmp_path))
     os.close(ours)
     with os.fdopen(theirs, "rb") as order:
         command = [sys.executable, "-c", WITH_A_THREAD_THAT_GETS_NO_TURN]
@@ -92,7 +94,7 @@ def test_the_kernel_ends_a_check_with_its_namenode(tmp_path: Path) -> None:
     command = [sys.executable, "-c", PARENT, WITH_ENDLESS_WORK]
     with child(command, cwd=ROOT, stdin=subprocess.PIPE, stdout=subprocess.PIPE, bufsize=0) as parent:
         assert parent.stdin is not None and parent.stdout is not None
-        parent.stdin.write(order_to_copy(tmp_path))
+        parent.stdin.write(order_a_checkpoint(tmp_path))
         with os.fdopen(pidfd_open(int(parent.stdout.readline())), "rb", buffering=0) as check:
             parent.kill()
             ended = select.poll()
