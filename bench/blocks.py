@@ -23,8 +23,8 @@ from dfslib.namenode.blocks.in_flight import InFlight
 from dfslib.namenode.blocks.reconcile import Page, reconcile
 from dfslib.namenode.membership.orders import Orders
 from dfslib.namenode.membership.registry import Registry
-from dfslib.namenode.metadata.history import Lineage, Run
-from dfslib.namenode.metadata.lineage import LINEAGE, RUNS
+from dfslib.namenode.metadata.hash_chain import LINEAGE, RUNS
+from dfslib.namenode.metadata.history import Lineage, Timeline
 from dfslib.namenode.namespace import holders, keys
 from dfslib.namenode.namespace.copies import wanted_copies
 from dfslib.namenode.namespace.records import BlockRecord, IndexRecord, NodeRecord, encode
@@ -100,7 +100,7 @@ def fill(folder: Path, count: int, *, with_indexes: bool) -> None:
             number = txn.id()
     with env.begin(write=True) as txn:  # without this record, opening the store would hash all keys
         txn.put(LINEAGE, encode(Lineage(RUN, number + 1, bytes(16), bytes(16), 0)))
-        txn.put(RUNS, encode((Run(RUN, 1, b""),)))
+        txn.put(RUNS, encode((Timeline(RUN, 1, b""),)))
     env.sync(True)
     env.close()
 

@@ -20,11 +20,11 @@ import uvloop
 from aiohttp import web
 
 from bench.groups import VALUE
-from dfslib.namenode.group.leading import GroupCommitLog
 from dfslib.namenode.group.replica import StoreReplica
 from dfslib.namenode.log.raft.driver import RaftLog
 from dfslib.namenode.log.raft.log import begin
 from dfslib.namenode.log.raft.members import Peer
+from dfslib.namenode.log.shared import SharedCommitLog
 from dfslib.namenode.metadata.engine import CHECKSUMS, Txn
 from dfslib.namenode.store.lmdb_engine import Leader, LmdbEngine
 from dfslib.runtime.checkout import command_of
@@ -78,7 +78,7 @@ async def run_member(folder: Path, port: int, ports: Sequence[int]) -> None:
         tasks.create_task(log.run())
         await log.until_leading()
         replica.close()
-        engine = LmdbEngine(folder, SYSTEM, leader=Leader(GroupCommitLog(log, EXECUTOR)))
+        engine = LmdbEngine(folder, SYSTEM, leader=Leader(SharedCommitLog(log, EXECUTOR)))
         await engine.transact(lambda txn: txn.put(CHECKSUMS, b""))
         print("leads", flush=True)
         while line := await asyncio.to_thread(sys.stdin.readline):

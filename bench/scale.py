@@ -27,7 +27,7 @@ from msgspec.structs import replace
 from bench.load import Address, Connections, cpu_s, request, run
 from dfslib.model import ROOT, FileType, InodeId
 from dfslib.namenode.metadata.engine import ReadTxn
-from dfslib.namenode.metadata.lineage import LINEAGE, Digest, decode_lineage
+from dfslib.namenode.metadata.hash_chain import LINEAGE, Digest, decode_lineage
 from dfslib.namenode.namespace import keys, lookup, records
 from dfslib.namenode.namespace.records import Dentry, Totals, encode
 from dfslib.namenode.store.environment import DATA

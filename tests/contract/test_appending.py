@@ -14,7 +14,7 @@ from hypothesis import strategies as st
 
 from dfslib.errors import Unavailable
 from dfslib.namenode.metadata.engine import CHECKSUMS, FORMAT, KEY_MAX, UNCOUNTED, ReadTxn, Summed, Writes
-from dfslib.namenode.metadata.lineage import LINEAGE, OWN_KEYS, RUNS, Digest, scan_digest
+from dfslib.namenode.metadata.hash_chain import LINEAGE, OWN_KEYS, RUNS, Digest, scan_digest
 from dfslib.namenode.store.environment import DATA
 from dfslib.namenode.store.follower import FollowerStore
 from dfslib.namenode.store.lmdb_engine import LmdbEngine

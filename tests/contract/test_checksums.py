@@ -17,7 +17,7 @@ import pytest
 
 from dfslib.errors import NoSpace, Unavailable
 from dfslib.namenode.metadata.engine import CHECKSUMS, FORMAT, KEY_MAX, DamagedMetadata, ReadTxn, Txn, Writes
-from dfslib.namenode.metadata.lineage import OWN_KEYS, scan_digest
+from dfslib.namenode.metadata.hash_chain import OWN_KEYS, scan_digest
 from dfslib.namenode.namespace.records import ClusterRecord, decode_cluster, put_cluster
 from dfslib.namenode.store.environment import DATA
 from dfslib.namenode.store.follower import FollowerStore

@@ -22,7 +22,7 @@ from dfslib.namenode.log import segments
 from dfslib.namenode.log.local import FOLDER as LOG
 from dfslib.namenode.log.local import read_log
 from dfslib.namenode.metadata.engine import CHECKSUMS, KEY_MAX, UNCOUNTED, ReadTxn, Txn, Writes
-from dfslib.namenode.metadata.lineage import OWN_KEYS, scan_digest
+from dfslib.namenode.metadata.hash_chain import OWN_KEYS, scan_digest
 from dfslib.namenode.store import applier, committer
 from dfslib.namenode.store.environment import DATA
 from dfslib.namenode.store.follower import FollowerStore

@@ -30,7 +30,7 @@ from dfslib.namenode.metadata.engine import (
     Txn,
     prefix_end,
 )
-from dfslib.namenode.metadata.lineage import OWN_KEYS
+from dfslib.namenode.metadata.hash_chain import OWN_KEYS
 from dfslib.namenode.store.lmdb_engine import LmdbEngine
 from dfslib.namenode.store.lmdb_file import verify_at_rest
 from dfslib.runtime.system import EXECUTOR, SYSTEM

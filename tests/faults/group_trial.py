@@ -16,7 +16,7 @@ from typing import Final, NamedTuple
 
 import requests
 
-from dfslib.namenode.metadata.history import Kinship, place_of_history
+from dfslib.namenode.metadata.history import Relation, relate_history
 from dfslib.namenode.store.repeated_store import RepeatedStore
 from dfslib.runtime.system import DISK, EXECUTOR
 from http_client import HttpNameNode
@@ -330,7 +330,7 @@ def _check(group: Group, clients: Sequence[Client]) -> None:
         histories.append(store.history)
         store.close()
     longest = max(histories, key=lambda history: history.head.number)
-    if any(place_of_history(history, longest) is not Kinship.PAST for history in histories):
+    if any(relate_history(history, longest) is not Relation.PAST for history in histories):
         raise Violation(f"the stores have parted: {[history.head for history in histories]}")
 
 

@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from dfslib.model import BLOCK_SIZE, ROOT, Attr, BlockId, BlockRef, Extent, FileType, InodeId, NodeId
 from dfslib.namenode.metadata.engine import CHECKSUMS, KEY_MAX, Txn
-from dfslib.namenode.metadata.lineage import OWN_KEYS
+from dfslib.namenode.metadata.hash_chain import OWN_KEYS
 from dfslib.namenode.namespace import content, extents, holders, keys, records
 from dfslib.namenode.namespace.create import NewInode, create, make_directories, make_root
 from dfslib.namenode.namespace.deferred import add_deferred

@@ -23,7 +23,7 @@ from dfslib.namenode.log.raft.driver import RaftLog
 from dfslib.namenode.log.segments import SegmentWriter
 from dfslib.namenode.membership.incarnations import Admitted, Decision, Verdict
 from dfslib.namenode.metadata.engine import Txn
-from dfslib.namenode.metadata.history import Kinship
+from dfslib.namenode.metadata.history import Relation
 from dfslib.namenode.operations.mount_requests import Follow
 from dfslib.namenode.operations.operation import Done
 from dfslib.namenode.recovery.standby import Standby
@@ -100,7 +100,7 @@ def unfollowed_log() -> None:
 
 def stale_backup() -> None:
     """Whatever datanodes were brought, a namenode takes its own metadata for the newest."""
-    Comparison.place = lambda self, position: Kinship.PAST  # type: ignore[method-assign]
+    Comparison.place = lambda self, position: Relation.PAST  # type: ignore[method-assign]
 
 
 def early_opening() -> None:

@@ -14,7 +14,7 @@ from typing import Final, NamedTuple
 
 from dfslib.errors import InvalidArgument
 from dfslib.namenode.events.event_store import LAST, EventCursor
-from dfslib.namenode.metadata.history import UNKNOWN_RUN, History
+from dfslib.namenode.metadata.history import UNKNOWN_TIMELINE, History
 
 _FORM: Final = re.compile(r"(\d{1,18})(?:\.(\d{1,9}))?-([0-9a-f]{16})?", re.ASCII)
 
@@ -34,7 +34,7 @@ class Position(NamedTuple):
 
 def position_of(place: EventCursor, history: History) -> Position:
     """Return the position of a cursor that is part of `history`."""
-    run = next((run.id for run in reversed(history.runs) if run.first <= place.number), UNKNOWN_RUN)
+    run = next((run.id for run in reversed(history.runs) if run.first <= place.number), UNKNOWN_TIMELINE)
     return Position(place, run)
 
 

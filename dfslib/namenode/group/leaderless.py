@@ -19,7 +19,7 @@ from dfslib.namenode.health.rules import assess
 from dfslib.namenode.log.encoding import decode_writes
 from dfslib.namenode.log.port import Commit
 from dfslib.namenode.metadata.engine import ReadTxn
-from dfslib.namenode.metadata.lineage import lineage_of
+from dfslib.namenode.metadata.hash_chain import lineage_of
 from dfslib.namenode.namespace import records
 from dfslib.namenode.store.memtable import Overlay
 from dfslib.runtime.audit import log_request

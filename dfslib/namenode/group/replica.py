@@ -32,7 +32,7 @@ from dfslib.namenode.store.format_7 import roll_back_unsynced
 from dfslib.namenode.store.lmdb_engine import LmdbEngine
 from dfslib.namenode.store.lmdb_file import is_lmdb_file
 from dfslib.namenode.store.marker import Marker, read_marker, write_marker
-from dfslib.namenode.store.quarantine import set_aside
+from dfslib.namenode.store.quarantine import quarantine_store
 from dfslib.namenode.store.store_check import Verdict, check_store
 from dfslib.runtime.disk import NO_SPACE, Disk
 from dfslib.runtime.executor import Executor
@@ -77,18 +77,18 @@ class StoreReplica:
         await self._clear_incoming()
         damage = await asyncio.to_thread(roll_back_unsynced, self._folder / DATA, self._folder / LOCKS, self._disk)
         marker, crashes = read_marker(self._folder) or Marker(begun=True), Crashes(self._folder)
-        suspicion = crashes.told() or ("" if marker.absolved else marker.suspect)
+        check_reason = crashes.last_crash() or ("" if marker.absolved else marker.suspect)
         if not damage and (self._folder / DATA).exists():
-            if suspicion:
-                log.warning(event("checking the metadata before joining the group", reason=suspicion))
+            if check_reason:
+                log.warning(event("checking the metadata before joining the group", reason=check_reason))
             # A large store that is not suspect gets only a quick check; the verifier does the rest once it leads.
-            verdict = await _check(self._folder, self._disk, whole=bool(suspicion))
+            verdict = await _check(self._folder, self._disk, whole=bool(check_reason))
             verdict.require_known_format()
             damage = verdict.damage
         if damage:
-            await self._set_aside(damage)
-        if suspicion:  # so that later starts do not repeat the check
-            absolved = "" if damage else suspicion
+            await self._move_store(damage)
+        if check_reason:  # so that later starts do not repeat the check
+            absolved = "" if damage else check_reason
             self._record_check(replace(marker, suspect=absolved, absolved=absolved), crashes)
         await asyncio.to_thread(self._store.open)
 
@@ -96,16 +96,16 @@ class StoreReplica:
         """Record that the store was checked. On a full disk, the next start checks it again. Raises OSError."""
         try:
             write_marker(self._folder, marker, self._disk)
-            crashes.file_away()
+            crashes.mark_handled()
         except OSError as error:
             if error.errno not in NO_SPACE:
                 raise
             log.warning(event("cannot record the metadata check", reason=error, action="continuing"))
 
-    async def _set_aside(self, reason: str) -> None:
-        aside = await asyncio.to_thread(set_aside, self._folder, reason, self._wall_ns(), self._disk)
+    async def _move_store(self, reason: str) -> None:
+        aside = await asyncio.to_thread(quarantine_store, self._folder, reason, self._wall_ns(), self._disk)
         log.critical(
-            event("metadata set aside", reason=reason, path=aside, action="fetching it from the other namenodes")
+            event("metadata quarantined", reason=reason, path=aside, action="fetching it from the other namenodes")
         )
 
     @property
@@ -157,7 +157,7 @@ class StoreReplica:
         """Close the store, move it out of the way, and raise DamagedMetadata."""
         self._damage = reason
         self._store.close()
-        await self._set_aside(reason)
+        await self._move_store(reason)
         raise DamagedMetadata(reason)
 
     async def check_when_doubted(self) -> None:

@@ -13,7 +13,7 @@ from typing import Final, NamedTuple
 
 import msgspec
 
-UNKNOWN_RUN: Final = b""
+UNKNOWN_TIMELINE: Final = b""
 """The timeline ID of commits made by a release that kept no hash chain."""
 
 
@@ -31,7 +31,7 @@ class Lineage(msgspec.Struct, frozen=True, array_like=True):
     time_ns: int
 
 
-class Run(msgspec.Struct, frozen=True, array_like=True):
+class Timeline(msgspec.Struct, frozen=True, array_like=True):
     """A timeline. `first` is its first commit, and `before` the previous commit's hash chain, or empty if unknown."""
 
     id: bytes
@@ -43,52 +43,52 @@ class History(NamedTuple):
     """The last commit and the timelines that led to it, oldest first. The oldest may have been dropped."""
 
     head: Lineage
-    runs: tuple[Run, ...]
+    runs: tuple[Timeline, ...]
 
 
-class Kinship(enum.Enum):
+class Relation(enum.Enum):
     """How a commit relates to a history."""
 
     PAST = enum.auto()
     """The history includes the commit."""
     LATER = enum.auto()
     """The commit continues the history."""
-    APART = enum.auto()
+    DIVERGED = enum.auto()
     """The two have diverged, or too little is known about the commit."""
 
 
-def place_of(run: bytes, number: int, chain: bytes, history: History) -> Kinship:
+def relate(run: bytes, number: int, chain: bytes, history: History) -> Relation:
     """Relate a commit to a history. A commit from before the oldest remembered timeline counts as included."""
     head, runs = history
     if number == 0:
-        return Kinship.PAST
-    if run == UNKNOWN_RUN:
-        return Kinship.APART
+        return Relation.PAST
+    if run == UNKNOWN_TIMELINE:
+        return Relation.DIVERGED
     if number > head.number:
-        return Kinship.LATER if run == head.run else Kinship.APART
+        return Relation.LATER if run == head.run else Relation.DIVERGED
     if number == head.number and chain != head.chain:
-        return Kinship.APART
-    after: Run | None = None
+        return Relation.DIVERGED
+    after: Timeline | None = None
     for one in reversed(runs):
         if one.first <= number:
             has_diverged = after is not None and after.first == number + 1 and after.before not in (b"", chain)
-            return Kinship.APART if one.id != run or has_diverged else Kinship.PAST
+            return Relation.DIVERGED if one.id != run or has_diverged else Relation.PAST
         after = one
-    return Kinship.PAST
+    return Relation.PAST
 
 
-def place_of_history(other: History, history: History) -> Kinship:
+def relate_history(other: History, history: History) -> Relation:
     """Relate the last commit of `other` to `history`."""
     head = other.head
-    place = place_of(head.run, head.number, head.chain, history)
-    if place is Kinship.APART:
+    place = relate(head.run, head.number, head.chain, history)
+    if place is Relation.DIVERGED:
         ours = history.head
-        if place_of(ours.run, ours.number, ours.chain, other) is Kinship.PAST:
-            return Kinship.LATER
+        if relate(ours.run, ours.number, ours.chain, other) is Relation.PAST:
+            return Relation.LATER
     return place
 
 
-def place_of_unknown(number: int, history: History) -> Kinship:
+def relate_unknown(number: int, history: History) -> Relation:
     """Relate a commit of a release without hash chains, of which only the number is known, to a history.
 
     It is included if the history has an unknown timeline at that number or later. Such a release restores the history's
@@ -96,10 +96,10 @@ def place_of_unknown(number: int, history: History) -> Kinship:
     """
     head, runs = history
     if number > head.number:
-        return Kinship.LATER if head.run == UNKNOWN_RUN else Kinship.APART
+        return Relation.LATER if head.run == UNKNOWN_TIMELINE else Relation.DIVERGED
     run = next((one for one in reversed(runs) if one.first <= number), None)
-    is_past = run is None or any(one.id == UNKNOWN_RUN and one.first >= run.first for one in runs)
-    return Kinship.PAST if is_past else Kinship.APART
+    is_past = run is None or any(one.id == UNKNOWN_TIMELINE and one.first >= run.first for one in runs)
+    return Relation.PAST if is_past else Relation.DIVERGED
 
 
 def was_dropped(run: bytes, number: int, history: History) -> bool:

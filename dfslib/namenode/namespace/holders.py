@@ -19,7 +19,7 @@ from msgspec.structs import replace
 
 from dfslib.model import BlockId, NodeId
 from dfslib.namenode.metadata.engine import ReadTxn, Txn, prefix_end
-from dfslib.namenode.metadata.lineage import lineage_of
+from dfslib.namenode.metadata.hash_chain import lineage_of
 from dfslib.namenode.namespace import keys, records
 from dfslib.namenode.namespace.records import BlockRecord, IndexRecord, NodeRecord
 

@@ -41,7 +41,7 @@ directories have entries.
 | `sk` `restoring`    | RestoringRecord | present while the store is incomplete during a restore |
 | `sk` `index`        | IndexRecord     | how complete `h`, `p` and `u` are |
 | `sk` `reading`      | GenerationRecord | the generation of the read key that datanodes share |
-| `sk` `lineage`, `runs` | private      | the engine's hash chain and timelines (metadata/lineage.py) |
+| `sk` `lineage`, `runs` | private      | the engine's hash chain and timelines (hash_chain.py) |
 
 The cluster record states the format version of this schema. A change that an older release would misread needs a new
 format version and a migration (migrations/).

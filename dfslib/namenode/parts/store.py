@@ -48,7 +48,7 @@ class Store:
         self.verifier: Final = Verifier(
             folder,
             Checker(folder, lambda: self.engine.forget_dead_readers(), lambda: self.engine.shared_with_child()),
-            self.crashes.told(),
+            self.crashes.last_crash(),
             lambda: self.engine.open(),
             ports,
             has_others=shared is not None,

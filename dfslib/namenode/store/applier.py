@@ -16,7 +16,7 @@ import lmdb
 from dfslib.errors import InputOutput, NoSpace
 from dfslib.namenode.log.local import LogContents
 from dfslib.namenode.metadata.engine import CHECKSUMS, FORMAT, DamagedMetadata, ReadTxn, Summed, Writes
-from dfslib.namenode.metadata.lineage import LINEAGE, OWN_KEYS, RUNS, Recorder, Step
+from dfslib.namenode.metadata.hash_chain import LINEAGE, OWN_KEYS, RUNS, Recorder, Step
 from dfslib.namenode.store.draft import Draft
 from dfslib.namenode.store.environment import Syncs, open_durably
 from dfslib.namenode.store.failures import FULL_BYTES, free_bytes
@@ -48,7 +48,7 @@ _READERS_S: Final = 1.0
 
 
 class Prepared(NamedTuple):
-    """A commit ready to be logged and applied. `writes` includes its lineage records, and `memtable` includes it."""
+    """A commit ready to be logged and applied. `writes` includes its history records, and `memtable` includes it."""
 
     step: Step
     writes: Writes

@@ -19,7 +19,7 @@ import msgspec
 
 from dfslib.namenode.store.checkpoint import build_store
 from dfslib.namenode.store.checkpoint_format import Damaged, Header
-from dfslib.namenode.store.store_check import Verdict, check_store, look_at_store
+from dfslib.namenode.store.store_check import Verdict, check_store, quick_check
 from dfslib.runtime.disk import Disk
 from dfslib.runtime.parent_death import die_with_parent
 from dfslib.runtime.system import DISK, EXECUTOR
@@ -109,7 +109,7 @@ def _execute(order: Order, progress: Callable[[int], None], disk: Disk, rest: Ca
         except Damaged as error:
             return Verdict(str(error))
     if not order.whole:
-        return look_at_store(folder)
+        return quick_check(folder)
     checkpoint = (order.header, Path(order.checkpoint)) if order.header is not None else None
     return check_store(folder, disk, progress, at_rest=order.at_rest, checkpoint=checkpoint, undo=order.undo, rest=rest)
 

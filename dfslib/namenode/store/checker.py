@@ -62,7 +62,7 @@ class Checker:
         in_turn: bool = True,
         checkpoint: tuple[Header, Path] | None = None,
     ) -> Verdict:
-        """Run `check_store`, or `look_at_store` unless `whole`. Raises CheckFailed.
+        """Run `check_store`, or `quick_check` unless `whole`. Raises CheckFailed.
 
         With `in_turn`, the child runs at low priority because requests are being served.
         """

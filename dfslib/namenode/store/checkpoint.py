@@ -15,7 +15,7 @@ from msgspec.structs import replace
 
 from dfslib.errors import InputOutput
 from dfslib.namenode.metadata.engine import KEY_MAX, ReadTxn
-from dfslib.namenode.metadata.lineage import lineage_of, runs_of
+from dfslib.namenode.metadata.hash_chain import lineage_of, timelines_of
 from dfslib.namenode.namespace import records
 from dfslib.namenode.store.checkpoint_format import (
     RUNS_KEPT,
@@ -42,7 +42,7 @@ def write_snapshot(txn: ReadTxn, about: Header, path: Path, disk: Disk) -> Heade
     The header is `about` with the store's commit number, format and history, and with its cluster ID and epoch if
     `about` has none. Raises OSError, and InputOutput if the history cannot be read.
     """
-    format, head, runs = records.get_format(txn), lineage_of(txn), runs_of(txn)[-RUNS_KEPT:]
+    format, head, runs = records.get_format(txn), lineage_of(txn), timelines_of(txn)[-RUNS_KEPT:]
     header = replace(about, first=0, last=txn.number, format=format, head=head, runs=runs)
     if not about.cluster_id and (cluster := records.get_cluster(txn)) is not None:
         header = replace(header, cluster_id=cluster.cluster_id, epoch=cluster.epoch)

@@ -11,7 +11,7 @@ from contextlib import closing
 from pathlib import Path
 from typing import BinaryIO, Final
 
-from dfslib.namenode.metadata.lineage import Digest
+from dfslib.namenode.metadata.hash_chain import Digest
 from dfslib.namenode.store.checkpoint_format import (
     Commit,
     Damaged,

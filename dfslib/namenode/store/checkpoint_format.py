@@ -21,8 +21,8 @@ from crc32c import crc32c
 
 from dfslib.migrations import FIRST_FORMAT, too_new
 from dfslib.namenode.metadata.engine import KEY_MAX
-from dfslib.namenode.metadata.history import History, Lineage, Run
-from dfslib.namenode.metadata.lineage import LINEAGE, RUNS, decode_lineage, decode_runs
+from dfslib.namenode.metadata.hash_chain import LINEAGE, RUNS, decode_lineage, decode_timelines
+from dfslib.namenode.metadata.history import History, Lineage, Timeline
 from dfslib.version import FORMAT_VERSION
 from dfslib.wire.positions import Position
 from dfslib.wire.undecodable import UNDECODABLE
@@ -104,7 +104,7 @@ class Header(msgspec.Struct, frozen=True, array_like=True):
     format: VersionNumber = FIRST_FORMAT
     nodes: tuple[str, ...] = ()
     head: Lineage | None = None
-    runs: tuple[Run, ...] = ()
+    runs: tuple[Timeline, ...] = ()
     before: bytes = b""
 
     @property
@@ -202,10 +202,10 @@ def lineage_in(commit: Commit) -> Lineage | None:
     return None if data is None else decode_lineage(data)
 
 
-def run_begun_in(commit: Commit) -> Run | None:
+def timeline_begun_in(commit: Commit) -> Timeline | None:
     """Return the timeline that began with a commit, if any. Raises InputOutput."""
     data = dict(commit[1]).get(RUNS)
-    return None if data is None else decode_runs(data)[-1]
+    return None if data is None else decode_timelines(data)[-1]
 
 
 def read_header(file: BinaryIO) -> Header:

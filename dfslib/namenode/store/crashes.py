@@ -21,7 +21,7 @@ class Crashes:
         self._path = folder / NAME
         self._file: IO[bytes] | None = None
 
-    def told(self) -> str:
+    def last_crash(self) -> str:
         """Return one line about the previous process's crash, or "" if it did not crash. Raises OSError."""
         try:
             text = self._path.read_text("utf-8", "replace").strip()
@@ -29,14 +29,14 @@ class Crashes:
             return ""
         return f"the previous process crashed: {text.splitlines()[0]} (see {LAST})" if text else ""
 
-    def file_away(self) -> None:
+    def mark_handled(self) -> None:
         """Rename the report of a crash that has been handled. Raises OSError."""
-        if self.told():
+        if self.last_crash():
             self._path.replace(self._path.with_name(LAST))
 
     def arm(self) -> None:
         """Start recording crashes of this process. Raises OSError."""
-        self.file_away()
+        self.mark_handled()
         self._file = self._path.open("wb", buffering=0)
         faulthandler.enable(self._file)
 

@@ -7,7 +7,7 @@ from itertools import filterfalse
 from typing import Final, TypeVar
 
 from dfslib.namenode.metadata.engine import ReadTxn, Txn, Writes
-from dfslib.namenode.metadata.lineage import LINEAGE
+from dfslib.namenode.metadata.hash_chain import LINEAGE
 from dfslib.namenode.store.memtable import Memtable, Overlay, add_keys
 from dfslib.namenode.store.read_cache import CachedTxn
 from dfslib.namenode.store.write_buffer import WriteBuffer

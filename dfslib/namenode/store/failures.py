@@ -33,7 +33,7 @@ DAMAGE: Final = (lmdb.Error, msgspec.DecodeError, struct.error, DamagedMetadata)
 """What a transaction may raise when it reads damaged data."""
 
 
-def is_of_the_disk(error: Exception) -> bool:
+def is_disk_failure(error: Exception) -> bool:
     """Return whether an error means that the disk has failed, such as EIO or EROFS from LMDB or from the log.
 
     LMDB's ENOSPC counts too: unless the disk is really full, it reports an earlier write that failed.
@@ -57,7 +57,7 @@ def free_bytes(file: Path | int, disk: Disk) -> int:
     return space.f_bavail * space.f_frsize
 
 
-def for_callers(error: Exception) -> DfsError:
+def caller_error(error: Exception) -> DfsError:
     """Convert an error that is not a sign of damage into the error for callers."""
     if isinstance(error, lmdb.MapFullError):
         return NoSpace("the namenode cannot map more metadata: try again, or raise its limit on address space")

@@ -12,8 +12,8 @@ import lmdb
 
 from dfslib.errors import InputOutput, Unavailable
 from dfslib.namenode.metadata.engine import CHECKSUMS, DamagedMetadata, ReadTxn, Writes
-from dfslib.namenode.metadata.history import UNKNOWN_RUN, History, Kinship, place_of, place_of_unknown
-from dfslib.namenode.metadata.lineage import Recorder
+from dfslib.namenode.metadata.hash_chain import Recorder
+from dfslib.namenode.metadata.history import UNKNOWN_TIMELINE, History, Relation, relate, relate_unknown
 from dfslib.namenode.store.applier import DISK_ERRORS, Applier
 from dfslib.namenode.store.environment import DATA, LOCKS, Syncs, own_folder, remove_any_log
 from dfslib.namenode.store.lmdb_file import reading
@@ -155,7 +155,7 @@ class FollowerStore:
             self._applier = open_member_store(self._path, self._syncs, self._disk, self._executor)
         except (lmdb.Error, DamagedMetadata) as error:
             raise InputOutput(f"the metadata cannot be opened: {error}", str(self._path)) from error
-        self._applier.file.give_up_watching()  # nothing is served from here, and a leader verifies it again
+        self._applier.file.stop_watching()  # nothing is served from here, and a leader verifies it again
         self.is_open = True
 
     def _require_open(self) -> None:
@@ -207,6 +207,6 @@ def _has_checksums(txn: ReadTxn) -> bool:
 def _contains(other: History, history: History) -> bool:
     """Return whether `other` includes the last commit of `history`."""
     head = history.head
-    if head.run == UNKNOWN_RUN:
-        return place_of_unknown(head.number, other) is Kinship.PAST
-    return place_of(head.run, head.number, head.chain, other) is Kinship.PAST
+    if head.run == UNKNOWN_TIMELINE:
+        return relate_unknown(head.number, other) is Relation.PAST
+    return relate(head.run, head.number, head.chain, other) is Relation.PAST

@@ -25,13 +25,13 @@ from dfslib.namenode.log.local import LocalLog, LogContents, remove_log
 from dfslib.namenode.log.port import CommitLog
 from dfslib.namenode.log.tail import LogTail
 from dfslib.namenode.metadata.engine import DamagedMetadata, ReadTxn, Summed, Txn, Undecided, Watch, Writes
+from dfslib.namenode.metadata.hash_chain import RUN_BYTES
 from dfslib.namenode.metadata.history import History
-from dfslib.namenode.metadata.lineage import RUN_BYTES
 from dfslib.namenode.store.applier import DISK_ERRORS, Applier
 from dfslib.namenode.store.committer import Committer, Schema
 from dfslib.namenode.store.draft import Draft, TooLong
 from dfslib.namenode.store.environment import DATA, Syncs, own_folder
-from dfslib.namenode.store.failures import DAMAGE, NO_DAMAGE, for_callers, is_full, is_of_the_disk
+from dfslib.namenode.store.failures import DAMAGE, NO_DAMAGE, caller_error, is_disk_failure, is_full
 from dfslib.namenode.store.follower import open_member_store
 from dfslib.namenode.store.format_7 import has_old_log, read_old_log
 from dfslib.namenode.store.sequencer import Finish, InThread, Queued, Sequencer, Settlement
@@ -126,7 +126,7 @@ class LmdbEngine:
             self._local_log.close()
             self._unlock_folder()
             if isinstance(error, NO_DAMAGE):
-                raise for_callers(error) from error
+                raise caller_error(error) from error
             if isinstance(error, lmdb.Error | DamagedMetadata):
                 self._on_damage(str(error))
                 raise InputOutput(f"the metadata cannot be opened: {error}", str(self._path)) from error
@@ -280,11 +280,11 @@ class LmdbEngine:
     def _report_damage(self, error: Exception) -> Exception:
         """Report an error of the store, unless it is no sign of damage. Return the error for the caller."""
         if isinstance(error, NO_DAMAGE):
-            return for_callers(error)
+            return caller_error(error)
         self._applier.clear_cache()
         is_served = self._on_damage(str(error))
         if is_served and isinstance(error, WrittenByOthers):
-            self._applier.file.give_up_watching()
+            self._applier.file.stop_watching()
         return Unavailable(f"the metadata appears to be damaged and is being checked: {error}")
 
     def _commit_failure(self, error: Exception) -> Exception:
@@ -306,9 +306,9 @@ class LmdbEngine:
     def _classify(self, error: Exception, level: int) -> Exception:
         """Stop the engine if the disk has failed, or if the log may have the commit: no other may take its number."""
         is_in_doubt, lacks_space = self._committer.is_in_doubt, is_full(self._path, self._ports.disk)
-        if is_in_doubt and isinstance(error, DAMAGE) and not is_of_the_disk(error):
+        if is_in_doubt and isinstance(error, DAMAGE) and not is_disk_failure(error):
             self._report_damage(error)  # so that the next start checks the store
-        if is_in_doubt or isinstance(error, lmdb.PanicError) or (is_of_the_disk(error) and not lacks_space):
+        if is_in_doubt or isinstance(error, lmdb.PanicError) or (is_disk_failure(error) and not lacks_space):
             self._fail(error, level)
         if self._failure:
             return self._undecided()
@@ -316,7 +316,7 @@ class LmdbEngine:
             return error
         if isinstance(error, lmdb.Error) and lacks_space:
             error = lmdb.DiskError(str(error))
-        return self._report_damage(error) if isinstance(error, DAMAGE) else for_callers(error)
+        return self._report_damage(error) if isinstance(error, DAMAGE) else caller_error(error)
 
     def _fail(self, error: Exception, level: int) -> None:
         with self._lock:

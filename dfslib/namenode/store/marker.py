@@ -19,7 +19,7 @@ NAME: Final = "store.json"
 NO_COMMIT: Final = (0, 0)
 
 
-class SetAside(msgspec.Struct, frozen=True):
+class Quarantined(msgspec.Struct, frozen=True):
     """A quarantined store: its damage, when that was found, its new folder, and whether a store has `replaced` it."""
 
     reason: str
@@ -34,7 +34,7 @@ class Marker(msgspec.Struct, frozen=True):
     - `cluster_id`: empty if unknown.
     - `begun`: a change may have been acknowledged.
     - `suspect`: why the store must be checked before it is opened.
-    - `absolved`: a suspicion that a check has not confirmed. It equals `suspect` if a follower made that check and no
+    - `absolved`: such a reason, which a check then refuted. It equals `suspect` if a follower made that check and no
       leader has opened the store since.
     - `starts`: how often the store was opened since its last full check, at `checked_ns`.
     - `ended`: the epoch and number of the last commit, after a clean stop.
@@ -46,7 +46,7 @@ class Marker(msgspec.Struct, frozen=True):
     absolved: str = ""
     starts: int = 0
     checked_ns: int = 0
-    set_aside: SetAside | None = None
+    set_aside: Quarantined | None = None
     ended: tuple[int, int] = NO_COMMIT
 
 

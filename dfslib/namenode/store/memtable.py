@@ -12,7 +12,7 @@ from operator import itemgetter
 from typing import Final, NamedTuple
 
 from dfslib.namenode.metadata.engine import ReadTxn, Writes
-from dfslib.namenode.metadata.lineage import LINEAGE
+from dfslib.namenode.metadata.hash_chain import LINEAGE
 
 _FEW_KEYS: Final = 100
 """Up to this many keys are inserted one by one; for more, the list is sorted again."""

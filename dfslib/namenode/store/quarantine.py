@@ -19,7 +19,7 @@ PREFIX: Final = "damaged-"
 REASON: Final = "reason.txt"
 
 
-def set_aside(folder: Path, reason: str, time_ns: int, disk: Disk, others: tuple[str, ...] = ()) -> Path:
+def quarantine_store(folder: Path, reason: str, time_ns: int, disk: Disk, others: tuple[str, ...] = ()) -> Path:
     """Durably move the store, its log and the folders in `others` to a new folder, and return that. Raises OSError.
 
     The store moves after `others` and before its log, so after a crash it is found damaged again, or missing.

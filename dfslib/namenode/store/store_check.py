@@ -20,7 +20,7 @@ from dfslib.errors import DfsError, Unavailable
 from dfslib.migrations import too_new
 from dfslib.model import ROOT
 from dfslib.namenode.metadata.engine import CHECKSUMS, KEY_MAX, ReadTxn, prefix_end
-from dfslib.namenode.metadata.lineage import LINEAGE, Digest, decode_lineage, runs_of
+from dfslib.namenode.metadata.hash_chain import LINEAGE, Digest, decode_lineage, timelines_of
 from dfslib.namenode.namespace import keys, records
 from dfslib.namenode.namespace.fsck.check import check
 from dfslib.namenode.namespace.fsck.problem import Problem
@@ -142,7 +142,7 @@ def check_store(
         return Verdict(str(error), cluster_id, newer_format=newer_format)
 
 
-def look_at_store(folder: Path) -> Verdict:
+def quick_check(folder: Path) -> Verdict:
     """Check only the records that opening the store reads. Damage may crash this process (see `reading`)."""
     verdict, (cluster_id, newer_format) = _read_essentials(folder), _identify(folder)
     return replace(verdict, cluster_id=verdict.cluster_id or cluster_id, newer_format=newer_format)
@@ -166,7 +166,7 @@ def _read_essentials(folder: Path) -> Verdict:
         with reading(folder) as txn:
             record, restoring = records.get_cluster(txn), records.get_restoring(txn)
             _expected_digest(txn)
-            runs_of(txn)
+            timelines_of(txn)
             if restoring is None:  # otherwise they may come from a bad checkpoint, and will be cleared
                 records.get_restored(txn)
                 records.get_totals(txn)

@@ -28,7 +28,7 @@ class StoreFile:
         status = os.fstat(self.fd)
         self._inode = status.st_ino
         self._written_ns: int | None = status.st_mtime_ns
-        """The time of the engine's last write. None during a write, and after `give_up_watching`."""
+        """The time of the engine's last write. None during a write, and after `stop_watching`."""
 
     def require_untouched(self) -> None:
         """Raises WrittenByOthers."""
@@ -61,7 +61,7 @@ class StoreFile:
             if was_untouched:
                 self._written_ns = os.fstat(self.fd).st_mtime_ns
 
-    def give_up_watching(self) -> None:
+    def stop_watching(self) -> None:
         """Stop raising WrittenByOthers, because the store is served despite a foreign write."""
         self._written_ns = None
 

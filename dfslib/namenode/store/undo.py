@@ -24,7 +24,7 @@ import lmdb
 import msgspec
 
 from dfslib.namenode.metadata.engine import ReadTxn
-from dfslib.namenode.metadata.lineage import OWN_KEYS, lineage_of
+from dfslib.namenode.metadata.hash_chain import OWN_KEYS, lineage_of
 from dfslib.namenode.store.lmdb_txn import LmdbTxn
 from dfslib.namenode.store.memtable import Memtable
 from dfslib.namenode.store.reader import Reader

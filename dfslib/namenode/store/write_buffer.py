@@ -7,10 +7,10 @@ from itertools import islice
 from typing import Final
 
 from dfslib.namenode.metadata.engine import KEY_MAX, UNCOUNTED, ReadTxn, Writes
-from dfslib.namenode.metadata.lineage import OWN_KEYS
+from dfslib.namenode.metadata.hash_chain import OWN_KEYS
 from dfslib.namenode.store.memtable import add_keys, scan_over
 
-ENGINES_KEYS: Final = OWN_KEYS | {UNCOUNTED}
+RESERVED_KEYS: Final = OWN_KEYS | {UNCOUNTED}
 
 
 class WriteBuffer:
@@ -55,7 +55,7 @@ class WriteBuffer:
 
     def write_all(self, writes: Writes) -> None:
         are_short = max(map(len, writes), default=0) <= KEY_MAX
-        if are_short and b"" not in writes and writes.keys().isdisjoint(ENGINES_KEYS) and not self._steps:
+        if are_short and b"" not in writes and writes.keys().isdisjoint(RESERVED_KEYS) and not self._steps:
             self._writes.update(writes)
         else:
             for key, value in writes.items():
@@ -64,7 +64,7 @@ class WriteBuffer:
     def put(self, key: bytes, value: bytes | None) -> None:
         if not 0 < len(key) <= KEY_MAX:  # checked here, where only this transaction fails
             raise ValueError(f"a key has 1 to {KEY_MAX} bytes, not {len(key)}")
-        if key in ENGINES_KEYS:
+        if key in RESERVED_KEYS:
             raise ValueError(f"key {key!r} is reserved for the engine")
         self._writes[key] = value
         if self._steps:

@@ -17,10 +17,10 @@ import msgspec
 import pytest
 
 from dfslib.errors import InputOutput
-from dfslib.namenode.metadata import lineage
+from dfslib.namenode.metadata import hash_chain
 from dfslib.namenode.metadata.engine import CHECKSUMS, Summed
+from dfslib.namenode.metadata.hash_chain import LINEAGE, Digest, scan_digest
 from dfslib.namenode.metadata.history import Lineage
-from dfslib.namenode.metadata.lineage import LINEAGE, Digest, scan_digest
 from dfslib.namenode.namespace import keys
 from dfslib.namenode.namespace.records import ClusterRecord, RestoringRecord, Totals, encode
 from dfslib.namenode.recovery.restore import batches
@@ -89,7 +89,7 @@ def test_the_store_is_filled_without_hashing_the_keys_again(tmp_path: Path) -> N
     write(tmp_path / "file", FRAMES)
     backup = examine(tmp_path / "file")
     with closing(LmdbEngine(tmp_path / "store", SYSTEM)) as engine:
-        with patch.object(lineage, "_hashed", wraps=lineage._hashed) as hashed:
+        with patch.object(hash_chain, "_hashed", wraps=hash_chain._hashed) as hashed:
             asyncio.run(recover_from(engine, backup, [], 0, lambda _: None))
         assert hashed.called
         assert not any(b"A52" in call.args[0] for call in hashed.call_args_list)

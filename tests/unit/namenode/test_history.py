@@ -11,19 +11,19 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from dfslib.namenode.metadata.engine import Writes
+from dfslib.namenode.metadata.hash_chain import HASH_BYTES, Recorder
 from dfslib.namenode.metadata.history import (
-    UNKNOWN_RUN,
+    UNKNOWN_TIMELINE,
     History,
-    Kinship,
     Lineage,
-    Run,
-    place_of,
-    place_of_history,
-    place_of_unknown,
+    Relation,
+    Timeline,
+    relate,
+    relate_history,
+    relate_unknown,
 )
-from dfslib.namenode.metadata.lineage import HASH_BYTES, Recorder
 
-EMPTY: Final = History(Lineage(UNKNOWN_RUN, 0, bytes(HASH_BYTES), bytes(HASH_BYTES), 0), ())
+EMPTY: Final = History(Lineage(UNKNOWN_TIMELINE, 0, bytes(HASH_BYTES), bytes(HASH_BYTES), 0), ())
 
 
 @dataclass
@@ -47,15 +47,15 @@ class Store:
             self.commits.append(step.history.head)
 
 
-def place(commit: Lineage, store: Store) -> Kinship:
-    return place_of(commit.run, commit.number, commit.chain, store.history)
+def place(commit: Lineage, store: Store) -> Relation:
+    return relate(commit.run, commit.number, commit.chain, store.history)
 
 
-def true_place(of: list[Lineage], towards: list[Lineage]) -> Kinship:
+def true_place(of: list[Lineage], towards: list[Lineage]) -> Relation:
     """By comparing all commits."""
     if of == towards[: len(of)]:
-        return Kinship.PAST
-    return Kinship.LATER if towards == of[: len(towards)] else Kinship.APART
+        return Relation.PAST
+    return Relation.LATER if towards == of[: len(towards)] else Relation.DIVERGED
 
 
 STEPS = st.lists(st.tuples(st.integers(0, 5), st.booleans(), st.integers(0, 4)), min_size=1, max_size=12)
@@ -80,7 +80,7 @@ def test_a_commit_is_in_the_past_of_a_store_if_and_only_if_it_led_to_it(steps: l
     for store in stores:
         for other in stores:
             for commit in other.commits:
-                assert (place(commit, store) is Kinship.PAST) == (commit in store.commits)
+                assert (place(commit, store) is Relation.PAST) == (commit in store.commits)
 
 
 @pytest.mark.slow
@@ -90,7 +90,7 @@ def test_of_two_stores_one_is_the_others_past_or_they_have_parted(steps: list[tu
     stores = stores_of(steps)
     for store in stores:
         for other in stores:
-            assert place_of_history(other.history, store.history) is true_place(other.commits, store.commits)
+            assert relate_history(other.history, store.history) is true_place(other.commits, store.commits)
 
 
 @given(STEPS, st.integers(1, 3))
@@ -99,12 +99,12 @@ def test_what_was_dropped_of_a_history_counts_as_its_past(steps: list[tuple[int,
     for store in stores:
         history = store.history._replace(runs=store.history.runs[-kept:])
         for commit in store.commits:
-            assert place_of(commit.run, commit.number, commit.chain, history) is Kinship.PAST
+            assert relate(commit.run, commit.number, commit.chain, history) is Relation.PAST
         if len(store.history.runs) <= kept:
             continue
         for other in stores:
-            found = place_of_history(other.history, history)
-            if (truth := true_place(other.commits, store.commits)) is not Kinship.APART:
+            found = relate_history(other.history, history)
+            if (truth := true_place(other.commits, store.commits)) is not Relation.DIVERGED:
                 assert found is truth
 
 
@@ -113,9 +113,9 @@ def test_a_copy_made_while_the_store_went_on_is_behind_it_without_a_word_of_its_
     store.go_on(b"run0", 5)
     copy = store.copy()
     store.go_on(b"run0", 3)
-    assert place(store.commits[-1], copy) is Kinship.LATER
+    assert place(store.commits[-1], copy) is Relation.LATER
     copy.go_on(b"run1", 5)
-    assert place(store.commits[-1], copy) is Kinship.APART
+    assert place(store.commits[-1], copy) is Relation.DIVERGED
 
 
 def test_the_end_of_a_run_is_told_from_another_commit_of_that_run_and_number() -> None:
@@ -124,35 +124,35 @@ def test_the_end_of_a_run_is_told_from_another_commit_of_that_run_and_number() -
     store.go_on(b"run0", 5)
     end = store.commits[-1]
     other = Lineage(end.run, end.number, b"x" * HASH_BYTES, end.digest, 0)
-    assert (place(end, store), place(other, store)) == (Kinship.PAST, Kinship.APART)
+    assert (place(end, store), place(other, store)) == (Relation.PAST, Relation.DIVERGED)
     store.go_on(b"run1", 1)
-    assert (place(end, store), place(other, store)) == (Kinship.PAST, Kinship.APART)
+    assert (place(end, store), place(other, store)) == (Relation.PAST, Relation.DIVERGED)
 
 
 def test_commits_of_a_release_without_lineage_are_nobodys_past() -> None:
-    head = Lineage(UNKNOWN_RUN, 9, bytes(HASH_BYTES), bytes(HASH_BYTES), 0)
-    history = History(head, (Run(b"run0", 1, b""), Run(UNKNOWN_RUN, 5, b"")))
-    assert place_of(b"run0", 4, b"any", history) is Kinship.PAST
-    assert place_of(b"run0", 5, b"any", history) is Kinship.APART
-    assert place_of(UNKNOWN_RUN, 5, b"any", history) is Kinship.APART
-    assert place_of(UNKNOWN_RUN, 9, head.chain, history) is Kinship.APART
+    head = Lineage(UNKNOWN_TIMELINE, 9, bytes(HASH_BYTES), bytes(HASH_BYTES), 0)
+    history = History(head, (Timeline(b"run0", 1, b""), Timeline(UNKNOWN_TIMELINE, 5, b"")))
+    assert relate(b"run0", 4, b"any", history) is Relation.PAST
+    assert relate(b"run0", 5, b"any", history) is Relation.DIVERGED
+    assert relate(UNKNOWN_TIMELINE, 5, b"any", history) is Relation.DIVERGED
+    assert relate(UNKNOWN_TIMELINE, 9, head.chain, history) is Relation.DIVERGED
 
 
 def test_of_a_release_without_lineage_a_number_tells_where_it_has_made_the_history() -> None:
     """What it made beside recorded commits is of another store, unless it came after them: it may have restored."""
-    head = Lineage(UNKNOWN_RUN, 12, bytes(HASH_BYTES), bytes(HASH_BYTES), 0)
-    runs = (Run(UNKNOWN_RUN, 1, b""), Run(b"run0", 5, b""), Run(UNKNOWN_RUN, 9, b""))
+    head = Lineage(UNKNOWN_TIMELINE, 12, bytes(HASH_BYTES), bytes(HASH_BYTES), 0)
+    runs = (Timeline(UNKNOWN_TIMELINE, 1, b""), Timeline(b"run0", 5, b""), Timeline(UNKNOWN_TIMELINE, 9, b""))
     expected = {
-        4: Kinship.PAST,
-        5: Kinship.PAST,
-        8: Kinship.PAST,
-        9: Kinship.PAST,
-        12: Kinship.PAST,
-        13: Kinship.LATER,
+        4: Relation.PAST,
+        5: Relation.PAST,
+        8: Relation.PAST,
+        9: Relation.PAST,
+        12: Relation.PAST,
+        13: Relation.LATER,
     }
-    assert {number: place_of_unknown(number, History(head, runs)) for number in expected} == expected
+    assert {number: relate_unknown(number, History(head, runs)) for number in expected} == expected
     recorded = History(Lineage(b"run0", 8, bytes(HASH_BYTES), bytes(HASH_BYTES), 0), runs[:2])
-    assert {place_of_unknown(number, recorded) for number in (5, 8, 9)} == {Kinship.APART}
+    assert {relate_unknown(number, recorded) for number in (5, 8, 9)} == {Relation.DIVERGED}
 
 
 def test_many_runs() -> None:
@@ -162,4 +162,4 @@ def test_many_runs() -> None:
     store = Store()
     for number in range(300):
         store.go_on(b"run%d" % number, chance.randrange(3))
-    assert all(place(commit, store) is Kinship.PAST for commit in store.commits)
+    assert all(place(commit, store) is Relation.PAST for commit in store.commits)

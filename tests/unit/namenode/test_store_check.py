@@ -14,7 +14,7 @@ from msgspec.structs import replace
 
 from dfslib.migrations import FIRST_FORMAT
 from dfslib.namenode.metadata.engine import UNCOUNTED, Txn
-from dfslib.namenode.metadata.lineage import LINEAGE, RUNS, decode_lineage
+from dfslib.namenode.metadata.hash_chain import LINEAGE, RUNS, decode_lineage
 from dfslib.namenode.namespace import keys, records
 from dfslib.namenode.namespace.records import RestoringRecord, Totals
 from dfslib.namenode.store import checkpoint_check as checking

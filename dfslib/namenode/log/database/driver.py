@@ -38,7 +38,7 @@ from dfslib.namenode.log.database.backend import PART_BYTES, Checkpoint, Databas
 from dfslib.namenode.log.encoding import decode_writes
 from dfslib.namenode.log.port import Commit, Deposed
 from dfslib.namenode.log.shared import DatabaseReplica
-from dfslib.namenode.metadata.lineage import LINEAGE, decode_lineage
+from dfslib.namenode.metadata.hash_chain import LINEAGE, decode_lineage
 from dfslib.runtime.clocks import Clock
 from dfslib.runtime.disk import Disk
 from dfslib.runtime.logs import event

@@ -10,7 +10,7 @@ from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
 from dfslib.model import NodeId
-from dfslib.namenode.metadata.history import Kinship, Lineage, place_of_history
+from dfslib.namenode.metadata.history import Lineage, Relation, relate_history
 from dfslib.namenode.store.checkpoint_format import Header
 from dfslib.runtime.clocks import format_utc
 
@@ -54,7 +54,7 @@ def is_past(header: Header, tip: Header) -> bool:
         return header.epoch < tip.epoch
     if header.history is None or tip.history is None:
         return header.last <= tip.last
-    return place_of_history(header.history, tip.history) is Kinship.PAST
+    return relate_history(header.history, tip.history) is Relation.PAST
 
 
 def joins(before: Header, after: Header) -> bool:

@@ -16,8 +16,8 @@ from msgspec.structs import replace
 from dfslib.namenode.log.local import Stretch
 from dfslib.namenode.log.port import Record
 from dfslib.namenode.metadata.engine import ReadTxn
-from dfslib.namenode.metadata.history import Run
-from dfslib.namenode.metadata.lineage import RUNS, decode_runs, runs_of
+from dfslib.namenode.metadata.hash_chain import RUNS, decode_timelines, timelines_of
+from dfslib.namenode.metadata.history import Timeline
 from dfslib.namenode.namespace import keys, records
 from dfslib.namenode.store.checkpoint_format import (
     RUNS_KEPT,
@@ -26,7 +26,7 @@ from dfslib.namenode.store.checkpoint_format import (
     Header,
     lineage_in,
     name_of,
-    run_begun_in,
+    timeline_begun_in,
     write_journal,
 )
 from dfslib.runtime.logs import event
@@ -42,7 +42,7 @@ class LogHeader(msgspec.Struct, frozen=True, array_like=True):
     cluster_id: str
     epoch: int
     format: VersionNumber
-    runs: tuple[Run, ...]
+    runs: tuple[Timeline, ...]
 
 
 class Commits(NamedTuple):
@@ -62,7 +62,7 @@ class Commits(NamedTuple):
 
     def archive_header(self) -> Header:
         about, (first, _), last = self.header, self.commits[0], self.commits[-1]
-        head, run = lineage_in(last), run_begun_in(self.commits[0])
+        head, run = lineage_in(last), timeline_begun_in(self.commits[0])
         time_ns, before = 0 if head is None else head.time_ns, b"" if run is None else run.before
         return Header(
             "journal",
@@ -83,7 +83,7 @@ def describe(txn: ReadTxn) -> bytes:
     """Return the encoded `LogHeader` of a store."""
     cluster = records.get_cluster(txn)
     cluster_id, epoch = ("", 0) if cluster is None else (cluster.cluster_id, cluster.epoch)
-    return msgspec.msgpack.encode(LogHeader(cluster_id, epoch, records.get_format(txn), runs_of(txn)[-RUNS_KEPT:]))
+    return msgspec.msgpack.encode(LogHeader(cluster_id, epoch, records.get_format(txn), timelines_of(txn)[-RUNS_KEPT:]))
 
 
 def encode_commit(record: Record) -> bytes:
@@ -102,7 +102,7 @@ def split_epochs(header: LogHeader, commits: Iterable[Commit]) -> list[Commits]:
     for commit in commits:
         writes, before = dict(commit[1]), header
         if (runs := writes.get(RUNS)) is not None:
-            header = replace(header, runs=decode_runs(runs)[-RUNS_KEPT:])
+            header = replace(header, runs=decode_timelines(runs)[-RUNS_KEPT:])
         if (data := writes.get(keys.CLUSTER)) is not None:
             cluster = records.decode_cluster(data)
             header = LogHeader(cluster.cluster_id, cluster.epoch, cluster.format, header.runs)

@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from dfslib.namenode.metadata.engine import CHECKSUMS, Summed, Txn, Writes
-from dfslib.namenode.metadata.lineage import Digest
+from dfslib.namenode.metadata.hash_chain import Digest
 from dfslib.namenode.namespace import keys
 from dfslib.namenode.store.checkpoint_check import summed_frames
 from dfslib.namenode.store.checkpoint_format import (
@@ -26,7 +26,7 @@ from dfslib.namenode.store.checkpoint_format import (
     unpacked,
 )
 from dfslib.namenode.store.frame_sums import FrameSum
-from dfslib.namenode.store.write_buffer import ENGINES_KEYS
+from dfslib.namenode.store.write_buffer import RESERVED_KEYS
 
 _BATCH_KEYS: Final = 20_000
 """Keys per transaction, so that millions of keys need few syncs. A group reserves 16 KiB of space for each key."""
@@ -34,7 +34,7 @@ _BATCH_BYTES: Final = 4 << 20
 """The limit on a checkpoint's bytes per transaction."""
 _TIMES_ALONE: Final = 5
 """A single namenode uses transactions this many times larger for a checkpoint, which saves an eighth of the time."""
-KEPT: Final = ENGINES_KEYS | {keys.RESTORING}
+KEPT: Final = RESERVED_KEYS | {keys.RESTORING}
 """The store's own keys, which a restore neither clears nor copies."""
 _SPECIAL_KEYS: Final = KEPT | {CHECKSUMS, keys.CLUSTER}
 """A frame with one of these keys is a transaction of its own."""

@@ -18,7 +18,7 @@ from dfslib.errors import InputOutput, Unavailable
 from dfslib.migrations import too_new
 from dfslib.model import InodeId
 from dfslib.namenode.metadata.engine import CHECKSUMS, KEY_MAX, MetadataEngine, Txn
-from dfslib.namenode.metadata.lineage import Digest
+from dfslib.namenode.metadata.hash_chain import Digest
 from dfslib.namenode.namespace import keys, records
 from dfslib.namenode.namespace.records import RestoredRecord, RestoringRecord
 from dfslib.namenode.recovery.restore.batches import KEPT, Batch, batches_of

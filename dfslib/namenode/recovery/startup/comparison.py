@@ -17,7 +17,7 @@ from dfslib.model import NodeId
 from dfslib.namenode.cluster import Cluster, State
 from dfslib.namenode.log.tail import LogTail
 from dfslib.namenode.metadata.engine import MetadataEngine
-from dfslib.namenode.metadata.history import Kinship, place_of, place_of_history, place_of_unknown, was_dropped
+from dfslib.namenode.metadata.history import Relation, relate, relate_history, relate_unknown, was_dropped
 from dfslib.namenode.recovery.archive.branches import described, described_commit
 from dfslib.namenode.recovery.joiner import Joiner
 from dfslib.namenode.recovery.restore.fetching import newest_header
@@ -73,7 +73,7 @@ class Comparison:
         if joiner.epoch > self._cluster.epoch:
             epochs = f"has seen epoch {joiner.epoch}, and this metadata is of epoch {self._cluster.epoch}"
             detail = f"datanode {joiner.node[:8]} at {joiner.url} {epochs}: it was restored elsewhere"
-            report = Report(Kinship.LATER, detail)
+            report = Report(Relation.LATER, detail)
         else:
             report = await self._compare(joiner, is_trusted=not is_unverified)
         if not is_unverified:
@@ -86,7 +86,7 @@ class Comparison:
         if not position:
             return True
         parsed = parse_position(position)
-        return self.place(parsed) is Kinship.PAST or self._was_dropped(parsed)
+        return self.place(parsed) is Relation.PAST or self._was_dropped(parsed)
 
     async def _compare(self, joiner: Joiner, *, is_trusted: bool) -> Report:
         reported = parse_position(joiner.position) if joiner.position else None
@@ -94,22 +94,22 @@ class Comparison:
         if reported is not None:
             received = f"received commit {reported.number} of epoch {reported.epoch} in timeline {reported.run.hex()}"
         may_adopt = reported is not None and is_trusted and self._is_next(reported)
-        if reported is not None and not may_adopt and (place := self.place(reported)) is not Kinship.APART:
+        if reported is not None and not may_adopt and (place := self.place(reported)) is not Relation.DIVERGED:
             return self._report(joiner, place, received)
         newest, logged = await self._contents(joiner)
         if reported is not None and not _is_archived(reported, newest):
             if may_adopt:
                 await self._adopt(joiner, reported)
-            if self.place(reported) is Kinship.PAST:
-                return Report(Kinship.PAST, "")
+            if self.place(reported) is Relation.PAST:
+                return Report(Relation.PAST, "")
             if self._was_dropped(reported):
                 message = "ignoring a commit that was in flight at a crash, and reached only this datanode"
                 log.warning(event(message, node=joiner.node, commit=reported.number))
-                return Report(Kinship.PAST, "")
-        if logged.header is not None and self._place_of_copy(logged.header) is Kinship.LATER:
-            return self._report(joiner, Kinship.LATER, f"has {described(logged.header)} in its log")
-        if logged.position is not None and self.place(logged.position) is Kinship.LATER:
-            return self._report(joiner, Kinship.LATER, f"has commit {logged.position.number} in its log")
+                return Report(Relation.PAST, "")
+        if logged.header is not None and self._place_of_copy(logged.header) is Relation.LATER:
+            return self._report(joiner, Relation.LATER, f"has {described(logged.header)} in its log")
+        if logged.position is not None and self.place(logged.position) is Relation.LATER:
+            return self._report(joiner, Relation.LATER, f"has commit {logged.position.number} in its log")
         if (
             isinstance(newest, Header)
             and (position := newest.position) is not None
@@ -121,7 +121,7 @@ class Comparison:
         if newest is not None:
             place = self._place_by_number(newest)
             return self._report(joiner, place, f"has commit {newest.last} of epoch {newest.epoch}")
-        return Report(Kinship.PAST, "")
+        return Report(Relation.PAST, "")
 
     def _is_next(self, position: Position) -> bool:
         """Return whether this may be the commit that was in flight when the namenode lost power."""
@@ -146,20 +146,20 @@ class Comparison:
             position.run, position.number, self._engine.history
         )
 
-    def _report(self, joiner: Joiner, place: Kinship, what: str) -> Report:
-        if place is Kinship.PAST:
+    def _report(self, joiner: Joiner, place: Relation, what: str) -> Report:
+        if place is Relation.PAST:
             return Report(place, "")
-        where = "which is ahead of" if place is Kinship.LATER else "which has diverged from"
+        where = "which is ahead of" if place is Relation.LATER else "which has diverged from"
         here = described_commit(self._cluster.epoch, self._engine.history.head)
         return Report(place, f"datanode {joiner.node[:8]} at {joiner.url} {what}, {where} the metadata here, {here}")
 
-    def place(self, position: Position) -> Kinship:
+    def place(self, position: Position) -> Relation:
         """Place a commit in the store's history by its position alone."""
         if position.epoch != self._cluster.epoch:
-            return Kinship.LATER if position.epoch > self._cluster.epoch else Kinship.PAST
+            return Relation.LATER if position.epoch > self._cluster.epoch else Relation.PAST
         if self._is_syncing(position):  # checked first: the history has it by the time the sync ends
-            return Kinship.PAST
-        return place_of(position.run, position.number, position.chain, self._engine.history)
+            return Relation.PAST
+        return relate(position.run, position.number, position.chain, self._engine.history)
 
     def _is_syncing(self, position: Position) -> bool:
         """Return whether this process has sent this commit to the standby and is still making it durable."""
@@ -174,18 +174,18 @@ class Comparison:
             task.cancel()
         await asyncio.gather(*tasks, return_exceptions=True)
 
-    def _place_of_copy(self, header: Header) -> Kinship:
+    def _place_of_copy(self, header: Header) -> Relation:
         if header.epoch != self._cluster.epoch or header.history is None:
-            return Kinship.LATER if header.epoch > self._cluster.epoch else Kinship.PAST
-        return place_of_history(header.history, self._engine.history)
+            return Relation.LATER if header.epoch > self._cluster.epoch else Relation.PAST
+        return relate_history(header.history, self._engine.history)
 
-    def _place_by_number(self, newest: Header | FileName) -> Kinship:
+    def _place_by_number(self, newest: Header | FileName) -> Relation:
         """Place a file from a release without a hash chain, or one whose header is unreadable."""
         history = self._engine.history
         if newest.epoch == self._cluster.epoch and isinstance(newest, Header):
-            return place_of_unknown(newest.last, history)
+            return relate_unknown(newest.last, history)
         ours = (self._cluster.epoch, history.head.number)
-        return Kinship.LATER if (newest.epoch, newest.last) > ours else Kinship.PAST
+        return Relation.LATER if (newest.epoch, newest.last) > ours else Relation.PAST
 
     async def _contents(self, joiner: Joiner) -> _Contents:
         """Raises Unavailable."""
@@ -237,5 +237,5 @@ class Comparison:
 def _is_archived(position: Position, newest: Newest) -> bool:
     """Return whether a datanode's archive has a commit. If so, that commit was durable on its namenode."""
     if isinstance(newest, Header) and newest.history is not None and newest.epoch == position.epoch:
-        return place_of(position.run, position.number, position.chain, newest.history) is Kinship.PAST
+        return relate(position.run, position.number, position.chain, newest.history) is Relation.PAST
     return newest is not None and (newest.epoch, newest.last) >= (position.epoch, position.number)

@@ -21,7 +21,7 @@ from typing import Final, NamedTuple
 
 from dfslib.migrations import too_new
 from dfslib.model import NodeId
-from dfslib.namenode.metadata.history import Kinship
+from dfslib.namenode.metadata.history import Relation
 from dfslib.namenode.recovery.archive.branches import Branch, describe_diverged
 from dfslib.namenode.recovery.joiner import Joiner
 from dfslib.version import FORMAT_VERSION
@@ -48,7 +48,7 @@ STANDBY_S: Final = 3.0
 class Report(NamedTuple):
     """How a datanode's newest commit relates to the store's history. `detail` says that to the operator."""
 
-    place: Kinship
+    place: Relation
     detail: str
     is_unverified: bool = False
 
@@ -95,19 +95,19 @@ class UnconfirmedStore:
     """When half of the voters had first confirmed the store."""
 
     def add(self, node: NodeId, report: Report, now_s: float) -> None:
-        if report.is_unverified and report.place is Kinship.LATER:
+        if report.is_unverified and report.place is Relation.LATER:
             self.unverified_claim = self.unverified_claim or report.detail
         elif node in self.voters or not report.is_unverified:  # strangers can invent any number of IDs
             self.reports[node] = report
         if self.confirmed_s is None and self.is_confirmed:
             self.confirmed_s = now_s
 
-    def votes(self, place: Kinship) -> list[Report]:
+    def votes(self, place: Relation) -> list[Report]:
         return [report for node, report in self.reports.items() if node in self.voters and report.place is place]
 
     @property
     def is_confirmed(self) -> bool:
-        return 2 * len(self.votes(Kinship.PAST)) >= len(self.voters)
+        return 2 * len(self.votes(Relation.PAST)) >= len(self.voters)
 
 
 @dataclass(frozen=True)
@@ -174,11 +174,11 @@ def decide(facts: Facts, now_s: float, joining: Report | None = None) -> Decisio
     if isinstance(facts, EmptyStore):
         return _for_empty(facts, now_s - facts.last_arrival_s)
     decision = Open() if isinstance(facts, OpenStore) else _for_unconfirmed(facts, now_s)
-    if not isinstance(decision, Open) or joining is None or joining.place is Kinship.PAST:
+    if not isinstance(decision, Open) or joining is None or joining.place is Relation.PAST:
         return decision
     if isinstance(facts, UnconfirmedStore):  # the votes of the others do not admit this one
         return Wait(joining.detail)
-    if joining.place is Kinship.APART:
+    if joining.place is Relation.DIVERGED:
         return Refuse(f"this namenode has diverged from another one: {joining.detail}")
     return Refuse(joining.detail) if joining.is_unverified else Outdated(joining.detail)
 
@@ -189,7 +189,7 @@ def _for_unconfirmed(store: UnconfirmedStore, now_s: float) -> Decision:
     if store.is_newest:
         return Open()
     for report in store.reports.values():
-        if report.place is Kinship.LATER:
+        if report.place is Relation.LATER:
             return Outdated(report.detail)
     if store.unverified_claim:
         return Wait(f"{store.unverified_claim}; {HOW_TO_OPEN}")
@@ -198,12 +198,12 @@ def _for_unconfirmed(store: UnconfirmedStore, now_s: float) -> Decision:
         if absent and store.has_standby and store.confirmed_s is not None and now_s - store.confirmed_s < STANDBY_S:
             return Wait("half of the datanodes have confirmed the metadata; another one may still bring later changes")
         return Open()
-    diverged, count = store.votes(Kinship.APART), len(store.voters)
+    diverged, count = store.votes(Relation.DIVERGED), len(store.voters)
     if 2 * sum(not report.is_unverified for report in diverged) > count:
         return Outdated(f"most of its datanodes have other metadata: {diverged[0].detail}")
     parts = [
         f"this metadata may be an old copy, and is served when {(count + 1) // 2} of its {count} datanodes have shown "
-        f"that it is not ({len(store.votes(Kinship.PAST))} so far)",
+        f"that it is not ({len(store.votes(Relation.PAST))} so far)",
         *(report.detail for report in diverged),
         *([f"start {', '.join(absent)}"] if absent else []),
         HOW_TO_OPEN,

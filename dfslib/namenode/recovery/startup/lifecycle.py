@@ -24,7 +24,7 @@ from dfslib.namenode.cluster import Cluster, State
 from dfslib.namenode.log.tail import LogTail
 from dfslib.namenode.membership.registry import Registry
 from dfslib.namenode.metadata.engine import MetadataEngine, ReadTxn, Txn
-from dfslib.namenode.metadata.history import UNKNOWN_RUN
+from dfslib.namenode.metadata.history import UNKNOWN_TIMELINE
 from dfslib.namenode.namespace import records
 from dfslib.namenode.namespace.approvals import scan_approvals
 from dfslib.namenode.namespace.create import make_root
@@ -174,7 +174,7 @@ class Recovery:
         if record.format <= FORMAT_VERSION:  # the other records of a newer format may be unreadable
             self.cluster.known(record.cluster_id, record.epoch)
             self._load_datanodes()
-            records_deaths = self._engine.history.head.run != UNKNOWN_RUN
+            records_deaths = self._engine.history.head.run != UNKNOWN_TIMELINE
             stored.voters = self._engine.read(partial(_voters, records_deaths=records_deaths))
         await self._step()
 

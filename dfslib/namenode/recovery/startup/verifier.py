@@ -28,8 +28,8 @@ from dfslib.namenode.store.checker import Checker, CheckFailed
 from dfslib.namenode.store.checkpoint_format import Damaged, FileName, Header, parse_name, read_header
 from dfslib.namenode.store.environment import DATA, LOCKS
 from dfslib.namenode.store.format_7 import read_recent
-from dfslib.namenode.store.marker import NO_COMMIT, Marker, SetAside, read_marker, write_marker
-from dfslib.namenode.store.quarantine import PREFIX, set_aside
+from dfslib.namenode.store.marker import NO_COMMIT, Marker, Quarantined, read_marker, write_marker
+from dfslib.namenode.store.quarantine import PREFIX, quarantine_store
 from dfslib.namenode.store.store_check import Verdict, check_store
 from dfslib.runtime.disk import NO_SPACE
 from dfslib.runtime.logs import event
@@ -390,14 +390,14 @@ class Verifier:
         """Quarantine the store, and record that the folder must be restored."""
         now_ns = self._wall_ns()
         cluster_id = self._marker.cluster_id or self._cluster_of_copies()
-        aside = set_aside(self._folder, reason, now_ns, self._disk, (COPIES,))
+        aside = quarantine_store(self._folder, reason, now_ns, self._disk, (COPIES,))
         self._save(
             begun=True,
             cluster_id=cluster_id,
             suspect="",
             absolved="",
             starts=0,
-            set_aside=SetAside(reason, now_ns, aside.name),
+            set_aside=Quarantined(reason, now_ns, aside.name),
             ended=NO_COMMIT,
         )
         self.remnant = Remnant(cluster_id, reason)

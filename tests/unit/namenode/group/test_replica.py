@@ -18,7 +18,7 @@ from dfslib.namenode.group.replica import StoreReplica
 from dfslib.namenode.log.encoding import decode_writes, encode_writes
 from dfslib.namenode.log.port import Commit
 from dfslib.namenode.log.segments import segment_paths
-from dfslib.namenode.metadata import lineage
+from dfslib.namenode.metadata import hash_chain
 from dfslib.namenode.metadata.engine import KEY_MAX, DamagedMetadata, Txn
 from dfslib.namenode.metadata.history import Lineage
 from dfslib.namenode.store.checker import Checker
@@ -119,7 +119,7 @@ def test_a_replica_has_the_same_numbers_lineage_and_keys(
         LmdbEngine(folder, SYSTEM)
     replica.close()
 
-    monkeypatch.setattr(lineage, "scan_digest", None)  # it goes on without reading everything
+    monkeypatch.setattr(hash_chain, "scan_digest", None)  # it goes on without reading everything
     engine = LmdbEngine(folder, SYSTEM)
     assert state_of(engine) == state_of(leader.engine)
     asyncio.run(engine.transact(lambda txn: txn.put(b"led", b"")))
@@ -138,7 +138,7 @@ def changed(commit: Commit, change: Callable[[dict[bytes, Any]], object]) -> Com
     [
         lambda commits: commits[1:],
         lambda commits: [changed(commits[0], lambda writes: writes.update({b"0": b"another value"}))],
-        lambda commits: [changed(commits[0], lambda writes: writes.pop(lineage.LINEAGE))],
+        lambda commits: [changed(commits[0], lambda writes: writes.pop(hash_chain.LINEAGE))],
         lambda commits: [Commit(commits[0].number, commits[1].data)],
         lambda commits: [Commit(commits[0].number, commits[0].data[:-1])],
     ],

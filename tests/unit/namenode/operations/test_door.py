@@ -12,7 +12,7 @@ import pytest
 from dfslib.errors import NoSpace, NotPermitted, Unavailable
 from dfslib.model import ROOT, BlockId, BlockRef, Extent, FileType, InodeId, NodeId
 from dfslib.namenode.metadata.engine import KEY_MAX, ReadTxn, Txn
-from dfslib.namenode.metadata.lineage import OWN_KEYS
+from dfslib.namenode.metadata.hash_chain import OWN_KEYS
 from dfslib.namenode.namespace.attrs import AttrChange
 from dfslib.namenode.namespace.content import Range
 from dfslib.namenode.namespace.create import NewInode, make_root

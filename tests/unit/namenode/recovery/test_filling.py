@@ -15,8 +15,8 @@ from dfslib.model import ROOT, FileType, NodeId
 from dfslib.namenode.cluster import State
 from dfslib.namenode.membership.registry import Registry
 from dfslib.namenode.metadata.engine import CHECKSUMS, KEY_MAX, MetadataEngine, ReadTxn, Txn, Watch
+from dfslib.namenode.metadata.hash_chain import OWN_KEYS
 from dfslib.namenode.metadata.history import History
-from dfslib.namenode.metadata.lineage import OWN_KEYS
 from dfslib.namenode.namespace import keys, records
 from dfslib.namenode.namespace.create import NewInode, create, make_root
 from dfslib.namenode.namespace.fsck.check import check

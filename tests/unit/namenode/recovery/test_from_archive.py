@@ -16,7 +16,7 @@ from msgspec.structs import replace
 from dfslib.errors import InvalidArgument, Unavailable
 from dfslib.model import ROOT, FileType, NodeId
 from dfslib.namenode.metadata.engine import CHECKSUMS, KEY_MAX, UNCOUNTED, ReadTxn, Txn
-from dfslib.namenode.metadata.lineage import OWN_KEYS, scan_digest
+from dfslib.namenode.metadata.hash_chain import OWN_KEYS, scan_digest
 from dfslib.namenode.namespace import keys, records
 from dfslib.namenode.namespace.create import NewInode, create, make_root
 from dfslib.namenode.namespace.fsck.check import check

@@ -16,7 +16,7 @@ from dfslib.model import ROOT, BlockId, FileType, NodeId
 from dfslib.namenode.cluster import State
 from dfslib.namenode.membership.registry import Registry
 from dfslib.namenode.metadata.engine import Txn
-from dfslib.namenode.metadata.lineage import OWN_KEYS
+from dfslib.namenode.metadata.hash_chain import OWN_KEYS
 from dfslib.namenode.namespace import holders, records
 from dfslib.namenode.namespace.create import NewInode, create, make_root
 from dfslib.namenode.namespace.records import BlockRecord, ClusterRecord, NodeRecord

@@ -19,8 +19,8 @@ from dfslib.namenode.cluster import Cluster
 from dfslib.namenode.log import tail
 from dfslib.namenode.membership.registry import Registry
 from dfslib.namenode.metadata.engine import KEY_MAX, ReadTxn, Txn
+from dfslib.namenode.metadata.hash_chain import Digest
 from dfslib.namenode.metadata.history import Lineage
-from dfslib.namenode.metadata.lineage import Digest
 from dfslib.namenode.namespace import records
 from dfslib.namenode.recovery.archive import sender as sender_module
 from dfslib.namenode.recovery.archive import shipper as shipper_module

@@ -53,7 +53,7 @@ class Store:
         def count() -> None:
             self.opened += 1
 
-        told = Crashes(self.folder).told()
+        told = Crashes(self.folder).last_crash()
         checker = Checker(self.folder)
         ports = SYSTEM._replace(clock=Clock(lambda: TIME_NS, lambda: 0.0))
         return Verifier(self.folder, checker, told, count, ports, has_others=has_others)
@@ -434,7 +434,7 @@ def test_a_store_that_is_behind_is_so_still_where_setting_it_aside_broke_off(
 
     write_marker(store.folder, Marker(CLUSTER, begun=True, ended=(0, 1 << 40)), DISK)
     with monkeypatch.context() as patched:
-        patched.setattr("dfslib.namenode.recovery.startup.verifier.set_aside", break_off)
+        patched.setattr("dfslib.namenode.recovery.startup.verifier.quarantine_store", break_off)
         with pytest.raises(OSError, match="ends"):
             store.admit()
     require_set_aside(store, store.admit(), "was made")

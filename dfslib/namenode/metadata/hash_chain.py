@@ -19,7 +19,7 @@ from msgspec.structs import replace
 
 from dfslib.errors import InputOutput
 from dfslib.namenode.metadata.engine import KEY_MAX, ReadTxn, Writes
-from dfslib.namenode.metadata.history import UNKNOWN_RUN, History, Lineage, Run
+from dfslib.namenode.metadata.history import UNKNOWN_TIMELINE, History, Lineage, Timeline
 from dfslib.runtime.logs import event
 from dfslib.wire.undecodable import UNDECODABLE
 
@@ -57,7 +57,7 @@ class _Change(NamedTuple):
 
 _encode = msgspec.msgpack.Encoder().encode
 _decode_lineage = msgspec.msgpack.Decoder(Lineage).decode
-_decode_runs = msgspec.msgpack.Decoder(tuple[Run, ...]).decode
+_decode_runs = msgspec.msgpack.Decoder(tuple[Timeline, ...]).decode
 
 
 def decode_lineage(data: bytes) -> Lineage:
@@ -75,13 +75,13 @@ def lineage_of(txn: ReadTxn) -> Lineage | None:
     return found if found is not None and found.number == txn.number else None
 
 
-def runs_of(txn: ReadTxn) -> tuple[Run, ...]:
+def timelines_of(txn: ReadTxn) -> tuple[Timeline, ...]:
     """Return the timelines of a snapshot. Raises InputOutput."""
     data = txn.get(RUNS)
-    return () if data is None else decode_runs(data)
+    return () if data is None else decode_timelines(data)
 
 
-def decode_runs(data: bytes) -> tuple[Run, ...]:
+def decode_timelines(data: bytes) -> tuple[Timeline, ...]:
     """Decode the value of the RUNS key. Raises InputOutput."""
     try:
         return _decode_runs(data)
@@ -191,7 +191,7 @@ class Recorder:
         unreadable.
         """
         head = lineage_of(txn)
-        runs = runs_of(txn)
+        runs = timelines_of(txn)
         data = txn.get(LINEAGE)
         if head is None:
             head, runs = _restarted_history(txn, None if data is None else decode_lineage(data), runs)
@@ -239,7 +239,7 @@ class Recorder:
         theirs = decode_lineage(records[LINEAGE])
         written = {key: value for key, value in writes.items() if key not in OWN_KEYS}
         after = _after(self.history, theirs.run, number, _hashed(written, before), theirs.time_ns)
-        runs = decode_runs(records[RUNS]) if RUNS in records else self.history.runs
+        runs = decode_timelines(records[RUNS]) if RUNS in records else self.history.runs
         if (replace(after.head, digest=theirs.digest), after.runs) != (theirs, runs):
             raise InputOutput(
                 f"commit {number} does not follow commit {self.history.head.number} of this store: "
@@ -285,28 +285,30 @@ def _after(history: History, run: bytes, number: int, change: _Change, time_ns: 
     """Return the history after a commit. `runs` stays the same object unless the commit begins a timeline."""
     head, runs = history
     if not runs or runs[-1].id != run:
-        runs = (*runs, Run(run, number, head.chain))[-RUNS_MAX:]
+        runs = (*runs, Timeline(run, number, head.chain))[-RUNS_MAX:]
     link = head.chain + number.to_bytes(_NUMBER_BYTES, "big") + change.chained
     chain = blake2b(link, digest_size=HASH_BYTES).digest()
     return History(Lineage(run, number, chain, _digest_of(_number_of(head.digest) + change.added), time_ns), runs)
 
 
-def _restarted_history(txn: ReadTxn, last: Lineage | None, runs: tuple[Run, ...]) -> tuple[Lineage, tuple[Run, ...]]:
+def _restarted_history(
+    txn: ReadTxn, last: Lineage | None, runs: tuple[Timeline, ...]
+) -> tuple[Lineage, tuple[Timeline, ...]]:
     """Return a history for a store that was written without records since `last`, or never had any.
 
     The unrecorded commits are assigned to an unknown timeline.
     """
     number = txn.number
     if number == 0:
-        return Lineage(UNKNOWN_RUN, 0, bytes(HASH_BYTES), bytes(HASH_BYTES), 0), ()
+        return Lineage(UNKNOWN_TIMELINE, 0, bytes(HASH_BYTES), bytes(HASH_BYTES), 0), ()
     recorded = last.number if last is not None else 0
     log.warning(
         event("restarting the metadata's hash chain", commits=number, recorded=recorded, action="reading all keys")
     )
     digest = scan_digest(txn)
     if last is None or recorded > number:  # LMDB's compacting copy restarts the numbers
-        runs = (Run(UNKNOWN_RUN, 1, b""),)
+        runs = (Timeline(UNKNOWN_TIMELINE, 1, b""),)
     else:
-        runs = (*runs, Run(UNKNOWN_RUN, recorded + 1, last.chain))
+        runs = (*runs, Timeline(UNKNOWN_TIMELINE, recorded + 1, last.chain))
     chain = blake2b(digest, digest_size=HASH_BYTES).digest()
-    return Lineage(UNKNOWN_RUN, number, chain, digest, 0), runs
+    return Lineage(UNKNOWN_TIMELINE, number, chain, digest, 0), runs

@@ -17,8 +17,7 @@ from hypothesis import strategies as st
 
 from dfslib.errors import InputOutput
 from dfslib.namenode.metadata.engine import CHECKSUMS, KEY_MAX, MetadataEngine, Txn, Writes
-from dfslib.namenode.metadata.history import UNKNOWN_RUN, Kinship, place_of
-from dfslib.namenode.metadata.lineage import (
+from dfslib.namenode.metadata.hash_chain import (
     LINEAGE,
     OWN_KEYS,
     RUNS,
@@ -26,9 +25,10 @@ from dfslib.namenode.metadata.lineage import (
     Digest,
     decode_lineage,
     lineage_of,
-    runs_of,
     scan_digest,
+    timelines_of,
 )
+from dfslib.namenode.metadata.history import UNKNOWN_TIMELINE, Relation, relate
 from dfslib.namenode.store import lmdb_engine
 from dfslib.namenode.store.lmdb_engine import LmdbEngine
 from dfslib.namenode.store.lmdb_txn import LmdbTxn
@@ -139,7 +139,7 @@ def test_every_commit_has_a_number_and_a_chain_and_one_that_changes_nothing_none
         assert [one.number for one in seen] == list(range(6))
         assert len({one.chain for one in seen}) == 6
         assert [run.first for run in engine.history.runs] == [1]
-        assert engine.read(runs_of) == engine.history.runs
+        assert engine.read(timelines_of) == engine.history.runs
 
 
 def test_the_log_has_the_records_and_watchers_do_not(tmp_path: Path) -> None:
@@ -232,8 +232,8 @@ def test_two_copies_that_go_on_have_parted(tmp_path: Path) -> None:
         engine.close()
     a, b = heads
     assert a.head.number == b.head.number
-    assert place_of(a.head.run, a.head.number, a.head.chain, b) is Kinship.APART
-    assert place_of(common.run, common.number, common.chain, b) is Kinship.PAST
+    assert relate(a.head.run, a.head.number, a.head.chain, b) is Relation.DIVERGED
+    assert relate(common.run, common.number, common.chain, b) is Relation.PAST
 
 
 def made(path: Path) -> Path:
@@ -260,8 +260,8 @@ def test_what_a_release_without_lineage_did_is_an_unknown_run(tmp_path: Path, ca
     assert engine.history.head.number == 3
     assert added_up(engine) == engine.history.head.digest
     assert [(run.first, run.before) for run in engine.history.runs] == [(1, bytes(16)), (2, known.chain)]
-    assert place_of(known.run, known.number, known.chain, engine.history) is Kinship.PAST
-    assert place_of(known.run, 2, b"", engine.history) is Kinship.APART
+    assert relate(known.run, known.number, known.chain, engine.history) is Relation.PAST
+    assert relate(known.run, 2, b"", engine.history) is Relation.DIVERGED
     write(engine, {b"d": b"1"})
     assert added_up(engine) == engine.history.head.digest
     assert [run.first for run in engine.history.runs] == [1, 2, 4]
@@ -271,7 +271,7 @@ def test_what_a_release_without_lineage_did_is_an_unknown_run(tmp_path: Path, ca
 def test_a_store_of_a_release_without_lineage_is_taken_over(tmp_path: Path) -> None:
     by_a_release_without_lineage(tmp_path, {b"a": b"1"})
     engine = LmdbEngine(tmp_path, SYSTEM)
-    assert [run.id for run in engine.history.runs] == [UNKNOWN_RUN]
+    assert [run.id for run in engine.history.runs] == [UNKNOWN_TIMELINE]
     write(engine, {b"a": b"2"})
     assert added_up(engine) == engine.history.head.digest
     history = engine.history
@@ -291,7 +291,7 @@ def test_a_compacted_copy_whose_numbers_begin_anew_has_no_known_past(tmp_path: P
     engine.close()
     copy = LmdbEngine(tmp_path / "b", SYSTEM)
     if copy.history.head.number != head.number:  # as this version of LMDB does it
-        assert [run.id for run in copy.history.runs] == [UNKNOWN_RUN]
+        assert [run.id for run in copy.history.runs] == [UNKNOWN_TIMELINE]
     assert copy.history.head.digest == head.digest == added_up(copy)
     copy.close()
 
@@ -309,12 +309,12 @@ def test_records_that_cannot_be_read_are_refused(tmp_path: Path) -> None:
 
 def test_the_runs_that_are_remembered_are_bounded(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     assert RUNS_MAX * struct.calcsize("8s16sQ") < 100_000
-    monkeypatch.setattr("dfslib.namenode.metadata.lineage.RUNS_MAX", 3)
+    monkeypatch.setattr("dfslib.namenode.metadata.hash_chain.RUNS_MAX", 3)
     first = None
     for number in range(5):
         engine = LmdbEngine(tmp_path, SYSTEM)
         write(engine, {b"k": b"%d" % number})
         first = first or engine.history.head
         assert len(engine.history.runs) == min(3, number + 1)
-        assert place_of(first.run, first.number, first.chain, engine.history) is Kinship.PAST
+        assert relate(first.run, first.number, first.chain, engine.history) is Relation.PAST
         engine.close()
