@@ -64,7 +64,7 @@ class Bench:
 
         def is_copied() -> bool:
             (itself.path / "file").open("rb").close()
-            return "the kernel reads a file itself" in itself.log.read_text()
+            return "passthrough enabled for a file" in itself.log.read_text()
 
         wait_until(is_copied, "a copy of the file")
 

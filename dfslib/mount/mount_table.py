@@ -1,4 +1,4 @@
-"""What is mounted at a directory, and whether the process behind it lives. Waits for no mount without a bound."""
+"""Finds the DFS mount at a directory and checks whether its process is alive. Every probe has a timeout."""
 
 from __future__ import annotations
 
@@ -16,11 +16,11 @@ from dfslib.vfs.filesystem import FLUSH_XATTR
 
 FSTYPE: Final = "fuse.dfs"
 _ANSWER_S: Final = 10.0
-"""What a mount is given to answer. For a dead one the kernel answers at once, but a child has to start first."""
+"""The timeout of a probe. For a dead mount the kernel responds at once, but a child process has to start first."""
 _FLUSH_S: Final = 90.0
-"""Longer than a mount waits by default, for datanodes and then for the namenode."""
+"""Longer than a mount's default timeouts for the datanodes and then the namenode."""
 _SILENT: Final = 256
-"""No errno and no exit status."""
+"""The result of a probe that timed out. It is neither an errno nor an exit status."""
 _ASK: Final = """
 import os, sys
 descriptor, user, group = map(int, sys.argv[1:])
@@ -33,12 +33,11 @@ except OSError as error:
 """
 
 _late: Final[list[subprocess.Popen[bytes]]] = []
-"""Children that still wait for a mount that was silent; reaped when the next one is asked."""
+"""Probe processes that are still blocked on an unresponsive mount. The next probe reaps them."""
 
 
 class Life(enum.Enum):
-    """`ANSWERS`: as it should. `FAILS`: its process answers with an error. `DEAD`: its process is gone. `SILENT`: there
-    is a process, which does not answer in time."""
+    """The result of probing a mount: it works, returns an error, has lost its process, or did not respond in time."""
 
     ANSWERS = enum.auto()
     FAILS = enum.auto()
@@ -51,12 +50,16 @@ class Flushed(enum.Enum):
     NOT_YET = enum.auto()
     LOST = enum.auto()
     DIED = enum.auto()
-    """Its process has ended meanwhile."""
+    """The mount's process died during the flush."""
 
 
 class Mounted(NamedTuple):
-    """One mount of DFS. `descriptor`: of its root, opened with O_PATH; means this mount whatever becomes of the path.
-    `mount_id`, `device`: as in proc(5), mountinfo. `owner`: who alone may use it, user and group."""
+    """One DFS mount.
+
+    - `descriptor`: its root, opened with O_PATH. It refers to this mount whatever happens to the path.
+    - `mount_id`, `device`: as in mountinfo; see proc(5).
+    - `owner`: the only uid and gid that may use it, or None with `allow_other`.
+    """
 
     descriptor: int
     mount_id: int
@@ -64,8 +67,8 @@ class Mounted(NamedTuple):
     owner: tuple[int, int] | None
 
     def life(self, answer_s: float = _ANSWER_S) -> Life:
-        """Blocks for up to `answer_s` seconds."""
-        # statvfs(3) always reaches the process; stat is answered from the kernel's cache, for a dead one too
+        """Probe the mount. Blocks for up to `answer_s` seconds."""
+        # statvfs(3) always reaches the process. stat may be served from the kernel's cache, even for a dead mount.
         code = self._ask("os.fstatvfs(descriptor)", answer_s)
         if code == _SILENT:
             return Life.SILENT
@@ -74,17 +77,17 @@ class Mounted(NamedTuple):
         return Life.FAILS if code else Life.ANSWERS
 
     def flush(self, answer_s: float = _FLUSH_S) -> Flushed:
-        """Blocks for up to `answer_s` seconds. A dead mount has nothing more to flush."""
+        """Make the mount flush its writes. Blocks for up to `answer_s` seconds. A mount that is already dead gives ALL."""
         code = self._ask(f"os.getxattr({self.path()!r}, {FLUSH_XATTR!r})", answer_s)
         if code in (_SILENT, errno.ETXTBSY):
             return Flushed.NOT_YET
         return {errno.EIO: Flushed.LOST, errno.ECONNABORTED: Flushed.DIED}.get(code, Flushed.ALL)
 
     def _ask(self, call: str, answer_s: float) -> int:
-        """The errno of a call in Python, 0, or _SILENT.
+        """Run the Python statement `call` in a child process, and return its errno, 0, or the timeout code.
 
-        A child asks: a thread that waits for a mount can keep its whole process from ending, even from SIGKILL. It
-        asks as the owner, since for others the kernel makes up an answer.
+        A thread that is blocked on a mount could keep this whole process from exiting, even after SIGKILL. The child
+        runs as the mount's owner, because the kernel does not forward the calls of other users.
         """
         user, group = self.owner if self.owner is not None and os.geteuid() == 0 else (-1, -1)
         _late[:] = [child for child in _late if child.poll() is None]
@@ -97,17 +100,17 @@ class Mounted(NamedTuple):
             return child.wait(answer_s)
         except subprocess.TimeoutExpired:
             child.kill()
-            _late.append(child)  # it ends when the mount answers, or is taken off
+            _late.append(child)  # it exits when the mount responds or is unmounted
             return _SILENT
 
     def path(self) -> str:
-        """For system calls that take a path and are to mean this mount."""
+        """Return a path that always refers to this mount."""
         return f"/proc/self/fd/{self.descriptor}"
 
 
 @contextlib.contextmanager
 def mounted(mountpoint: Path) -> Iterator[Mounted | None]:
-    """The mount of DFS whose root is there, the uppermost; None without one. Asks the kernel's tables only."""
+    """Yield the topmost DFS mount at `mountpoint`, or None. Reads only the kernel's tables."""
     try:
         descriptor = os.open(mountpoint, os.O_PATH | os.O_CLOEXEC)
     except OSError:
@@ -120,25 +123,25 @@ def mounted(mountpoint: Path) -> Iterator[Mounted | None]:
 
 
 def life_of(mountpoint: Path) -> Life | None:
-    """Of the mount that is there, None without one. Blocks for up to 10 s."""
+    """Probe the DFS mount at `mountpoint`, or return None if there is none. Blocks for up to 10 s."""
     with mounted(mountpoint) as found:
         return None if found is None else found.life()
 
 
 def device_at(mountpoint: Path) -> str | None:
-    """Of the mount that is there, None without one. No other one has it for as long as this one's process serves."""
+    """Return the device number of the DFS mount at `mountpoint`, or None. It is unique while that mount is served."""
     with mounted(mountpoint) as found:
         return None if found is None else found.device
 
 
 def mount_id(descriptor: int) -> int:
-    """Of the mount that an open file lies on: proc(5), fdinfo."""
+    """Return the id of the mount that contains an open file; see fdinfo in proc(5)."""
     lines = Path(f"/proc/self/fdinfo/{descriptor}").read_text().splitlines()
     return next(int(line.split()[1]) for line in lines if line.startswith("mnt_id:"))
 
 
 def is_mounted(mountpoint: Path) -> bool:
-    """Whether a mount of DFS is there."""
+    """Return whether DFS is mounted at `mountpoint`."""
     with mounted(mountpoint) as found:
         return found is not None
 
@@ -146,7 +149,7 @@ def is_mounted(mountpoint: Path) -> bool:
 def _find(descriptor: int) -> Mounted | None:
     wanted = mount_id(descriptor)
     path = str(Path(f"/proc/self/fd/{descriptor}").readlink())
-    places = path, path.removesuffix(" (deleted)")  # said of a bound directory that has no name left
+    places = path, path.removesuffix(" (deleted)")  # the suffix marks a bind-mounted directory that was removed
     for line in Path("/proc/self/mountinfo").read_bytes().decode("utf-8", "surrogateescape").split("\n")[:-1]:
         fields = line.split(" ")
         kind, _, options = fields[fields.index("-") + 1 :]
@@ -163,5 +166,5 @@ def _owner(options: list[str]) -> tuple[int, int] | None:
 
 
 def _unescaped(text: str) -> str:
-    """A path as mountinfo has it: blanks and backslashes in octal (proc(5))."""
+    """Decode the octal escapes of whitespace and backslashes in a path from mountinfo."""
     return text.replace("\\040", " ").replace("\\011", "\t").replace("\\012", "\n").replace("\\134", "\\")

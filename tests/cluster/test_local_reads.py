@@ -195,7 +195,7 @@ def test_what_a_mount_writes_is_on_the_datanode_of_its_host(
 
     async def test(mounts: list[VFS]) -> None:
         here, trial = mounts[0], Trial(cluster, random.Random(1), mounts)
-        await until(lambda: "reads blocks from the disk" in caplog.text)
+        await until(lambda: "short-circuit reads enabled" in caplog.text)
         for name in names:
             handle = await trial.opened(here, name, os.O_RDWR)
             await here.write(CALLER, handle, 0, bytes(200_000), append=False)

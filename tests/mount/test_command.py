@@ -73,8 +73,8 @@ def test_failures_are_one_line_and_status_1(cluster: Cluster, place: Path, tmp_p
     nobody = str(free_ports(1)[0])
     for arguments, said in (
         ([str(place), "127.0.0.1", nobody], f"cannot reach http://127.0.0.1:{nobody}/: Connection refused"),
-        ([str(tmp_path / "missing"), *address(cluster)], "no such directory"),
-        ([str(file), *address(cluster)], "needs a directory"),
+        ([str(tmp_path / "missing"), *address(cluster)], "does not exist"),
+        ([str(file), *address(cluster)], "not a directory"),
     ):
         for foreground in ([], ["-f"]):
             done = attempt([*DFS, *foreground, *arguments])

@@ -61,7 +61,7 @@ def test_a_mount_that_does_not_answer_is_left_alone(cluster: Cluster, make_mount
     mount.process.send_signal(signal.SIGSTOP)
     done = attempt([*DFS, str(mount.path), cluster.url])
     assert (done.returncode, done.stderr.count("\n")) == (1, 1)
-    assert "does not answer" in done.stderr
+    assert "not responding" in done.stderr
     mount.process.send_signal(signal.SIGCONT)
     run("echo alive > f; cat f", mount.path)
     assert "already mounted\n" in attempt([*DFS, str(mount.path), cluster.url]).stderr

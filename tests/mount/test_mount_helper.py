@@ -222,7 +222,9 @@ def test_failures_have_the_statuses_of_mount(script: list[str], cluster: Cluster
         f"127.0.0.1:{cluster.namenode.port}",
     )
     assert [line.partition(" ")[0] for line in said] == ["1", "32", "32", "32", "32"]
-    for line, word in zip(said, ("nosuch", "127.0.0.1", "no directory /no/such", "no mount", "already"), strict=True):
+    for line, word in zip(
+        said, ("nosuch", "127.0.0.1", "no directory /no/such", "not a DFS mount", "already"), strict=True
+    ):
         assert word in line
 
 

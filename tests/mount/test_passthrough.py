@@ -59,7 +59,7 @@ def put(cluster: Cluster, name: str, seed: int, size: int = SIZE) -> bytes:
 
 def open_until_copied(mount: Mount, name: str) -> None:
     def copies() -> int:
-        return mount.log.read_text().count("the kernel reads a file itself")
+        return mount.log.read_text().count("passthrough enabled for a file")
 
     def again() -> bool:
         # Not read: the kernel releases a file only when it has read ahead, and until then opens it in the same way.

@@ -280,6 +280,6 @@ def test_all_ways_read_the_same_through_every_transition(make_cluster: MakeClust
             step()
             trial.compare()
     for mount in mounts.older, mounts.rootless:
-        assert "reads blocks from the disk" in mount.log.read_text()
-        assert "the kernel reads a file itself" not in mount.log.read_text()
-    assert "the kernel reads no files itself" in mounts.rootless.log.read_text()
+        assert "short-circuit reads enabled" in mount.log.read_text()
+        assert "passthrough enabled for a file" not in mount.log.read_text()
+    assert "passthrough disabled" in mounts.rootless.log.read_text()

@@ -133,7 +133,7 @@ def test_volumes_are_directories_of_the_tree(cluster: Cluster, make_plugin: Call
     plugin.driver("Create", Name="web", Opts={"subdir": "/projects"})
     plugin.driver("Create", Name="web", Opts={"subdir": "/projects/"})
     plugin.driver("Create", Name="plain", Opts=None)
-    assert "web is /projects" in plugin("VolumeDriver.Create", Name="web", Opts={"subdir": "/other"})["Err"]
+    assert "subdir=/projects" in plugin("VolumeDriver.Create", Name="web", Opts={"subdir": "/other"})["Err"]
     assert plugin.driver("Get", Name="web")["Volume"]["Status"] == {"subdir": "/projects", "users": 0}
     assert not plugin.mounted
     web = Path(plugin.driver("Mount", Name="web", ID="one")["Mountpoint"])
@@ -164,7 +164,7 @@ def test_of_two_hosts_that_create_one_name_one_wins(cluster, make_plugin) -> Non
             }
             (winner,) = [subdir for subdir, answer in answers.items() if not answer.result()["Err"]]
             for subdir, plugin in plugins.items():
-                assert answers[subdir].result()["Err"] in ("", f"the volume {name} is {winner}")
+                assert answers[subdir].result()["Err"] in ("", f"the volume {name} already exists with subdir={winner}")
                 assert plugin.driver("Get", Name=name)["Volume"]["Status"]["subdir"] == winner
 
 
@@ -208,7 +208,7 @@ def test_each_volume_may_have_a_token_of_its_own(
     for name, rights in (("reads", "ro"), ("writes", "rw"), ("more", "rw")):
         plugin.driver("Create", Name=name, Opts={"token_file": str(tmp_path / rights)})
     plugin.driver("Create", Name="none", Opts={})
-    assert "the token in" in plugin("VolumeDriver.Create", Name="reads", Opts={})["Err"]
+    assert "token_file=" in plugin("VolumeDriver.Create", Name="reads", Opts={})["Err"]
     assert "Permission denied" in plugin("VolumeDriver.Mount", Name="none", ID="x")["Err"]
     places = {name: plugin.driver("Mount", Name=name, ID="x")["Mountpoint"] for name in ("reads", "writes", "more")}
     assert run(f"cat {places['reads']}/f") == "content\n"

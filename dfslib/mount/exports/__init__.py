@@ -1,1 +1,1 @@
-"""Files of exports in a mount: they lie on the disks of other machines, which are asked for them."""
+"""Exports in a mount: directories on other machines, whose files are served by their exporters."""

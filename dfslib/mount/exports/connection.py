@@ -1,7 +1,7 @@
-"""A mount's connection to the exporter of one folder (wire/exports.py), opened anew when it has broken off.
+"""A mount's connection to one exporter (wire/exports.py), reopened when it breaks.
 
-An exporter that cannot be reached is no reason to wait: programs get EIO, and for a moment nobody tries again. Locks
-outlive a connection for some seconds: while there are any, it is opened anew at once.
+Programs do not wait for an unreachable exporter: they get EIO, and reconnecting pauses briefly. Locks outlive a
+connection by some seconds, so while any are held the mount reconnects at once.
 """
 
 from __future__ import annotations
@@ -30,14 +30,14 @@ from dfslib.wire.undecodable import UNDECODABLE
 _CONNECT_S: Final = 2.0
 _HEARTBEAT_S: Final = 5.0
 _ANSWER_S: Final = 30.0
-"""For a disk that has other things to do; a machine that is gone is noticed by the heartbeat."""
+"""The timeout of a request, long enough for a busy disk. The heartbeat detects a dead machine sooner."""
 _AWAY_S: Final = 1.0
 _ATTEMPTS: Final = 2
 _GONE_S: Final = 60.0
 
 
 class _BrokenOff(Exception):
-    """The connection has ended before the answer came."""
+    """The connection closed before the reply arrived."""
 
 
 _Ended = Callable[[wire.Result | DfsError | _BrokenOff], None]
@@ -54,9 +54,13 @@ class ExporterConnection:
         when_lost: Callable[[set[InodeId]], None],
         when_changed: Callable[[wire.Changed], None],
     ) -> None:
-        """`address` gives the URL at which the exporter is now, with a pass that is good for a while; it raises
-        DfsError. `when_lost`: see ExporterLocks. `when_changed` hears what the exporter tells, and that anything may
-        have changed when it can tell no more."""
+        """Create the connection without opening it.
+
+        - `address` returns the exporter's current signed URL, or raises DfsError.
+        - `when_lost` receives the inodes whose locks were lost.
+        - `when_changed` receives the exporter's change notifications, and one for everything when the connection
+          closes.
+        """
         self._loop = asyncio.get_running_loop()
         self._address = address
         self._session = session
@@ -66,21 +70,24 @@ class ExporterConnection:
         self._socket: aiohttp.ClientWebSocketResponse | None = None
         self._when_changed = when_changed
         self._waiting: dict[int, tuple[float, _Ended]] = {}
-        """Until when each waits; the oldest one first."""
+        """The deadline and callback of each pending request, oldest first."""
         self._timer: asyncio.TimerHandle | None = None
         self._has_asks = asyncio.Event()
         self._to_send: list[wire.Ask] = []
         self._number = 0
         self._name = chance.randbytes(16).hex()
-        """By which the exporter knows whose locks it has."""
+        """The client id under which the exporter keeps this mount's locks."""
         self.locks: Final = ExporterLocks(self.ask, tasks, when_lost)
         self.short_reads: Final = ShortReads(self.begin)
         self._turn = asyncio.Lock()
         self._away: tuple[float, str] = (0.0, "")
-        """Until when nobody tries to reach it, and why."""
+        """The time until which not to reconnect, and the reason."""
 
     async def ask(self, operation: wire.Operation, require: Callable[[], object] = lambda: None) -> wire.Result:
-        """Raises ExporterAway, what the exporter answers, and what `require` raises each time before it is asked."""
+        """Send a request and return its result, retrying once if the connection breaks.
+
+        `require` is called before each attempt. Raises its errors, the exporter's errors, or ExporterAway.
+        """
         request = self._chance.randbytes(16).hex() if isinstance(operation, wire.Change) else ""
         reason = ""
         for _ in range(_ATTEMPTS):
@@ -95,13 +102,13 @@ class ExporterConnection:
                 reason = str(error)
             finally:
                 self._waiting.pop(number, None)
-        raise ExporterAway(f"the connection to the machine that has this file breaks off: {reason}")
+        raise ExporterAway(f"lost the connection to the exporter: {reason}")
 
     def begin(self, operation: wire.Operation, answered: Answered) -> None:
-        """Ask without a task, and only once. `answered` is called later."""
+        """Send a request without a task and without retries. `answered` is called after this returns."""
         socket = self._socket
         if socket is None or socket.closed:
-            asyncio.get_running_loop().call_soon(answered, ExporterAway("there is no connection"))
+            asyncio.get_running_loop().call_soon(answered, ExporterAway("not connected to the exporter"))
             return
 
         def end(found: wire.Result | DfsError | _BrokenOff) -> None:
@@ -110,7 +117,7 @@ class ExporterConnection:
         self._send(operation, end)
 
     def _send(self, operation: wire.Operation, answered: _Ended, request: str = "") -> int:
-        """What is asked in one step of the event loop goes together."""
+        """Queue a request and return its number. Requests from one iteration of the event loop are sent together."""
         self._number += 1
         self._waiting[self._number] = self._loop.time() + _ANSWER_S, answered
         if self._timer is None:
@@ -120,18 +127,18 @@ class ExporterConnection:
         return self._number
 
     def _end_late(self) -> None:
-        """One timer serves all who wait."""
+        """Fail the requests that have timed out, and set the shared timer for the next deadline."""
         while self._waiting:
             number, (until_s, _) = next(iter(self._waiting.items()))
             if self._loop.time() < until_s:
                 self._timer = self._loop.call_at(until_s, self._end_late)
                 return
-            self._end(number, ExporterAway(f"the machine that has this file does not answer within {_ANSWER_S:g} s"))
+            self._end(number, ExporterAway(f"the exporter did not respond within {_ANSWER_S:g} s"))
         self._timer = None
 
     async def _send_all(self, socket: aiohttp.ClientWebSocketResponse) -> None:
-        """For as long as it is the connection."""
-        with suppress(ConnectionError):  # `_receive` ends, and tells those who wait
+        """Send queued requests for as long as `socket` is the current connection."""
+        with suppress(ConnectionError):  # `_receive` then ends and fails the pending requests
             while True:
                 await self._has_asks.wait()
                 if self._socket is not socket:
@@ -148,7 +155,7 @@ class ExporterConnection:
             await self._socket.close()
 
     async def _connected(self) -> None:
-        """Raises ExporterAway, and what `address` does."""
+        """Connect if not connected. Raises ExporterAway or the errors of `address`."""
         async with self._turn:
             if self._socket is not None and not self._socket.closed:
                 return
@@ -161,10 +168,10 @@ class ExporterConnection:
                 self._away = self._monotonic_s() + _AWAY_S, error.message
                 raise
             except (aiohttp.ClientError, TimeoutError, OSError) as error:
-                text = f"the machine that has this file is not reached: {why_no_answer(error)}; {UNREACHED}"
+                text = f"cannot reach the exporter: {why_no_answer(error)}; {UNREACHED}"
                 self._away = self._monotonic_s() + _AWAY_S, text
                 raise ExporterAway(text) from error
-            self._socket, self._to_send = socket, []  # a write that was not sent may have lost its lock since
+            self._socket, self._to_send = socket, []  # an unsent write may have lost its lock by now
             self._tasks.spawn(self._receive(socket), "exporter's answers")
 
     async def _connect(self, url: str) -> aiohttp.ClientWebSocketResponse:
@@ -183,7 +190,7 @@ class ExporterConnection:
         return await self._session.ws_connect(url, heartbeat=_HEARTBEAT_S, max_msg_size=wire.FRAME_MAX, compress=0)
 
     async def _come_back(self) -> None:
-        """While there are locks; an exporter that is not reached for long has given them up itself."""
+        """Reconnect while locks are held. After _GONE_S the exporter has released them, so they are marked as lost."""
         until_s = self._monotonic_s() + _GONE_S
         while self.locks.are_held and self._socket is None:
             try:
@@ -194,15 +201,15 @@ class ExporterConnection:
                 await asyncio.sleep(_AWAY_S)
 
     async def _receive(self, socket: aiohttp.ClientWebSocketResponse) -> None:
-        """Until the connection ends. Who waits then is told, also where the exporter says what it must not."""
+        """Dispatch messages until the connection closes or sends an invalid one, then fail the pending requests."""
         reason = "it was closed"
-        sending = self._tasks.spawn(self._send_all(socket), "questions to an exporter")
+        sending = self._tasks.spawn(self._send_all(socket), "exporter requests")
         try:
             while (message := await socket.receive()).type is WSMsgType.BINARY:
                 for said in wire.decode_said(message.data):
                     self._take(said)
         except UNDECODABLE as error:
-            reason = f"its answer cannot be read: {error}"
+            reason = f"cannot decode its reply: {error}"
         finally:
             sending.cancel()
             if self._socket is socket:
@@ -222,13 +229,13 @@ class ExporterConnection:
             self._end(said.number, from_code(said.error, said.message))
 
     def _end(self, number: int, found: wire.Result | DfsError | _BrokenOff) -> None:
-        if (waiting := self._waiting.pop(number, None)) is not None:  # else nobody waits for it any more
+        if (waiting := self._waiting.pop(number, None)) is not None:  # otherwise it timed out or was cancelled
             _, answered = waiting
             answered(found)
 
 
 def _frames(asks: list[wire.Ask]) -> list[list[wire.Ask]]:
-    """What is short together, and then each write alone."""
+    """Group requests into frames: the small ones together, then one frame for each write."""
     if len(asks) == 1:
         return [asks]
     short = [ask for ask in asks if not isinstance(ask.operation, wire.Write)]
@@ -237,7 +244,7 @@ def _frames(asks: list[wire.Ask]) -> list[list[wire.Ask]]:
 
 
 def _settle(answer: asyncio.Future[wire.Result], found: wire.Result | DfsError | _BrokenOff) -> None:
-    if answer.done():  # nobody waits for it any more
+    if answer.done():  # the caller was cancelled
         return
     if isinstance(found, DfsError | _BrokenOff):
         answer.set_exception(found)

@@ -1,8 +1,8 @@
-"""Everything that programs do to files of exports, told to their exporters.
+"""File system operations on exported files, each forwarded to the exporter.
 
-The exporter's own programs change what they like: names and attributes are believed for as long as told.py says, and
-contents as they are when a file is opened. What is written is with the exporter when write(2) returns, and on its disk
-after fsync(2).
+Programs on the exporter's machine can change anything at any time. Names and attributes are cached for a limited time
+(told.py), and content is validated at open. Written data has reached the exporter when write(2) returns, and its
+disk when fsync(2) does.
 """
 
 from __future__ import annotations
@@ -61,17 +61,17 @@ from dfslib.wire import exports as wire
 
 _SEEK_HOLE: Final = 4
 _AGAIN: Final = 10
-"""Contents that a read may find changed under it, and files that an open may find removed."""
+"""Attempts for a read whose file keeps changing, or a create whose file keeps being removed."""
 _HIDDEN: Final = b".dfs-removed-"
 _CREATE, _REPLACE = 1, 2
 _KINDS: Final = {0: FileType.FILE, stat.S_IFREG: FileType.FILE, stat.S_IFIFO: FileType.FIFO}
 _IN_TURN: Final = (wire.SetAttr, wire.Write, wire.SetXattr)
-"""They wait for a file's turn with the path that it had before."""
+"""Operations that wait for the inode's change lock, during which the file's path may change."""
 R = TypeVar("R", bound=wire.Result)
 
 
 class ExportedFiles:
-    """Inodes and handles are from `FIRST_EXPORT_INODE` on."""
+    """The exported files of one mount. Their inode and handle numbers start at `FIRST_EXPORT_INODE`."""
 
     def __init__(
         self,
@@ -81,8 +81,11 @@ class ExportedFiles:
         *,
         uses_pages: bool,
     ) -> None:
-        """`address`: as ExporterConnection has it, of an export by its directory in the tree. `uses_pages`: see
-        TreeWithExports. To be made and closed in the event loop."""
+        """Create and close this on the event loop.
+
+        `address` returns the URL of the exporter, given the inode of the export's directory. For `uses_pages`, see
+        `TreeWithExports`.
+        """
         self._address = address
         self._uses_pages = uses_pages
         self._clock = clock
@@ -96,7 +99,7 @@ class ExportedFiles:
         self._told = ToldNames(clock.monotonic_s, self._dropped)
         self._directories = OpenDirectories()
         self._changes = 0
-        """By this mount."""
+        """A counter that increases whenever this mount changes something."""
 
     async def close(self) -> None:
         for connection in list(self._connections.values()):
@@ -108,7 +111,7 @@ class ExportedFiles:
         self._kernel.attach(notifier)
 
     def _dropped(self, names: Sequence[Dropped]) -> None:
-        """What the kernel was told of these is not to be gone by."""
+        """Expire these names in the kernel."""
         for dropped in names:
             if (place := self._places.find(dropped.ino)) is not None:
                 place.until_s = 0
@@ -118,11 +121,15 @@ class ExportedFiles:
         return self._places.find(ino)
 
     def place(self, ino: InodeId) -> ExportedInode:
-        """Raises Stale."""
+        """Return the record of an inode. Raises Stale if it is unknown."""
         return self._places.get(ino)
 
     def cache_s(self, ino: InodeId) -> float:
-        """None where programs lock: what others do under a lock, also to names beside the file, is seen under it."""
+        """Return how long the kernel may cache the inode.
+
+        The result is 0 in a directory with locked files: a lock holder must see what earlier holders did, also to the
+        names next to the file.
+        """
         place = self._places.find(ino)
         if place is None or place.parent is None or self._told.has_locks(place.parent):
             return 0
@@ -156,7 +163,10 @@ class ExportedFiles:
         kind: type[R],
         require: Callable[[], object] = lambda: None,
     ) -> R:
-        """`place`: of which something is asked, or the directory in which a name is. It may be moved meanwhile."""
+        """Send an operation to the exporter and check the type of its result.
+
+        `place` is the inode concerned or, for an operation on a name, its directory. It may be renamed meanwhile.
+        """
         is_of_itself = getattr(operation, "path", None) == place.path or isinstance(operation, _IN_TURN)
         try:
             found = await self._connection(place.root).ask(operation, require)
@@ -164,12 +174,12 @@ class ExportedFiles:
             self._told.doubt(place)
             raise
         except NotFound:
-            if is_of_itself:  # the kernel knows it, and has to look anew
+            if is_of_itself:  # the kernel's dentry is stale, so make it look the name up again
                 self._told.doubt(place)
                 raise Stale from None
             raise
         if not isinstance(found, kind):
-            raise InputOutput("the machine that has this file answers something else than it was asked")
+            raise InputOutput("the exporter sent an unexpected reply")
         return found
 
     async def _change(
@@ -185,7 +195,7 @@ class ExportedFiles:
     async def _change_file(
         self, place: ExportedInode, operation: wire.Change, require: Callable[[], object] = lambda: None
     ) -> wire.Found:
-        """A change that gives it another version."""
+        """Send a change that gives the file a new version, and record that version."""
         async with place.turn:
             found = await self._change(place, operation, wire.Found, require)
             if found.attr.ino == place.theirs:
@@ -195,7 +205,7 @@ class ExportedFiles:
     async def _change_name(
         self, parent: ExportedInode, operation: wire.Link | wire.Rename, to: ExportedInode, name: bytes
     ) -> Attr:
-        """A file gets a name in the directory `to`: that is another version of the same content."""
+        """Link or rename a file to `name` in the directory `to`. Its version changes, but its content does not."""
         found = await self._change(parent, operation, wire.Found)
         attr = self._enter(to, name, found.attr)
         if (place := self._places.get(attr.ino)).version == found.before:
@@ -205,7 +215,7 @@ class ExportedFiles:
     # -------------------------------------------------------------------------------------- names, attributes
 
     def find_name(self, parent: ExportedInode, name: bytes) -> Attr | None:
-        """What was said of it and may still be believed."""
+        """Return the cached attributes of a name, or None if there are no valid ones."""
         if (told := self._told.find(parent, name)) is None:
             return None
         parent.asked = name
@@ -230,7 +240,7 @@ class ExportedFiles:
         before, ahead = parent.asked, self._told.ahead(parent, name)
         parent.asked = name
         if ahead:
-            with suppress(AccessDenied, Stale):  # one may look names up where one may not list them
+            with suppress(AccessDenied, Stale):  # a directory may allow lookups but not listing
                 entries, _ = await self._list(parent, before, ahead)
                 if (found := next((entry.attr for entry in entries if entry.name == name), None)) is not None:
                     return found
@@ -238,13 +248,13 @@ class ExportedFiles:
         return self._enter(parent, name, answer.attr)
 
     def _enter(self, parent: ExportedInode, name: bytes, attr: Attr) -> Attr:
-        """What the exporter has just said of a name."""
+        """Record the attributes that the exporter has just returned for a name."""
         found = self._places.enter(parent, name, attr, self._clock.monotonic_s() + wire.CACHED_S)
         self._told.heard(parent, name, found)
         return found
 
     async def _list(self, directory: ExportedInode, after: bytes, limit: int) -> tuple[list[Entry], bool]:
-        """Up to `limit` entries behind the name `after`, and whether there are more."""
+        """Fetch up to `limit` entries after the name `after`. Also return whether there are more."""
         with self._told.listing(directory) as listing:
             operation = wire.ReadDirectory(directory.path, after, min(limit, wire.ENTRIES_MAX))
             found = await self._ask(directory, operation, wire.Entries)
@@ -261,7 +271,7 @@ class ExportedFiles:
         return [Entry(entry.name, one.attr) for entry, one in zip(found.entries, told, strict=True)], found.more
 
     def _listed(self, directory: ExportedInode, after: bytes, limit: int) -> tuple[list[Entry], bool] | None:
-        """As `_list`, where that is known."""
+        """Like `_list`, but from the cache. Return None on a miss."""
         if (known := self._told.entries(directory, after, limit)) is None:
             return None
         found, more = known
@@ -275,7 +285,7 @@ class ExportedFiles:
         return self._again(place, found.attr)
 
     def _again(self, place: ExportedInode, attr: Attr) -> Attr:
-        """What the exporter has just said of what was known. Raises Stale where its name leads to something else."""
+        """Record fresh attributes of a known inode. Raises Stale if its name now refers to another file."""
         if place.parent is None or not self._places.is_same(place, attr):
             self._told.doubt(place)
             raise Stale
@@ -312,19 +322,19 @@ class ExportedFiles:
     async def mknod(self, caller: Caller, parent: ExportedInode, name: bytes, mode: int) -> Attr:
         kind = _KINDS.get(stat.S_IFMT(mode))
         if kind is None:
-            raise NotSupported("devices and sockets are not made on the disk of another machine")
+            raise NotSupported("cannot create a device or socket in an export")
         return await self.make(caller, parent, name, kind, stat.S_IMODE(mode), b"")
 
     async def link(self, place: ExportedInode, parent: ExportedInode, name: bytes) -> Attr:
         old_parent, old_name = place.parent, place.name
         operation = wire.Link(place.path, parent.beneath(name), place.meant, parent.meant)
         attr = await self._change_name(parent, operation, parent, name)
-        if old_parent is not None:  # the exporter tells of the new name alone
+        if old_parent is not None:  # the exporter reports only the new name
             self._told.changed(place.root, old_parent.theirs, [old_name])
         return attr
 
     async def remove(self, parent: ExportedInode, name: bytes, what: wire.Removal) -> None:
-        """A file that programs here have open has another name until they close it, as over NFS."""
+        """Remove a name. As in NFS, a file that is open on this mount gets a hidden name until it is closed."""
         if any(file.place.parent is parent and file.place.name == name for file in self._files):
             hidden = _HIDDEN + self._chance.randbytes(8).hex().encode()
             renaming = wire.Rename(parent.beneath(name), parent.beneath(hidden), noreplace=True, within=parent.meant)
@@ -344,7 +354,7 @@ class ExportedFiles:
         self, parent: ExportedInode, name: bytes, new_parent: ExportedInode, new_name: bytes, flags: int
     ) -> None:
         if flags & ~1:  # RENAME_NOREPLACE
-            raise InvalidArgument("files of another machine cannot be exchanged")
+            raise InvalidArgument("exports support no rename flag except RENAME_NOREPLACE")
         old, new = parent.beneath(name), new_parent.beneath(new_name)
         operation = wire.Rename(old, new, noreplace=bool(flags), within=parent.meant, to_within=new_parent.meant)
         await self._change_name(parent, operation, new_parent, new_name)
@@ -357,7 +367,7 @@ class ExportedFiles:
         for _ in range(_AGAIN):
             attr = self._enter(parent, name, await self._make_or_find(caller, parent, name, mode, flags))
             place = self._places.get(attr.ino)
-            with suppress(Stale):  # removed before it was cut
+            with suppress(Stale):  # removed before it could be truncated
                 if flags & os.O_TRUNC and attr.size:
                     attr = await self.setattr(place, AttrUpdate(size=0))
                 return attr, self._open(place, attr, flags)
@@ -375,22 +385,23 @@ class ExportedFiles:
                 raise
             found = await self._change(parent, replace(operation, exclusive=False), wire.Found)
             if not may_open(caller, found.attr, flags):
-                raise Stale from None  # the kernel looks the name up again, and checks
+                raise Stale from None  # the kernel repeats the lookup and checks permissions
         return found.attr
 
     async def open(self, place: ExportedInode, flags: int) -> Opened:
-        """A short file that is to be read comes with what is in it, unless the kernel may have that."""
+        """Open a file. A read-only open of a small file also fetches its content, unless the kernel may have it."""
         if flags & os.O_TRUNC:
             return self._open(place, await self.setattr(place, AttrUpdate(size=0)), flags)
         shown, cuts = place.shown, place.cuts
         if flags & os.O_ACCMODE == os.O_RDONLY:
             wanted = 0 if self._keeps_pages(place) else wire.SHORT_MAX
             found = await self._ask(place, wire.Open(place.path, wanted), wire.ExportContent)
-        else:  # refused now, where nothing can be written
+        else:  # fail now if the file is not writable
             opening = wire.SetAttr(place.path, follow=False, opens=True)
             found = wire.ExportContent((await self._change_file(place, opening)).attr)
         attr = self._again(place, found.attr)
-        opened = self._open(place, attr, flags, found.data)  # in this step: later, a write here would look foreign
+        # no await before this: a local write would look like another client's
+        opened = self._open(place, attr, flags, found.data)
         if attr.version != shown:
             try:
                 await self._kernel.before_open(place, attr, cuts)
@@ -403,7 +414,7 @@ class ExportedFiles:
         return self._uses_pages and place.has_pages
 
     def _open(self, place: ExportedInode, attr: Attr, flags: int, content: bytes | None = None) -> Opened:
-        """`content`: all that is in it, where that is known."""
+        """Create the handle of an opened file. `content` is its whole content, if known."""
 
         async def fetch(start: int, end: int) -> bytes:
             operation = wire.Read(place.path, file.version, start, end)
@@ -411,19 +422,22 @@ class ExportedFiles:
 
         place.found(attr.version)
         is_same = self._keeps_pages(place)
-        # The kernel has one set of pages for all who have it open: who has read some would read on in the new ones.
+        # All handles of a file share one page cache, so a reader of the old content would continue in the new one.
         direct = not self._uses_pages or self._files.are_behind(place)
         shares_pages = not direct and flags & os.O_ACCMODE != os.O_WRONLY
         place.is_read |= is_same and shares_pages and place.is_written
-        # Of what goes through its pages it may make two requests, and between two appends comes somebody else's.
+        # The kernel may split a cached write into two requests, and another client's append could come between them.
         direct |= flags & (os.O_ACCMODE | os.O_APPEND) == os.O_WRONLY | os.O_APPEND
         syncs_writes = direct and bool(flags & os.O_DSYNC)  # which O_SYNC includes
         file = OpenFile(place, Reading(fetch, attr.size, content), shares_pages=shares_pages, syncs_writes=syncs_writes)
         return Opened(self._files.add(file), keep_cache=is_same, direct=direct)
 
     async def read(self, handle: Handle, offset: int, size: int) -> bytes:
-        """Raises Stale where others have changed the file since something was read of it, unless programs lock it:
-        then they see to it themselves."""
+        """Read from an open file.
+
+        Raises Stale if another client has changed the file since the first read. Programs that lock the file are
+        exempt, because they handle consistency themselves.
+        """
         file = self._files.get(handle)
         file.require_usable()
         for _ in range(_AGAIN):
@@ -442,7 +456,7 @@ class ExportedFiles:
         raise Stale
 
     def begin_read(self, handle: Handle, offset: int, size: int, done: ReadDone) -> bool:
-        """As FileSystem.begin_read: what is here, and what is asked for alone."""
+        """Implement `FileSystem.begin_read` for cached data and small random reads."""
         file = self._files.find(handle)
         if file is None or file.has_lost or self._files.is_behind(file):
             return False
@@ -493,7 +507,7 @@ class ExportedFiles:
         await self._remove_closed(file.place)
 
     def begin_release(self, handle: Handle) -> bool:
-        """As FileSystem.begin_release."""
+        """Implement `FileSystem.begin_release`."""
         file = self._files.find(handle)
         if file is None or file.place.hidden or self._locks(file).were_asked_for(handle):
             return False
@@ -516,14 +530,17 @@ class ExportedFiles:
         return await self._locks(file).get(file.place, owner, lock)
 
     async def set_lock(self, handle: Handle, owner: LockOwner, lock: Lock, *, flock: bool, wait: bool) -> None:
-        """Who gets a lock finds the file, and the names beside it, as they are then."""
+        """Set or release a lock. Once it is granted, the program sees the current file and the names next to it."""
         file = self._files.get(handle)
         file.require_usable()
         holder, granted = Holder(file.place.theirs, owner, flock), partial(self._granted, file, file.place.cuts)
         await self._locks(file).set(file.place, handle, holder, lock, granted, wait=wait)
 
     async def _granted(self, file: OpenFile, cuts: int, attr: Attr) -> None:
-        """`cuts`: as the file had them before the lock was asked for; behind another one `attr` may be too old."""
+        """Refresh the caches after a lock is granted.
+
+        `cuts` is the inode's truncation count from before the lock request. If it has changed, `attr` may be outdated.
+        """
         place = file.place
         if (directory := place.parent) is None:
             return
@@ -537,7 +554,7 @@ class ExportedFiles:
             await self._kernel.before_lock(place, attr)
 
     async def _renew(self, place: ExportedInode) -> Attr:
-        """What it has now, behind all changes of this mount. Raises Stale where its name leads to another file."""
+        """Fetch the file's attributes after this mount's pending changes. Raises Stale if its name was reused."""
         async with place.turn:
             attr = await self.getattr(place)
             place.found(attr.version)
@@ -562,14 +579,15 @@ class ExportedFiles:
         async def fetch(_: InodeId, after: bytes, limit: int) -> tuple[list[Entry], bool]:
             return self._listed(place, after, limit) or await self._list(place, after, limit)
 
-        directory = OpenDirectory(ino, fetch, lambda: self._changes, Invalidations())  # nothing is forgotten here
+        # this listing needs no invalidations
+        directory = OpenDirectory(ino, fetch, lambda: self._changes, Invalidations())
         await directory.begin()
         return Opened(Handle(FIRST_EXPORT_INODE | self._directories.add(directory)))
 
     async def readdir(
         self, handle: Handle, cookie: int, own: Callable[[InodeId], Awaitable[Attr]]
     ) -> list[DirectoryEntry]:
-        """`own` gives the attributes of a directory."""
+        """Return the entries from `cookie` on. `own` returns the attributes of the directory itself."""
         directory = self._directories.get(Handle(handle ^ FIRST_EXPORT_INODE))
         attr = await own(directory.ino) if cookie < 2 else Attr(directory.ino, FileType.DIRECTORY, 0o755)
         return await directory.read(cookie, attr)
@@ -587,13 +605,13 @@ class ExportedFiles:
         return (await self._ask(place, wire.GetXattrs(place.path), wire.Xattrs)).values
 
     async def getxattr(self, place: ExportedInode, name: bytes) -> bytes:
-        if not name.startswith(b"user."):  # asked at every write, and by ls(1) for each file
+        if not name.startswith(b"user."):  # saves a round trip at every write, and for each file that ls(1) shows
             raise NoAttribute
         if (value := (await self.xattrs(place)).get(name)) is None:
             raise NoAttribute
         return value
 
     async def setxattr(self, place: ExportedInode, name: bytes, value: bytes | None, flags: int) -> None:
-        """`value` None: it is taken away."""
+        """Set an extended attribute, or remove it if `value` is None."""
         operation = wire.SetXattr(place.path, name, value, bool(flags & _CREATE), bool(flags & _REPLACE), place.meant)
         await self._change_file(place, operation)

@@ -1,5 +1,8 @@
-"""Locks that programs of this mount have on files of one exporter: locks on its disk, for which its own programs wait
-as well (export/locks.py). When they end is as ../locks.py says."""
+"""Locks on the files of one exporter.
+
+They are real locks on its disk, so they also exclude its local programs (export/locks.py). They are released by the
+same rules as other locks (vfs/locks/manager.py).
+"""
 
 from __future__ import annotations
 
@@ -24,53 +27,53 @@ log = logging.getLogger("dfs.locks")
 
 _PAUSE_FIRST_S: Final = 0.002
 _PAUSE_MAX_S: Final = 0.25
-"""Between the tries of who waits: no system tells when a program gives a lock up."""
+"""The pause between attempts to get a contended lock. Polling is needed because no system reports an unlock."""
 _HEARD_S: Final = 2.0
-"""A program that gives a lock up waits for the exporter no longer."""
+"""How long an unlock waits for the exporter's confirmation."""
 _AGAIN_S: Final = 1.0
 _TRIES: Final = 60
-"""An exporter that was not reached for so long has given the locks up itself."""
+"""Attempts to send an unlock. An exporter that is unreachable for that long has released the locks itself."""
 _EVERYTHING: Final = Lock(LockKind.UNLOCK, 0, LOCK_END, 0)
 
 Granted = Callable[[Attr], Awaitable[None]]
-"""What is done with the file as it is under a lock, before the program hears that it has that."""
+"""A callback that receives the file's attributes under a new lock, before the lock call returns to the program."""
 
 
 class _Ask(Protocol):
-    """As `ExporterConnection.ask`."""
+    """The signature of `ExporterConnection.ask`."""
 
     def __call__(self, operation: wire.Operation, require: Callable[[], object] = ...) -> Awaitable[wire.Result]: ...
 
 
 class ExporterLocks:
-    """Inodes are by the exporter's numbers."""
+    """The locks that this mount holds at one exporter, keyed by the exporter's inode numbers."""
 
     def __init__(self, ask: _Ask, tasks: Tasks, when_lost: Callable[[set[InodeId]], None]) -> None:
-        """`when_lost` is told of the files."""
+        """`when_lost` receives the inodes whose locks were lost."""
         self._ask = ask
         self._tasks = tasks
         self._when_lost = when_lost
         self._held = HeldLocks()
         self._through = LockedThrough()
         self._leaving: dict[Holder, asyncio.Task[None]] = {}
-        """Of what is given up the exporter is going to hear."""
+        """Unlocks that the exporter has not confirmed yet."""
         self._turns: WeakValueDictionary[Holder, asyncio.Lock] = WeakValueDictionary()
-        """Threads of one holder try one after the other: one that fails takes back nothing that another has got."""
+        """Serializes the attempts of one holder's threads, so that a failing one cannot undo another's lock."""
 
     @property
     def are_held(self) -> bool:
         return bool(self._held.inodes())
 
     def is_locked(self, place: ExportedInode) -> bool:
-        """By any program of this mount."""
+        """Return whether any program on this mount holds a lock on the file."""
         return place.theirs in self._held.inodes()
 
     def were_asked_for(self, handle: Handle) -> bool:
-        """Through this open file."""
+        """Return whether a lock was ever requested through this handle."""
         return self._through.knows(handle)
 
     def holds(self, place: ExportedInode, owner: LockOwner) -> bool:
-        """By fcntl(2)."""
+        """Return whether the owner holds an fcntl(2) lock on the file."""
         return self._held.holds(Holder(place.theirs, owner, flock=False))
 
     async def get(self, place: ExportedInode, owner: LockOwner, lock: Lock) -> Lock | None:
@@ -83,8 +86,11 @@ class ExporterLocks:
     async def set(
         self, place: ExportedInode, handle: Handle, holder: Holder, lock: Lock, granted: Granted, *, wait: bool
     ) -> None:
-        """Raises WouldBlock, ExporterAway, and what `granted` raises. Where it raises, also CancelledError, nothing
-        stays locked that was not before; a change between shared and exclusive is not undone."""
+        """Acquire or release a lock. Raises WouldBlock, ExporterAway or the errors of `granted`.
+
+        After an error or cancellation, no newly locked range remains. A change between shared and exclusive is not
+        undone.
+        """
         if lock.kind is LockKind.UNLOCK:
             await self._give_up(holder, lock)
             return
@@ -105,7 +111,7 @@ class ExporterLocks:
         if (leaving := self._leaving.get(holder)) is not None:
             heard, _ = await asyncio.wait([leaving], timeout=_HEARD_S)
             if not heard:
-                raise ExporterAway("the machine that has this file has not heard yet that a lock is given up")
+                raise ExporterAway("the exporter has not confirmed an earlier unlock")
         gained = self._held.gaps(holder, lock)
         attr = await unless_too_late(self._acquire(place, holder, lock, gained))
         try:
@@ -121,7 +127,7 @@ class ExporterLocks:
         try:
             found = await self._ask(operation, sent.set)
         except WouldBlock:
-            if holder.flock:  # flock(2) gives up the old lock first
+            if holder.flock:  # flock(2) releases the old lock first
                 self._held.drop(holder)
             raise
         except (DfsError, asyncio.CancelledError):
@@ -129,7 +135,7 @@ class ExporterLocks:
                 self._take_back(holder, gained)
             raise
         if not isinstance(found, wire.Found):
-            raise InputOutput("the machine that has this file answers something else than it was asked")
+            raise InputOutput("the exporter sent an unexpected reply")
         self._held.set(holder, lock)
         return found.attr
 
@@ -138,17 +144,17 @@ class ExporterLocks:
             self._begin_giving_up(holder, part._replace(kind=LockKind.UNLOCK))
 
     async def flushed(self, place: ExportedInode, owner: LockOwner) -> None:
-        """A program has closed the file: it has no locks of fcntl(2) on it any more."""
+        """Release the owner's fcntl(2) locks on a file that it has closed."""
         if self.holds(place, owner):
             await self._give_up(Holder(place.theirs, owner, flock=False), _EVERYTHING)
 
     async def closed(self, handle: Handle) -> None:
-        """An open file is closed for good: what was locked through it, and is still, goes."""
+        """Release the remaining locks that were taken through a handle, at its last close."""
         for holder in self._through.close(handle):
             await self._give_up(holder, _EVERYTHING)
 
     def lose(self) -> None:
-        """The exporter has given them up."""
+        """Forget all locks, because the exporter has released them, and report their files."""
         lost = set(self._held.inodes())
         log.error(event("locks lost", files=len(lost)))
         self._held = HeldLocks()
@@ -160,7 +166,7 @@ class ExporterLocks:
     def _begin_giving_up(self, holder: Holder, lock: Lock) -> asyncio.Task[None]:
         self._held.set(holder, lock)
         before = self._leaving.get(holder)
-        leaving = self._leaving[holder] = self._tasks.spawn(self._tell(holder, lock, before), "lock given up")
+        leaving = self._leaving[holder] = self._tasks.spawn(self._tell(holder, lock, before), "unlock")
         return leaving
 
     async def _tell(self, holder: Holder, lock: Lock, before: asyncio.Task[None] | None) -> None:
@@ -174,15 +180,17 @@ class ExporterLocks:
                 except ExporterAway:
                     await asyncio.sleep(_AGAIN_S)
         except DfsError as error:
-            log.warning(event("lock not given up", inode=holder.ino, reason=error))
+            log.warning(event("cannot release a lock", inode=holder.ino, reason=error))
         finally:
             if self._leaving.get(holder) is asyncio.current_task():
                 del self._leaving[holder]
 
 
 async def unless_too_late(question: Awaitable[Attr]) -> Attr:
-    """The answer to what a call for a lock asks the exporter. A cancellation counts only where the lock is refused:
-    else a program that gets signals faster than the exporter answers would never have it."""
+    """Await a request that is part of a lock call, and honor a cancellation only if the lock is refused.
+
+    Otherwise a program that receives signals faster than the exporter replies would never get its lock.
+    """
     asking = asyncio.ensure_future(question)
     try:
         return await asyncio.shield(asking)

@@ -1,4 +1,4 @@
-"""Files of exports that programs have open: which content each reads, and whether it may go on."""
+"""Open exported files: which version each handle reads, and whether it may keep reading."""
 
 from __future__ import annotations
 
@@ -16,30 +16,33 @@ from dfslib.vfs.filesystem import Handle
 from dfslib.wire.exports import WATCHED_S
 
 _SQLITE: Final = b"SQLite format 3\0"
-"""How a database begins. Each program reads that before its first lock, and gives up at an error."""
+"""The header of an SQLite database. SQLite reads it before taking a lock, and does not retry after an error."""
 
 
 class OpenFile:
     def __init__(self, place: ExportedInode, reading: Reading, *, shares_pages: bool, syncs_writes: bool) -> None:
-        """`shares_pages`: the kernel may give it what others have read, without asking. `syncs_writes`: each one is to
-        be synced, and the kernel does not ask for that."""
+        """Create a handle's state.
+
+        With `shares_pages`, the kernel may serve it from pages that other handles read. With `syncs_writes`, the mount
+        must sync each write, because the kernel will not request that.
+        """
         self.place = place
         self.version = place.version
-        """Of the content that is read through it."""
+        """The version of the content that this handle reads."""
         self._contents = self._opened_at = place.contents
         self.reading = reading
         self._shares_pages = shares_pages
         self.syncs_writes: Final = syncs_writes
         self._was_read = False
         self.has_lost = False
-        """A lock on it: what it would write may be somebody else's turn."""
+        """Whether a lock on the file was lost. Further writes could conflict with the next lock holder."""
         if not place.opened or place.unsynced is None:
             place.unsynced = UnsyncedWrites()
         self.unsynced: Final = place.unsynced
         self._losses_heard = self.unsynced.losses_told
 
     def note_use(self) -> None:
-        """Only now is it known that open(2) has returned, and so has dropped older pages (see KernelCache.opened)."""
+        """Record that open(2) has returned and so has dropped older pages, which only the first I/O proves."""
         self.place.cached = max(self.place.cached, self._opened_at)
 
     def note_read(self, data: bytes) -> None:
@@ -50,14 +53,14 @@ class OpenFile:
 
     @property
     def would_mix(self) -> bool:
-        """Whether something may have been read through it that others have changed since."""
+        """Return whether this handle may have read data that another client has changed since."""
         place = self.place
         if self._contents == place.contents:
             return False
         return self._was_read or (self._shares_pages and not place.gets_locked and self._contents <= place.last_read)
 
     def catch_up(self) -> None:
-        """The present content is read from now on."""
+        """Switch to reading the current content."""
         place = self.place
         self._contents = place.contents
         if self.version != place.version:
@@ -65,27 +68,27 @@ class OpenFile:
             self.reading.forget()
 
     def tell_losses(self) -> None:
-        """Raises InputOutput, once for each time that writes to the file may have been lost."""
+        """Raise InputOutput once for each time that unsynced writes may have been lost."""
         if self._losses_heard != self.unsynced.losses:
             self._losses_heard = self.unsynced.losses_told = self.unsynced.losses
-            raise InputOutput("the machine that has this file may have lost what was written to it, and not synced")
+            raise InputOutput("the exporter may have lost unsynced writes to this file")
 
     def require_usable(self) -> None:
         if self.has_lost:
-            raise LockLost("the machine that has this file has given up the lock on it: it is to be opened again")
+            raise LockLost("the exporter has released the lock on this file: open the file again")
 
 
 class OpenFiles:
-    """By their handles."""
+    """The open exported files, by handle."""
 
     def __init__(self, is_locked: Callable[[ExportedInode], bool], monotonic_s: Callable[[], float]) -> None:
-        """`is_locked`: now, by a program of this mount."""
+        """`is_locked` returns whether a program on this mount currently holds a lock on a file."""
         self._is_locked = is_locked
         self._monotonic_s = monotonic_s
         self._numbers = itertools.count(FIRST_EXPORT_INODE)
         self._files: dict[Handle, OpenFile] = {}
         self._lockers: dict[OpenFile, ExportedInode] = {}
-        """Those through which a lock was had, each with its directory of then."""
+        """The handles that have ever held a lock, each with the file's directory at that time."""
 
     def __iter__(self) -> Iterator[OpenFile]:
         return iter(self._files.values())
@@ -100,7 +103,7 @@ class OpenFiles:
         return self._files.get(handle)
 
     def get(self, handle: Handle) -> OpenFile:
-        """Raises BadHandle."""
+        """Return the open file. Raises BadHandle."""
         if (file := self._files.get(handle)) is None:
             raise BadHandle(f"no open file has the handle {handle}")
         return file
@@ -112,28 +115,28 @@ class OpenFiles:
         self._leave(self._lockers.pop(file, None))
 
     def locked(self, file: OpenFile, directory: ExportedInode) -> None:
-        """A program has got a lock through it."""
+        """Record that a lock was granted through this handle, and disable name caching in its directory."""
         before, self._lockers[file] = self._lockers.get(file), directory
         self._leave(before)
         file.place.gets_locked = True
         directory.locked_until_s = math.inf
 
     def _leave(self, directory: ExportedInode | None) -> None:
-        """Not at once: programs that open a database for each query come again."""
+        """Re-enable name caching after the last locker closes, with a delay: some programs reopen for every query."""
         if directory is not None and directory not in self._lockers.values():
             directory.locked_until_s = self._monotonic_s() + WATCHED_S
 
     def is_behind(self, file: OpenFile) -> bool:
-        """Whether it must not read on. Programs that lock a file see to that themselves."""
+        """Return whether reading on would mix two versions. Programs that lock the file handle that themselves."""
         if not file.would_mix or file in self._lockers or self._is_locked(file.place):
             return False
         return not any(_is_journal(file.place, one.place) and self._is_locked(one.place) for one in self._lockers)
 
     def are_behind(self, place: ExportedInode) -> bool:
-        """Whether any that has it open is."""
+        """Return whether `is_behind` holds for any handle of the file."""
         return place.last_read >= 0 and any(file.place is place and self.is_behind(file) for file in self)
 
 
 def _is_journal(place: ExportedInode, database: ExportedInode) -> bool:
-    """Under a shared lock on a database, SQLite looks into the journal that another program is writing."""
+    """Return whether `place` is the database's journal, which SQLite reads while another program writes it."""
     return place.parent is database.parent and place.name == database.name + b"-journal"

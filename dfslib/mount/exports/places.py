@@ -1,7 +1,7 @@
-"""Where the files of exports are: the kernel names them by numbers, and an exporter is asked by paths.
+"""Maps the kernel's inode numbers of exported files to the paths that an exporter needs.
 
-The numbers are this mount's own. An exporter may be anybody's machine: by those that it says it could have the kernel
-take its files for others' ones.
+The mount assigns its own numbers. An exporter is not trusted: with numbers of its choice, it could make the kernel
+confuse its files with other files.
 """
 
 from __future__ import annotations
@@ -23,13 +23,15 @@ _LATEST: Final = 1 << 12
 
 
 def is_exported(number: int) -> bool:
-    """Whether it is an inode, or a handle, of an export; but for the directory that the tree has for it."""
+    """Return whether an inode or handle number belongs to an export. False for the export's own directory."""
     return number >= FIRST_EXPORT_INODE
 
 
 class ExportedInode:
-    """A file or a directory, by the name that led to it last. `theirs`: the inode that the exporter says. `version`: of
-    the content that this mount knows of."""
+    """An exported file or directory, identified by the name under which it was last seen.
+
+    `theirs` is the exporter's inode number, and `version` is the latest content version known to this mount.
+    """
 
     __slots__ = (
         "_turn",
@@ -57,61 +59,63 @@ class ExportedInode:
     )
 
     def __init__(self, root: InodeId, parent: ExportedInode | None, name: bytes, theirs: InodeId) -> None:
-        """`root`: the directory that the tree has for the export; its own place has no `parent`."""
+        """`root` is the DFS inode of the export's directory. The record of that directory has no `parent`."""
         self.root = root
         self.ino = root
-        """By which the kernel knows it. `Places` sets it for what lies in the export."""
+        """The kernel's inode number. The inode table sets it for files inside the export."""
         self.parent = parent
         self.name = name
         self.theirs = theirs
         self.version = 0
         self.until_s = 0.0
-        """What was last said of it may be believed for so long."""
+        """The time at which the cached attributes expire."""
         self.shown = 0
-        """The oldest version of which the kernel may have the attributes: it is not given all that this mount hears."""
+        """The oldest version whose attributes the kernel may have. It does not receive every update."""
         self.asked = b""
-        """The last name in it that was looked up."""
+        """The name last looked up in this directory."""
         self.ahead = 0
-        """As many behind it were asked for together."""
+        """The number of entries last prefetched in this directory."""
         self.locked_until_s = 0.0
-        """Programs here lock files that are in it: until then none of its names is remembered."""
+        """The time until which names in this directory are not cached, because local programs lock files in it."""
         self.opened = 0
-        """As many handles of it are there."""
+        """The number of open handles."""
         self.unsynced: UnsyncedWrites | None = None
-        """Which they share."""
+        """Shared by all open handles."""
         self.gets_locked = False
-        """A program here has had a lock on it, or it is a database of SQLite."""
+        """Whether a local program has ever locked the file, or it is an SQLite database."""
         self.contents = 0
-        """How often others have been found to have changed it."""
+        """The content generation. It increases whenever a change by another client is detected."""
         self.cached = 0
-        """`contents` when the kernel's pages were right."""
+        """The content generation of the kernel's cached pages."""
         self.cuts = 0
-        """How often this mount has set its size."""
+        """How often this mount has set the file's size."""
         self.hidden: list[tuple[ExportedInode, bytes]] = []
-        """Names that it has until it is closed, in place of those that were removed."""
+        """The temporary names that replace removed names until the file is closed."""
         self.is_read = False
-        """Some of the present content has been given to the kernel."""
+        """Whether the kernel has received any of the current content."""
         self.is_written = False
-        """By this mount, since others last did: the kernel may have pages that nobody has read."""
+        """Whether this mount wrote last. The kernel may then have pages that were never read."""
         self.last_read = -1
-        """`contents` of the last one before that of which some was."""
+        """The latest earlier content generation that the kernel read from, or -1."""
         self._turn: asyncio.Lock | None = None
 
     @property
     def turn(self) -> asyncio.Lock:
-        """Changes of a content come one after the other, so that the last answer tells its version."""
+        """The lock that serializes changes of the content, so that the last reply has the current version."""
         if self._turn is None:
             self._turn = asyncio.Lock()
         return self._turn
 
     @property
     def has_pages(self) -> bool:
-        """Whether what the kernel has of it may stay when it is opened. Not of a database: SQLite reads its beginning
-        before it locks, which has to count as a first read."""
+        """Whether an open may keep the kernel's cached pages.
+
+        Never for a database: SQLite reads the header before it locks, and that must count as a first read.
+        """
         return 0 < self.cached == self.contents and not self.gets_locked
 
     def found(self, version: int) -> None:
-        """It has this version, whoever has written that."""
+        """Record the version that the exporter reports. A different one starts a new content generation."""
         if version != self.version:
             self.version = version
             if self.is_read:
@@ -120,19 +124,19 @@ class ExportedInode:
             self.contents += 1
 
     def changed(self, before: int, after: int) -> None:
-        """This mount has changed it. `before`: see wire.Found."""
+        """Record a change by this mount, from version `before` (see `wire.Found`) to `after`."""
         if before and self.version != after:
             self.found(before)
         self.version = after
 
     @property
     def meant(self) -> int:
-        """For a change, as wire/exports.py has it. The folder itself is whichever the exporter has."""
+        """The inode number that a change expects at this path (wire/exports.py). 0, meaning any, for the root."""
         return 0 if self.parent is None else self.theirs
 
     @property
     def path(self) -> bytes:
-        """Below the folder."""
+        """The path relative to the exported directory."""
         names: list[bytes] = []
         place = self
         while place.parent is not None:
@@ -141,7 +145,7 @@ class ExportedInode:
         return b"/".join(reversed(names))
 
     def is_within(self, other: ExportedInode) -> bool:
-        """Whether it is the other one, or lies somewhere below it."""
+        """Return whether this is `other` or one of its descendants."""
         place: ExportedInode | None = self
         while place is not None and place is not other:
             place = place.parent
@@ -154,14 +158,14 @@ class ExportedInode:
 
 class Places:
     def __init__(self, chance: Random, is_known: Callable[[InodeId], bool]) -> None:
-        """`is_known`: to the kernel."""
+        """`is_known` returns whether the kernel references an inode."""
         self._key = chance.randbytes(16)
         self._is_known = is_known
         self._places: dict[InodeId, ExportedInode] = {}
         self._most = _KNOWN_MIN
 
     def get(self, ino: InodeId) -> ExportedInode:
-        """Raises Stale."""
+        """Return the record of an inode. Raises Stale if it is unknown."""
         if (place := self._places.get(ino)) is None:
             raise Stale
         return place
@@ -170,16 +174,16 @@ class Places:
         return self._places.get(ino)
 
     def is_same(self, place: ExportedInode, attr: Attr) -> bool:
-        """Whether the exporter says this of that very file."""
+        """Return whether the exporter's attributes `attr` describe the file `place`."""
         return self._number(place.root, attr) == place.ino
 
     def forget(self, ino: InodeId) -> None:
-        """The kernel has nothing of it any more. It may soon ask again."""
+        """Record that the kernel has dropped its cache of an inode. The record stays, for a later lookup."""
         if (place := self._places.get(ino)) is not None:
             place.cached = place.shown = 0
 
     def enter(self, parent: ExportedInode, name: bytes, attr: Attr, until_s: float) -> Attr:
-        """What an exporter says of a name, with the number that it has here. `until_s`: see ExportedInode."""
+        """Record a name's attributes, valid until `until_s`, and return them with this mount's inode number."""
         ino = self._number(parent.root, attr)
         place = self._places.get(ino)
         if place is None:
@@ -187,22 +191,24 @@ class Places:
             place.ino = ino
             if len(self._places) > self._most:
                 self._drop_unknown()
-        elif place.parent is parent or not parent.is_within(place):  # what is said to lie in itself stays where it is
+        elif place.parent is parent or not parent.is_within(place):  # never move a directory into itself
             place.parent, place.name = parent, name
         place.until_s = until_s
         place.shown = place.shown or attr.version
         return replace(attr, ino=ino, parent=parent.ino if attr.is_dir else InodeId(0))
 
     def _number(self, root: InodeId, attr: Attr) -> InodeId:
-        """The exporter's disk uses a number again, and the kernel keeps the type and the target of each of ours."""
+        """Derive the local inode number.
+
+        It includes the type and link target, because the exporter's disk reuses numbers and the kernel caches both.
+        """
         digest = blake2b(
             b"%d %d %d %b" % (root, attr.ino, attr.type, attr.target), digest_size=8, key=self._key
         ).digest()
         return InodeId(FIRST_EXPORT_INODE | int.from_bytes(digest, "big") >> 2)
 
     def _drop_unknown(self) -> None:
-        """Of a directory that is listed the kernel takes only some into its memory; the last ones it may be given in a
-        moment."""
+        """Drop the records that the kernel does not reference, except the newest, which it may be about to receive."""
         late = len(self._places) - _LATEST
         items = enumerate(self._places.items())
         self._places = {

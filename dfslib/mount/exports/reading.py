@@ -1,4 +1,4 @@
-"""Reads of one open file of an export. Who reads on where he was is given bytes that were asked for before."""
+"""Reads one open exported file, with read-ahead for sequential reads."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from typing import Final
 from dfslib.wire.exports import READ_MAX
 
 _AHEAD: Final = 4
-"""Answers that are on their way while one is read: 4 MiB."""
+"""The number of blocks to read ahead: 4 MiB."""
 
 Fetch = Callable[[int, int], Awaitable[bytes]]
 """(start, end) -> bytes, fewer at the end of the file."""
@@ -17,23 +17,22 @@ Fetch = Callable[[int, int], Awaitable[bytes]]
 
 class Reading:
     def __init__(self, fetch: Fetch, size: int, content: bytes | None = None) -> None:
-        """`size`: of the file when it was opened; nothing behind it is asked for ahead. `content`: all of it, where
-        that is known."""
+        """`size` is the file's size at open, which limits read-ahead. `content` is its whole content, if known."""
         self._fetch = fetch
         self._size = size
         self._content = content
         self._blocks: dict[int, asyncio.Task[bytes]] = {}
-        """By their numbers, each READ_MAX long."""
+        """Fetched and pending blocks of READ_MAX bytes, by index."""
         self._expected = 0
-        """Where the next read begins, if it goes on."""
+        """The offset of the next sequential read."""
 
     def forget(self) -> None:
-        """The file has other bytes now. What is on its way goes on: another read may wait for it."""
+        """Drop cached data after the content has changed. Pending fetches continue, since a read may wait for them."""
         self._blocks.clear()
         self._content = None
 
     def at_hand(self, offset: int, size: int) -> bytes | None:
-        """What `read` would give, where nobody has to be asked."""
+        """Return the data if it is cached and no read-ahead is due, else None."""
         if self._content is not None:
             return self._content[offset : offset + size]
         number, start = divmod(offset, READ_MAX)
@@ -42,19 +41,19 @@ class Reading:
             return None
         last = min(number + _AHEAD, (self._size - 1) // READ_MAX)
         if last > number and last not in self._blocks:
-            return None  # `read` asks for more ahead
+            return None  # `read` will extend the read-ahead
         self.expect(offset + size)
         return block.result()[start : start + size]
 
     def goes_on(self, offset: int) -> bool:
-        """Whether what follows is going to be read as well."""
+        """Return whether a read at `offset` is sequential."""
         return offset == self._expected or offset // READ_MAX in self._blocks
 
     def expect(self, offset: int) -> None:
         self._expected = offset
 
     async def read(self, offset: int, size: int) -> bytes:
-        """Fewer bytes only at the end of the file. Raises what `fetch` does."""
+        """Read `size` bytes, or fewer at the end of the file. Raises the errors of `fetch`."""
         if (known := self.at_hand(offset, size)) is not None:
             return known
         goes_on = self.goes_on(offset)
@@ -73,7 +72,7 @@ class Reading:
 
     async def _directly(self, offset: int, size: int) -> bytes:
         found = await self._fetch(offset, offset + size)
-        while len(found) < size and len(found) % READ_MAX == 0 and found:  # it gives no more at once
+        while len(found) < size and len(found) % READ_MAX == 0 and found:  # a reply holds at most READ_MAX bytes
             more = await self._fetch(offset + len(found), offset + size)
             if not more:
                 break
@@ -87,7 +86,7 @@ class Reading:
         for ahead in range(number + 1, min(number + 1 + _AHEAD, -(-self._size // READ_MAX))):
             self._begin(ahead)
         try:
-            return await asyncio.shield(task)  # another read may want it, too
+            return await asyncio.shield(task)  # another read may wait for it too
         except BaseException:
             if task.done() and self._blocks.get(number) is task:
                 del self._blocks[number]
@@ -106,6 +105,6 @@ class Reading:
 
 
 def _heard(task: asyncio.Task[bytes]) -> None:
-    """Nobody may ever read what was fetched ahead, and then nobody is told why it failed."""
+    """Retrieve a fetch's exception, so that asyncio does not log a failed read-ahead that nobody needed."""
     if not task.cancelled():
         task.exception()

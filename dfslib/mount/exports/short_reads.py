@@ -1,5 +1,8 @@
-"""Short reads from one exporter. What comes while others are under way goes together, once it is as many as those: so
-nobody is held up, and the busier everybody is, the less a read costs on both sides."""
+"""Batches small reads from one exporter.
+
+Waiting reads are sent once there are as many as are in flight. A single read is never delayed, and the cost per read
+falls as the load rises.
+"""
 
 from __future__ import annotations
 
@@ -26,14 +29,14 @@ class _Read(NamedTuple):
 
 class ShortReads:
     def __init__(self, begin: Callable[[wire.Operation, Answered], None]) -> None:
-        """`begin`: see ExporterConnection."""
+        """`begin` is `ExporterConnection.begin`."""
         self._begin = begin
         self._waiting: OrderedDict[_File, list[_Read]] = OrderedDict()
         self._waiting_count = 0
         self._under_way = 0
 
     def begin(self, path: bytes, version: int, start: int, end: int, done: Callable[[bytes | None], None]) -> None:
-        """`done` is called later, with None where somebody has to find out what is wrong."""
+        """Queue a read. `done` later receives the data, or None if the caller must retry with a normal read."""
         self._waiting.setdefault(_File(path, version), []).append(_Read(start, end, done))
         self._waiting_count += 1
         self._send_if_enough()

@@ -1,8 +1,7 @@
-"""What exporters have said of names, for as long as it may be believed: a second, and longer where they tell of changes
-(wire/exports.py).
+"""Caches the names and attributes of exported files: for a second, or longer if the exporter reports changes.
 
-Programs ask for the names of a directory one after the other: so the next ones are asked for together. Whatever the
-kernel may go by for longer than a second is here: what is dropped here it is told of.
+Programs often look up a directory's names in order, so the following names are prefetched. Every name that the kernel
+may cache for more than a second is also in this cache, and dropping it here expires it in the kernel.
 """
 
 from __future__ import annotations
@@ -18,16 +17,19 @@ from dfslib.mount.exports.places import ExportedInode
 from dfslib.wire.exports import CACHED_S, ENTRIES_MAX, WATCHED_S, Entries
 
 _MOST: Final = 50_000
-"""Names; some half a kilobyte each."""
+"""The limit on cached names, of about half a kilobyte each."""
 _WATCHED_MOST: Final = 10_000
-"""Of one directory are believed for longer than a second: the kernel has to be told of each when it is dropped."""
+"""The limit on names of one directory that are cached for more than a second. Dropping each needs a notification."""
 _FIRST: Final = 32
 _GROWTH: Final = 8
 
 
 class Told(NamedTuple):
-    """`theirs`: the exporter's number. `until_s`: it may be believed for so long. `turn`: and while this mount changes
-    nothing; 0 where the exporter tells of changes."""
+    """A cached name, valid until `until_s`. `theirs` is the exporter's inode number.
+
+    `turn` is the cache generation, which ends when this mount changes anything. It is 0 if the exporter reports changes
+    to the name, and then the generation does not matter.
+    """
 
     attr: Attr
     theirs: InodeId
@@ -36,7 +38,7 @@ class Told(NamedTuple):
 
 
 class Dropped(NamedTuple):
-    """What the kernel may go by still. `directory`: as it knows it."""
+    """A dropped name that the kernel may still have cached. Both inode numbers are the kernel's."""
 
     directory: InodeId
     name: bytes
@@ -44,17 +46,17 @@ class Dropped(NamedTuple):
 
 
 class Listing:
-    """One that is on its way: `changed` is what the exporter has told meanwhile, None where that is all."""
+    """A listing request in flight. `changed` holds the names reported as changed meanwhile; None means all."""
 
     def __init__(self, began_s: float, turn: int, *, may_last: bool) -> None:
         self.began_s = began_s
         self.turn = turn
         self.may_last = may_last
-        """What it has may be believed for longer than a second."""
+        """Whether its entries may be cached for more than a second."""
         self.changed: set[bytes] | None = set()
 
     def told(self, entry: Entry, *, is_watched: bool) -> tuple[float, int]:
-        """How long an entry may be believed, and the turn: as in Told."""
+        """Return the expiry time and the cache generation for an entry of this listing."""
         attr = entry.attr
         is_told_of = is_watched and not attr.is_dir and attr.nlink == 1
         if is_told_of and self.may_last and self.changed is not None and entry.name not in self.changed:
@@ -67,15 +69,15 @@ class _Directory:
         self.ino = ino
         self.names: dict[bytes, Told] = {}
         self.order: list[bytes] = []
-        """Its first names, none left out."""
+        """The directory's first names, in order and without gaps."""
         self.is_whole = False
-        """`order` has all of them."""
+        """Whether `order` is the complete listing."""
         self.until_s = 0.0
-        """So long that may be believed."""
+        """The time at which `order` expires."""
 
 
 _Key = tuple[InodeId, InodeId]
-"""An export, and the exporter's number of a directory."""
+"""The export's inode, and the exporter's inode number of a directory."""
 
 
 class ToldNames:
@@ -83,7 +85,7 @@ class ToldNames:
         self._monotonic_s = monotonic_s
         self._drop = drop
         self._directories: OrderedDict[_Key, _Directory] = OrderedDict()
-        """The one that was listed last at the end."""
+        """Least recently listed first."""
         self._count = 0
         self._listings: dict[_Key, list[Listing]] = {}
         self._turn = 1
@@ -106,8 +108,10 @@ class ToldNames:
     def entries(
         self, directory: ExportedInode, after: bytes, limit: int
     ) -> tuple[list[tuple[bytes, Told, bool]], bool] | None:
-        """Up to `limit` names behind `after`, each with whether what was said of it may still be believed, and whether
-        there are more names; None where that is not known."""
+        """Return up to `limit` cached names after `after` and whether there are more, or None on a miss.
+
+        Each name comes with its cache entry and whether that entry is still valid.
+        """
         known = self._listed(directory)
         if known is None:
             return None
@@ -125,7 +129,7 @@ class ToldNames:
         return known
 
     def ahead(self, directory: ExportedInode, name: bytes) -> int:
-        """How many names behind the one that was asked for before are to be asked for, and not this one alone."""
+        """Return how many entries to prefetch for a lookup of `name`. The count grows while lookups are in order."""
         if self.has_locks(directory) or not directory.asked or name <= directory.asked:
             directory.ahead = 0
         else:
@@ -134,7 +138,7 @@ class ToldNames:
 
     @contextmanager
     def listing(self, directory: ExportedInode) -> Iterator[Listing]:
-        """For as long as the exporter is asked for names of a directory."""
+        """Track changes to a directory while a listing request for it is in flight."""
         key = directory.root, directory.theirs
         known = self._directories.get(key)
         may_last = known is None or len(known.names) < _WATCHED_MOST
@@ -150,7 +154,7 @@ class ToldNames:
     def add(
         self, directory: ExportedInode, after: bytes, found: Entries, told: Sequence[Told], listing: Listing
     ) -> None:
-        """`found`: what is behind the name `after`; `told`: the same."""
+        """Cache the listing `found`, which starts after the name `after`. `told` has a cache entry for each name."""
         key = directory.root, directory.theirs
         known = self._directories.setdefault(key, _Directory(directory.ino))
         self._directories.move_to_end(key)
@@ -174,7 +178,7 @@ class ToldNames:
             self._forget(next(iter(self._directories)))
 
     def heard(self, directory: ExportedInode, name: bytes, attr: Attr) -> None:
-        """The exporter has answered this for a name alone. It may know more than the kernel has told it of."""
+        """Drop a cached name if a lookup returned other attributes. The exporter may not have been notified yet."""
         known = self._directories.get((directory.root, directory.theirs))
         told = None if known is None else known.names.get(name)
         if told is not None and not _are_alike(told.attr, attr):
@@ -190,7 +194,7 @@ class ToldNames:
         self._drop(list(_relied_on(known, known.names)))
 
     def changed(self, export: InodeId, number: InodeId, names: Iterable[bytes] | None) -> None:
-        """As the exporter says it: wire.Changed."""
+        """Apply a `wire.Changed` notification. `number` 0 means all directories, and `names` None all names."""
         if not number:
             for key in {key for key in (*self._directories, *self._listings) if key[0] == export}:
                 self.changed(*key, None)
@@ -211,14 +215,14 @@ class ToldNames:
         self._drop(dropped)
 
     def doubt(self, place: ExportedInode) -> None:
-        """The way to it does not lead there any more."""
+        """Drop every name on the path to `place`, because that path no longer leads to it."""
         while place.parent is not None:
             self.changed(place.root, place.parent.theirs, [place.name])
             place = place.parent
         self.forget()
 
     def forget(self) -> None:
-        """This mount has changed something. The exporter tells of it what it tells of others' changes."""
+        """Start a new generation after a change by this mount. Watched names stay: the exporter reports their changes."""
         self._turn += 1
 
 

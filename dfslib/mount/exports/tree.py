@@ -1,7 +1,7 @@
-"""The tree as a mount shows it: the cluster's files, and in the directories that are exports those of other machines.
+"""Routes each file system call either to the cluster or to an exporter.
 
-Inodes and handles tell whose they are. That a directory of the tree is an export is learned when somebody looks into
-it: then the namenode says so.
+Inode and handle numbers show which side they belong to. The mount learns that a directory is an export from the
+namenode's reply to the first lookup or listing in it.
 """
 
 from __future__ import annotations
@@ -36,18 +36,21 @@ class TreeWithExports:
     """Implements `filesystem.FileSystem`."""
 
     def __init__(self, vfs: VFS, clock: Clock, chance: Random, *, uses_pages: bool = True) -> None:
-        """To be made in the event loop, and closed before `vfs` is. `uses_pages`: the kernel may keep contents of
-        exports. Not behind libfuse, which cannot drop them, and has one set for all files that have had a path."""
+        """Create this on the event loop, and close it before `vfs`.
+
+        `uses_pages` lets the kernel cache the content of exported files. It must be false with libfuse, which cannot
+        drop pages and shares them between all files that have had the same path.
+        """
         self._vfs = vfs
         self._exports = ExportedFiles(self._address, clock, chance, uses_pages=uses_pages)
         self._roots: dict[InodeId, ExportedInode] = {}
-        """Directories of the tree that are exports."""
+        """The DFS directories known to be exports."""
 
     async def close(self) -> None:
         await self._exports.close()
 
     async def _address(self, ino: InodeId) -> str:
-        """Raises Stale where it is no export any more."""
+        """Return the URL of an export's exporter. Raises Stale if the directory is no longer an export."""
         try:
             return await self._vfs.address_of_export(ino)
         except InvalidArgument:
@@ -55,15 +58,15 @@ class TreeWithExports:
             raise Stale from None
 
     def _place(self, ino: InodeId) -> ExportedInode | None:
-        """None of what lies in the tree. Raises Stale."""
+        """Return the record of an exported inode or export root, or None for a cluster inode. Raises Stale."""
         return self._exports.place(ino) if is_exported(ino) else self._roots.get(ino)
 
     def _inside(self, ino: InodeId) -> ExportedInode | None:
-        """As `_place`, but for the directory that the tree has for an export: its attributes are the tree's."""
+        """Like `_place`, but None for an export's root, whose attributes the namenode keeps."""
         return self._exports.place(ino) if is_exported(ino) else None
 
     def _root(self, ino: InodeId) -> ExportedInode:
-        """Of a directory of which the namenode has said that it is an export."""
+        """Return the root record of a directory that the namenode has reported as an export."""
         return self._roots.setdefault(ino, ExportedInode(ino, None, b"", ino))
 
     # -------------------------------------------------------------------------------------- names, attributes
@@ -240,7 +243,7 @@ class TreeWithExports:
 
     async def fallocate(self, caller: Caller, handle: Handle, mode: int, offset: int, length: int) -> None:
         if is_exported(handle):
-            raise NotSupported("no space is reserved on the disks of other machines")
+            raise NotSupported("exports do not support fallocate")
         await self._vfs.fallocate(caller, handle, mode, offset, length)
 
     async def seek(self, handle: Handle, offset: int, whence: int) -> int:
@@ -251,9 +254,9 @@ class TreeWithExports:
     async def copy_range(
         self, caller: Caller, source: Handle, source_offset: int, target: Handle, target_offset: int, length: int
     ) -> int:
-        """The kernel copies by reading and writing where this raises NotSupported."""
+        """Copy a range. Raises NotSupported for exports, so that the kernel falls back to reads and writes."""
         if is_exported(source) or is_exported(target):
-            raise NotSupported("bytes of an export are read and written")
+            raise NotSupported("exports do not support copy_file_range")
         return await self._vfs.copy_range(caller, source, source_offset, target, target_offset, length)
 
     # ------------------------------------------------------------------------------------------- directories
@@ -276,7 +279,7 @@ class TreeWithExports:
         return await self._vfs.readdir(caller, handle, cookie)
 
     async def _dot(self, caller: Caller, ino: InodeId) -> Attr:
-        """Enough of a directory's attributes for `.` and `..`, without asking its exporter."""
+        """Return enough of a directory's attributes for `.` and `..`, without a request to its exporter."""
         place = self._inside(ino)
         if place is None or place.parent is None:
             return await self._vfs.getattr(caller, ino, None)
@@ -289,12 +292,12 @@ class TreeWithExports:
         (self._exports if is_exported(handle) else self._vfs).releasedir(handle)
 
     async def fsyncdir(self, handle: Handle) -> None:
-        """An exporter has names on its disk before it answers."""
+        """Sync a directory. Exports need nothing: an exporter syncs a name change before it replies."""
         if not is_exported(handle):
             await self._vfs.fsyncdir(handle)
 
     async def syncfs(self) -> None:
-        """Of the cluster's files: those of an exporter are synced one by one."""
+        """Sync the cluster's files. Exported files must be synced individually."""
         await self._vfs.syncfs()
 
     async def statfs(self, ino: InodeId) -> Space:
@@ -334,7 +337,7 @@ class TreeWithExports:
 
 
 def _both(one: ExportedInode | None, other: ExportedInode | None) -> tuple[ExportedInode, ExportedInode]:
-    """Raises Exported unless both lie in the same export: then mv(1) copies."""
+    """Return both inodes if they are in the same export. Otherwise raise Exported, which makes mv(1) copy."""
     if one is None or other is None or one.root != other.root:
-        raise Exported("this leads from one machine's disk to another's")
+        raise Exported("cannot link or rename across the boundary of an export")
     return one, other

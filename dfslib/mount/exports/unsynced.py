@@ -1,4 +1,4 @@
-"""What a mount has written to a file of an export and not synced, and whether the exporter may have lost it."""
+"""Tracks unsynced writes to an exported file, to detect when the exporter may have lost them."""
 
 from __future__ import annotations
 
@@ -7,15 +7,15 @@ from dataclasses import dataclass
 
 @dataclass(slots=True)
 class UnsyncedWrites:
-    """Since the file was last open nowhere in this mount. `verifier`: see wire/exports.py."""
+    """The write state of a file while any handle of it is open on this mount. For `verifier`, see wire/exports.py."""
 
     verifier: int = 0
-    """Of the writes that no sync has covered; 0 without any."""
+    """The verifier of the unsynced writes, or 0 if there are none."""
     writes: int = 0
     losses: int = 0
-    """How often the verifier has changed under such writes."""
+    """How often the verifier changed while there were unsynced writes."""
     losses_told: int = 0
-    """Who opens the file is told only of later ones, as on a local disk."""
+    """The losses already reported. As on a local disk, a new handle gets only later ones."""
 
     def written(self, verifier: int) -> None:
         self._compare(verifier)
@@ -23,7 +23,7 @@ class UnsyncedWrites:
         self.writes += 1
 
     def synced(self, verifier: int, writes: int) -> None:
-        """`writes`: as they were before the sync was asked for."""
+        """Record a completed sync. `writes` is the write count from before the sync was requested."""
         self._compare(verifier)
         if writes == self.writes:
             self.verifier = 0

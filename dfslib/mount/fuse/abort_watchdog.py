@@ -1,9 +1,9 @@
-"""Ends the kernel's connection to a mount whose process was killed, so that nobody waits for it for ever.
+"""Aborts the FUSE connection when the mount's process is killed, so that programs do not hang on it forever.
 
-The kernel lets programs go when the last descriptor of `/dev/fuse` is closed. But the thread that writes a notification
-may be waiting for one of them, which holds the lock of a directory: then SIGKILL ends neither that thread nor the
-programs, and the descriptor stays open. So a small process stands by that has nothing to do with the mount, and aborts
-the connection when the mount's process dies. Only who kills both at once, as with a whole cgroup, goes without.
+The kernel fails pending requests when the last descriptor of `/dev/fuse` is closed. But a thread that is writing a
+notification may be waiting for a directory lock held by one of those requests. SIGKILL then ends neither the thread nor
+the program, and the descriptor stays open. So a small separate process waits for the mount's process to die and aborts
+the connection. This does not help if both are killed at once, as with a whole cgroup.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ _CONNECTIONS: Final = "/sys/fs/fuse/connections"
 _FSOPEN: Final = 430
 _FSCONFIG: Final = 431
 _FSMOUNT: Final = 432
-"""System calls, by the numbers that they have on all machines but Alpha; glibc has names for them since 2.36."""
+"""System call numbers, the same on every architecture but Alpha. glibc has wrappers only since 2.36."""
 _FSCONFIG_CMD_CREATE: Final = 6
 _CLOEXEC: Final = 1
 _STAND_BY: Final = """
@@ -45,12 +45,14 @@ if lives:
     signal.sigwait([signal.SIGUSR1])
 os.write(abort, b"1")
 """
-"""PR_SET_PDEATHSIG tells of the end of the thread that started this, also while another one of its process
-cannot end."""
+"""The watchdog's program. PR_SET_PDEATHSIG fires when the parent thread exits, even if another thread is stuck."""
 
 
 class Guard:
-    """Stands by until `end`. `abort`: see open_abort. Made by the main thread, whose end it waits for."""
+    """Runs the watchdog process until `end`. `abort` is the descriptor from `open_abort`.
+
+    Create it in the main thread: the watchdog fires when the creating thread exits.
+    """
 
     def __init__(self, abort: int) -> None:
         self._abort = abort
@@ -61,7 +63,7 @@ class Guard:
         )  # fmt: skip
 
     def end(self) -> None:
-        """Nobody serves the mount any more: whoever still waits for it gets an error."""
+        """Abort the connection, which fails any pending requests, and stop the watchdog."""
         with contextlib.suppress(OSError):
             os.write(self._abort, b"1")
         os.close(self._abort)
@@ -70,11 +72,14 @@ class Guard:
 
 
 def open_abort(mountpoint: Path) -> int | None:
-    """The file that aborts the connection of the mount that is there, of this one for ever; None where there is none:
-    fusectl is not mounted, and this is not root. Not for the thread that answers the mount."""
+    """Open the fusectl `abort` file of the mount at `mountpoint`. The descriptor never refers to a later mount.
+
+    Return None if it cannot be opened, as when fusectl is not mounted and the user is not root. Do not call this from
+    the thread that serves the mount.
+    """
     with mounted(mountpoint) as found:
         if found is None:
-            return None  # taken off already
+            return None  # already unmounted
         name = f"{found.device.partition(':')[2]}/abort"
     try:
         return os.open(f"{_CONNECTIONS}/{name}", os.O_WRONLY | os.O_CLOEXEC)
@@ -87,12 +92,12 @@ def open_abort(mountpoint: Path) -> int | None:
         finally:
             os.close(connections)
     except OSError:
-        log.info(event("programs may have to wait for this mount if its process is killed", reason=reason))
+        log.info(event("no abort watchdog: programs may hang if this mount's process is killed", reason=reason))
         return None
 
 
 def _mount_unseen() -> int:
-    """The root of fusectl, mounted nowhere. Raises OSError."""
+    """Create a detached mount of fusectl and return a descriptor of its root. Raises OSError."""
     context = _system_call(_FSOPEN, b"fusectl", _CLOEXEC)
     try:
         _system_call(_FSCONFIG, context, _FSCONFIG_CMD_CREATE, None, None, 0)

@@ -1,15 +1,15 @@
-"""The portable binding, over libfuse: for macOS and wherever /dev/fuse cannot be spoken directly.
+"""The portable binding over libfuse, for macOS and other systems where /dev/fuse cannot be used directly.
 
-Thin as the Linux one, and less able, because libfuse's interface of paths has no room for more:
+libfuse's path-based interface limits it:
 
-- No invalidation: the kernel may keep nothing, so every stat asks the namenode.
-- The kernel has pages by paths, not by files: each open drops them.
-- lseek(2) for data and holes and copy_file_range(2) are not passed on. With fusepy, fallocate(2) is not either, and
-  flock(2) holds among the programs of one host only; fcntl(2) locks hold everywhere.
+- There is no invalidation, so the kernel caches no attributes and every stat goes to the namenode.
+- The kernel caches pages by path and not by file, so each open drops them.
+- SEEK_DATA, SEEK_HOLE and copy_file_range(2) are not forwarded. With fusepy, neither is fallocate(2), and flock(2)
+  holds only within one host. fcntl(2) locks hold across hosts.
 - renameat2(2) with flags needs libfuse 3.
-- A request cannot be interrupted; one that waits for a lock, or for a namenode that is away, waits to its end.
-- A directory is listed into memory as a whole.
-- A file that is removed while it is open here is called .fuse_hidden... until it is closed: libfuse finds it by a path.
+- Requests cannot be interrupted, even while they wait for a lock or an unreachable namenode.
+- A whole directory listing is held in memory.
+- An open file that is removed is renamed to .fuse_hidden... until it is closed, because libfuse needs a path for it.
 """
 
 from __future__ import annotations
@@ -42,12 +42,12 @@ log = logging.getLogger("dfs.fusepy")
 T = TypeVar("T")
 
 _ENCODING: Final = "latin-1"
-"""Maps every byte to a character and back: names are bytes, and fusepy insists on text."""
+"""Maps every byte to a character and back. Names are bytes, but fusepy requires text."""
 _UTIME_NOW: Final = (1 << 30) - 1
 _UTIME_OMIT: Final = (1 << 30) - 2
 _NO_ID: Final = (1 << 32) - 1
 _GIVES_UP: Final = frozenset({"init", "destroy", "flush", "release", "releasedir"})
-"""What a mount that may do nothing does all the same."""
+"""Operations that run even while the mount refuses service."""
 _LOCK_KINDS: Final = {
     fcntl.F_RDLCK: LockKind.READ,
     fcntl.F_WRLCK: LockKind.WRITE,
@@ -59,7 +59,7 @@ _FLOCK_KINDS: Final = {
     fcntl.LOCK_UN: LockKind.UNLOCK,
 }
 _LAST: Final = (1 << 63) - 1
-"""The end of a lock that has none."""
+"""The end offset of a lock that extends to the end of the file."""
 
 _SPAN: Final = [("start", ctypes.c_int64), ("len", ctypes.c_int64), ("pid", ctypes.c_int)]
 _HOW: Final = [("type", ctypes.c_short), ("whence", ctypes.c_short)]
@@ -104,10 +104,10 @@ async def serve(
     ready: Callable[[], None],
     executor: Executor,
 ) -> None:
-    """Mount, call `ready` when the kernel has, and serve until unmounted.
+    """Mount, call `ready` once mounted, and serve until unmounted.
 
-    `binding`: of libfuse.BINDINGS. `options` are libfuse's (`ro`, `allow_other`, `fsname=`, ...). Raises NotSupported,
-    InvalidArgument where libfuse refuses.
+    `binding` is a key of libfuse.BINDINGS. `options` go to libfuse (`ro`, `allow_other`, `fsname=`, ...). Raises
+    NotSupported, or InvalidArgument if libfuse cannot mount.
     """
     fuse = libfuse.load(binding)
     filesystem.attach(_NoNotifier())
@@ -124,27 +124,27 @@ async def serve(
 
     async def stop() -> None:
         if not await loop.run_in_executor(None, _take_off, mountpoint):
-            settle(ended, None)  # it is not there yet
+            settle(ended, None)  # not mounted yet
 
     def begin_stop() -> None:
         if all(task.done() for task in stops):
             stops.add(loop.create_task(stop(), name="stop"))
 
-    with stopped_by_signals(begin_stop):  # before libfuse is there, which then leaves them alone
+    with stopped_by_signals(begin_stop):  # libfuse keeps signal handlers that are already installed
         thread.start()
         await ended
         await asyncio.gather(*stops)
 
 
 def _take_off(mountpoint: Path) -> bool:
-    """Whether it goes: at once, or when nobody uses it any more."""
+    """Unmount, lazily if the mount is busy, and return whether that succeeded."""
     if sys.platform != "linux":
         return subprocess.run(["umount", str(mountpoint)], check=False).returncode == 0
     for lazy in (False, True):
         try:
             unmount(mountpoint, lazy=lazy)
         except DfsError as error:
-            log.warning(event("not taken off", mountpoint=mountpoint, although_in_use=lazy, reason=error))
+            log.warning(event("cannot unmount", mountpoint=mountpoint, lazy=lazy, reason=error))
         else:
             return True
     return False
@@ -174,7 +174,7 @@ def _run(
     try:
         libfuse.mount(fuse, operations, os.fsencode(mountpoint).decode(_ENCODING), **{**own, **options})
     except RuntimeError as error:
-        failure = InvalidArgument(f"libfuse could not mount (status {error}); its reason stands above", str(mountpoint))
+        failure = InvalidArgument(f"libfuse could not mount (status {error}); see its message above", str(mountpoint))
     except Exception as error:
         log.exception("libfuse failed")
         failure = InputOutput(f"libfuse failed: {error!r}", str(mountpoint))
@@ -182,7 +182,7 @@ def _run(
 
 
 class _Operations:
-    """What fusepy calls, from libfuse's threads: paths to inodes, then one call of the file system each."""
+    """The callbacks for libfuse's threads. Each resolves its path to an inode and makes one `FileSystem` call."""
 
     use_ns: Final = True
     flag_nullpath_ok: Final = True
@@ -196,7 +196,7 @@ class _Operations:
         self._fuse = fuse
         self._ready = ready
         self._open: dict[int, InodeId] = {}
-        """By handle: an open file may have no path any more."""
+        """The inode of each handle, because an open file may no longer have a path."""
 
     def __call__(self, operation: str, *args: Any) -> Any:
         refusal = self._fs.refusal()
@@ -221,7 +221,7 @@ class _Operations:
         return _stat(self._with(path, lambda ino, handle: self._fs.getattr(caller, ino, handle), fi))
 
     def access(self, _: str, __: int) -> int:
-        return 0  # default_permissions: the kernel has decided
+        return 0  # with default_permissions, the kernel has already checked
 
     def chmod(self, path: str, mode: int) -> None:
         self._set(path, AttrUpdate(mode=mode & 0o7777))
@@ -336,7 +336,7 @@ class _Operations:
             cookie = entries[-1].cookie
 
     def releasedir(self, _: str | None, handle: int) -> None:
-        async def release() -> None:  # in the event loop, as all that the file system does
+        async def release() -> None:  # the file system may be used only on the event loop
             self._fs.releasedir(Handle(handle))
 
         self._wait(release())
@@ -376,7 +376,7 @@ class _Operations:
         self._with(path, lambda ino, _: self._fs.removexattr(caller, ino, raw))
 
     def lock(self, _: str | None, fi: Any, command: int, pointer: Any) -> None:
-        """fcntl(2) with F_GETLK, F_SETLK, F_SETLKW; libfuse has made the start absolute."""
+        """Handle F_GETLK, F_SETLK and F_SETLKW. libfuse has already made the start offset absolute."""
         raw = ctypes.cast(pointer, ctypes.POINTER(_Flock)).contents
         end = raw.start + raw.len - 1 if raw.len else _LAST
         wanted = Lock(_LOCK_KINDS[raw.type], raw.start, end, raw.pid or self._caller().pid)
@@ -415,7 +415,7 @@ class _Operations:
     def _with(
         self, path: str | None, call: Callable[[InodeId, Handle | None], Coroutine[Any, Any, T]], fi: Any = None
     ) -> T:
-        """`call` with the inode that is open as `fi`, else with the one at the path."""
+        """Run `call` on the inode that is open as `fi`, or else on the inode at `path`."""
         caller = self._caller()
 
         async def run() -> T:
@@ -428,7 +428,7 @@ class _Operations:
         return self._wait(run())
 
     def _at(self, path: str, call: Callable[[InodeId, bytes, Caller], Coroutine[Any, Any, T]]) -> T:
-        """`call` with the directory that a path's last name is in, and that name."""
+        """Run `call` with the parent directory and the last name of `path`."""
         caller = self._caller()
         folder, _, name = path.rpartition("/")
 
@@ -438,7 +438,7 @@ class _Operations:
         return self._wait(run())
 
     async def _resolve(self, path: str, caller: Caller) -> InodeId:
-        """The inode at an absolute path without links on the way: the kernel has followed them."""
+        """Return the inode at an absolute path. The kernel has already resolved any symbolic links in it."""
         ino = ROOT
         passed: list[InodeId] = []
         try:

@@ -1,6 +1,6 @@
-"""The Python library by which libfuse is spoken to: fusepy, or mfusepy where fusepy's libfuse 2 is not there.
+"""Loads a Python wrapper of libfuse: fusepy, or mfusepy if libfuse 2, which fusepy needs, is missing.
 
-mfusepy also knows libfuse 3, macFUSE and FUSE-T, passes on more operations, and is maintained.
+mfusepy also supports libfuse 3, macFUSE and FUSE-T, forwards more operations, and is maintained.
 """
 
 from __future__ import annotations
@@ -13,32 +13,37 @@ from typing import Any, Final
 from dfslib.errors import NotSupported
 
 BINDINGS: Final = {"fusepy": ("fuse", "mfusepy"), "mfusepy": ("mfusepy",)}
-"""By what `--binding` says, the modules to be tried."""
+"""The modules to try for each value of `--binding`."""
 
 
 def load(binding: str) -> Any:
-    """The first module that finds its libfuse. Raises NotSupported."""
+    """Import the first module of the binding that finds its libfuse. Raises NotSupported."""
     problems = []
     for name in BINDINGS[binding]:
         try:
             return importlib.import_module(name)
         except (AttributeError, ImportError, OSError) as error:
             problems.append(f"{name}: {error}")
-    raise NotSupported(f"libfuse cannot be used here: {'; '.join(problems)}")
+    raise NotSupported(f"cannot load libfuse: {'; '.join(problems)}")
 
 
 def mount(module: Any, operations: Callable[..., Any], mountpoint: str, **options: object) -> None:
-    """Mount and serve until it is unmounted. `operations` is called with an operation's name and arguments, and has an
-    attribute for each that there is. Raises RuntimeError."""
+    """Mount, and serve requests until unmounted. Raises RuntimeError.
+
+    `operations` is called with an operation's name and arguments, and has an attribute for each supported operation.
+    """
     if module.__name__ == "fuse":
         module.FUSE(operations, mountpoint, **options)
         return
     if module.fuse_version_major > 2:
-        options.pop("big_writes", None)  # they always are
+        options.pop("big_writes", None)  # always enabled in libfuse 3
 
     class Fuse(module.FUSE):  # type: ignore[misc]
-        """With what mfusepy leaves out of the calls of libfuse 3: the flags of renameat2(2), without which a file would
-        be replaced that must not be, and which open file is cut off."""
+        """Forwards two arguments that mfusepy drops with libfuse 3.
+
+        These are the flags of renameat2(2), without which RENAME_NOREPLACE would replace a file, and the handle of the
+        file to truncate.
+        """
 
         def rename_fuse_3(self, old: bytes, new: bytes, flags: int) -> object:
             return self.operations.rename(old.decode(self.encoding), new.decode(self.encoding), flags)
@@ -50,7 +55,7 @@ def mount(module: Any, operations: Callable[..., Any], mountpoint: str, **option
 
 
 class _Methods:
-    """mfusepy calls methods, and does not want what can be called itself."""
+    """Exposes the operations as methods, because mfusepy does not accept a callable object."""
 
     def __init__(self, operations: Callable[..., Any]) -> None:
         self._operations = operations

@@ -1,7 +1,7 @@
-"""The default binding on Linux: the kernel's FUSE protocol over `/dev/fuse`, on the event loop, without libfuse.
+"""The default binding on Linux: speaks the FUSE protocol over `/dev/fuse` on the event loop, without libfuse.
 
-Requests are read as long as there are any, those that have to wait become tasks, and answers go out in whatever order
-they come. The process that serves a mount must never touch it itself: its event loop would wait for its own answer.
+Requests that must wait become tasks, and replies are sent in any order. The event loop must never access its own mount,
+because it would wait for its own reply.
 """
 
 from __future__ import annotations
@@ -37,27 +37,30 @@ from dfslib.vfs.filesystem import Buffer, Caller, FileSystem, Handle, NotRevalid
 log = logging.getLogger("dfs.fuse")
 
 _READS_A_TURN: Final = 16
-"""Requests read before others have their turn on the loop."""
+"""Requests to read before yielding to the event loop."""
 _QUEUED_MAX: Final = 1024
-"""Turns of reading to get to a RELEASE. Programs add requests all the time, so the queue may never be empty."""
+"""The most rounds of reading to reach a queued RELEASE. Programs keep adding requests, so the queue may never empty."""
 _READ_POLL_S: Final = 0.002
 """Reads in progress are polled for, because an event for each would slow all reads."""
 _LONG: Final = fuse.REQUEST_MAX // 2
-"""Behind a write of this size another one is likely."""
+"""A request of this size is a large write, which is usually followed by another."""
 _BACKGROUND: Final = 128
-"""Read-ahead and direct I/O that may be under way at a time; the kernel's default of 12 leaves datanodes idle."""
+"""The limit on concurrent read-ahead and direct I/O requests. The kernel's default of 12 leaves datanodes idle."""
 _PIECES_MAX: Final = 512
-"""Of one writev(2), which takes 1024."""
+"""The most buffers in one writev(2), whose own limit is 1024."""
 _KILLED_CHECK_S: Final = 1.0
-"""A request that waits for a lock is interrupted at once. All others only when their program is being killed, looked
-at so often: programs that are sent signals all the time (timers, children) do not expect EINTR from close(2)."""
+"""How often to check whether the program behind an interrupted request is being killed.
+
+Only lock waits are interrupted by any signal. Programs that receive signals all the time (timers, children) do not
+expect EINTR from close(2).
+"""
 _TO_THE_END: Final = frozenset({Op.FLUSH, Op.RELEASE, Op.RELEASEDIR})
-"""Not interrupted: they give up what a program held, its locks among it, above all when it is killed."""
+"""Never interrupted: these release a program's handles and locks, which matters most when it is killed."""
 _SPECIAL: Final = frozenset({Op.INIT, Op.INTERRUPT, Op.DESTROY})
-"""The file system has no part in these."""
+"""Handled by the binding, without the file system."""
 _STOP_S: Final = 30.0
 _TAKEN_OFF_S: Final = 2.0
-"""The kernel tells at once that a mount is gone, but not while a mount namespace that was made meanwhile has it."""
+"""How long to wait for the kernel to confirm an unmount. It does not while another mount namespace has a copy."""
 _HEAD: Final = fuse.IN_HEADER.size
 _WRITE_HEAD: Final = _HEAD + fuse.WRITE_IN.size
 _KEEPS_DENTRY: Final = errno.ENOMEM
@@ -65,11 +68,11 @@ _KEEPS_DENTRY: Final = errno.ENOMEM
 below it (fuse_dentry_revalidate). Linux 6 also spares it after EINTR, but not after EIO."""
 _ENDED: Final = (errno.ENODEV, errno.EBADF)
 _TRY_AGAIN: Final = (errno.EAGAIN, errno.EINTR, errno.ENOENT)
-"""ENOENT: the request was interrupted before it could be read."""
+"""ENOENT means that the request was interrupted before it could be read."""
 
 
 class LinuxBinding:
-    """One mount. `serve` runs until it is taken off, or `stop` takes it off."""
+    """Serves one mount. `serve` runs until it is unmounted, externally or by `stop`."""
 
     def __init__(
         self, filesystem: FileSystem, mountpoint: Path, options: MountOptions, owners: Owners, executor: Executor
@@ -84,17 +87,16 @@ class LinuxBinding:
         self._own: str | None = None
         """`Mounted.device` of this mount."""
         self._references: dict[InodeId, int] = {}
-        """How often the kernel was given each inode, less what it forgot."""
+        """The kernel's lookup count of each inode: the references returned to it, minus those it forgot."""
         self._running: dict[int, asyncio.Task[None]] = {}
         self._brought: set[int] = set()
-        """Of those that wait, what the kernel brings: programs wrote it before."""
+        """Pending WRITE requests that write back dirty pages. No program waits for these."""
         self._waits: dict[int, tuple[int, int]] = {}
-        """The operation of each request that is not answered, and the thread that waits for it. Reads that need no
-        task are only here."""
+        """The opcode and the calling thread of each pending request, including reads that run without a task."""
         self._quiet = asyncio.Event()
-        """Set when the last of them is answered."""
+        """Set when the last pending request is answered."""
         self._reads: dict[int, InodeId] = {}
-        """The file of each READ among them."""
+        """The inode of each pending READ."""
         self._buffer = memoryview(bytearray(fuse.BUFFER_BYTES))
         self._expects_long = False
         self._attaching = asyncio.Lock()
@@ -107,11 +109,11 @@ class LinuxBinding:
         filesystem.when_probed(self._receive_closes)
 
     async def serve(self, ready: Callable[[], None]) -> None:
-        """Mount, call `ready` when the kernel has, and serve until unmounted. Raises what mounting raises."""
+        """Mount, call `ready` after INIT, and serve until unmounted. Raises the errors of `attach`."""
         self._ready = ready
         loop = self._loop = asyncio.get_running_loop()
         self._thread = threading.get_ident()
-        # mount(2) returns before the kernel asks anything; fusermount3 may look at the mount point
+        # mount(2) returns before the kernel sends a request, but fusermount3 may access the mount point.
         async with self._attaching:
             self._device = await attach(self._mountpoint, self._options)
             os.set_blocking(self._device, False)
@@ -128,33 +130,39 @@ class LinuxBinding:
                 guard.end()
 
     async def stop(self) -> None:
-        """Take the mount off; although it is in use, if it has to be. `serve` returns then."""
+        """Unmount, lazily if the mount is busy, and make `serve` return."""
         loop = asyncio.get_running_loop()
         async with self._attaching:
             if self._device < 0:
-                return  # what is mounted there is somebody else's
+                return  # any mount at that path belongs to another process
         if self._own is not None and await asyncio.to_thread(device_at, self._mountpoint) != self._own:
-            log.warning(event("not taken off", mountpoint=self._mountpoint, reason="it is gone from there, or covered"))
+            log.warning(
+                event(
+                    "cannot unmount", mountpoint=self._mountpoint, reason="it was removed, or another mount covers it"
+                )
+            )
             self._ended.set()
             return
         try:
             await loop.run_in_executor(None, unmount, self._mountpoint)
         except DfsError as error:
-            log.warning(event("in use, taken off all the same", mountpoint=self._mountpoint, reason=error))
+            log.warning(event("mount is busy, unmounting lazily", mountpoint=self._mountpoint, reason=error))
             try:
                 await loop.run_in_executor(None, lambda: unmount(self._mountpoint, lazy=True))
             except DfsError as again:
-                log.warning(event("not taken off", mountpoint=self._mountpoint, reason=again))
+                log.warning(event("cannot unmount", mountpoint=self._mountpoint, reason=again))
         else:
             try:
                 async with asyncio.timeout(_TAKEN_OFF_S):
                     await self._ended.wait()
             except TimeoutError:
-                log.warning(event("another mount namespace has it still, and loses it", mountpoint=self._mountpoint))
+                log.warning(
+                    event("disconnecting a mount that another mount namespace still has", mountpoint=self._mountpoint)
+                )
         self._ended.set()
 
     async def _finish(self) -> None:
-        """Let what runs end, within bounds."""
+        """Wait up to _STOP_S for pending requests, cancel the rest, and release the device."""
         try:
             async with asyncio.timeout(_STOP_S):
                 while self._waits:
@@ -168,7 +176,7 @@ class LinuxBinding:
         await self._tasks.close()
         if self._notifier is not None:
             self._notifier.close()
-        # the number stays taken: a thread that reads late would write to whatever has it next
+        # Keep the descriptor number reserved, or a read that finishes late would write its reply to another file.
         nowhere = os.open(os.devnull, os.O_WRONLY | os.O_CLOEXEC)
         os.dup2(nowhere, self._device, inheritable=False)
         os.close(nowhere)
@@ -192,7 +200,7 @@ class LinuxBinding:
                 return
             self.take(message)
             if len(self._waits) <= 1:
-                return  # whoever asks for one thing at a time has not asked for another yet
+                return  # a single sequential caller cannot have sent its next request yet
 
     async def _receive_closes(self, ino: InodeId) -> None:
         """See `FileSystem.when_probed`. close(2) queues the RELEASE before it returns, unless read-ahead through that
@@ -215,7 +223,10 @@ class LinuxBinding:
             await asyncio.sleep(0)
 
     def _read_request(self) -> memoryview:
-        """In memory of its own length. For a long one it is new, which nobody has filled with zeros. Raises OSError."""
+        """Read one request into its own buffer. Raises OSError.
+
+        A large request is read straight into a new, uninitialized buffer. A small one is copied from the shared buffer.
+        """
         if self._expects_long:
             long = os.read(self._device, fuse.BUFFER_BYTES)
             if len(long) >= _LONG:
@@ -227,17 +238,17 @@ class LinuxBinding:
         return memoryview(message.tobytes())
 
     def take(self, message: memoryview) -> None:
-        """Begin what a message of the kernel asks for. Never raises: what cannot be understood is answered."""
+        """Dispatch one message from the kernel. Never raises: a malformed request is logged and, if possible, gets EIO."""
         try:
             length, op, unique, node, uid, gid, pid, extensions, _ = fuse.IN_HEADER.unpack_from(message)
         except struct.error:
-            log.error(event("malformed request", bytes=len(message)))  # noqa: TRY400  # no number to answer to
+            log.error(event("malformed request", bytes=len(message)))  # noqa: TRY400  # no id to reply to
             return
         end = len(message) - extensions * 8
         caller = Caller(uid, gid, pid)
         try:
             if length != len(message) or end < _HEAD:
-                raise Malformed(f"{len(message)} bytes that say {length}")
+                raise Malformed(f"received {len(message)} bytes, but the header says {length}")
             if op in _SPECIAL:
                 self._take_special(op, unique, message[_HEAD:end])
                 return
@@ -265,7 +276,7 @@ class LinuxBinding:
             log.error(event("malformed request", operation=op, reason=error))  # noqa: TRY400
             self._reply_error(unique, errno.EIO)
             return
-        if refusal is not None and op == Op.FLUSH:  # it is done all the same, and the kernel takes no second answer
+        if refusal is not None and op == Op.FLUSH:  # fail the call now, but still run the flush
             self._reply_error(unique, refusal.errno)
             self._begin(request)
             self._is_over(unique)
@@ -285,18 +296,18 @@ class LinuxBinding:
             self._brought.add(unique)
 
     def _begin_read(self, request: KernelRequest) -> bool:
-        """Whether it is answered, or going to be, without a task. Raises struct.error."""
+        """Try to serve a READ without a task, and return whether that is possible. Raises struct.error."""
         handle, offset, size, *_ = fuse.READ_IN.unpack_from(request.data)
         self._waits[request.unique] = request.op, request.caller.pid
         self._reads[request.unique] = request.node
         return self._fs.begin_read(Handle(handle), offset, size, partial(self._end_read, request))
 
     def _end_read(self, request: KernelRequest, found: Buffer | DfsError | None) -> None:
-        """Bytes may come from another thread."""
+        """Reply to a READ that has no task, or retry it in a task if `found` is None. Data may come from any thread."""
         if request.unique not in self._waits:
             return  # it was interrupted
         if found is None:
-            asyncio.get_running_loop().call_soon(self._read_again, request)  # whoever tells this is in mid-step
+            asyncio.get_running_loop().call_soon(self._read_again, request)  # the caller is in the middle of an update
         elif isinstance(found, DfsError):
             self._is_over(request.unique)
             self._reply_error(request.unique, found.errno)
@@ -320,7 +331,7 @@ class LinuxBinding:
             self._reply(unique, ())
 
     def _forget(self, request: KernelRequest) -> None:
-        """Has no answer."""
+        """Handle FORGET and BATCH_FORGET, which have no reply."""
         try:
             if request.op == Op.FORGET:
                 pairs = [(request.node, fuse.NODE.unpack_from(request.data)[0])]
@@ -354,7 +365,7 @@ class LinuxBinding:
             else:
                 self._is_over(unique)
                 self._reply_error(unique, errno.EINTR)
-        else:  # the kernel tells once: a signal that kills may come after one that does not
+        else:  # the kernel sends only one INTERRUPT, but a fatal signal may follow a harmless one
             asyncio.get_running_loop().call_later(_KILLED_CHECK_S, self._interrupt, unique)
 
     def _refuse_all(self, refusal: DfsError) -> None:
@@ -362,11 +373,13 @@ class LinuxBinding:
             self._refuse(unique, refusal)
 
     def _refuse(self, unique: int, refusal: DfsError) -> None:
-        """No program waits until the mount may do something again. A close goes on without it: what was written, and
-        locks, are given up then."""
+        """Fail a pending request, so that its program does not block while the mount refuses service.
+
+        A FLUSH continues in the background, and releases its written data and locks when service resumes.
+        """
         op, _ = self._waits[unique]
         if op in (Op.RELEASE, Op.RELEASEDIR) or unique in self._brought:
-            return  # for which no program waits
+            return  # no program waits for these
         task = self._running.get(unique)
         if task is not None and op != Op.FLUSH:
             task.cancel()
@@ -378,7 +391,7 @@ class LinuxBinding:
     async def _serve(self, request: KernelRequest) -> None:
         unique = request.unique
         try:
-            # no await between the call's return and the answer: the kernel hears of later changes after it
+            # No await between the call's return and the reply: later invalidations must reach the kernel after it.
             answer = await self._requests.handle(request)
             self._answer(unique, answer)
         except NotRevalidated:
@@ -393,7 +406,7 @@ class LinuxBinding:
             self._reply_error(unique, errno.EIO)
 
     def _end(self, unique: int, task: asyncio.Task[None]) -> None:
-        """Here, because a task that is cancelled before its first step runs none of its own lines."""
+        """Clean up after a request's task. This is a callback because a task cancelled before it starts runs no code."""
         self._running.pop(unique, None)
         op, _ = self._waits.get(unique, (0, 0))
         self._is_over(unique)
@@ -401,7 +414,7 @@ class LinuxBinding:
             self._reply_error(unique, _KEEPS_DENTRY if op == Op.LOOKUP else errno.EINTR)
 
     def _is_over(self, unique: int) -> None:
-        """Nothing waits for this request from here on."""
+        """Remove a request from the pending ones."""
         self._waits.pop(unique, None)
         self._reads.pop(unique, None)
         self._brought.discard(unique)
@@ -415,7 +428,7 @@ class LinuxBinding:
         for ino in answer.nodes:
             self._references[ino] = self._references.get(ino, 0) + 1
         if not self._reply(unique, answer.pieces):
-            for ino in answer.nodes:  # the kernel did not take it, and will not forget them
+            for ino in answer.nodes:  # the kernel rejected the reply, so it will send no FORGET
                 self._drop(ino, 1)
 
     def _reply(self, unique: int, pieces: Sequence[Buffer]) -> bool:
@@ -428,19 +441,19 @@ class LinuxBinding:
         self._write([fuse.OUT_HEADER.pack(fuse.OUT_HEADER.size, -code, unique)])
 
     def _write(self, pieces: Sequence[Buffer]) -> bool:
-        """False where the kernel does not want the answer any more."""
+        """Write a reply. Return False if the kernel rejected it or no longer waits for it."""
         try:
             os.writev(self._device, pieces)
         except OSError as error:
             if error.errno not in (errno.ENOENT, *_ENDED):
-                log.error(event("the kernel refused an answer", reason=error))  # noqa: TRY400
+                log.error(event("the kernel rejected a reply", reason=error))  # noqa: TRY400
             return False
         return True
 
     def _init(self, unique: int, data: memoryview) -> None:
-        """Agree on a version and on what both can. Raises Malformed."""
+        """Negotiate the protocol version and features, and attach the notifier. Raises struct.error."""
         major, minor, read_ahead, low = fuse.INIT_IN.unpack_from(data)
-        if major > fuse.MAJOR:  # it is told our version, and asks again
+        if major > fuse.MAJOR:  # given our version, the kernel sends INIT again
             self._reply(unique, [_init_out(fuse.MINOR_MOST, 0, Init(0))])
             return
         if major < fuse.MAJOR or minor < fuse.MINOR_LEAST:
@@ -456,7 +469,7 @@ class LinuxBinding:
             minor, offered = min(minor, cap), fuse.flags_up_to(cap, offered)
         minor = min(minor, fuse.MINOR_MOST)
         agreed = offered & fuse.WANTED
-        if os.geteuid() != 0:  # it would be of no use, and counts as a file system upon another one
+        if os.geteuid() != 0:  # passthrough needs root, and would use up a level of file system stacking
             agreed &= ~Init.PASSTHROUGH
         self._reply(unique, [_init_out(minor, max(read_ahead, READ_AHEAD_KIB << 10), agreed)])
         backings = KernelBackings(self._device) if Init.PASSTHROUGH in agreed else None

@@ -1,4 +1,4 @@
-"""The options of mount(8) that are the kernel's: which flag of mount(2) each of them sets or clears."""
+"""Translates the generic options of mount(8) into flags of mount(2)."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ MS_RELATIME: Final = 1 << 21
 MS_STRICTATIME: Final = 1 << 24
 
 DEFAULT: Final = MS_NOSUID | MS_NODEV
-"""Of a file system that others can write to over the network; also what `defaults` means here."""
+"""Safe flags for a file system that other hosts can write to. The option `defaults` means these too."""
 
 KERNEL_OPTIONS: Final = {
     "ro": (MS_RDONLY, 0),
@@ -41,7 +41,7 @@ KERNEL_OPTIONS: Final = {
     "strictatime": (MS_STRICTATIME, MS_NOATIME | MS_RELATIME),
     "nostrictatime": (0, MS_STRICTATIME),
 }
-"""What each sets, and what it clears."""
+"""For each option, the flags that it sets and the flags that it clears."""
 
 _DEFAULTS: Final = frozenset({"atime", "diratime", "relatime", "norelatime", "nostrictatime"})
 
@@ -51,21 +51,21 @@ IGNORED: Final = frozenset(
         "default_permissions",
     }
 )  # fmt: skip
-"""For mount(8) and systemd, or what DFS does anyhow."""
+"""Options that are meant for mount(8) or systemd, or that DFS always applies."""
 
 
 def is_ignored(option: str) -> bool:
-    """Also `x-systemd.…` and other comments (mount(8): X-*, x-*, comment=)."""
+    """Return whether the option is in IGNORED or is a comment such as `x-systemd.automount` (see mount(8))."""
     return option in IGNORED or option.startswith(("x-", "X-", "comment="))
 
 
 def for_fusermount(options: Iterable[str]) -> list[str]:
-    """Those that fusermount3 and libfuse take. The others say what the kernel does anyhow."""
+    """Return the options that fusermount3 and libfuse accept. The others only restate the kernel's defaults."""
     return [option for option in options if option not in _DEFAULTS]
 
 
 def flags_of(options: Iterable[str], flags: int = DEFAULT) -> int:
-    """The flags of mount(2), the later option before the earlier one."""
+    """Apply the options to `flags` and return the result. Later options override earlier ones."""
     for option in options:
         sets, clears = KERNEL_OPTIONS[option]
         flags = flags & ~clears | sets

@@ -1,4 +1,4 @@
-"""Attaching a mount to the tree and taking it off: mount(2) for root, `fusermount3` for everybody else."""
+"""Mounts and unmounts: with mount(2) as root, and with `fusermount3` as any other user."""
 
 from __future__ import annotations
 
@@ -38,18 +38,25 @@ _DEVICE: Final = "/dev/fuse"
 _MNT_DETACH: Final = 2
 _FUSERMOUNT_S: Final = 30
 _TURN_S: Final = 60.0
-"""More than the 10 s that a silent mount is given to answer, and the 30 s of fusermount3."""
+"""Longer than the 10 s allowed for probing an unresponsive mount plus the 30 s allowed for fusermount3."""
 _TURN_POLL_S: Final = 0.1
 _LAYERS_MAX: Final = 16
-"""Mounts upon each other at one place; more are nobody's intention."""
+"""The most dead mounts to remove from one mount point. Nobody stacks more on purpose."""
 READ_AHEAD_KIB: Final = 8192
-"""Of the kernel, for a file that is read in order: eight requests of full length, so that several are answered while a
-program takes others. It takes both: this setting, which FUSE can only lower, and as much in its answer to INIT."""
+"""The kernel's read-ahead for sequential reads: eight full-size requests, so that several are in progress at once.
+
+It must be set both in sysfs, whose value FUSE can only lower, and in the reply to INIT.
+"""
 
 
 class MountOptions(NamedTuple):
-    """`source`: what mount(8) shows as the device. `kernel_options`: of KERNEL_OPTIONS. `allow_other`: users other than
-    who mounts may use it. `max_minor`: caps the FUSE protocol version and its flags."""
+    """How to mount.
+
+    - `source`: the device name that mount(8) shows.
+    - `kernel_options`: keys of KERNEL_OPTIONS.
+    - `allow_other`: let other users access the mount.
+    - `max_minor`: caps the FUSE protocol version and its flags.
+    """
 
     source: str
     kernel_options: tuple[str, ...] = ()
@@ -58,8 +65,10 @@ class MountOptions(NamedTuple):
 
 
 async def attach(mountpoint: Path, options: MountOptions) -> int:
-    """Mount where nothing is mounted: the descriptor on which the kernel's requests come. Raises what check_mountpoint
-    and mount raise, and Unavailable where somebody else mounts there for long."""
+    """Check the mount point, mount, and return the `/dev/fuse` descriptor.
+
+    Raises the errors of `check_mountpoint` and `mount`, or Unavailable if another process keeps the mount point locked.
+    """
 
     def check_and_mount() -> int:
         check_mountpoint(mountpoint)
@@ -71,8 +80,11 @@ async def attach(mountpoint: Path, options: MountOptions) -> int:
 
 @contextlib.asynccontextmanager
 async def _turn(mountpoint: Path) -> AsyncIterator[None]:
-    """One after the other, so that two who find the same dead mount do not mount over one another. A lock on the
-    directory above: what is below a mount cannot be reached. Who may not read that goes without."""
+    """Lock the mount point, so that two processes that find the same dead mount do not mount over each other.
+
+    The lock is on the parent directory, because a mount hides the directory beneath it. If the parent is not readable,
+    proceed without the lock.
+    """
     try:
         above = os.open(mountpoint.parent, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
     except OSError:
@@ -81,17 +93,17 @@ async def _turn(mountpoint: Path) -> AsyncIterator[None]:
     try:
         try:
             async with asyncio.timeout(_TURN_S):
-                while _is_others(above):  # noqa: ASYNC110 - a file system tells nobody
+                while _is_others(above):  # noqa: ASYNC110  # flock(2) has no asynchronous wait
                     await asyncio.sleep(_TURN_POLL_S)
         except TimeoutError:
-            raise Unavailable("somebody else is mounting there", str(mountpoint)) from None
+            raise Unavailable("another process is mounting here: try again later", str(mountpoint)) from None
         yield
     finally:
         os.close(above)
 
 
 def _is_others(directory: int) -> bool:
-    """Whether somebody else has the lock; if not, it is ours now. A file system without locks gives it to all."""
+    """Try to lock the directory, and return whether another process holds the lock. False if locks are unsupported."""
     try:
         fcntl.flock(directory, fcntl.LOCK_EX | fcntl.LOCK_NB)
     except OSError as error:
@@ -100,10 +112,13 @@ def _is_others(directory: int) -> bool:
 
 
 def check_mountpoint(mountpoint: Path) -> None:
-    """Raises NotSupported without FUSE, NotFound, NotADirectory, Exists where something is mounted there. What is
-    left of a mount whose process died is taken off; one that lives or may live never is."""
+    """Check that a mount can be created at `mountpoint`, and remove dead DFS mounts from it.
+
+    A mount whose process may be alive is never removed. Raises NotSupported without FUSE, NotFound, NotADirectory, or
+    Exists if DFS is already mounted there.
+    """
     if not Path(_DEVICE).exists():
-        raise NotSupported(f"no FUSE here: {_DEVICE} is missing")
+        raise NotSupported(f"FUSE is not available: {_DEVICE} is missing")
     for _ in range(_LAYERS_MAX):
         with mounted(mountpoint) as found:
             if found is None:
@@ -112,24 +127,24 @@ def check_mountpoint(mountpoint: Path) -> None:
     try:
         is_directory = stat.S_ISDIR(mountpoint.stat().st_mode)
     except FileNotFoundError:
-        raise NotFound("there is no such directory", str(mountpoint)) from None
+        raise NotFound("the mount point does not exist", str(mountpoint)) from None
     except OSError as error:
         raise InputOutput(error.strerror or str(error), str(mountpoint)) from error
     if not is_directory:
-        raise NotADirectory("a mount needs a directory", str(mountpoint))
+        raise NotADirectory("the mount point is not a directory", str(mountpoint))
 
 
 def _take_off_dead(mountpoint: Path, found: Mounted) -> None:
-    """Raises Exists where it is not dead."""
+    """Unmount a mount whose process has died. Raises Exists if it may be alive."""
     life = found.life()
     if life is Life.SILENT:
-        raise Exists("already mounted, and does not answer: `dfs umount --lazy` takes it off", str(mountpoint))
+        raise Exists("already mounted, but not responding: remove it with `dfs umount --lazy`", str(mountpoint))
     if life is not Life.DEAD:
         raise Exists("already mounted", str(mountpoint))
-    log.warning(event("taking off a mount whose process has died", mountpoint=mountpoint))
+    log.warning(event("unmounting a mount whose process has died", mountpoint=mountpoint))
     try:
         if os.geteuid() == 0:
-            _umount2(found.path(), _MNT_DETACH)  # not by name: somebody may have replaced it meanwhile
+            _umount2(found.path(), _MNT_DETACH)  # not by path: another mount may have replaced this one
             return
         with mounted(mountpoint) as now:
             if now is not None and now.mount_id == found.mount_id:
@@ -138,11 +153,11 @@ def _take_off_dead(mountpoint: Path, found: Mounted) -> None:
         with mounted(mountpoint) as now:
             if now is not None and now.mount_id == found.mount_id:
                 raise
-        log.info(event("somebody else has taken it off", mountpoint=mountpoint, reason=error))
+        log.info(event("dead mount already unmounted by another process", mountpoint=mountpoint, reason=error))
 
 
 def mount(mountpoint: Path, options: MountOptions) -> int:
-    """The descriptor on which the kernel's requests come. Raises NotPermitted, NotSupported, InputOutput."""
+    """Mount and return the `/dev/fuse` descriptor. Raises NotPermitted, NotSupported or InputOutput."""
     if os.geteuid() != 0:
         return _mount_with_helper(mountpoint, options)
     device = _mount_as_root(mountpoint, options)
@@ -151,31 +166,31 @@ def mount(mountpoint: Path, options: MountOptions) -> int:
 
 
 def remount(mountpoint: Path, flags: int) -> None:
-    """Give a mount of DFS other flags of mount(2), as root. Raises NotFound where there is none, InputOutput."""
+    """Change the mount(2) flags of a DFS mount. Needs root. Raises NotFound if there is none, or InputOutput."""
     with mounted(mountpoint) as found:
         if found is None:
-            raise NotFound("no mount of DFS is there", str(mountpoint))
+            raise NotFound("not a DFS mount", str(mountpoint))
         libc = ctypes.CDLL(None, use_errno=True)
         path = found.path().encode()
         if libc.mount(None, path, None, ctypes.c_ulong(MS_REMOUNT | flags), None) != 0:
-            raise InputOutput(f"cannot be changed: {os.strerror(ctypes.get_errno())}", str(mountpoint))
+            raise InputOutput(f"cannot remount: {os.strerror(ctypes.get_errno())}", str(mountpoint))
 
 
 def unmount(mountpoint: Path, *, lazy: bool = False) -> None:
-    """Raises NotPermitted, InvalidArgument's like where nothing is mounted; `lazy`: although it is in use."""
+    """Unmount; with `lazy`, even if the mount is busy. Raises InputOutput, or NotSupported without fusermount3."""
     if os.geteuid() == 0:
         _umount2(str(mountpoint), _MNT_DETACH if lazy else 0)
         return
     command = [_helper(), "-u", *(["-z"] if lazy else []), "--", str(mountpoint)]
     done = subprocess.run(command, capture_output=True, text=True, timeout=_FUSERMOUNT_S, check=False)
     if done.returncode:
-        raise InputOutput(done.stderr.strip() or "cannot be unmounted", str(mountpoint))
+        raise InputOutput(done.stderr.strip() or "cannot unmount", str(mountpoint))
 
 
 def _umount2(path: str, flags: int) -> None:
     libc = ctypes.CDLL(None, use_errno=True)
     if libc.umount2(os.fsencode(path), flags) != 0:
-        raise InputOutput(f"cannot be unmounted: {os.strerror(ctypes.get_errno())}", path)
+        raise InputOutput(f"cannot unmount: {os.strerror(ctypes.get_errno())}", path)
 
 
 def _data(options: MountOptions) -> list[str]:
@@ -204,35 +219,35 @@ def _mount_as_root(mountpoint: Path, options: MountOptions) -> int:
 
 
 def _raise_read_ahead(mountpoint: Path) -> None:
-    """As far as this is allowed: in a container /sys is read-only."""
+    """Raise the kernel's read-ahead to READ_AHEAD_KIB if possible. In a container, /sys is read-only."""
     try:
         with mounted(mountpoint) as found:
             if found is None:
-                return  # taken off already
+                return  # already unmounted
             setting = Path(f"/sys/class/bdi/{found.device}/read_ahead_kb")
         if int(setting.read_text()) < READ_AHEAD_KIB:
             setting.write_text(str(READ_AHEAD_KIB))
     except OSError as error:
-        log.info(event("the kernel's read-ahead stays as it is", reason=error))
+        log.info(event("cannot raise the kernel's read-ahead", reason=error))
 
 
 def _mount_error(code: int, path: str) -> DfsError:
     if code == errno.EPERM:
         return NotPermitted("mounting is not permitted here", path)
     if code == errno.ENODEV:
-        return NotSupported("the kernel has no FUSE", path)
-    return InputOutput(f"cannot be mounted: {os.strerror(code)}", path)
+        return NotSupported("the kernel does not support FUSE", path)
+    return InputOutput(f"cannot mount: {os.strerror(code)}", path)
 
 
 def _open_device() -> int:
     try:
         return os.open(_DEVICE, os.O_RDWR | os.O_CLOEXEC)
     except OSError as error:
-        raise NotSupported(f"no FUSE here: {error}") from None
+        raise NotSupported(f"FUSE is not available: {error}") from None
 
 
 def _mount_with_helper(mountpoint: Path, options: MountOptions) -> int:
-    """`fusermount3` is setuid, checks what the user may, and hands the descriptor over a socket."""
+    """Mount with the setuid `fusermount3`, which checks permissions and passes the descriptor back over a socket."""
     words = [*_data(options), f"fsname={options.source}", "subtype=dfs", *for_fusermount(options.kernel_options)]
     ours, theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_STREAM)
     with ours, theirs:
@@ -255,7 +270,7 @@ def _mount_with_helper(mountpoint: Path, options: MountOptions) -> int:
                 descriptor = array.array("i", data[:4])[0]
                 os.set_inheritable(descriptor, False)
                 return descriptor
-    raise InputOutput("fusermount3 gave no descriptor", str(mountpoint))
+    raise InputOutput("fusermount3 did not return a FUSE descriptor", str(mountpoint))
 
 
 def _helper() -> str:

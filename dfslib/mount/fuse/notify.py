@@ -1,10 +1,11 @@
-"""What a mount tells the kernel unasked: notifications to its caches, from threads of their own, and backing files.
+"""Sends cache invalidations to the kernel from dedicated threads, and registers passthrough backing files.
 
-Writing one blocks while the kernel holds a lock that it needs: the directory's while one of its names is being looked
-up, a page's while it is being read. Both end when the event loop has answered those requests, so the loop must never
-wait here. Those of single inodes are written in the order in which they were asked for, and so are expiries, but apart:
-a request that holds an inode waits for the first kind, and a rename that waits for the inode holds a directory. Sizes
-go apart from both: an open that waits for a size alone is not to wait for all pages of other files.
+Writing a notification blocks while the kernel holds a lock that it needs: a directory's during a lookup, a page's
+during a read. Those locks are released only when the event loop replies, so the loop must never write one itself.
+
+Inode invalidations and dentry expiries are each written in order, but by separate threads: a request that holds an
+inode may wait for an inode invalidation, while a rename that waits for that inode holds a directory. Size updates have
+a third thread, so that an open that needs only a size does not wait for the pages of other files.
 
 Changed names are dropped by several threads, one directory each. A program that waits for another mount's lease can
 hold a directory's lock for a minute, and the names of other directories must not stay stale meanwhile.
@@ -35,7 +36,7 @@ from dfslib.runtime.tasks import settle
 log = logging.getLogger("dfs.fuse")
 
 _GONE = (errno.ENOENT, errno.ENODEV, errno.ENOTCONN, errno.EBADF)
-"""The kernel does not know the inode or name (any more), or the mount is no more: nothing is left to drop."""
+"""Errors that mean there is nothing to invalidate: the kernel does not know the inode or name, or has unmounted."""
 
 _DROPPING_THREADS: Final = 8
 """Names are still dropped while fewer directories than this are locked."""
@@ -43,11 +44,11 @@ _DROPPING_THREADS: Final = 8
 _Message = Sequence[bytes | mmap.mmap]
 """The pieces of one notification."""
 _Queue = queue.SimpleQueue[tuple[Iterable[_Message], asyncio.Future[None]] | None]
-"""What is to be written, and what is done then; None ends the thread."""
+"""Messages to write, with the future to complete afterwards. None stops the thread."""
 
 
 class KernelBackings:
-    """Implements `filesystem.Backings`, for root alone."""
+    """Implements `filesystem.Backings`. Needs root."""
 
     def __init__(self, device: int) -> None:
         self._device = device
@@ -56,17 +57,18 @@ class KernelBackings:
         if self._device < 0:
             raise OSError(errno.ENODEV, "the mount has ended")
         asked = bytearray(fuse.BACKING_MAP.pack(descriptor, 0, 0))
-        number: int = fcntl.ioctl(self._device, fuse.BACKING_OPEN, asked)  # for bytes it would give these
+        # with immutable bytes, ioctl returns the buffer
+        number: int = fcntl.ioctl(self._device, fuse.BACKING_OPEN, asked)
         return number
 
     def remove(self, number: int) -> None:
-        if self._device < 0:  # they all have gone with the mount
+        if self._device < 0:  # unmounting released them all
             return
-        with contextlib.suppress(OSError):  # it may be taken off this moment
+        with contextlib.suppress(OSError):  # an unmount may be in progress
             fcntl.ioctl(self._device, fuse.BACKING_CLOSE, struct.pack("=I", number))
 
     def close(self) -> None:
-        """The device is going to be closed."""
+        """Stop using the device, which is about to be closed."""
         self._device = -1
 
 
@@ -102,7 +104,7 @@ class _Drops:
 
 
 class KernelNotifier:
-    """Implements `filesystem.Notifier`. `known`: the inodes that the kernel knows."""
+    """Implements `filesystem.Notifier`. `known` is a live view of the inodes that the kernel references."""
 
     def __init__(
         self,
@@ -119,7 +121,7 @@ class KernelNotifier:
         self._known = known
         self._loop = asyncio.get_running_loop()
         self._unreadable = mmap.mmap(-1, 1, prot=0)
-        """One byte, for the kernel alone: a process that reads it ends with SIGSEGV."""
+        """One unreadable byte, only for passing to the kernel. Reading it in this process causes SIGSEGV."""
         self._of_inodes: _Queue = executor.queue()
         self._of_names: _Queue = executor.queue()
         self._of_sizes: _Queue = executor.queue()
@@ -135,9 +137,12 @@ class KernelNotifier:
         return self._put(self._of_inodes, [_inode(ino, attributes_only)])
 
     def show_end(self, ino: InodeId, size: Callable[[], int]) -> asyncio.Future[None]:
-        """No notification sets a size but the one that stores bytes past the end, and it sets the size before it copies
-        them (fuse_notify_store in fs/fuse). So it is given a last byte that it cannot copy, and ends with EFAULT. The
-        true byte would take a datanode, and could be stored over one that a program here has just written."""
+        """Grow the kernel's cached size of a file to `size()`.
+
+        Only NOTIFY_STORE past the end sets a size, and it does so before copying the data (fuse_notify_store in
+        fs/fuse). So this stores a last byte that cannot be read, and the call fails with EFAULT. The real byte would
+        have to come from a datanode, and could overwrite one that a local program has just written.
+        """
 
         def stores() -> Iterator[_Message]:
             if end := size():
@@ -161,7 +166,7 @@ class KernelNotifier:
         return ino == ROOT or ino in self._known
 
     def close(self) -> None:
-        """What is queued is dropped; one that is being written ends with the mount."""
+        """Tell the threads to exit. A write that is blocked in the kernel ends with the mount."""
         if self.backings is not None:
             self.backings.close()
         for waiting in self._queues:

@@ -1,7 +1,7 @@
-"""The kernel's FUSE protocol: numbers and layouts of `linux/fuse.h`, versions 7.31 to 7.45. No I/O.
+"""The constants and message layouts of `linux/fuse.h`, versions 7.31 to 7.45. No I/O.
 
-Every message begins with a header that gives its length. Integers are the machine's own; times are seconds and
-nanoseconds apart, attributes carry both.
+Every message begins with a header that gives its length. Integers are in native byte order. Times are split into
+seconds and nanoseconds.
 """
 
 from __future__ import annotations
@@ -15,17 +15,17 @@ from dfslib.vfs.filesystem import DirectoryEntry, Space
 
 MAJOR: Final = 7
 MINOR_LEAST: Final = 31
-"""Linux 5.4; before it there is no explicit invalidation of data."""
+"""Linux 5.4. Older kernels lack explicit data invalidation."""
 MINOR_MOST: Final = 45
 ROOT_ID: Final = 1
 REQUEST_MAX: Final = 1 << 20
 """Bytes of one READ or WRITE: 256 pages of 4 KiB, the kernel's default limit."""
 BUFFER_BYTES: Final = REQUEST_MAX + (64 << 10)
-"""For one request; the kernel insists on room for its longest."""
+"""The buffer size for reading one request. The kernel requires that the largest possible request fits."""
 
 
 class Op:
-    """Plain numbers, as those of `Valid`: each request is compared with several, and an enum takes longer for that."""
+    """Opcodes. Like `Valid`, these are plain integers: each request is compared with several, and enums are slower."""
 
     LOOKUP = 1
     FORGET = 2
@@ -71,7 +71,7 @@ class Op:
 
 
 class Init(enum.IntFlag):
-    """What the kernel offers, and is asked for."""
+    """Feature flags negotiated by INIT."""
 
     ASYNC_READ = 1 << 0
     POSIX_LOCKS = 1 << 1
@@ -96,27 +96,31 @@ class Init(enum.IntFlag):
 
 
 WANTED: Final = (
-    Init.ASYNC_READ  # several reads of one file at a time: read-ahead in the kernel
+    Init.ASYNC_READ  # concurrent reads of one file, for the kernel's read-ahead
     | Init.ASYNC_DIO  # the same with O_DIRECT
-    | Init.PARALLEL_DIROPS  # lookups and listings of one directory at a time
-    | Init.DO_READDIRPLUS  # attributes come with listings: `ls -l` needs no request a file
-    | Init.READDIRPLUS_AUTO  # ... but only where somebody asks for attributes
+    | Init.PARALLEL_DIROPS  # concurrent lookups and listings in one directory
+    | Init.DO_READDIRPLUS  # listings include attributes, so `ls -l` needs no request per file
+    | Init.READDIRPLUS_AUTO  # ... but only if the program reads attributes
     | Init.BIG_WRITES  # writes of more than a page
     | Init.MAX_PAGES  # requests of REQUEST_MAX bytes
-    | Init.ATOMIC_O_TRUNC  # open and truncate in one request: nobody else's open comes between
-    | Init.POSIX_LOCKS  # fcntl(2) locks are the namenode's: they hold across mounts
+    | Init.ATOMIC_O_TRUNC  # open and truncate in one request, so no other open comes between
+    | Init.POSIX_LOCKS  # the namenode keeps fcntl(2) locks, so they hold across mounts
     | Init.FLOCK_LOCKS  # flock(2) as well
-    | Init.DONT_MASK  # the umask comes along; here it is applied
-    | Init.HANDLE_KILLPRIV_V2  # setuid and setgid are cleared by the namenode, with the write: no request for each
+    | Init.DONT_MASK  # the kernel sends the umask, and the mount applies it
+    | Init.HANDLE_KILLPRIV_V2  # the namenode clears setuid and setgid with the write, saving a request
     | Init.CACHE_SYMLINKS  # their targets never change
-    | Init.PASSTHROUGH  # it reads some files itself, where this process is root's
-    | Init.NO_EXPORT_SUPPORT  # an inode that the kernel has forgotten is not found by number
-    | Init.HAS_SYNCFS  # sync(2) and syncfs(2) come here, where this process is root's; offered since 7.47
+    | Init.PASSTHROUGH  # the kernel reads some files directly; needs root
+    | Init.NO_EXPORT_SUPPORT  # an inode that the kernel has forgotten cannot be looked up by number
+    | Init.HAS_SYNCFS  # sync(2) and syncfs(2) reach a mount run by root; offered since 7.47
     | Init.INIT_EXT  # the flags above 32 bits
 )
-"""Left out: WRITEBACK_CACHE, for the size of a file and the place of an append are the cluster's, not one kernel's;
-AUTO_INVAL_DATA, which drops pages when times change, ours included; EXPLICIT_INVAL_DATA, with which a file that has
-grown keeps the zeros behind its old end in its last page; EXPORT_SUPPORT, for NFS over it."""
+"""The features to request. These are left out on purpose:
+
+- WRITEBACK_CACHE: the cluster, not one kernel, decides a file's size and the offset of an append.
+- AUTO_INVAL_DATA: it drops pages whenever the times change, even after our own writes.
+- EXPLICIT_INVAL_DATA: a file that has grown would keep the zeros after its old end in its last page.
+- EXPORT_SUPPORT: re-exporting by NFS is not supported.
+"""
 
 _INTRODUCED_IN: Final = {
     Init.HANDLE_KILLPRIV_V2: 33,
@@ -167,7 +171,7 @@ BACKING_MAP: Final = Struct("=iIQ")
 """descriptor, flags, padding"""
 BACKING_OPEN: Final = 0x4010E501
 BACKING_CLOSE: Final = 0x4004E502
-"""Of ioctl(2), with a BACKING_MAP and with the number that this gave."""
+"""ioctl(2) requests. BACKING_OPEN takes a BACKING_MAP and returns an id, which BACKING_CLOSE takes."""
 INVAL_INODE: Final = Struct("=Qqq")
 INVAL_ENTRY: Final = Struct("=QII")
 STORE: Final = Struct("=QQII")
@@ -193,7 +197,7 @@ LOCK_FLOCK: Final = 1
 
 
 class Valid:
-    """Which fields of a SETATTR mean something."""
+    """Flags that say which fields of a SETATTR are set."""
 
     MODE = 1 << 0
     UID = 1 << 1
@@ -227,13 +231,13 @@ def pack_attr_out(attr: Attr, valid_s: float) -> bytes:
 
 
 def pack_entry(attr: Attr, valid_s: float) -> bytes:
-    """The answer to what finds or makes an inode. Its number is never used twice: no generation."""
+    """Pack the reply to a lookup or a creation. Inode numbers are never reused, so the generation is 0."""
     seconds, ns = _parts(valid_s)
     return _ENTRY.pack(attr.ino, 0, seconds, seconds, ns, ns) + pack_attr(attr)
 
 
 NO_ENTRY: Final = bytes(_ENTRY.size)
-"""In a listing with attributes: this one is not to be remembered."""
+"""An empty entry in a READDIRPLUS reply, which keeps the kernel from caching that name."""
 
 
 def pack_dirent(entry: DirectoryEntry) -> bytes:

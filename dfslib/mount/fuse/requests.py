@@ -1,6 +1,6 @@
-"""From a request of the kernel to a call of the file system, and from its result to the bytes of the answer.
+"""Translates FUSE requests into `FileSystem` calls, and their results into replies.
 
-Thin: each handler unpacks, calls, packs. Nothing here reads or writes the device.
+Each handler only unpacks, calls and packs. Nothing here reads or writes the device.
 """
 
 from __future__ import annotations
@@ -40,11 +40,11 @@ _LOCK_TYPES: Final = {kind: number for number, kind in _LOCK_KINDS.items()}
 
 
 class Malformed(Exception):
-    """Not a request of this protocol."""
+    """A message that violates the FUSE protocol."""
 
 
 class KernelRequest(Struct, frozen=True, gc=False):
-    """`data`: what follows the header; WRITE's bytes apart, in `payload`."""
+    """A FUSE request. `data` is what follows the header, except that the bytes of a WRITE are in `payload`."""
 
     op: int
     unique: int
@@ -55,8 +55,7 @@ class KernelRequest(Struct, frozen=True, gc=False):
 
 
 class KernelAnswer(Struct, frozen=True, gc=False):
-    """`nodes`: the inodes that the kernel counts one reference more to, if it takes the answer. `error`: an errno
-    in place of an answer."""
+    """A FUSE reply: `pieces`, or the errno `error`. If the kernel accepts it, it references each of `nodes` once more."""
 
     pieces: Sequence[Buffer] = ()
     nodes: Sequence[InodeId] = ()
@@ -64,7 +63,7 @@ class KernelAnswer(Struct, frozen=True, gc=False):
 
 
 class Owners(NamedTuple):
-    """Whom all files are shown to belong to, where that was asked for."""
+    """The owner and group to show for all files. None shows the real one."""
 
     uid: int | None = None
     gid: int | None = None
@@ -73,12 +72,12 @@ class Owners(NamedTuple):
 _EMPTY: Final = KernelAnswer()
 _NOT_FOUND: Final = KernelAnswer(error=errno.ENOENT)
 _UNKNOWN: Final = KernelAnswer(error=errno.ENOSYS)
-"""The kernel does not ask again, or does without."""
+"""After ENOSYS the kernel stops sending the operation, or uses a fallback."""
 _GIVES_UP: Final = frozenset({Op.FORGET, Op.BATCH_FORGET, Op.FLUSH, Op.RELEASE, Op.RELEASEDIR})
 
 
 class Requests:
-    """`handle` raises Malformed, and what the file system raises."""
+    """The request handlers. They raise Malformed and the file system's errors."""
 
     def __init__(self, filesystem: FileSystem, owners: Owners) -> None:
         self._fs = filesystem
@@ -134,15 +133,17 @@ class Requests:
         }
 
     def at_once(self, request: KernelRequest) -> KernelAnswer | None:
-        """The answer, where the file system knows it without asking anybody; `handle` gives all others. Raises
-        DfsError, Malformed, struct.error."""
+        """Return the reply if it needs no waiting, or None if the request must go to `handle`.
+
+        Raises DfsError, Malformed or struct.error.
+        """
         if (find := self._finders.get(request.op)) is not None:
             return find(request)
         return None if request.op in self._handlers else _UNKNOWN
 
     def is_refused(self, request: KernelRequest) -> bool:
-        """Whether a mount that may do nothing refuses it, too. Raises struct.error."""
-        if request.op == Op.WRITE:  # what a program wrote into memory before, the kernel brings now
+        """Return whether the request must fail while the mount refuses service. Raises struct.error."""
+        if request.op == Op.WRITE:  # write-back of dirty pages carries data that was already accepted
             return not fuse.WRITE_IN.unpack_from(request.data)[3] & fuse.WRITE_CACHE
         if request.op == Op.GETXATTR:
             return request.data[fuse.TWO.size : -1].tobytes() != FLUSH_XATTR
@@ -151,7 +152,7 @@ class Requests:
     def handle(self, request: KernelRequest) -> Awaitable[KernelAnswer]:
         return self._handlers[request.op](request)
 
-    # ------------------------------------------------------------------------------------------ what is known
+    # ------------------------------------------------------------------------------------------ cached replies
 
     def _find_name(self, request: KernelRequest) -> KernelAnswer | None:
         (name,) = _names(request.data, 1)
@@ -360,7 +361,7 @@ class Requests:
         return self._listed(request.op, await self._fs.readdir(request.caller, Handle(handle), cookie), size)
 
     def _listed(self, op: int, entries: Sequence[DirectoryEntry], size: int) -> KernelAnswer:
-        """As many of them as fit into the size."""
+        """Pack as many entries as fit into `size` bytes."""
         return (self._with_attributes if op == Op.READDIRPLUS else _alone)(entries, size)
 
     def _with_attributes(self, entries: Sequence[DirectoryEntry], size: int) -> KernelAnswer:
@@ -379,7 +380,7 @@ class Requests:
         return KernelAnswer([b"".join(out)], nodes)
 
     async def _fsyncdir(self, request: KernelRequest) -> KernelAnswer:
-        """Of the top directory it stands for syncfs(2), which most kernels keep to themselves."""
+        """Sync a directory. On the root this also acts as syncfs(2), which most kernels do not forward."""
         handle, *_ = fuse.FSYNC_IN.unpack_from(request.data)
         if request.node == fuse.ROOT_ID:
             await self._fs.syncfs()
@@ -397,7 +398,7 @@ class Requests:
         rest = bytes(request.data[fuse.TWO.size :])
         name, _, value = rest.partition(b"\0")
         if len(value) < size:
-            raise Malformed("an extended attribute is shorter than it says")
+            raise Malformed("an extended attribute is shorter than its declared size")
         await self._fs.setxattr(request.caller, request.node, name, value[:size], flags)
         return _EMPTY
 
@@ -438,15 +439,15 @@ _ATTR_BYTES: Final = len(fuse.pack_attr(Attr(InodeId(fuse.ROOT_ID), FileType.DIR
 
 
 def _names(data: memoryview, count: int) -> list[bytes]:
-    """Names that each end in NUL. Raises Malformed."""
+    """Split off `count` NUL-terminated names. Raises Malformed."""
     parts = bytes(data).split(b"\0")
     if len(parts) <= count:
-        raise Malformed(f"{len(parts) - 1} names where there should be {count}")
+        raise Malformed(f"expected {count} names, found {len(parts) - 1}")
     return parts[:count]
 
 
 def _kills_privileges(caller: Caller, how: int) -> bool:
-    """Whether O_TRUNC clears setuid and setgid; kernels that do not say so leave it to us."""
+    """Return whether O_TRUNC must clear setuid and setgid. Older kernels send no flag, so it does for all but root."""
     return bool(how & fuse.OPEN_KILL_SUIDGID) or caller.uid != 0
 
 
@@ -457,7 +458,7 @@ def _opened(opened: Opened) -> bytes:
 
 
 def _alone(entries: Sequence[DirectoryEntry], size: int) -> KernelAnswer:
-    """Names without attributes."""
+    """Pack as many entries as fit into `size` bytes, without attributes."""
     out: list[bytes] = []
     for entry in entries:
         packed = fuse.pack_dirent(entry)
@@ -469,7 +470,7 @@ def _alone(entries: Sequence[DirectoryEntry], size: int) -> KernelAnswer:
 
 
 def _sized(value: bytes, size: int) -> KernelAnswer:
-    """A value, or, for a size of 0, how long it is: getxattr(2)."""
+    """Reply like getxattr(2): with the value, its length if `size` is 0, or ERANGE if it does not fit."""
     if not size:
         return KernelAnswer([fuse.TWO.pack(len(value), 0)])
     if len(value) > size:
@@ -480,5 +481,5 @@ def _sized(value: bytes, size: int) -> KernelAnswer:
 def _lock(data: memoryview) -> tuple[Handle, LockOwner, Lock, bool]:
     handle, owner, start, end, kind, pid, flags, _ = fuse.LOCK_IN.unpack_from(data)
     if kind not in _LOCK_KINDS:
-        raise InvalidArgument(f"no kind of lock has the number {kind}")
+        raise InvalidArgument(f"unknown lock type {kind}")
     return Handle(handle), LockOwner(owner), Lock(_LOCK_KINDS[kind], start, end, pid), bool(flags & fuse.LOCK_FLOCK)

@@ -1,4 +1,4 @@
-"""SIGTERM and SIGINT take a mount off. SIGTERM never ends one that still writes what is left."""
+"""Makes SIGTERM and SIGINT unmount. SIGTERM never interrupts the final flush."""
 
 from __future__ import annotations
 
@@ -10,8 +10,11 @@ from collections.abc import Callable, Iterator
 
 @contextlib.contextmanager
 def stopped_by_signals(stop: Callable[[], None]) -> Iterator[None]:
-    """Within, both call `stop` in the running loop. From then until the loop's end SIGTERM does nothing: a machine that
-    shuts down sends it right behind umount(8), and the mount is ending already. Ctrl-C interrupts that end."""
+    """Call `stop` in the running loop on SIGTERM or SIGINT while the block runs.
+
+    Afterwards SIGTERM is ignored until the loop ends: a system shutdown sends it right after umount(8), while the mount
+    is still flushing. Ctrl-C does interrupt the flush.
+    """
     loop = asyncio.get_running_loop()
     for number in (signal.SIGTERM, signal.SIGINT):
         loop.add_signal_handler(number, stop)

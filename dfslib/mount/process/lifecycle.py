@@ -1,4 +1,4 @@
-"""One mount from its beginning to its end: the file system, its binding, and a graceful stop."""
+"""Runs one mount: starts the file system and its binding, and shuts them down gracefully."""
 
 from __future__ import annotations
 
@@ -34,11 +34,18 @@ log = logging.getLogger("dfs.mount")
 
 
 class MountSettings(NamedTuple):
-    """What `dfs.py MOUNT HOST` asks for. `cache_bytes`, `names`, `timeout_s`: see vfs/options.py. `uid`, `gid`: to whom
-    all files are shown to belong. `kernel_options`: of KERNEL_OPTIONS, the later one before the earlier. `source`: what
-    mount(8) shows as the device, if not the URL. `subdir`: the directory that is mounted; another than the root needs
-    root. `token`: see ShownToken. `ca`: what DFS_TLS_CA is to name.
-    `local_folders`, `unchanging`, `completes`: see vfs/options.py. `max_fuse_minor`: DFS_FUSE_MINOR."""
+    """The settings of `dfs mount`.
+
+    - `uid`, `gid`: the owner and group to show for all files.
+    - `kernel_options`: keys of KERNEL_OPTIONS. Later ones override earlier ones.
+    - `source`: the device name that mount(8) shows. Default: the URL.
+    - `subdir`: the directory to mount. Anything but `/` needs root.
+    - `token`: see `ShownToken`.
+    - `ca`: the value for DFS_TLS_CA.
+    - `max_fuse_minor`: the value of DFS_FUSE_MINOR.
+
+    The cache, timeout and write-back settings are described in vfs/options.py.
+    """
 
     url: str
     mountpoint: Path
@@ -65,12 +72,12 @@ def default_binding() -> str:
 
 
 def run_mount(settings: MountSettings, ready: Callable[[], None]) -> bool:
-    """Mount, call `ready` when it answers, and serve until it is unmounted or SIGTERM or SIGINT comes.
+    """Mount, call `ready` once the mount responds, and serve until it is unmounted or receives SIGTERM or SIGINT.
 
-    Whether all that was written is on the datanodes. Raises what connecting and mounting raise.
+    Return whether all written data reached the datanodes. Raises the errors of connecting and mounting.
     """
     tune_malloc()
-    import uvloop  # a mount needs it; the rest of the command line does not
+    import uvloop  # imported on demand: other commands do not need it
 
     with (
         contextlib.closing(Watchdog(settings.url)) as watchdog,
@@ -104,12 +111,12 @@ async def _run(settings: MountSettings, ready: Callable[[], None], watchdog: Wat
 async def _serve(filesystem: FileSystem, settings: MountSettings, ready: Callable[[], None]) -> None:
     narrowing = settings.subdir != "/"
     if narrowing and os.geteuid() != 0:
-        raise NotPermitted("only root mounts a directory of the tree alone", settings.subdir)
+        raise NotPermitted("only root can mount a subdirectory", settings.subdir)
     binding_name = settings.binding or default_binding()
     if binding_name != "linux":
         if narrowing:
-            raise NotSupported("this binding mounts the whole tree only", settings.subdir)
-        from dfslib.mount.fuse import fusepy_binding  # needs libfuse, which the default does not
+            raise NotSupported("this binding cannot mount a subdirectory", settings.subdir)
+        from dfslib.mount.fuse import fusepy_binding  # imported on demand: only this binding needs libfuse
 
         await fusepy_binding.serve(
             filesystem, settings.mountpoint, binding_name, _fusepy_options(settings), ready, SYSTEM.executor
@@ -132,7 +139,7 @@ async def _serve(filesystem: FileSystem, settings: MountSettings, ready: Callabl
     failed: list[DfsError] = []
 
     async def narrow_first() -> None:
-        """In a thread, since this one answers what it asks the mount."""
+        """Replace the mount by its subdirectory. This runs in a thread, because the loop must serve its requests."""
         try:
             await loop.run_in_executor(None, narrow, settings.mountpoint, settings.subdir)
         except DfsError as error:
@@ -155,10 +162,10 @@ async def _serve(filesystem: FileSystem, settings: MountSettings, ready: Callabl
 
 
 def _fusepy_options(settings: MountSettings) -> dict[str, object]:
-    source = (settings.source or settings.url).replace(",", "\\,")  # which else ends an option
+    source = (settings.source or settings.url).replace(",", "\\,")  # an unescaped comma would end the option
     options: dict[str, object] = {"fsname": source}
     if sys.platform == "linux":
-        options["subtype"] = "dfs"  # shows as fuse.dfs, by which mounts of DFS are known
+        options["subtype"] = "dfs"  # DFS mounts are recognized by the type fuse.dfs
     options |= dict.fromkeys(for_fusermount(settings.kernel_options), True)
     if settings.allow_other:
         options["allow_other"] = True

@@ -1,4 +1,4 @@
-"""A directory of a mounted tree, opened so that nothing in the tree leads out of it; and a mount of it alone."""
+"""Opens a subdirectory of a mount without following links out of it, and mounts it in place of the whole tree."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from dfslib.mount.mount_table import mount_id, mounted
 
 _OPEN_TREE: Final = 428
 _MOVE_MOUNT: Final = 429
-"""System calls, by the numbers that they have on all machines but Alpha; glibc has names for them since 2.36."""
+"""System call numbers, the same on every architecture but Alpha. glibc has wrappers only since 2.36."""
 _OPEN_TREE_CLONE: Final = 1
 _AT_EMPTY_PATH: Final = 0x1000
 _AT_FDCWD: Final = -100
@@ -24,10 +24,10 @@ _MOVE_MOUNT_F_EMPTY_PATH: Final = 4
 
 
 def narrow(mountpoint: Path, subdir: str) -> None:
-    """Have the directory `subdir` of the tree that is mounted at `mountpoint` there, instead of the whole. As root.
+    """Replace the mount at `mountpoint` by a mount of its subdirectory `subdir`. Needs root.
 
-    Raises NotFound, InvalidArgument where it is no directory or leads over a symbolic link, NotSupported, InputOutput.
-    The whole may be there still after an error.
+    Raises NotFound, NotSupported, InputOutput, or InvalidArgument if `subdir` is not a directory or contains a symbolic
+    link. After an error the whole tree may still be mounted.
     """
     with mounted(mountpoint) as root:
         if root is None:
@@ -50,23 +50,23 @@ def narrow(mountpoint: Path, subdir: str) -> None:
 
 
 def _system_call(number: int, *arguments: int | bytes) -> int:
-    """Raises NotSupported, InputOutput."""
+    """Make a system call and return its result. Raises NotSupported or InputOutput."""
     libc = ctypes.CDLL(None, use_errno=True)
     words = [ctypes.c_long(word) if isinstance(word, int) else ctypes.c_char_p(word) for word in arguments]
     result = int(libc.syscall(ctypes.c_long(number), *words))
     if result < 0:
         code = ctypes.get_errno()
         if code == errno.ENOSYS:
-            raise NotSupported("a directory of the tree cannot be mounted alone: it needs Linux 5.2")
-        raise InputOutput(f"a directory of the tree cannot be mounted alone: {os.strerror(code)}")
+            raise NotSupported("mounting a subdirectory needs Linux 5.2 or later")
+        raise InputOutput(f"cannot mount the subdirectory: {os.strerror(code)}")
     return result
 
 
 def open_beneath(root: int, subdir: str, *, make: bool) -> int:
-    """A descriptor (O_PATH) of a directory below `root`; if `make`, what is missing of it is made.
+    """Open the directory `subdir` below `root` with O_PATH. With `make`, create missing directories.
 
-    Goes name by name, each in the directory that was opened before and none over a link, so that nothing that is
-    moved or replaced meanwhile leads elsewhere. `subdir` has no `..`. Raises InvalidArgument and OSError.
+    Each component is opened relative to the previous one and links are not followed, so a concurrent rename cannot lead
+    elsewhere. `subdir` must not contain `..`. Raises InvalidArgument or OSError.
     """
     here = os.open(".", os.O_PATH | os.O_DIRECTORY | os.O_CLOEXEC, dir_fd=root)
     try:
@@ -90,12 +90,12 @@ def _enter(directory: int, name: str, subdir: str, *, make: bool) -> int:
         except FileNotFoundError:
             if not make:
                 raise
-            with contextlib.suppress(FileExistsError):  # another host was faster
-                os.mkdir(name, dir_fd=directory)  # in the directory that is open, not at a path
+            with contextlib.suppress(FileExistsError):  # another host created it first
+                os.mkdir(name, dir_fd=directory)  # relative to the open directory, not by path
             return os.open(name, flags, dir_fd=directory)
     except OSError as error:
         if error.errno not in (errno.ENOTDIR, errno.ELOOP):
             raise
         kind = os.stat(name, dir_fd=directory, follow_symlinks=False).st_mode
-        what = "is a symbolic link: name the directory itself" if stat.S_ISLNK(kind) else "is no directory"
+        what = "is a symbolic link: name the directory itself" if stat.S_ISLNK(kind) else "is not a directory"
         raise InvalidArgument(f"{subdir}: {name} {what}") from None

@@ -36,13 +36,13 @@ last=
 while IFS= read -r line; do last=$line; done
 [ -z "$last" ] || printf '%s\\n' "$last" | "$@"
 """
-"""It ignores the signals with which a service manager clears away the rest of a dead mount's processes."""
+"""The shell ignores the signals that a service manager sends to clean up a dead mount's remaining processes."""
 _ATTEMPTS: Final = 5
 """One a second, which outlasts a failover. After that the session ends when its grace time does."""
 
 
 class Watchdog:
-    """`url`: of the namenodes, as the mount was given it."""
+    """Runs the watchdog shell. `url` is the namenode URL, or list of URLs, that the mount was given."""
 
     def __init__(self, url: str) -> None:
         self._url = url
@@ -70,7 +70,7 @@ class Watchdog:
             log.warning(event("the watchdog is gone: others will wait for this mount if it dies", reason=error))
 
     def close(self) -> None:
-        """The mount ends in an orderly way, so there is nothing to report."""
+        """Stop the watchdog without a report, on a clean shutdown."""
         if self._process is not None:
             with self._process:
                 self._process.kill()

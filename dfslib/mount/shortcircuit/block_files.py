@@ -1,4 +1,4 @@
-"""Files of blocks that datanodes of this host give to this mount: asked for once, kept open while they are read."""
+"""Caches the open block files that local datanodes pass to this mount, and runs disk reads in threads."""
 
 from __future__ import annotations
 
@@ -20,35 +20,35 @@ from dfslib.transfer.block_file import BadBlock
 from dfslib.transfer.open_block import OpenBlock
 
 _OPEN_MAX: Final = 256
-"""A process may have 1,024 files open without asking."""
+"""Well below a process's default limit of 1,024 open files."""
 _UNUSED_S: Final = 5.0
-"""What was not read for so long is closed: a block that was deleted takes room on the disk until then."""
+"""A file is closed after this long without a read. Until then, a deleted block still uses disk space."""
 _LOOK_S: Final = 5.0
-"""So often datanodes that were started since are looked for."""
+"""How often to look for newly started datanodes."""
 _THREADS: Final = 8
-"""Reads that wait for the disk at a time."""
+"""The limit on concurrent disk reads."""
 
 T = TypeVar("T")
 
 
 class LocalFile:
     def __init__(self, opened: OpenBlock, node: NodeId, now_s: float) -> None:
-        """`node` has given it."""
+        """Wrap a block file received from the datanode `node`."""
         self.opened = opened
         self.node = node
         self.used_s = now_s
         self.threads = 0
-        """That read from it."""
+        """The number of threads that are using the file."""
         self.is_kept = True
         self.ahead = 0, 0
-        """What the disk was last asked to have ready."""
+        """The range most recently read ahead."""
         self.next: int | None = None
-        """Where the last small read has ended."""
+        """The end of the last small read."""
         self.window = 0
-        """How much is read ahead of those; 0 while they are all over the file."""
+        """The read-ahead window for small reads, in bytes. 0 while they are not sequential."""
 
     def leave(self) -> None:
-        """A thread has read."""
+        """Record that a thread has finished with the file."""
         self.threads -= 1
         self.close_if_unused()
 
@@ -58,11 +58,11 @@ class LocalFile:
 
 
 Use = Callable[[LocalFile | None], None]
-"""Is called with the file, or with None where there is none to be had."""
+"""A callback that receives the block's file, or None if it is not available."""
 
 
 class LocalFiles:
-    """`folders`: where datanodes of this host have their sockets. `monotonic`: seconds. For one event loop."""
+    """The open block files. Not thread-safe. `folders` hold the datanodes' sockets, and `monotonic` returns seconds."""
 
     def __init__(self, folders: Sequence[Path], monotonic: Callable[[], float], disk: Disk, executor: Executor) -> None:
         self._disk = disk
@@ -70,18 +70,18 @@ class LocalFiles:
         self.neighbours.on_withdrawal(self._withdrawn)
         self._monotonic = monotonic
         self._files: OrderedDict[BlockId, LocalFile] = OrderedDict()
-        """The one used last at the end."""
+        """Least recently used first."""
         self._asked: dict[BlockId, list[Use]] = {}
         self._unwanted: set[BlockId] = set()
-        """Those of `_asked` that were withdrawn meanwhile."""
+        """Blocks that were withdrawn while their request was pending."""
         self._pool = executor.pool(_THREADS, "local disk")
         self._done: deque[tuple[LocalFile, Callable[[Any], None], Any]] = deque()
-        """By threads."""
+        """Results from the threads, waiting for the event loop."""
         self._is_woken = False
         self._look_s = monotonic()
 
     def find(self, block: BlockId) -> LocalFile | None:
-        """Where it is open."""
+        """Return the block's file if it is open."""
         file = self._files.get(block)
         if file is not None:
             file.used_s = self._monotonic()
@@ -89,7 +89,7 @@ class LocalFiles:
         return file
 
     def get(self, block: BlockId, holders: Sequence[NodeId], use: Use) -> None:
-        """`use` is called once, perhaps before this returns."""
+        """Open the block's file if necessary and pass it to `use`, once, possibly before this returns."""
         if (file := self.find(block)) is not None:
             use(file)
         elif (asked := self._asked.get(block)) is not None:
@@ -126,8 +126,10 @@ class LocalFiles:
             use(file)
 
     def run(self, file: LocalFile, work: Callable[[], T], ended: Callable[[T | Exception], None]) -> None:
-        """Do what waits for the disk. The file stays open for so long. `ended` is told what came of it, and what was
-        raised; or nothing, where the mount ends."""
+        """Run `work` in a thread, keeping the file open meanwhile.
+
+        `ended` receives the result or the exception on the event loop. It is not called if the mount shuts down first.
+        """
         file.threads += 1
         reading = self._pool.submit(self._work, asyncio.get_running_loop(), file, work, ended)
         reading.add_done_callback(lambda one: file.leave() if one.cancelled() else None)
@@ -135,17 +137,19 @@ class LocalFiles:
     def _work(
         self, loop: asyncio.AbstractEventLoop, file: LocalFile, work: Callable[[], T], ended: Callable[[Any], None]
     ) -> None:
-        """In a thread. The loop is woken once for all that has ended by then: that costs as much as a read."""
+        """Run `work` in this thread. Results are passed to the loop in batches, since a wake-up costs as much as a
+        read.
+        """
         try:
             result: T | Exception = work()
-        except Exception as error:  # noqa: BLE001 - it is raised nowhere, but told
+        except Exception as error:  # noqa: BLE001 - passed to `ended`
             result = error
         self._done.append((file, ended, result))
         if not self._is_woken:
             self._is_woken = True
             try:
                 loop.call_soon_threadsafe(self._take_done)
-            except RuntimeError:  # the loop is closed: nobody else has the files now
+            except RuntimeError:  # the loop is closed, so nothing else uses the files
                 for one, _, _ in self._done:
                     one.leave()
 
@@ -157,21 +161,21 @@ class LocalFiles:
             ended(result)
 
     def drop(self, file: LocalFile) -> None:
-        """Read it no more; the next one who wants the block asks again."""
+        """Remove the file from the cache, and close it once no thread uses it."""
         if self._files.get(file.opened.block) is file:
             del self._files[file.opened.block]
         file.is_kept = False
         file.close_if_unused()
 
     def _withdrawn(self, node: NodeId, block: BlockId | None) -> None:
-        """Where it is all of them, the volume may be about to be taken off, which open files would forbid."""
+        """Drop withdrawn files. If `block` is None, the volume may be about to be unmounted, which open files prevent."""
         if block is not None and block in self._asked:
             self._unwanted.add(block)
         for file in [file for one, file in self._files.items() if file.node == node and block in (one, None)]:
             self.drop(file)
 
     def tick(self) -> None:
-        """Look for new datanodes, and close what is not read any more."""
+        """Look for new datanodes, and close idle files."""
         now_s = self._monotonic()
         if now_s >= self._look_s:
             self._look_s = now_s + _LOOK_S
@@ -187,11 +191,11 @@ class LocalFiles:
 
 
 def _open(block: BlockId, descriptor: int, disk: Disk) -> OpenBlock | None:
-    """None where it is not to be read from. Waits for the disk."""
+    """Open a block from its descriptor, or return None if it is unusable. Blocks on the disk."""
     try:
         if not stat.S_ISREG(os.fstat(descriptor).st_mode):
             os.close(descriptor)
             return None
         return OpenBlock(block, descriptor, disk)
-    except (BadBlock, InputOutput, OSError):  # the datanode, which is asked next over HTTP, finds that out itself
+    except (BadBlock, InputOutput, OSError):  # the datanode finds the fault itself when the read falls back to HTTP
         return None

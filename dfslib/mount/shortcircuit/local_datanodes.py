@@ -1,7 +1,7 @@
-"""The datanodes of this host, and the files of blocks that they give to this mount over their unix sockets.
+"""Connects to the datanodes on this host over Unix sockets, to exchange descriptors of block files.
 
-They are found by their ids (wire/local.py), whatever their addresses are. One that does not answer in time is left
-alone for a while: whoever waits reads elsewhere.
+Datanodes are found by id (wire/local.py), not by address. One that misses a timeout is skipped until it responds again,
+and reads fall back to the network.
 """
 
 from __future__ import annotations
@@ -28,17 +28,16 @@ from dfslib.wire.undecodable import UNDECODABLE
 log = logging.getLogger("dfs.datanodes")
 
 _PATIENCE_S: Final = 0.5
-"""For the answer of a process on the same host, which may have to wait for its disk."""
+"""The timeout for a reply from a local datanode, which may have to wait for its disk."""
 _COPY_S: Final = 600.0
-"""For a copy of many blocks, for which no program waits."""
+"""The timeout for copying many blocks. No program waits for that."""
 
 Given = Callable[[int | DfsError], None]
-"""Is given the descriptor of a block's file, which is its own from then on, or why there is none."""
+"""A callback that receives an error, or the descriptor of a block file, which it must close."""
 Stored = Callable[[GrantedBody | DfsError], None]
-"""Is told what became of a new block."""
+"""A callback that receives the result of storing a new block."""
 Withdrawal = Callable[[NodeId, BlockId | None], None]
-"""Is told that a datanode's file of a block is not to be read any more; None: all of its files, since it is drained or
-has gone."""
+"""A callback for a block file that must no longer be read. None means all files of a drained or lost datanode."""
 
 
 class Neighbours:
@@ -47,7 +46,7 @@ class Neighbours:
         self._listeners: list[Withdrawal] = []
         self._drained: set[NodeId] = set()
         self._known: dict[NodeId, str] = {}
-        """All datanodes, with the passes for reading their blocks."""
+        """The read token of every datanode in the cluster."""
         self._connections: dict[tuple[Path, str], _Connection] = {}
         self._here: dict[NodeId, _Connection] = {}
 
@@ -55,32 +54,32 @@ class Neighbours:
         self._listeners.append(listener)
 
     def use(self, nodes: Sequence[Node]) -> None:
-        """The datanodes that there are now, on any host."""
+        """Update the list of the cluster's datanodes."""
         self._known = {node.id: node.reading for node in nodes}
         self._drained = {node.id for node in nodes if node.drained}
         for node, connection in list(self._here.items()):
             if node not in self._known:
                 connection.close()
-            elif node in self._drained:  # the connection stays, for blocks that are on their way
+            elif node in self._drained:  # keep the connection for blocks in flight
                 self._withdrawn(connection, None)
         self.look()
 
     def look(self) -> None:
-        """Connect to those that are new here. Waits for nobody."""
+        """Connect to newly started local datanodes, without blocking."""
         for folder in self._folders:
             for name in local_sockets.names(folder):
                 if name in self._known and name not in self._here and (folder, name) not in self._connections:
                     try:
                         connected = local_sockets.connect(folder, name)
                     except OSError as error:
-                        log.debug(event("datanode of this host not reached", folder=folder, node=name, reason=error))
+                        log.debug(event("cannot connect to a local datanode", folder=folder, node=name, reason=error))
                         continue
                     self._connections[folder, name] = _Connection(
                         connected, self._introduced, self._withdrawn, self._ended
                     )
 
     def nearest(self, holders: Sequence[NodeId]) -> NodeId | None:
-        """One of them that is here, answers, and is not drained."""
+        """Return one of `holders` that is local, responsive and not drained, or None."""
         for node in holders if self._here else ():
             connection = self._here.get(node)
             if connection is not None and not connection.is_silent and node not in self._drained:
@@ -88,15 +87,15 @@ class Neighbours:
         return None
 
     def usable(self) -> list[NodeId]:
-        """All that may be `nearest`."""
+        """Return all local datanodes that are responsive and not drained."""
         return [node for node in self._here if self.nearest([node]) is not None]
 
     def ask(self, node: NodeId, block: BlockId, given: Given) -> None:
-        """`given` is called later, and once."""
+        """Request the descriptor of a block file. `given` is called once, after this returns."""
         self._here[node].ask(self._get(node, block), given)
 
     def copy(self, node: NodeId, blocks: Sequence[local.WholeBlock], given: Given) -> None:
-        """As `ask`, for a file that has the bytes of these, one behind the other, and nothing else."""
+        """Request a file that holds exactly the concatenated data of `blocks`. `given` is called once, later."""
         first, *behind = blocks
         self._here[node].ask(partial(self._get(node, first.block), plain=first.size, behind=behind), given, _COPY_S)
 
@@ -104,12 +103,14 @@ class Neighbours:
         return partial(local.Get, block=block, reading=self._known[node])
 
     def put(self, node: NodeId, question: Callable[[int], local.Put], memory: int, stored: Stored) -> None:
-        """Have a block stored that is in `memory`, a descriptor. `stored` is called later, and once, however long that
-        takes. `question`: with the number that it is given."""
+        """Store a block whose data is in the memory file `memory`. `stored` is called once, later, with no timeout.
+
+        `question` builds the request from its number.
+        """
         self._here[node].put(question, memory, stored)
 
     def suspect(self, node: NodeId, block: BlockId, start: int, end: int) -> None:
-        """Bytes of a block's file were not what its checksums say: the datanode is to see to it."""
+        """Report a checksum mismatch in a range of a block to its datanode."""
         if (connection := self._here.get(node)) is not None:
             connection.send(local.Suspect(block, start, end, self._known[node]))
 
@@ -122,7 +123,7 @@ class Neighbours:
             connection.close()
             return
         self._here[node] = connection
-        log.info(event("reads blocks from the disk", node=node))
+        log.info(event("short-circuit reads enabled", node=node))
 
     def _withdrawn(self, connection: _Connection, block: BlockId | None) -> None:
         for node in [node for node, one in self._here.items() if one is connection]:
@@ -151,7 +152,7 @@ class _Connection:
         self._asked: dict[int, tuple[Given, asyncio.TimerHandle]] = {}
         self._stores: dict[int, Stored] = {}
         self.is_silent = False
-        """It did not answer in time, and has said nothing since."""
+        """Whether the datanode missed a timeout and has sent nothing since."""
         self._loop = asyncio.get_running_loop()
         self._loop.add_reader(connected, self._hear)
 
@@ -164,7 +165,7 @@ class _Connection:
     def _give_up(self, number: int, is_silent: bool) -> None:
         given, _ = self._asked.pop(number)
         self.is_silent = self.is_silent or is_silent
-        given(Unavailable("the datanode of this host does not answer"))
+        given(Unavailable("the local datanode did not respond"))
 
     def put(self, question: Callable[[int], local.Put], memory: int, stored: Stored) -> None:
         number = next(self._numbers)
@@ -174,11 +175,11 @@ class _Connection:
     def send(self, message: local.FromMount, *descriptors: int) -> None:
         try:
             socket.send_fds(self._socket, [local.encode(message)], descriptors)
-        except OSError:  # it has gone, or hears nothing
+        except OSError:  # the datanode has exited or is not reading
             self._loop.call_soon(self.close)
 
     def close(self) -> None:
-        """Whoever waits is told so."""
+        """Close the connection and fail all pending requests."""
         if self._socket.fileno() < 0:
             return
         self._loop.remove_reader(self._socket)
@@ -187,10 +188,10 @@ class _Connection:
         asked, self._asked = self._asked, {}
         for given, timer in asked.values():
             timer.cancel()
-            given(Unavailable("the datanode of this host has gone"))
+            given(Unavailable("the local datanode disconnected"))
         stores, self._stores = self._stores, {}
         for stored in stores.values():
-            stored(Unavailable("the datanode of this host has gone"))
+            stored(Unavailable("the local datanode disconnected"))
 
     def _hear(self) -> None:
         descriptors: list[int] = []
@@ -205,7 +206,7 @@ class _Connection:
         except (OSError, ValueError, *UNDECODABLE):
             self.close()
         finally:
-            for descriptor in descriptors:  # that nobody has taken
+            for descriptor in descriptors:  # those that no callback took
                 os.close(descriptor)
 
     def _take(self, said: local.FromDatanode, descriptors: list[int]) -> None:
@@ -219,7 +220,11 @@ class _Connection:
             if isinstance(said, local.Stored):
                 stored(said.granted)
             else:
-                stored(local.reason(said) if isinstance(said, local.Refused) else Unavailable("no answer to a block"))
+                stored(
+                    local.reason(said)
+                    if isinstance(said, local.Refused)
+                    else Unavailable("unexpected reply to a block write")
+                )
             return
         given, timer = self._asked.pop(said.number, (None, None))
         if given is None or timer is None:

@@ -1,15 +1,15 @@
-"""Files whose bytes the kernel reads from this host's disk, without this process (FUSE passthrough; Linux 6.9, root).
+"""Lets the kernel read files directly from the local disk (FUSE passthrough; needs Linux 6.9 and root).
 
-What is open in this way stays so: the kernel reads the one file that it was given, whatever becomes of ours. So it is
-for files that nobody changes, and whose blocks a datanode of this host has: it copies them to a file of its own. That
-is done for those that are opened more than once, and no program waits for it: until then they are read as all others.
+An open passthrough file keeps reading its backing file even if the DFS file changes. So passthrough is used only for
+files that cannot change and whose blocks are all on a local datanode, which copies them into one backing file. A copy
+is requested in the background at a file's second open. Until it is ready, the file is read normally.
 
-The kernel has rules (fs/fuse/iomode.c), and answers EIO where they are broken: while a file is open in this way, it is
-opened in no other, and with no other bytes; and while it is open in another way, not in this one. So each open of a
-file comes by here, and counts until the kernel has released it.
+The kernel returns EIO if a file is open in passthrough and normal mode at once, or with two different backing files
+(fs/fuse/iomode.c). So every open passes through here, and is tracked until the kernel releases it.
 
-A copy is withdrawn with any of its blocks: it may share their place on the disk, and their rot. Where programs still
-have it open, the next ones get it with FOPEN_DIRECT_IO, so that their reads come here; mmap(2) alone shows the copy.
+A copy is withdrawn when any of its blocks is, because it may share their disk extents and thus their corruption. If
+programs still have it open, later opens get FOPEN_DIRECT_IO, so that their reads come to the mount. Only mmap(2) still
+uses the copy.
 """
 
 from __future__ import annotations
@@ -40,14 +40,14 @@ from dfslib.wire.open_modes import OpenMode
 log = logging.getLogger("dfs.passthrough")
 
 _SIZE_MIN: Final = 1 << 20
-"""Smaller ones are read by one request, and then in the kernel's memory anyhow."""
+"""A smaller file is read in one request and then stays in the page cache anyway."""
 _COPIES_MAX: Final = 128
 _COPIES_BYTES: Final = 8 << 30
-"""In all copies of this mount, the one that is being made included."""
+"""The limit on the total size of this mount's copies, including the one being made."""
 _UNUSED_S: Final = 300.0
-"""For so long a copy takes room on the disk that nobody has open."""
+"""How long a copy that is not open keeps its disk space."""
 _SEEN_MAX: Final = 4096
-_IN_USE: Final = "programs here have the file open as it was before it could be changed"
+_IN_USE: Final = "the file is still open in passthrough mode on this mount: close it first"
 
 
 class FileVersion(NamedTuple):
@@ -64,12 +64,12 @@ class Source:
         self.is_withdrawn = False
 
     def withdraw(self, node: NodeId, block: BlockId | None) -> None:
-        """As neighbours.Withdrawal."""
+        """Mark the source as withdrawn if it includes `block` of `node`. None means all blocks of the node."""
         self.is_withdrawn |= node == self.node and any(block in (one.block, None) for one in self.blocks)
 
 
 class Copy:
-    """`number`: the kernel's. `handles`: by whom it is open."""
+    """A backing file registered with the kernel under the id `number`. `handles` are the opens that use it."""
 
     def __init__(self, content: FileVersion, size: int, source: Source, number: int, now_s: float) -> None:
         self.content = content
@@ -81,8 +81,10 @@ class Copy:
 
 
 class Passthrough:
-    """`monotonic`: seconds. `unchanging`: nobody changes what is open here, nor does this mount write. For one event
-    loop."""
+    """Decides which opens use passthrough, and manages their backing files. Not thread-safe.
+
+    `monotonic` returns seconds. `unchanging` means that the mount is read-only and its open files never change.
+    """
 
     def __init__(
         self, session: SessionClient, files: OpenFiles, kernel: KernelCache, parts: Parts, local: LocalBlocks,
@@ -98,39 +100,45 @@ class Passthrough:
         self.unchanging: Final = unchanging
         self._backings: Backings | None = None
         self._is_refused = False
-        """The kernel takes no files of this host's datanode."""
+        """Whether the kernel has rejected a backing file. No more copies are made then."""
         self._copies: dict[InodeId, Copy] = {}
         self._seen: OrderedDict[FileVersion, None] = OrderedDict()
-        """Opened once, the last one at the end."""
+        """File versions that were opened once, oldest first."""
         self._asked: FileVersion | None = None
-        """Being copied; one at a time."""
+        """The file being copied. Only one is copied at a time."""
         self._source: Source | None = None
-        """Of that one, once the datanode is asked."""
+        """The source of the copy in progress, once the request is sent to the datanode."""
         local.neighbours.on_withdrawal(self._withdrawn)
 
     def attach(self, backings: Backings | None) -> None:
         self._backings = backings
 
     def check(self, ino: InodeId | None, *, writes: bool) -> None:
-        """To be asked before anything is done. `ino`: None of what the kernel does not know. Raises ReadOnly, since
-        mount(8) may have made the mount writable, and InUse."""
+        """Check that a write is allowed, before it has any effect. `ino` is None if the kernel does not know the file.
+
+        Raises InUse if the file is open in passthrough mode, and ReadOnly on an `unchanging` mount, which mount(8) may
+        have remounted read-write.
+        """
         if not writes:
             return
         if self.unchanging:
-            raise ReadOnly("a mount with `passthrough` writes no file")
+            raise ReadOnly("a mount with `passthrough` is read-only")
         copy = self._copies.get(ino) if ino is not None else None
         for handle in copy.handles if copy is not None else ():
-            if not (handle.file.fresh and handle.file.attr.immutable):  # which is for the namenode to refuse
+            # the namenode refuses writes to an immutable file
+            if not (handle.file.fresh and handle.file.attr.immutable):
                 raise InUse(_IN_USE)
 
     def has_open(self, ino: InodeId) -> bool:
-        """Whether the kernel reads the file itself now: then it is opened by `answer` alone."""
+        """Return whether the file is open in passthrough mode. Further opens must then go through `answer`."""
         copy = self._copies.get(ino)
         return copy is not None and bool(copy.handles)
 
     def answer(self, number: Handle, flags: int) -> Opened:
-        """How the kernel is to read what was opened; it has to be told in the same step. Raises InUse and
-        NotPermitted, and then it is not open."""
+        """Choose how the kernel reads a newly opened file. Send the result to the kernel without an await in between.
+
+        Raises InUse or NotPermitted, after releasing the handle.
+        """
         handle = self._files.get(number)
         try:
             copy = self._open(handle, flags)
@@ -139,13 +147,15 @@ class Passthrough:
             raise
         if copy is None:
             return Opened(number, keep_cache=self._kernel.opened(handle), direct=handle.mode is OpenMode.DIRECT)
-        self._files.accesses.note(handle)  # nobody tells when it is read
-        # The disk may have its own rules for O_DIRECT: such reads come here.
+        self._files.accesses.note(handle)  # the mount will not see the reads
+        # O_DIRECT reads go through the mount, because the disk may have its own alignment rules.
         return Opened(number, direct=bool(flags & os.O_DIRECT) or copy.source.is_withdrawn, backing=copy.number)
 
     def _open(self, handle: OpenFile, flags: int) -> Copy | None:
-        """What the kernel is to read in place of a file. Raises InUse where it would refuse, and NotPermitted as
-        open(2)."""
+        """Return the backing file for this open, or None to read through the mount.
+
+        Raises InUse if the kernel would reject the open, and NotPermitted for writing to an immutable file.
+        """
         file, is_writer = handle.file, writes(flags)
         if is_writer and file.attr.immutable:
             raise NotPermitted
@@ -164,7 +174,7 @@ class Passthrough:
         return copy
 
     def released(self, number: Handle) -> None:
-        """By the kernel. To be told before it is closed."""
+        """Record that the kernel has released a handle. Call this before closing the handle."""
         handle = self._files.get(number)
         copy = self._copies.get(handle.file.ino)
         if copy is not None and handle in copy.handles:
@@ -182,20 +192,20 @@ class Passthrough:
                 self._drop(copy)
 
     def changed(self, ino: InodeId) -> None:
-        """The file's content, by others: what nobody has open any more is of no use."""
+        """Drop the copy of a file that another client changed, unless the copy is open."""
         copy = self._copies.get(ino)
         if copy is not None and not copy.handles:
             self._drop(copy)
 
     def tick(self) -> None:
-        """To be called each second or so."""
+        """Drop unused copies. Call this about once a second."""
         old_s = self._monotonic() - _UNUSED_S
         for copy in list(self._copies.values()):
             if not copy.handles and copy.used_s < old_s:
                 self._drop(copy)
 
     def _want(self, file: File, content: FileVersion) -> None:
-        """Have it copied, if it was opened before."""
+        """Start copying the file if this is at least its second open and the limits allow it."""
         if self._backings is None or self._is_refused or not _SIZE_MIN <= file.attr.size <= _COPIES_BYTES:
             return
         if content not in self._seen:
@@ -203,7 +213,7 @@ class Passthrough:
             if len(self._seen) > _SEEN_MAX:
                 self._seen.popitem(last=False)
         elif self._asked is None and self._has_room(file.attr.size):
-            del self._seen[content]  # where it fails, it is not tried each time
+            del self._seen[content]  # so that a failing copy is not retried at every open
             self._asked = content
             self._tasks.spawn(self._copy(content, file.attr.size), "copy for the kernel")
 
@@ -216,8 +226,8 @@ class Passthrough:
         try:
             found = await self._find(content, size)
         except DfsError as error:
-            log.debug(event("no copy for the kernel", inode=content.ino, reason=error))
-        finally:  # whatever went wrong: other files may be copied
+            log.debug(event("cannot create a passthrough copy", inode=content.ino, reason=error))
+        finally:  # after any failure, allow other files to be copied
             if found is None:
                 self._asked = None
         if found is not None:
@@ -225,7 +235,7 @@ class Passthrough:
             self._local.neighbours.copy(found.node, found.blocks, partial(self._given, content, size, found))
 
     async def _find(self, content: FileVersion, size: int) -> Source | None:
-        """The blocks whose bytes are those of the file, in order, where a datanode of this host has all of them."""
+        """Return the file's blocks in order, or None unless one local datanode has them all."""
         blocks: list[WholeBlock] = []
         holders: set[NodeId] = set()
         layout, known_to, position = KnownExtents(0, 0, [], {}), 0, 0
@@ -255,7 +265,7 @@ class Passthrough:
     def _given(self, content: FileVersion, size: int, source: Source, descriptor: int | DfsError) -> None:
         self._asked = self._source = None
         if isinstance(descriptor, DfsError):
-            log.debug(event("no copy for the kernel", inode=content.ino, reason=descriptor))
+            log.debug(event("cannot create a passthrough copy", inode=content.ino, reason=descriptor))
             return
         try:
             if os.fstat(descriptor).st_size == size:
@@ -272,11 +282,11 @@ class Passthrough:
         try:
             number = self._backings.add(descriptor)
         except OSError as error:
-            log.info(event("the kernel reads no files itself", reason=error))
+            log.info(event("passthrough disabled: the kernel rejected a backing file", reason=error))
             self._is_refused = True
             return
         self._copies[content.ino] = Copy(content, size, source, number, self._monotonic())
-        log.info(event("the kernel reads a file itself", inode=content.ino))
+        log.info(event("passthrough enabled for a file", inode=content.ino))
 
     def _drop(self, copy: Copy) -> None:
         del self._copies[copy.content.ino]
@@ -285,5 +295,5 @@ class Passthrough:
 
 
 def writes(flags: int) -> bool:
-    """Whether open(2) with these may change a file."""
+    """Return whether open(2) with these flags can modify a file."""
     return flags & os.O_ACCMODE != os.O_RDONLY or bool(flags & os.O_TRUNC)

@@ -1,7 +1,7 @@
-"""Blocks that a datanode of this host has, read from its disk: the way of most bytes where each host has a datanode.
+"""Reads blocks directly from the disk of a local datanode. If every host has a datanode, most reads go this way.
 
-A block never changes, so an open file of one is right however old it is; its checksums are compared here. Where
-anything goes wrong the caller is told to read elsewhere, and the block is not tried here again for a while.
+Blocks are immutable, so an open block file never becomes stale. Checksums are verified here. After any failure the
+caller falls back to the network, and the block is not read locally for a while.
 """
 
 from __future__ import annotations
@@ -30,22 +30,22 @@ from dfslib.wire.session import Node
 log = logging.getLogger("dfs.datanodes")
 
 _LATE_S: Final = 1.0
-"""A read that takes longer is done elsewhere, and so are all others until the disk has answered it."""
+"""A slower read falls back to the network, and so do all new reads until it completes."""
 _AVOIDED_S: Final = 10.0
 _AVOIDED_MAX: Final = 4096
 _STEP_BYTES: Final = 4 << 20
 _SMALL_BYTES: Final = 64 << 10
-"""Of longer reads the kernel does some ahead, and `will_need` tells of what lies behind those."""
+"""Only reads up to this size trigger read-ahead here. For larger ones, the kernel and `will_need` do."""
 _WINDOW_FIRST: Final = 64 << 10
 _WINDOW_MOST: Final = 1 << 20
 _FOUND_MAX: Final = 256 << 10
-"""To copy and check more takes longer than the way to a thread, of which several do it at a time."""
+"""The largest read served on the event loop. Copying and verifying more costs more than a switch to a thread."""
 _BUFFER_BYTES: Final = _FOUND_MAX + (128 << 10)
-"""With the rest of the first and the last slice."""
+"""Includes the rest of the first and the last checksum slice."""
 
 
 class Reading:
-    """One read on its way."""
+    """A read in progress."""
 
     def __init__(self, start: int, end: int, found: Found) -> None:
         self.start = start
@@ -55,11 +55,11 @@ class Reading:
         self._untold = [found]
 
     def work(self, opened: OpenBlock, end: int) -> Buffer | None:
-        """What a thread does: what is to be told then."""
+        """Read the data in a worker thread, and return what to pass to the callback."""
         return opened.read(min(self.start, end), end)
 
     def tell(self, data: Buffer | None) -> None:
-        """Once, whichever thread is the first."""
+        """Pass the result to the callback. Only the first call has an effect, from whichever thread."""
         try:
             found = self._untold.pop()
         except IndexError:
@@ -71,7 +71,7 @@ class Reading:
 
 
 class Lending(Reading):
-    """The thread tells itself."""
+    """A read whose worker thread calls the callback itself."""
 
     def work(self, opened: OpenBlock, end: int) -> Buffer | None:
         if self.end <= end:
@@ -80,37 +80,39 @@ class Lending(Reading):
 
 
 class LocalBlocks:
-    """`folders`: where datanodes of this host have their sockets. `monotonic`: seconds. For one event loop."""
+    """Reads local blocks. Not thread-safe. `folders` hold the datanodes' sockets, and `monotonic` returns seconds."""
 
     def __init__(self, folders: Sequence[Path], monotonic: Callable[[], float], disk: Disk, executor: Executor) -> None:
         self._files = LocalFiles(folders, monotonic, disk, executor)
         self.neighbours: Final = self._files.neighbours
         self._monotonic = monotonic
         self._avoided: OrderedDict[BlockId, float] = OrderedDict()
-        """Until when they are read elsewhere."""
+        """Blocks whose local read failed, with the time until which to avoid them."""
         self._late = 0
         self._buffer = memoryview(bytearray(_BUFFER_BYTES))
 
     def use(self, nodes: Sequence[Node]) -> None:
-        """The datanodes that there are now, on any host."""
+        """Update the list of the cluster's datanodes."""
         self.neighbours.use(nodes)
 
     def tick(self) -> None:
-        """To be called each second or so."""
+        """Close idle files and look for new datanodes. Call this about once a second."""
         self._files.tick()
 
     def close(self) -> None:
         self._files.close()
 
     def has(self, block: BlockId, holders: Sequence[NodeId]) -> bool:
-        """Whether it is worth a try. Nobody is given the file who may read a part of a block alone."""
+        """Return whether to try a local read. A client that may read only part of a block never gets its file."""
         if self._late or is_part(block) or self.neighbours.nearest(holders) is None:
             return False
         return self._avoided.get(block, 0.0) <= self._monotonic()
 
     def find(self, block: BlockId, start: int, end: int) -> memoryview | None:
-        """Bytes [start, end) of a block that it `has`, where they are in the kernel's memory. They are the caller's
-        until he returns to the event loop."""
+        """Return bytes [start, end) of a local block if they are in the page cache, else None.
+
+        The result is valid only until the caller returns to the event loop or calls this again.
+        """
         file = self._files.find(block)
         if file is None or end > file.opened.size or end - start > _FOUND_MAX:
             return None
@@ -118,17 +120,19 @@ class LocalBlocks:
         try:
             return file.opened.look_in_memory(start, end, self._buffer)
         except BadBlock:
-            return None  # `read` finds out
+            return None  # `read` will detect and report it
 
     def read(self, block: BlockId, start: int, end: int, holders: Sequence[NodeId], found: Found) -> Reading:
-        """Bytes [start, end) of a block that it `has`, fewer where that ends. `found` is called later, and once."""
+        """Read bytes [start, end) of a local block, or fewer at its end. `found` is called once, later."""
         reading = Reading(start, end, found)
         self._start(block, holders, reading)
         return reading
 
     def lend(self, block: BlockId, start: int, end: int, holders: Sequence[NodeId], found: Found) -> None:
-        """As `read`, but the thread that has read calls `found`, while its core has the bytes in its cache. When that
-        returns they are gone."""
+        """Like `read`, but call `found` in the worker thread, while the data is in its CPU cache.
+
+        The data is valid only during that call.
+        """
         self._start(block, holders, Lending(start, end, found))
 
     def _start(self, block: BlockId, holders: Sequence[NodeId], reading: Reading) -> None:
@@ -172,7 +176,7 @@ class LocalBlocks:
         self._end(reading, None)
 
     def will_need(self, block: BlockId, start: int, end: int, holders: Sequence[NodeId]) -> None:
-        """These bytes of a block that it `has` are going to be read soon."""
+        """Read ahead a range of a local block that will be needed soon."""
         self._files.get(block, holders, partial(self._expect, start, end))
 
     def _expect(self, start: int, end: int, file: LocalFile | None) -> None:
@@ -180,7 +184,7 @@ class LocalBlocks:
             self._read_ahead(file, start, end, _STEP_BYTES)
 
     def _read_on(self, file: LocalFile, start: int, end: int) -> None:
-        """Small files that were written together lie in a block one behind the other, and are read in that order."""
+        """Read ahead after sequential small reads. Small files written together share a block and are read in order."""
         if end - start > _SMALL_BYTES:
             return
         if file.next in (start, None):
@@ -191,7 +195,7 @@ class LocalBlocks:
         file.next = end
 
     def _read_ahead(self, file: LocalFile, start: int, end: int, step: int) -> None:
-        """In long steps, each of which costs a thread."""
+        """Extend the read-ahead by at least `step` bytes or to the block's end, because each extension needs a thread."""
         begun, until = file.ahead
         end = min(end, file.opened.size)
         if not begun <= start <= until:

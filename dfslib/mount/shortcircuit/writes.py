@@ -1,4 +1,4 @@
-"""New blocks by way of a datanode of this host: their bytes are handed over as memory, and not sent."""
+"""Writes new blocks through a local datanode, passing the data in shared memory and not over a socket."""
 
 from __future__ import annotations
 
@@ -18,36 +18,38 @@ from dfslib.wire.messages import GrantedBody
 from dfslib.wire.session import Grant
 
 _PIECES_MAX: Final = 1024
-"""Of one writev(2)."""
+"""The most buffers in one writev(2)."""
 _KEPT_S: Final = 1.0
-"""Memory is used again by who writes on: to get it anew takes as long as to fill it."""
+"""How long to keep a memory file for the next write. Allocating one takes as long as filling it."""
 _SETTLED_S: Final = 20.0
-"""Longer than a datanode waits for another one."""
+"""How long a cancelled write waits for its result. Longer than a datanode waits for another datanode."""
 
 
 class LocalWrites:
     def __init__(self, neighbours: Neighbours) -> None:
         self._neighbours = neighbours
         self._spare: dict[int, asyncio.TimerHandle] = {}
-        """Descriptors of memory that nobody reads any more, each with its end."""
+        """Descriptors of idle memory files, each with the timer that closes it."""
 
     def near(self) -> list[NodeId]:
-        """All that are here."""
+        """Return the usable local datanodes."""
         return self._neighbours.usable()
 
     def nearest(self, grant: Grant) -> NodeId | None:
-        """One of the datanodes that are to have the block that is here."""
+        """Return a usable local datanode among the grant's targets, or None."""
         return self._neighbours.nearest([target.node for target in grant.targets])
 
     async def put(self, node: NodeId, grant: Grant, pieces: Sequence[Buffer], *, sync: bool) -> GrantedBody:
-        """As BlockClient.put_granted, with what is `nearest`. Who cancels this has to wait: the datanode goes on, and a
-        block that is given up before it is stored would stay."""
+        """Store a block through the local datanode `node`, like `BlockClient.put_granted`.
+
+        Cancellation waits for the result: the datanode continues, and a block abandoned before it is stored would leak.
+        """
         memory, is_free = self._take(), False
         filling = asyncio.ensure_future(asyncio.to_thread(_fill, memory, pieces))
         try:
             await asyncio.shield(filling)
             if self._neighbours.nearest([node]) is None:
-                raise Unavailable("the datanode of this host has gone")
+                raise Unavailable("the local datanode disconnected")
             answer: asyncio.Future[GrantedBody] = asyncio.get_running_loop().create_future()
             question = partial(local.Put, grant=grant, size=sum(map(len, pieces)), sync=sync)
             self._neighbours.put(node, question, memory, partial(_tell, answer))
@@ -56,7 +58,7 @@ class LocalWrites:
             except asyncio.CancelledError:
                 done, _ = await asyncio.wait([answer], timeout=_SETTLED_S)
                 for one in done:
-                    one.exception()  # nobody waits for it any more
+                    one.exception()  # mark the exception as retrieved
                 raise
             is_free = True
             return granted
@@ -65,7 +67,7 @@ class LocalWrites:
                 self._spare[memory] = asyncio.get_running_loop().call_later(_KEPT_S, self._end, memory)
             elif filling.done():  # the datanode may still read it
                 os.close(memory)
-            else:  # the thread goes on, and would write into whatever has the descriptor's number next
+            else:  # the thread is still writing, and must not hit another file that reuses the descriptor number
                 filling.add_done_callback(partial(_close, memory))
 
     def _take(self) -> int:
@@ -86,7 +88,7 @@ class LocalWrites:
 
 
 def _fill(memory: int, pieces: Sequence[Buffer]) -> None:
-    """From its beginning on."""
+    """Write `pieces` to the memory file, starting at offset 0."""
     position = 0
     for first in range(0, len(pieces), _PIECES_MAX):
         rest = [memoryview(piece) for piece in pieces[first : first + _PIECES_MAX]]
@@ -101,13 +103,13 @@ def _fill(memory: int, pieces: Sequence[Buffer]) -> None:
 
 def _close(memory: int, filling: asyncio.Future[None]) -> None:
     if not filling.cancelled():
-        filling.exception()  # nobody waits for it any more
+        filling.exception()  # mark the exception as retrieved
     os.close(memory)
 
 
 def _tell(answer: asyncio.Future[GrantedBody], said: GrantedBody | DfsError) -> None:
     if answer.done():
-        return  # nobody waits any more
+        return  # the caller has stopped waiting
     if isinstance(said, DfsError):
         answer.set_exception(said)
     else:

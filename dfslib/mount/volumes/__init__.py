@@ -1,1 +1,1 @@
-"""Docker volumes that are directories of the tree: the volume plugin of a host."""
+"""The Docker volume plugin, which provides DFS directories as volumes."""

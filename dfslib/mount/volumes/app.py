@@ -22,7 +22,7 @@ _CONTENT_TYPE: Final = "application/vnd.docker.plugins.v1.1+json"
 
 
 class _Request(msgspec.Struct, rename="pascal"):
-    """What any of the requests may carry."""
+    """The fields of all request types."""
 
     name: str = ""
     id: str = msgspec.field(name="ID", default="")
@@ -81,9 +81,9 @@ def _handler(work: Callable[[_Request], Awaitable[Answer]]) -> Callable[[web.Req
             answer = await work(msgspec.json.decode(body or b"{}", type=_Request))
             status = 200
         except UNDECODABLE as error:
-            answer, status = {"Err": f"not a request of Docker: {error}"}, 400
+            answer, status = {"Err": f"invalid volume plugin request: {error}"}, 400
         except DfsError as error:
-            log.warning(event("refused", request=request.path, reason=error))
+            log.warning(event("volume request failed", request=request.path, reason=error))
             answer, status = {"Err": error.message}, 500
         return web.Response(body=msgspec.json.encode({"Err": "", **answer}), status=status, content_type=_CONTENT_TYPE)
 

@@ -1,7 +1,7 @@
-"""A directory of the mounted tree at a place of its own: the one that was opened, whatever becomes of its path.
+"""Bind-mounts a DFS directory for a volume, by descriptor and not by path.
 
-Who can write to the tree can put symbolic links into it, at any moment. A path of the tree is therefore never given to
-the kernel as one, nor to Docker: it would lead out of the tree, to the host's disk.
+Anyone with write access to DFS can replace a path component by a symbolic link at any moment. So a DFS path is never
+passed to the kernel or to Docker, where it could lead to the host's own disk.
 """
 
 from __future__ import annotations
@@ -20,16 +20,17 @@ from dfslib.mount.process.subtree import open_beneath
 
 _MS_BIND: Final = 4096
 _PLACES_MAX: Final = 64
-"""One, and another for each time that the volume's directory was a different one while containers used it."""
+"""The limit on mount points per volume. It needs another each time its directory is replaced while in use."""
 
 _ATTEMPTS: Final = 20
 
 
 def bind(tree: Path, subdir: str, places: Path) -> Path:
-    """Have the directory `subdir` of the tree at a place in `places`; all of these are made where they are missing.
-    Where it is there already that is it. A place that somebody may be using is never taken for another directory.
+    """Bind-mount `subdir` of the mount `tree` at a numbered directory in `places`, and return that directory.
 
-    Raises InvalidArgument where `subdir` is no directory or leads over a symbolic link or another mount; Unavailable.
+    Missing directories are created, and an existing bind mount of the same directory is reused. A mount point that may
+    be in use never gets another directory. Raises Unavailable, or InvalidArgument if `subdir` is not a directory or
+    crosses a symbolic link or another mount.
     """
     with mounted(tree) as root:
         if root is None:
@@ -42,33 +43,34 @@ def bind(tree: Path, subdir: str, places: Path) -> Path:
                 finally:
                     os.close(directory)
             except OSError as error:
-                # ENOENT: its name has changed since it was opened, and the kernel binds no directory without a name
+                # ENOENT: the directory was renamed or removed after the open, and the kernel cannot bind an unlinked
+                # one.
                 if error.errno != errno.ENOENT or not attempts_left:
                     raise Unavailable(f"{subdir}: {error.strerror}") from error
     raise AssertionError("the last attempt returns or raises")
 
 
 def current(places: Path) -> Path:
-    """The place where the volume was bound last."""
+    """Return the volume's highest-numbered mount point that is mounted, or else the first."""
     every = range(1, _PLACES_MAX + 1)
     numbers = [number for number in every if is_mounted(places / str(number))]
     return places / str(max(numbers, default=1))
 
 
 def release(places: Path) -> None:
-    """Take off what `bind` has put there, although it may be in use. Raises InputOutput."""
+    """Unmount everything that `bind` mounted in `places`, even if it is busy. Raises InputOutput."""
     for number in range(1, _PLACES_MAX + 1):
         place = places / str(number)
         if is_mounted(place):
             unmount(place, lazy=True)
-        with contextlib.suppress(OSError):  # an empty directory more or less
+        with contextlib.suppress(OSError):  # a leftover empty directory is harmless
             place.rmdir()
     with contextlib.suppress(OSError):
         places.rmdir()
 
 
 def _place(directory: int, places: Path) -> Path:
-    """Raises OSError."""
+    """Bind-mount an open directory in `places`, unless it is already there. Return the mount point. Raises OSError."""
     wanted = os.fstat(directory)
     free = None
     for number in range(1, _PLACES_MAX + 1):
@@ -93,6 +95,6 @@ def _place(directory: int, places: Path) -> Path:
 def _same(wanted: os.stat_result, descriptor: int) -> bool:
     try:
         there = os.fstat(descriptor)
-    except OSError:  # of a mount that has died, or a directory that was removed
+    except OSError:  # the mount has died, or the directory was removed
         return False
     return (wanted.st_dev, wanted.st_ino) == (there.st_dev, there.st_ino)

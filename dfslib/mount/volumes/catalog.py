@@ -25,9 +25,9 @@ from dfslib.runtime.logs import event
 log = logging.getLogger("dfs.volumes")
 
 WAIT_S: Final = 15.0
-"""For the cluster, when there is no local answer: longer than a namenode's restart, shorter than Docker's timeout."""
+"""The timeout if there is no local copy to use: longer than a namenode restart, shorter than Docker's timeout."""
 _REFRESH_S: Final = 2.0
-"""For the cluster, when the local copy can answer instead."""
+"""The timeout if the local copy can be used instead."""
 _RETRY_S: Final = 10.0
 """After a failure the local copy answers at once for this long: Docker looks up every volume when it starts."""
 _ANONYMOUS: Final = re.compile(r"[0-9a-f]{64}")
@@ -83,7 +83,7 @@ class Catalog:
         return self.known(name)
 
     async def create(self, name: str, options: dict[str, str]) -> None:
-        """Raises InvalidArgument, Unavailable; Exists if the name has another directory or token file."""
+        """Define a volume. Raises InvalidArgument, Unavailable, or Exists if it has another directory or token file."""
         new = define(name, options, format_utc(self._clock.wall_ns()))
 
         def add(found: Definitions) -> Definitions:
@@ -115,7 +115,8 @@ class Catalog:
         """Update the copy, and give the cluster the definitions that it lacks, if it answers soon."""
         if self._clock.monotonic_s() >= self._retry_at_s:
             with contextlib.suppress(Unavailable):  # logged by `_update`; the copy answers
-                if self._missing(await self._update(lambda _: {}, _REFRESH_S)):  # apart: the token may be read-only
+                # a separate step: the token may be read-only
+                if self._missing(await self._update(lambda _: {}, _REFRESH_S)):
                     await self._update(self._missing, _REFRESH_S)
 
     async def keep_refreshed(self) -> None:
@@ -144,7 +145,7 @@ class Catalog:
         return found
 
     def _copy(self, found: Definitions) -> None:
-        """A volume keeps its definition while it is in use, and so does one that only this host has ever defined."""
+        """Merge the cluster's definitions into the local copy, except for volumes in use or defined only here."""
         volumes = self._state.volumes
         before = dict(volumes)
         is_changed = False
@@ -174,6 +175,6 @@ class Catalog:
 
 def _require_same(name: str, known: Definition, new: Definition) -> None:
     if known.subdir != new.subdir:
-        raise Exists(f"the volume {name} is {known.subdir}")
+        raise Exists(f"the volume {name} already exists with subdir={known.subdir}")
     if known.token_file != new.token_file:
-        raise Exists(f"the volume {name} has the token in {known.token_file or 'no file of its own'}")
+        raise Exists(f"the volume {name} already exists with token_file={known.token_file or '(none)'}")

@@ -15,7 +15,7 @@ from dfslib.errors import InvalidArgument, Unavailable
 from dfslib.wire.undecodable import UNDECODABLE
 
 _NAME_MAX: Final = 255
-"""Bytes in the name of a directory."""
+"""The limit on a directory name, in bytes."""
 _REMOVED_MAX: Final = 1000
 """Removals that are remembered. A host that has missed an older one defines that volume again."""
 
@@ -76,7 +76,7 @@ def _decode(data: bytes | None) -> Definitions:
 
 
 def check_name(name: str) -> None:
-    """Raises InvalidArgument."""
+    """Raise InvalidArgument unless the volume name is also a valid directory name."""
     if not name or len(name.encode()) > _NAME_MAX or "/" in name or "\0" in name or name in (".", ".."):
         raise InvalidArgument(f"{name!r} is not a valid volume name")
 

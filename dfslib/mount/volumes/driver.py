@@ -1,9 +1,8 @@
 """Mounts and unmounts Docker volumes on this host.
 
-All volumes of a host that have the same token share one mount of the tree, a process of its own that outlives the
-plugin. It is there as long as a container uses one of them. A volume is handed out as a mount of its own of a directory
-inside that mount, while it answers: nothing is written to the local disk because the cluster is away, or because of a
-symbolic link in the tree.
+Volumes with the same token share one DFS mount, whose process outlives the plugin and runs while any container uses one
+of them. Each volume is a bind mount of a directory in it, made only while the mount responds. So neither an outage nor
+a symbolic link can redirect writes to the local disk.
 """
 
 from __future__ import annotations
@@ -26,26 +25,30 @@ from dfslib.runtime.logs import event
 log = logging.getLogger("dfs.volumes")
 
 _ANSWER_S: Final = 20.0
-"""Docker waits for a plugin for about so long before it tries again."""
+"""About how long Docker waits for a plugin before it retries."""
 
 
 class PluginFolders(NamedTuple):
-    """`mountpoint`: of the tree; with a token of its own, it is beside it. `attach` mounts it, with the token in this
-    file, if one is named; raises DfsError. `volumes`: where each has a directory."""
+    """Where and how the plugin mounts.
+
+    - `mountpoint`: the shared DFS mount. Mounts with their own token are next to it.
+    - `volumes`: holds one directory per volume.
+    - `attach`: mounts DFS at a path, using the given token file if any. Raises DfsError.
+    """
 
     mountpoint: Path
     volumes: Path
     attach: Callable[[Path, str], Awaitable[None]]
 
     def tree(self, token_file: str) -> Path:
-        """Where it is mounted with this token."""
+        """Return the mount point of the DFS mount that uses this token file."""
         if not token_file:
             return self.mountpoint
         return self.mountpoint.with_name(f"{self.mountpoint.name}-{sha256(token_file.encode()).hexdigest()[:16]}")
 
 
 class Driver:
-    """Calls come one at a time."""
+    """Handles Docker's mount, unmount and remove calls, one at a time."""
 
     def __init__(self, state: State, place: PluginFolders, catalog: Catalog) -> None:
         self._state = state
@@ -53,7 +56,7 @@ class Driver:
         self._catalog = catalog
         self._turn = asyncio.Lock()
         for volume in self.all():
-            if not is_mounted(self.path(volume)):  # the host was started anew, and Docker may never name these again
+            if not is_mounted(self.path(volume)):  # the host has rebooted, and Docker may never unmount these ids
                 volume.users.clear()
 
     async def remove(self, name: str) -> None:
@@ -69,14 +72,14 @@ class Driver:
         return list(self._state.volumes.values())
 
     def path(self, volume: DockerVolume) -> Path:
-        """Where a volume is, while it is mounted."""
+        """Return the volume's mount point, which is valid while it is mounted."""
         return current(self._places(volume))
 
     def _places(self, volume: DockerVolume) -> Path:
         return self._place.volumes / volume.name
 
     async def mount(self, name: str, user: str) -> Path:
-        """The volume's directory, for one more container. Raises NotFound, Unavailable where the cluster is away."""
+        """Mount a volume for one more container and return its path. Raises NotFound, or Unavailable in an outage."""
         await self._catalog.defined(name)  # outside the lock: it may wait for the cluster
         async with self._turn:
             volume = self._catalog.known(name)
@@ -84,14 +87,14 @@ class Driver:
                 raise NotFound(f"the volume {name} was removed")
             is_new = user not in volume.users
             if is_new:
-                volume.users.append(user)  # before it is mounted: nobody takes the mount away meanwhile
+                volume.users.append(user)  # first, so that the shared mount is not removed meanwhile
                 self._state.save()
             try:
                 async with asyncio.timeout(_ANSWER_S):
                     tree = await self._ready(volume.token_file)
                     return await asyncio.to_thread(bind, tree, volume.subdir, self._places(volume))
             except BaseException as error:
-                if is_new:  # else it was handed out before, and is in use
+                if is_new:  # otherwise an earlier call succeeded, and the volume is in use
                     volume.users.remove(user)
                     self._state.save()
                 if isinstance(error, TimeoutError):
@@ -99,8 +102,7 @@ class Driver:
                 raise
 
     async def unmount(self, name: str, user: str) -> None:
-        """One container less. The tree's mount goes with the last one of all volumes that share it, unless
-        the cluster lacks something of it."""
+        """Release a volume for one container. The last user of a DFS mount unmounts it, unless it has unflushed data."""
         async with self._turn:
             volume = self._catalog.known(name)
             if user in volume.users:
@@ -113,31 +115,31 @@ class Driver:
     async def _take_off_unused(self, token_file: str) -> None:
         sharing = [one for one in self.all() if one.token_file == token_file]
         if not any(one.users for one in sharing):
-            for one in sharing:  # of a mount that came too late for who asked
+            for one in sharing:  # bind mounts that completed after their request timed out
                 await asyncio.to_thread(release, self._places(one))
             await asyncio.to_thread(_take_off, self._place.tree(token_file))
 
     async def _ready(self, token_file: str) -> Path:
-        """Have the tree mounted with this token, anew where its process has died; where it is."""
+        """Return the DFS mount for this token file, mounting it if it is missing or dead."""
         tree = self._place.tree(token_file)
         life = await asyncio.to_thread(life_of, tree)
         if life is Life.ANSWERS:
             return tree
-        if life in (Life.FAILS, Life.SILENT):  # that may pass
+        if life in (Life.FAILS, Life.SILENT):  # possibly temporary
             raise Unavailable("the cluster does not answer")
         await self._place.attach(tree, token_file)
         return tree
 
 
 def _take_off(tree: Path) -> None:
-    """A mount that is taken off gives up after its time limit; one that stays writes when the cluster is back."""
+    """Flush and unmount. If the flush does not finish, stay mounted, so that the data is written after the outage."""
     with mounted(tree) as found:
         if found is None:
             return
         flushed = found.flush(_ANSWER_S / 2)
     if flushed is Flushed.NOT_YET:
-        log.warning(event("not all is written yet", mountpoint=tree, action="it stays mounted"))
+        log.warning(event("unmount postponed: data is still unflushed", mountpoint=tree, action="it stays mounted"))
         return
     if flushed is not Flushed.ALL:
-        log.error(event("some changes are lost", mountpoint=tree, action="the mount's log tells which"))
+        log.error(event("some changes are lost", mountpoint=tree, action="see the mount's log for details"))
     unmount(tree, lazy=True)

@@ -1,4 +1,4 @@
-"""Runs a volume plugin: its socket, and the tree's mount as a process of its own."""
+"""Runs the volume plugin: serves its socket, and starts each DFS mount as a separate process."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ log = logging.getLogger("dfs.volumes")
 
 
 class PluginSettings(NamedTuple):
-    """`folder`: state, log and the tree's mount. `options`: of that mount, as for `-o`. `command`: what runs `dfs`."""
+    """`folder` holds the state, the log and the mounts. `options` are mount options, and `command` runs `dfs`."""
 
     url: str
     socket: Path
@@ -40,8 +40,8 @@ def run_plugin(settings: PluginSettings, definitions: SharedFile) -> None:
     state = State(settings.folder / "volumes.json", DISK)
 
     async def attach(tree: Path, token_file: str) -> None:
-        """Docker waits; a mount that cannot be is an error within its timeout."""
-        with contextlib.suppress(FileExistsError):  # no look at what is there: it may be a mount that does not answer
+        """Mount DFS at `tree`. Raises Unavailable with the mount command's message if that fails."""
+        with contextlib.suppress(FileExistsError):  # do not stat it: it may be an unresponsive mount
             tree.mkdir()
         words = [*settings.command, "--log", str(settings.folder / "mount.log")]
         own = [f"token_file={token_file}"] if token_file else []
@@ -52,12 +52,12 @@ def run_plugin(settings: PluginSettings, definitions: SharedFile) -> None:
         )  # fmt: skip
         _, said = await process.communicate()
         if process.returncode:
-            raise Unavailable(said.decode("utf-8", "replace").strip().removeprefix("dfs: ") or "it cannot be mounted")
+            raise Unavailable(said.decode("utf-8", "replace").strip().removeprefix("dfs: ") or "cannot mount DFS")
 
     catalog = Catalog(state, definitions, CLOCK)
     driver = Driver(state, PluginFolders(mountpoint, settings.folder / "volumes", attach), catalog)
     settings.socket.parent.mkdir(parents=True, exist_ok=True)
-    log.info(event("volume plugin", socket=settings.socket, namenode=settings.url, volumes=len(state.volumes)))
+    log.info(event("volume plugin started", socket=settings.socket, namenode=settings.url, volumes=len(state.volumes)))
 
     async def serve() -> None:
         refreshing = asyncio.create_task(catalog.keep_refreshed(), name="volume definitions")

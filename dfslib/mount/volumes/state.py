@@ -13,13 +13,16 @@ from dfslib.wire.undecodable import UNDECODABLE
 
 
 class DockerVolume(msgspec.Struct):
-    """`subdir`: of the tree, absolute. `users`: the ids under which Docker has it mounted. `token_file`: has the token
-    with which it is mounted; "": as the plugin itself would be."""
+    """A volume as this host knows it.
+
+    `subdir` is its absolute DFS path, and `users` are the ids of Docker's active mounts. `token_file` holds the token
+    to mount with; if it is empty, the plugin's own token is used.
+    """
 
     name: str
     subdir: str
     created: str
-    """When, as RFC 3339 has it."""
+    """The creation time in RFC 3339 format."""
     users: list[str] = []
     token_file: str = ""
     is_shared: bool = False
@@ -41,10 +44,10 @@ class DockerVolume(msgspec.Struct):
 
 
 class State:
-    """Every change is on the disk before it is answered."""
+    """The volumes of this host. Callers save every change before they reply to Docker."""
 
     def __init__(self, path: Path, disk: Disk) -> None:
-        """Raises InputOutput where the file is there and cannot be read."""
+        """Load the state. Raises InputOutput if the file exists but cannot be read."""
         self._path = path
         self._disk = disk
         self.volumes: dict[str, DockerVolume] = {}
@@ -57,10 +60,10 @@ class State:
         try:
             self.volumes = {volume.name: volume for volume in msgspec.json.decode(data, type=list[DockerVolume])}
         except UNDECODABLE as error:
-            raise InputOutput(f"not the state of a volume plugin: {error}", str(path)) from None
+            raise InputOutput(f"invalid volume plugin state: {error}", str(path)) from None
 
     def save(self) -> None:
-        """Raises InputOutput."""
+        """Write the state atomically. Raises InputOutput."""
         try:
             self._disk.replace_file(self._path, msgspec.json.encode(list(self.volumes.values())))
         except OSError as error:

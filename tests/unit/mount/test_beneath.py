@@ -45,7 +45,7 @@ def test_no_link_is_followed(tmp_path: Path, root: int, target: str, subdir: str
 def test_files_are_no_directories(tmp_path: Path, root: int) -> None:
     (tmp_path / "tree/file").touch()
     for subdir in ("/file", "/file/x"):
-        with pytest.raises(InvalidArgument, match="no directory"):
+        with pytest.raises(InvalidArgument, match="not a directory"):
             open_beneath(root, subdir, make=True)
 
 
