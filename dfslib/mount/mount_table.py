@@ -15,13 +15,13 @@ from typing import Final, NamedTuple
 from dfslib.vfs.filesystem import FLUSH_XATTR
 
 FSTYPE: Final = "fuse.dfs"
-_ANSWER_S: Final = 10.0
+_PROBE_TIMEOUT_S: Final = 10.0
 """The timeout of a probe. For a dead mount the kernel responds at once, but a child process has to start first."""
 _FLUSH_S: Final = 90.0
 """Longer than a mount's default timeouts for the datanodes and then the namenode."""
-_SILENT: Final = 256
+_TIMED_OUT: Final = 256
 """The result of a probe that timed out. It is neither an errno nor an exit status."""
-_ASK: Final = """
+_PROBE: Final = """
 import os, sys
 descriptor, user, group = map(int, sys.argv[1:])
 if user >= 0:
@@ -32,7 +32,7 @@ except OSError as error:
     os._exit(error.errno)
 """
 
-_late: Final[list[subprocess.Popen[bytes]]] = []
+_blocked_probes: Final[list[subprocess.Popen[bytes]]] = []
 """Probe processes that are still blocked on an unresponsive mount. The next probe reaps them."""
 
 
@@ -66,33 +66,33 @@ class Mounted(NamedTuple):
     device: str
     owner: tuple[int, int] | None
 
-    def life(self, answer_s: float = _ANSWER_S) -> Life:
+    def life(self, answer_s: float = _PROBE_TIMEOUT_S) -> Life:
         """Probe the mount. Blocks for up to `answer_s` seconds."""
         # statvfs(3) always reaches the process. stat may be served from the kernel's cache, even for a dead mount.
-        code = self._ask("os.fstatvfs(descriptor)", answer_s)
-        if code == _SILENT:
+        code = self._probe("os.fstatvfs(descriptor)", answer_s)
+        if code == _TIMED_OUT:
             return Life.SILENT
         if code in (errno.ENOTCONN, errno.ECONNABORTED):
             return Life.DEAD
         return Life.FAILS if code else Life.ANSWERS
 
     def flush(self, answer_s: float = _FLUSH_S) -> Flushed:
-        """Make the mount flush its writes. Blocks for up to `answer_s` seconds. A mount that is already dead gives ALL."""
-        code = self._ask(f"os.getxattr({self.path()!r}, {FLUSH_XATTR!r})", answer_s)
-        if code in (_SILENT, errno.ETXTBSY):
+        """Make the mount flush its writes. Blocks for up to `answer_s` seconds. A dead mount gives ALL."""
+        code = self._probe(f"os.getxattr({self.path()!r}, {FLUSH_XATTR!r})", answer_s)
+        if code in (_TIMED_OUT, errno.ETXTBSY):
             return Flushed.NOT_YET
         return {errno.EIO: Flushed.LOST, errno.ECONNABORTED: Flushed.DIED}.get(code, Flushed.ALL)
 
-    def _ask(self, call: str, answer_s: float) -> int:
+    def _probe(self, call: str, answer_s: float) -> int:
         """Run the Python statement `call` in a child process, and return its errno, 0, or the timeout code.
 
         A thread that is blocked on a mount could keep this whole process from exiting, even after SIGKILL. The child
         runs as the mount's owner, because the kernel does not forward the calls of other users.
         """
         user, group = self.owner if self.owner is not None and os.geteuid() == 0 else (-1, -1)
-        _late[:] = [child for child in _late if child.poll() is None]
+        _blocked_probes[:] = [child for child in _blocked_probes if child.poll() is None]
         child = subprocess.Popen(
-            [sys.executable, "-I", "-S", "-c", _ASK.format(call=call), str(self.descriptor), str(user), str(group)],
+            [sys.executable, "-I", "-S", "-c", _PROBE.format(call=call), str(self.descriptor), str(user), str(group)],
             stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL,
             pass_fds=[self.descriptor], cwd="/",
         )  # fmt: skip
@@ -100,8 +100,8 @@ class Mounted(NamedTuple):
             return child.wait(answer_s)
         except subprocess.TimeoutExpired:
             child.kill()
-            _late.append(child)  # it exits when the mount responds or is unmounted
-            return _SILENT
+            _blocked_probes.append(child)  # it exits when the mount responds or is unmounted
+            return _TIMED_OUT
 
     def path(self) -> str:
         """Return a path that always refers to this mount."""

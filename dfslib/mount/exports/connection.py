@@ -29,18 +29,18 @@ from dfslib.wire.undecodable import UNDECODABLE
 
 _CONNECT_S: Final = 2.0
 _HEARTBEAT_S: Final = 5.0
-_ANSWER_S: Final = 30.0
+_REQUEST_TIMEOUT_S: Final = 30.0
 """The timeout of a request, long enough for a busy disk. The heartbeat detects a dead machine sooner."""
-_AWAY_S: Final = 1.0
+_RECONNECT_PAUSE_S: Final = 1.0
 _ATTEMPTS: Final = 2
 _GONE_S: Final = 60.0
 
 
-class _BrokenOff(Exception):
+class _Disconnected(Exception):
     """The connection closed before the reply arrived."""
 
 
-_Ended = Callable[[wire.Result | DfsError | _BrokenOff], None]
+_Ended = Callable[[wire.Result | DfsError | _Disconnected], None]
 
 
 class ExporterConnection:
@@ -79,7 +79,7 @@ class ExporterConnection:
         """The client id under which the exporter keeps this mount's locks."""
         self.locks: Final = ExporterLocks(self.ask, tasks, when_lost)
         self.short_reads: Final = ShortReads(self.begin)
-        self._turn = asyncio.Lock()
+        self._connect_lock = asyncio.Lock()
         self._away: tuple[float, str] = (0.0, "")
         """The time until which not to reconnect, and the reason."""
 
@@ -98,7 +98,7 @@ class ExporterConnection:
             number = self._send(operation, partial(_settle, answer), request)
             try:
                 return await answer
-            except _BrokenOff as error:
+            except _Disconnected as error:
                 reason = str(error)
             finally:
                 self._waiting.pop(number, None)
@@ -111,29 +111,29 @@ class ExporterConnection:
             asyncio.get_running_loop().call_soon(answered, ExporterAway("not connected to the exporter"))
             return
 
-        def end(found: wire.Result | DfsError | _BrokenOff) -> None:
-            answered(ExporterAway(str(found)) if isinstance(found, _BrokenOff) else found)
+        def end(found: wire.Result | DfsError | _Disconnected) -> None:
+            answered(ExporterAway(str(found)) if isinstance(found, _Disconnected) else found)
 
         self._send(operation, end)
 
     def _send(self, operation: wire.Operation, answered: _Ended, request: str = "") -> int:
         """Queue a request and return its number. Requests from one iteration of the event loop are sent together."""
         self._number += 1
-        self._waiting[self._number] = self._loop.time() + _ANSWER_S, answered
+        self._waiting[self._number] = self._loop.time() + _REQUEST_TIMEOUT_S, answered
         if self._timer is None:
-            self._end_late()
+            self._time_out_requests()
         self._to_send.append(wire.Ask(self._number, operation, request))
         self._has_asks.set()
         return self._number
 
-    def _end_late(self) -> None:
+    def _time_out_requests(self) -> None:
         """Fail the requests that have timed out, and set the shared timer for the next deadline."""
         while self._waiting:
             number, (until_s, _) = next(iter(self._waiting.items()))
             if self._loop.time() < until_s:
-                self._timer = self._loop.call_at(until_s, self._end_late)
+                self._timer = self._loop.call_at(until_s, self._time_out_requests)
                 return
-            self._end(number, ExporterAway(f"the exporter did not respond within {_ANSWER_S:g} s"))
+            self._end(number, ExporterAway(f"the exporter did not respond within {_REQUEST_TIMEOUT_S:g} s"))
         self._timer = None
 
     async def _send_all(self, socket: aiohttp.ClientWebSocketResponse) -> None:
@@ -156,7 +156,7 @@ class ExporterConnection:
 
     async def _connected(self) -> None:
         """Connect if not connected. Raises ExporterAway or the errors of `address`."""
-        async with self._turn:
+        async with self._connect_lock:
             if self._socket is not None and not self._socket.closed:
                 return
             until_s, reason = self._away
@@ -165,11 +165,11 @@ class ExporterConnection:
             try:
                 socket = await self._connect(await self._address())
             except ExporterAway as error:
-                self._away = self._monotonic_s() + _AWAY_S, error.message
+                self._away = self._monotonic_s() + _RECONNECT_PAUSE_S, error.message
                 raise
             except (aiohttp.ClientError, TimeoutError, OSError) as error:
                 text = f"cannot reach the exporter: {why_no_answer(error)}; {UNREACHED}"
-                self._away = self._monotonic_s() + _AWAY_S, text
+                self._away = self._monotonic_s() + _RECONNECT_PAUSE_S, text
                 raise ExporterAway(text) from error
             self._socket, self._to_send = socket, []  # an unsent write may have lost its lock by now
             self._tasks.spawn(self._receive(socket), "exporter's answers")
@@ -189,7 +189,7 @@ class ExporterConnection:
     async def _open(self, url: str) -> aiohttp.ClientWebSocketResponse:
         return await self._session.ws_connect(url, heartbeat=_HEARTBEAT_S, max_msg_size=wire.FRAME_MAX, compress=0)
 
-    async def _come_back(self) -> None:
+    async def _reconnect(self) -> None:
         """Reconnect while locks are held. After _GONE_S the exporter has released them, so they are marked as lost."""
         until_s = self._monotonic_s() + _GONE_S
         while self.locks.are_held and self._socket is None:
@@ -198,7 +198,7 @@ class ExporterConnection:
             except DfsError:
                 if self._monotonic_s() > until_s:
                     self.locks.lose()
-                await asyncio.sleep(_AWAY_S)
+                await asyncio.sleep(_RECONNECT_PAUSE_S)
 
     async def _receive(self, socket: aiohttp.ClientWebSocketResponse) -> None:
         """Dispatch messages until the connection closes or sends an invalid one, then fail the pending requests."""
@@ -215,9 +215,9 @@ class ExporterConnection:
             if self._socket is socket:
                 self._socket, self._to_send = None, []
                 for number in list(self._waiting):
-                    self._end(number, _BrokenOff(reason))
+                    self._end(number, _Disconnected(reason))
                 self._when_changed(wire.Changed(InodeId(0)))
-                self._tasks.spawn(self._come_back(), "exporter's locks")
+                self._tasks.spawn(self._reconnect(), "exporter's locks")
             await socket.close()
 
     def _take(self, said: wire.Said) -> None:
@@ -228,7 +228,7 @@ class ExporterConnection:
         else:
             self._end(said.number, from_code(said.error, said.message))
 
-    def _end(self, number: int, found: wire.Result | DfsError | _BrokenOff) -> None:
+    def _end(self, number: int, found: wire.Result | DfsError | _Disconnected) -> None:
         if (waiting := self._waiting.pop(number, None)) is not None:  # otherwise it timed out or was cancelled
             _, answered = waiting
             answered(found)
@@ -243,10 +243,10 @@ def _frames(asks: list[wire.Ask]) -> list[list[wire.Ask]]:
     return [*together, *([ask] for ask in asks if isinstance(ask.operation, wire.Write))]
 
 
-def _settle(answer: asyncio.Future[wire.Result], found: wire.Result | DfsError | _BrokenOff) -> None:
+def _settle(answer: asyncio.Future[wire.Result], found: wire.Result | DfsError | _Disconnected) -> None:
     if answer.done():  # the caller was cancelled
         return
-    if isinstance(found, DfsError | _BrokenOff):
+    if isinstance(found, DfsError | _Disconnected):
         answer.set_exception(found)
     else:
         answer.set_result(found)

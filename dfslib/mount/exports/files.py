@@ -1,7 +1,7 @@
 """File system operations on exported files, each forwarded to the exporter.
 
 Programs on the exporter's machine can change anything at any time. Names and attributes are cached for a limited time
-(told.py), and content is validated at open. Written data has reached the exporter when write(2) returns, and its
+(name_cache.py), and content is validated at open. Written data has reached the exporter when write(2) returns, and its
 disk when fsync(2) does.
 """
 
@@ -32,10 +32,10 @@ from dfslib.model import FIRST_EXPORT_INODE, Attr, Entry, FileType, InodeId
 from dfslib.mount.exports.connection import ExporterConnection
 from dfslib.mount.exports.kernel_cache import ExportedKernelCache
 from dfslib.mount.exports.locks import ExporterLocks, unless_too_late
+from dfslib.mount.exports.name_cache import CachedName, Dropped, NameCache
 from dfslib.mount.exports.open_file import OpenFile, OpenFiles
-from dfslib.mount.exports.places import ExportedInode, Places
+from dfslib.mount.exports.places import ExportedInode, InodeTable
 from dfslib.mount.exports.reading import Reading
-from dfslib.mount.exports.told import Dropped, Told, ToldNames
 from dfslib.runtime.clocks import Clock
 from dfslib.runtime.tasks import Tasks
 from dfslib.runtime.tls import ClientTls
@@ -60,12 +60,12 @@ from dfslib.vfs.locks.held import Holder
 from dfslib.wire import exports as wire
 
 _SEEK_HOLE: Final = 4
-_AGAIN: Final = 10
+_ATTEMPTS: Final = 10
 """Attempts for a read whose file keeps changing, or a create whose file keeps being removed."""
 _HIDDEN: Final = b".dfs-removed-"
 _CREATE, _REPLACE = 1, 2
 _KINDS: Final = {0: FileType.FILE, stat.S_IFREG: FileType.FILE, stat.S_IFIFO: FileType.FIFO}
-_IN_TURN: Final = (wire.SetAttr, wire.Write, wire.SetXattr)
+_SERIALIZED: Final = (wire.SetAttr, wire.Write, wire.SetXattr)
 """Operations that wait for the inode's change lock, during which the file's path may change."""
 R = TypeVar("R", bound=wire.Result)
 
@@ -94,9 +94,9 @@ class ExportedFiles:
         self._session = open_peer_session(tls=ClientTls.of_environment())
         self._connections: dict[InodeId, ExporterConnection] = {}
         self._kernel = ExportedKernelCache(self._tasks)
-        self._places = Places(chance, self._kernel.knows)
+        self._inodes = InodeTable(chance, self._kernel.knows)
         self._files = OpenFiles(lambda place: self._connection(place.root).locks.is_locked(place), clock.monotonic_s)
-        self._told = ToldNames(clock.monotonic_s, self._dropped)
+        self._name_cache = NameCache(clock.monotonic_s, self._dropped)
         self._directories = OpenDirectories()
         self._changes = 0
         """A counter that increases whenever this mount changes something."""
@@ -113,16 +113,16 @@ class ExportedFiles:
     def _dropped(self, names: Sequence[Dropped]) -> None:
         """Expire these names in the kernel."""
         for dropped in names:
-            if (place := self._places.find(dropped.ino)) is not None:
+            if (place := self._inodes.find(dropped.ino)) is not None:
                 place.until_s = 0
         self._kernel.expire(names)
 
     def find(self, ino: InodeId) -> ExportedInode | None:
-        return self._places.find(ino)
+        return self._inodes.find(ino)
 
     def place(self, ino: InodeId) -> ExportedInode:
         """Return the record of an inode. Raises Stale if it is unknown."""
-        return self._places.get(ino)
+        return self._inodes.get(ino)
 
     def cache_s(self, ino: InodeId) -> float:
         """Return how long the kernel may cache the inode.
@@ -130,14 +130,14 @@ class ExportedFiles:
         The result is 0 in a directory with locked files: a lock holder must see what earlier holders did, also to the
         names next to the file.
         """
-        place = self._places.find(ino)
-        if place is None or place.parent is None or self._told.has_locks(place.parent):
+        place = self._inodes.find(ino)
+        if place is None or place.parent is None or self._name_cache.has_locks(place.parent):
             return 0
         left_s = max(0.0, place.until_s - self._clock.monotonic_s())
         return left_s if self._kernel.can_expire else min(left_s, wire.CACHED_S)
 
     def forget(self, ino: InodeId) -> None:
-        self._places.forget(ino)
+        self._inodes.forget(ino)
 
     def _connection(self, root: InodeId) -> ExporterConnection:
         connection = self._connections.get(root)
@@ -154,7 +154,7 @@ class ExportedFiles:
         return connection
 
     def _changed(self, root: InodeId, changed: wire.Changed) -> None:
-        self._told.changed(root, changed.directory, changed.names)
+        self._name_cache.changed(root, changed.directory, changed.names)
 
     async def _ask(
         self,
@@ -167,15 +167,15 @@ class ExportedFiles:
 
         `place` is the inode concerned or, for an operation on a name, its directory. It may be renamed meanwhile.
         """
-        is_of_itself = getattr(operation, "path", None) == place.path or isinstance(operation, _IN_TURN)
+        is_of_itself = getattr(operation, "path", None) == place.path or isinstance(operation, _SERIALIZED)
         try:
             found = await self._connection(place.root).ask(operation, require)
         except Stale:
-            self._told.doubt(place)
+            self._name_cache.invalidate_path(place)
             raise
         except NotFound:
             if is_of_itself:  # the kernel's dentry is stale, so make it look the name up again
-                self._told.doubt(place)
+                self._name_cache.invalidate_path(place)
                 raise Stale from None
             raise
         if not isinstance(found, kind):
@@ -190,15 +190,15 @@ class ExportedFiles:
             return await self._ask(place, operation, kind, require)
         finally:
             self._changes += 1
-            self._told.forget()
+            self._name_cache.forget()
 
     async def _change_file(
         self, place: ExportedInode, operation: wire.Change, require: Callable[[], object] = lambda: None
     ) -> wire.Found:
         """Send a change that gives the file a new version, and record that version."""
-        async with place.turn:
+        async with place.change_lock:
             found = await self._change(place, operation, wire.Found, require)
-            if found.attr.ino == place.theirs:
+            if found.attr.ino == place.remote_ino:
                 place.changed(found.before, found.attr.version)
         return found
 
@@ -208,7 +208,7 @@ class ExportedFiles:
         """Link or rename a file to `name` in the directory `to`. Its version changes, but its content does not."""
         found = await self._change(parent, operation, wire.Found)
         attr = self._enter(to, name, found.attr)
-        if (place := self._places.get(attr.ino)).version == found.before:
+        if (place := self._inodes.get(attr.ino)).version == found.before:
             place.version = attr.version
         return attr
 
@@ -216,28 +216,32 @@ class ExportedFiles:
 
     def find_name(self, parent: ExportedInode, name: bytes) -> Attr | None:
         """Return the cached attributes of a name, or None if there are no valid ones."""
-        if (told := self._told.find(parent, name)) is None:
+        if (cached := self._name_cache.find(parent, name)) is None:
             return None
         parent.asked = name
-        return self._again_told(parent, name, told, told.until_s)
+        return self._from_cache(parent, name, cached, cached.until_s)
 
     def is_missing(self, parent: ExportedInode, name: bytes) -> bool:
-        return self._told.is_missing(parent, name)
+        return self._name_cache.is_missing(parent, name)
 
     def find_attr(self, place: ExportedInode, ino: InodeId) -> Attr | None:
-        if place.parent is None or (told := self._told.find(place.parent, place.name)) is None or told.attr.ino != ino:
+        if (
+            place.parent is None
+            or (cached := self._name_cache.find(place.parent, place.name)) is None
+            or cached.attr.ino != ino
+        ):
             return None
-        return self._again_told(place.parent, place.name, told, told.until_s)
+        return self._from_cache(place.parent, place.name, cached, cached.until_s)
 
-    def _again_told(self, parent: ExportedInode, name: bytes, told: Told, until_s: float) -> Attr:
-        place = self._places.find(told.attr.ino)
+    def _from_cache(self, parent: ExportedInode, name: bytes, cached: CachedName, until_s: float) -> Attr:
+        place = self._inodes.find(cached.attr.ino)
         if place is None or place.parent is not parent or place.name != name:
-            return self._places.enter(parent, name, replace(told.attr, ino=told.theirs), until_s)
-        place.until_s, place.shown = until_s, place.shown or told.attr.version
-        return told.attr
+            return self._inodes.enter(parent, name, replace(cached.attr, ino=cached.remote_ino), until_s)
+        place.until_s, place.shown = until_s, place.shown or cached.attr.version
+        return cached.attr
 
     async def lookup(self, parent: ExportedInode, name: bytes) -> Attr:
-        before, ahead = parent.asked, self._told.ahead(parent, name)
+        before, ahead = parent.asked, self._name_cache.ahead(parent, name)
         parent.asked = name
         if ahead:
             with suppress(AccessDenied, Stale):  # a directory may allow lookups but not listing
@@ -249,35 +253,35 @@ class ExportedFiles:
 
     def _enter(self, parent: ExportedInode, name: bytes, attr: Attr) -> Attr:
         """Record the attributes that the exporter has just returned for a name."""
-        found = self._places.enter(parent, name, attr, self._clock.monotonic_s() + wire.CACHED_S)
-        self._told.heard(parent, name, found)
+        found = self._inodes.enter(parent, name, attr, self._clock.monotonic_s() + wire.CACHED_S)
+        self._name_cache.validate(parent, name, found)
         return found
 
     async def _list(self, directory: ExportedInode, after: bytes, limit: int) -> tuple[list[Entry], bool]:
         """Fetch up to `limit` entries after the name `after`. Also return whether there are more."""
-        with self._told.listing(directory) as listing:
+        with self._name_cache.listing(directory) as listing:
             operation = wire.ReadDirectory(directory.path, after, min(limit, wire.ENTRIES_MAX))
             found = await self._ask(directory, operation, wire.Entries)
-            if found.directory != directory.theirs:
-                self._told.doubt(directory)
+            if found.directory != directory.remote_ino:
+                self._name_cache.invalidate_path(directory)
                 raise Stale
             wire.require_listing(found.entries, after)
-            told = []
+            cached = []
             for entry in found.entries:
-                until_s, turn = listing.told(entry, is_watched=found.is_watched)
-                attr = self._places.enter(directory, entry.name, entry.attr, until_s)
-                told.append(Told(attr, entry.attr.ino, until_s, turn))
-            self._told.add(directory, after, found, told, listing)
-        return [Entry(entry.name, one.attr) for entry, one in zip(found.entries, told, strict=True)], found.more
+                until_s, generation = listing.validity(entry, is_watched=found.is_watched)
+                attr = self._inodes.enter(directory, entry.name, entry.attr, until_s)
+                cached.append(CachedName(attr, entry.attr.ino, until_s, generation))
+            self._name_cache.add(directory, after, found, cached, listing)
+        return [Entry(entry.name, one.attr) for entry, one in zip(found.entries, cached, strict=True)], found.more
 
     def _listed(self, directory: ExportedInode, after: bytes, limit: int) -> tuple[list[Entry], bool] | None:
         """Like `_list`, but from the cache. Return None on a miss."""
-        if (known := self._told.entries(directory, after, limit)) is None:
+        if (known := self._name_cache.entries(directory, after, limit)) is None:
             return None
         found, more = known
         return [
-            Entry(name, self._again_told(directory, name, told, told.until_s if is_right else 0))
-            for name, told, is_right in found
+            Entry(name, self._from_cache(directory, name, cached, cached.until_s if is_valid else 0))
+            for name, cached, is_valid in found
         ], more
 
     async def getattr(self, place: ExportedInode) -> Attr:
@@ -286,8 +290,8 @@ class ExportedFiles:
 
     def _again(self, place: ExportedInode, attr: Attr) -> Attr:
         """Record fresh attributes of a known inode. Raises Stale if its name now refers to another file."""
-        if place.parent is None or not self._places.is_same(place, attr):
-            self._told.doubt(place)
+        if place.parent is None or not self._inodes.is_same(place, attr):
+            self._name_cache.invalidate_path(place)
             raise Stale
         return self._enter(place.parent, place.name, attr)
 
@@ -302,11 +306,11 @@ class ExportedFiles:
             atime_ns=now_ns if update.now_atime else update.atime_ns,
             mtime_ns=now_ns if update.now_mtime else update.mtime_ns,
             size=update.size,
-            ino=place.theirs if is_open else 0,
-            meant=place.meant,
+            ino=place.remote_ino if is_open else 0,
+            meant=place.expected_ino,
         )
         attr = (await self._change_file(place, operation)).attr
-        place.cuts += update.size is not None
+        place.truncations += update.size is not None
         return self._again(place, attr)
 
     async def readlink(self, place: ExportedInode) -> bytes:
@@ -315,7 +319,9 @@ class ExportedFiles:
     async def make(
         self, caller: Caller, parent: ExportedInode, name: bytes, kind: FileType, mode: int, target: bytes
     ) -> Attr:
-        operation = wire.Create(parent.beneath(name), kind, mode, caller.uid, caller.gid, target, within=parent.meant)
+        operation = wire.Create(
+            parent.beneath(name), kind, mode, caller.uid, caller.gid, target, within=parent.expected_ino
+        )
         found = await self._change(parent, operation, wire.Found)
         return self._enter(parent, name, found.attr)
 
@@ -327,22 +333,24 @@ class ExportedFiles:
 
     async def link(self, place: ExportedInode, parent: ExportedInode, name: bytes) -> Attr:
         old_parent, old_name = place.parent, place.name
-        operation = wire.Link(place.path, parent.beneath(name), place.meant, parent.meant)
+        operation = wire.Link(place.path, parent.beneath(name), place.expected_ino, parent.expected_ino)
         attr = await self._change_name(parent, operation, parent, name)
         if old_parent is not None:  # the exporter reports only the new name
-            self._told.changed(place.root, old_parent.theirs, [old_name])
+            self._name_cache.changed(place.root, old_parent.remote_ino, [old_name])
         return attr
 
     async def remove(self, parent: ExportedInode, name: bytes, what: wire.Removal) -> None:
         """Remove a name. As in NFS, a file that is open on this mount gets a hidden name until it is closed."""
         if any(file.place.parent is parent and file.place.name == name for file in self._files):
             hidden = _HIDDEN + self._chance.randbytes(8).hex().encode()
-            renaming = wire.Rename(parent.beneath(name), parent.beneath(hidden), noreplace=True, within=parent.meant)
-            place = self._places.get((await self._change_name(parent, renaming, parent, hidden)).ino)
+            renaming = wire.Rename(
+                parent.beneath(name), parent.beneath(hidden), noreplace=True, within=parent.expected_ino
+            )
+            place = self._inodes.get((await self._change_name(parent, renaming, parent, hidden)).ino)
             place.hidden.append((parent, hidden))
             await self._remove_closed(place)
         else:
-            await self._change(parent, wire.Remove(parent.beneath(name), what, parent.meant), wire.Done)
+            await self._change(parent, wire.Remove(parent.beneath(name), what, parent.expected_ino), wire.Done)
 
     async def _remove_closed(self, place: ExportedInode) -> None:
         while place.hidden and not place.opened:
@@ -356,7 +364,9 @@ class ExportedFiles:
         if flags & ~1:  # RENAME_NOREPLACE
             raise InvalidArgument("exports support no rename flag except RENAME_NOREPLACE")
         old, new = parent.beneath(name), new_parent.beneath(new_name)
-        operation = wire.Rename(old, new, noreplace=bool(flags), within=parent.meant, to_within=new_parent.meant)
+        operation = wire.Rename(
+            old, new, noreplace=bool(flags), within=parent.expected_ino, to_within=new_parent.expected_ino
+        )
         await self._change_name(parent, operation, new_parent, new_name)
 
     # ------------------------------------------------------------------------------------------------- files
@@ -364,9 +374,9 @@ class ExportedFiles:
     async def create(
         self, caller: Caller, parent: ExportedInode, name: bytes, mode: int, flags: int
     ) -> tuple[Attr, Opened]:
-        for _ in range(_AGAIN):
+        for _ in range(_ATTEMPTS):
             attr = self._enter(parent, name, await self._make_or_find(caller, parent, name, mode, flags))
-            place = self._places.get(attr.ino)
+            place = self._inodes.get(attr.ino)
             with suppress(Stale):  # removed before it could be truncated
                 if flags & os.O_TRUNC and attr.size:
                     attr = await self.setattr(place, AttrUpdate(size=0))
@@ -376,7 +386,7 @@ class ExportedFiles:
     async def _make_or_find(self, caller: Caller, parent: ExportedInode, name: bytes, mode: int, flags: int) -> Attr:
         operation = wire.Create(
             parent.beneath(name), FileType.FILE, stat.S_IMODE(mode), caller.uid, caller.gid,
-            exclusive=True, within=parent.meant,
+            exclusive=True, within=parent.expected_ino,
         )  # fmt: skip
         try:
             found = await self._change(parent, operation, wire.Found)
@@ -392,7 +402,7 @@ class ExportedFiles:
         """Open a file. A read-only open of a small file also fetches its content, unless the kernel may have it."""
         if flags & os.O_TRUNC:
             return self._open(place, await self.setattr(place, AttrUpdate(size=0)), flags)
-        shown, cuts = place.shown, place.cuts
+        shown, truncations = place.shown, place.truncations
         if flags & os.O_ACCMODE == os.O_RDONLY:
             wanted = 0 if self._keeps_pages(place) else wire.SHORT_MAX
             found = await self._ask(place, wire.Open(place.path, wanted), wire.ExportContent)
@@ -404,7 +414,7 @@ class ExportedFiles:
         opened = self._open(place, attr, flags, found.data)
         if attr.version != shown:
             try:
-                await self._kernel.before_open(place, attr, cuts)
+                await self._kernel.before_open(place, attr, truncations)
             except asyncio.CancelledError:
                 await self.release(opened.handle)
                 raise
@@ -440,7 +450,7 @@ class ExportedFiles:
         """
         file = self._files.get(handle)
         file.require_usable()
-        for _ in range(_AGAIN):
+        for _ in range(_ATTEMPTS):
             if self._files.is_behind(file):
                 raise Stale("the file has changed since it was opened")
             file.catch_up()
@@ -461,11 +471,11 @@ class ExportedFiles:
         if file is None or file.has_lost or self._files.is_behind(file):
             return False
         file.catch_up()
-        if (data := file.reading.at_hand(offset, size)) is not None:
+        if (data := file.reading.cached_data(offset, size)) is not None:
             file.note_read(data)
             done(data)
             return True
-        if file.reading.goes_on(offset) or size > wire.SHORT_MAX:
+        if file.reading.is_sequential(offset) or size > wire.SHORT_MAX:
             return False
         file.reading.expect(offset + size)
         place, version = file.place, file.version
@@ -485,7 +495,7 @@ class ExportedFiles:
         file = self._files.get(handle)
         place = file.place
         file.note_use()
-        operation = wire.Write(place.path, place.theirs, None if append else offset, bytes(data))
+        operation = wire.Write(place.path, place.remote_ino, None if append else offset, bytes(data))
         found = await self._change_file(place, operation, file.require_usable)
         file.unsynced.written(found.verifier)
         place.is_written = True
@@ -496,9 +506,9 @@ class ExportedFiles:
     async def fsync(self, handle: Handle) -> None:
         file = self._files.get(handle)
         place, writes = file.place, file.unsynced.writes
-        done = await self._ask(place, wire.Sync(place.path, place.meant), wire.Done)
+        done = await self._ask(place, wire.Sync(place.path, place.expected_ino), wire.Done)
         file.unsynced.synced(done.verifier, writes)
-        file.tell_losses()
+        file.report_losses()
 
     async def release(self, handle: Handle) -> None:
         file = self._files.get(handle)
@@ -533,29 +543,32 @@ class ExportedFiles:
         """Set or release a lock. Once it is granted, the program sees the current file and the names next to it."""
         file = self._files.get(handle)
         file.require_usable()
-        holder, granted = Holder(file.place.theirs, owner, flock), partial(self._granted, file, file.place.cuts)
+        holder, granted = (
+            Holder(file.place.remote_ino, owner, flock),
+            partial(self._granted, file, file.place.truncations),
+        )
         await self._locks(file).set(file.place, handle, holder, lock, granted, wait=wait)
 
-    async def _granted(self, file: OpenFile, cuts: int, attr: Attr) -> None:
+    async def _granted(self, file: OpenFile, truncations: int, attr: Attr) -> None:
         """Refresh the caches after a lock is granted.
 
-        `cuts` is the inode's truncation count from before the lock request. If it has changed, `attr` may be outdated.
+        `truncations` is the inode's count from before the lock request. If it has changed, `attr` may be outdated.
         """
         place = file.place
         if (directory := place.parent) is None:
             return
-        is_first = not self._told.has_locks(directory)
+        is_first = not self._name_cache.has_locks(directory)
         self._files.locked(file, directory)
         if is_first:
-            self._told.changed(place.root, directory.theirs, None)
-        if is_first or attr.version != place.version or cuts != place.cuts:
+            self._name_cache.changed(place.root, directory.remote_ino, None)
+        if is_first or attr.version != place.version or truncations != place.truncations:
             attr = await unless_too_late(self._renew(place))
         if self._uses_pages and (is_first or place.cached != place.contents):
             await self._kernel.before_lock(place, attr)
 
     async def _renew(self, place: ExportedInode) -> Attr:
         """Fetch the file's attributes after this mount's pending changes. Raises Stale if its name was reused."""
-        async with place.turn:
+        async with place.change_lock:
             attr = await self.getattr(place)
             place.found(attr.version)
         return attr
@@ -570,7 +583,7 @@ class ExportedFiles:
 
     def _lose(self, root: InodeId, numbers: set[InodeId]) -> None:
         for file in self._files:
-            if file.place.root == root and file.place.theirs in numbers:
+            if file.place.root == root and file.place.remote_ino in numbers:
                 file.has_lost = True
 
     # ------------------------------------------------------------------------------------------- directories
@@ -613,5 +626,7 @@ class ExportedFiles:
 
     async def setxattr(self, place: ExportedInode, name: bytes, value: bytes | None, flags: int) -> None:
         """Set an extended attribute, or remove it if `value` is None."""
-        operation = wire.SetXattr(place.path, name, value, bool(flags & _CREATE), bool(flags & _REPLACE), place.meant)
+        operation = wire.SetXattr(
+            place.path, name, value, bool(flags & _CREATE), bool(flags & _REPLACE), place.expected_ino
+        )
         await self._change_file(place, operation)

@@ -7,8 +7,8 @@ from collections.abc import Sequence
 from typing import Final
 
 from dfslib.model import Attr, InodeId
+from dfslib.mount.exports.name_cache import Dropped
 from dfslib.mount.exports.places import ExportedInode
-from dfslib.mount.exports.told import Dropped
 from dfslib.runtime.tasks import Tasks
 from dfslib.vfs.filesystem import Notifier
 
@@ -40,15 +40,15 @@ class ExportedKernelCache:
         if known and self._notifier is not None:
             self._tasks.spawn(_expire_twice(self._notifier, known), "names of exports")
 
-    async def before_open(self, place: ExportedInode, attr: Attr, cuts: int) -> None:
+    async def before_open(self, place: ExportedInode, attr: Attr, truncations: int) -> None:
         """Update the kernel's attributes before an open, so that reads do not stop at an older version's size.
 
-        `cuts` is the inode's truncation count from before `attr` was requested.
+        `truncations` is the inode's count from before `attr` was requested.
         """
         if self._notifier is not None:
             # Drop old pages first, although the open drops them too: the last one has zeros past the old end.
             await self._notifier.invalidate_inode(place.ino, attributes_only=place.has_pages)
-            await _show_end(self._notifier, place, attr, cuts)
+            await _show_end(self._notifier, place, attr, truncations)
             place.shown = attr.version
 
     async def before_lock(self, place: ExportedInode, attr: Attr) -> None:
@@ -57,16 +57,16 @@ class ExportedKernelCache:
         `attr` must have been read under the lock, and reflect every truncation by this mount.
         """
         if self._notifier is not None:
-            contents, cuts = place.contents, place.cuts
+            contents, truncations = place.contents, place.truncations
             await self._notifier.expire([], [])  # waits for earlier expiries
             await self._notifier.invalidate_inode(place.ino)
-            await _show_end(self._notifier, place, attr, cuts)
+            await _show_end(self._notifier, place, attr, truncations)
             place.cached = max(place.cached, contents)
 
 
-async def _show_end(notifier: Notifier, place: ExportedInode, attr: Attr, cuts: int) -> None:
+async def _show_end(notifier: Notifier, place: ExportedInode, attr: Attr, truncations: int) -> None:
     """Send the file's size to the kernel, unless a local program has set a newer size since."""
-    await notifier.show_end(place.ino, lambda: attr.size if place.cuts == cuts else 0)
+    await notifier.show_end(place.ino, lambda: attr.size if place.truncations == truncations else 0)
 
 
 async def _expire_twice(notifier: Notifier, known: Sequence[Dropped]) -> None:

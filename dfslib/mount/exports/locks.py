@@ -28,9 +28,9 @@ log = logging.getLogger("dfs.locks")
 _PAUSE_FIRST_S: Final = 0.002
 _PAUSE_MAX_S: Final = 0.25
 """The pause between attempts to get a contended lock. Polling is needed because no system reports an unlock."""
-_HEARD_S: Final = 2.0
+_UNLOCK_WAIT_S: Final = 2.0
 """How long an unlock waits for the exporter's confirmation."""
-_AGAIN_S: Final = 1.0
+_RETRY_S: Final = 1.0
 _TRIES: Final = 60
 """Attempts to send an unlock. An exporter that is unreachable for that long has released the locks itself."""
 _EVERYTHING: Final = Lock(LockKind.UNLOCK, 0, LOCK_END, 0)
@@ -55,9 +55,9 @@ class ExporterLocks:
         self._when_lost = when_lost
         self._held = HeldLocks()
         self._through = LockedThrough()
-        self._leaving: dict[Holder, asyncio.Task[None]] = {}
+        self._unlocking: dict[Holder, asyncio.Task[None]] = {}
         """Unlocks that the exporter has not confirmed yet."""
-        self._turns: WeakValueDictionary[Holder, asyncio.Lock] = WeakValueDictionary()
+        self._holder_locks: WeakValueDictionary[Holder, asyncio.Lock] = WeakValueDictionary()
         """Serializes the attempts of one holder's threads, so that a failing one cannot undo another's lock."""
 
     @property
@@ -66,7 +66,7 @@ class ExporterLocks:
 
     def is_locked(self, place: ExportedInode) -> bool:
         """Return whether any program on this mount holds a lock on the file."""
-        return place.theirs in self._held.inodes()
+        return place.remote_ino in self._held.inodes()
 
     def were_asked_for(self, handle: Handle) -> bool:
         """Return whether a lock was ever requested through this handle."""
@@ -74,11 +74,11 @@ class ExporterLocks:
 
     def holds(self, place: ExportedInode, owner: LockOwner) -> bool:
         """Return whether the owner holds an fcntl(2) lock on the file."""
-        return self._held.holds(Holder(place.theirs, owner, flock=False))
+        return self._held.holds(Holder(place.remote_ino, owner, flock=False))
 
     async def get(self, place: ExportedInode, owner: LockOwner, lock: Lock) -> Lock | None:
         is_write = lock.kind is LockKind.WRITE
-        found = await self._ask(wire.GetLock(place.path, place.theirs, owner, is_write, lock.start, lock.end))
+        found = await self._ask(wire.GetLock(place.path, place.remote_ino, owner, is_write, lock.start, lock.end))
         if not isinstance(found, wire.HeldLock):
             return None
         return Lock(LockKind.WRITE if found.write else LockKind.READ, found.start, found.end, 0)
@@ -92,13 +92,13 @@ class ExporterLocks:
         undone.
         """
         if lock.kind is LockKind.UNLOCK:
-            await self._give_up(holder, lock)
+            await self._unlock(holder, lock)
             return
         self._through.add(handle, holder)
         pause_s = _PAUSE_FIRST_S
         while True:
             try:
-                async with self._turns.setdefault(holder, asyncio.Lock()):
+                async with self._holder_locks.setdefault(holder, asyncio.Lock()):
                     await self._try(place, holder, lock, granted)
                 return
             except WouldBlock:
@@ -108,16 +108,16 @@ class ExporterLocks:
             pause_s = min(_PAUSE_MAX_S, 2 * pause_s)
 
     async def _try(self, place: ExportedInode, holder: Holder, lock: Lock, granted: Granted) -> None:
-        if (leaving := self._leaving.get(holder)) is not None:
-            heard, _ = await asyncio.wait([leaving], timeout=_HEARD_S)
-            if not heard:
+        if (unlocking := self._unlocking.get(holder)) is not None:
+            confirmed, _ = await asyncio.wait([unlocking], timeout=_UNLOCK_WAIT_S)
+            if not confirmed:
                 raise ExporterAway("the exporter has not confirmed an earlier unlock")
         gained = self._held.gaps(holder, lock)
         attr = await unless_too_late(self._acquire(place, holder, lock, gained))
         try:
             await granted(attr)
         except (DfsError, asyncio.CancelledError):
-            self._take_back(holder, gained)
+            self._roll_back(holder, gained)
             raise
 
     async def _acquire(self, place: ExportedInode, holder: Holder, lock: Lock, gained: list[Lock]) -> Attr:
@@ -132,26 +132,26 @@ class ExporterLocks:
             raise
         except (DfsError, asyncio.CancelledError):
             if sent.is_set():  # it may have been granted
-                self._take_back(holder, gained)
+                self._roll_back(holder, gained)
             raise
         if not isinstance(found, wire.Found):
             raise InputOutput("the exporter sent an unexpected reply")
         self._held.set(holder, lock)
         return found.attr
 
-    def _take_back(self, holder: Holder, gained: list[Lock]) -> None:
+    def _roll_back(self, holder: Holder, gained: list[Lock]) -> None:
         for part in gained:
-            self._begin_giving_up(holder, part._replace(kind=LockKind.UNLOCK))
+            self._begin_unlock(holder, part._replace(kind=LockKind.UNLOCK))
 
     async def flushed(self, place: ExportedInode, owner: LockOwner) -> None:
         """Release the owner's fcntl(2) locks on a file that it has closed."""
         if self.holds(place, owner):
-            await self._give_up(Holder(place.theirs, owner, flock=False), _EVERYTHING)
+            await self._unlock(Holder(place.remote_ino, owner, flock=False), _EVERYTHING)
 
     async def closed(self, handle: Handle) -> None:
         """Release the remaining locks that were taken through a handle, at its last close."""
         for holder in self._through.close(handle):
-            await self._give_up(holder, _EVERYTHING)
+            await self._unlock(holder, _EVERYTHING)
 
     def lose(self) -> None:
         """Forget all locks, because the exporter has released them, and report their files."""
@@ -160,16 +160,16 @@ class ExporterLocks:
         self._held = HeldLocks()
         self._when_lost(lost)
 
-    async def _give_up(self, holder: Holder, lock: Lock) -> None:
-        await asyncio.wait([self._begin_giving_up(holder, lock)], timeout=_HEARD_S)
+    async def _unlock(self, holder: Holder, lock: Lock) -> None:
+        await asyncio.wait([self._begin_unlock(holder, lock)], timeout=_UNLOCK_WAIT_S)
 
-    def _begin_giving_up(self, holder: Holder, lock: Lock) -> asyncio.Task[None]:
+    def _begin_unlock(self, holder: Holder, lock: Lock) -> asyncio.Task[None]:
         self._held.set(holder, lock)
-        before = self._leaving.get(holder)
-        leaving = self._leaving[holder] = self._tasks.spawn(self._tell(holder, lock, before), "unlock")
-        return leaving
+        before = self._unlocking.get(holder)
+        unlocking = self._unlocking[holder] = self._tasks.spawn(self._send_unlock(holder, lock, before), "unlock")
+        return unlocking
 
-    async def _tell(self, holder: Holder, lock: Lock, before: asyncio.Task[None] | None) -> None:
+    async def _send_unlock(self, holder: Holder, lock: Lock, before: asyncio.Task[None] | None) -> None:
         if before is not None:
             await asyncio.wait([before])
         try:
@@ -178,12 +178,12 @@ class ExporterLocks:
                     await self._ask(wire.Unlock(holder.ino, holder.owner, lock.start, lock.end, holder.flock))
                     return
                 except ExporterAway:
-                    await asyncio.sleep(_AGAIN_S)
+                    await asyncio.sleep(_RETRY_S)
         except DfsError as error:
             log.warning(event("cannot release a lock", inode=holder.ino, reason=error))
         finally:
-            if self._leaving.get(holder) is asyncio.current_task():
-                del self._leaving[holder]
+            if self._unlocking.get(holder) is asyncio.current_task():
+                del self._unlocking[holder]
 
 
 async def unless_too_late(question: Awaitable[Attr]) -> Attr:

@@ -39,7 +39,7 @@ class OpenFile:
         if not place.opened or place.unsynced is None:
             place.unsynced = UnsyncedWrites()
         self.unsynced: Final = place.unsynced
-        self._losses_heard = self.unsynced.losses_told
+        self._losses_seen = self.unsynced.losses_reported
 
     def note_use(self) -> None:
         """Record that open(2) has returned and so has dropped older pages, which only the first I/O proves."""
@@ -67,10 +67,10 @@ class OpenFile:
             self.version = place.version
             self.reading.forget()
 
-    def tell_losses(self) -> None:
+    def report_losses(self) -> None:
         """Raise InputOutput once for each time that unsynced writes may have been lost."""
-        if self._losses_heard != self.unsynced.losses:
-            self._losses_heard = self.unsynced.losses_told = self.unsynced.losses
+        if self._losses_seen != self.unsynced.losses:
+            self._losses_seen = self.unsynced.losses_reported = self.unsynced.losses
             raise InputOutput("the exporter may have lost unsynced writes to this file")
 
     def require_usable(self) -> None:

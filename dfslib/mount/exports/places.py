@@ -30,16 +30,15 @@ def is_exported(number: int) -> bool:
 class ExportedInode:
     """An exported file or directory, identified by the name under which it was last seen.
 
-    `theirs` is the exporter's inode number, and `version` is the latest content version known to this mount.
+    `remote_ino` is the exporter's inode number, and `version` is the latest content version known to this mount.
     """
 
     __slots__ = (
-        "_turn",
+        "_change_lock",
         "ahead",
         "asked",
         "cached",
         "contents",
-        "cuts",
         "gets_locked",
         "hidden",
         "ino",
@@ -50,22 +49,23 @@ class ExportedInode:
         "name",
         "opened",
         "parent",
+        "remote_ino",
         "root",
         "shown",
-        "theirs",
+        "truncations",
         "unsynced",
         "until_s",
         "version",
     )
 
-    def __init__(self, root: InodeId, parent: ExportedInode | None, name: bytes, theirs: InodeId) -> None:
+    def __init__(self, root: InodeId, parent: ExportedInode | None, name: bytes, remote_ino: InodeId) -> None:
         """`root` is the DFS inode of the export's directory. The record of that directory has no `parent`."""
         self.root = root
         self.ino = root
         """The kernel's inode number. The inode table sets it for files inside the export."""
         self.parent = parent
         self.name = name
-        self.theirs = theirs
+        self.remote_ino = remote_ino
         self.version = 0
         self.until_s = 0.0
         """The time at which the cached attributes expire."""
@@ -87,7 +87,7 @@ class ExportedInode:
         """The content generation. It increases whenever a change by another client is detected."""
         self.cached = 0
         """The content generation of the kernel's cached pages."""
-        self.cuts = 0
+        self.truncations = 0
         """How often this mount has set the file's size."""
         self.hidden: list[tuple[ExportedInode, bytes]] = []
         """The temporary names that replace removed names until the file is closed."""
@@ -97,14 +97,14 @@ class ExportedInode:
         """Whether this mount wrote last. The kernel may then have pages that were never read."""
         self.last_read = -1
         """The latest earlier content generation that the kernel read from, or -1."""
-        self._turn: asyncio.Lock | None = None
+        self._change_lock: asyncio.Lock | None = None
 
     @property
-    def turn(self) -> asyncio.Lock:
+    def change_lock(self) -> asyncio.Lock:
         """The lock that serializes changes of the content, so that the last reply has the current version."""
-        if self._turn is None:
-            self._turn = asyncio.Lock()
-        return self._turn
+        if self._change_lock is None:
+            self._change_lock = asyncio.Lock()
+        return self._change_lock
 
     @property
     def has_pages(self) -> bool:
@@ -130,9 +130,9 @@ class ExportedInode:
         self.version = after
 
     @property
-    def meant(self) -> int:
+    def expected_ino(self) -> int:
         """The inode number that a change expects at this path (wire/exports.py). 0, meaning any, for the root."""
-        return 0 if self.parent is None else self.theirs
+        return 0 if self.parent is None else self.remote_ino
 
     @property
     def path(self) -> bytes:
@@ -156,22 +156,22 @@ class ExportedInode:
         return path + b"/" + name if path else name
 
 
-class Places:
+class InodeTable:
     def __init__(self, chance: Random, is_known: Callable[[InodeId], bool]) -> None:
         """`is_known` returns whether the kernel references an inode."""
         self._key = chance.randbytes(16)
         self._is_known = is_known
-        self._places: dict[InodeId, ExportedInode] = {}
-        self._most = _KNOWN_MIN
+        self._inodes: dict[InodeId, ExportedInode] = {}
+        self._limit = _KNOWN_MIN
 
     def get(self, ino: InodeId) -> ExportedInode:
         """Return the record of an inode. Raises Stale if it is unknown."""
-        if (place := self._places.get(ino)) is None:
+        if (place := self._inodes.get(ino)) is None:
             raise Stale
         return place
 
     def find(self, ino: InodeId) -> ExportedInode | None:
-        return self._places.get(ino)
+        return self._inodes.get(ino)
 
     def is_same(self, place: ExportedInode, attr: Attr) -> bool:
         """Return whether the exporter's attributes `attr` describe the file `place`."""
@@ -179,17 +179,17 @@ class Places:
 
     def forget(self, ino: InodeId) -> None:
         """Record that the kernel has dropped its cache of an inode. The record stays, for a later lookup."""
-        if (place := self._places.get(ino)) is not None:
+        if (place := self._inodes.get(ino)) is not None:
             place.cached = place.shown = 0
 
     def enter(self, parent: ExportedInode, name: bytes, attr: Attr, until_s: float) -> Attr:
         """Record a name's attributes, valid until `until_s`, and return them with this mount's inode number."""
         ino = self._number(parent.root, attr)
-        place = self._places.get(ino)
+        place = self._inodes.get(ino)
         if place is None:
-            place = self._places[ino] = ExportedInode(parent.root, parent, name, attr.ino)
+            place = self._inodes[ino] = ExportedInode(parent.root, parent, name, attr.ino)
             place.ino = ino
-            if len(self._places) > self._most:
+            if len(self._inodes) > self._limit:
                 self._drop_unknown()
         elif place.parent is parent or not parent.is_within(place):  # never move a directory into itself
             place.parent, place.name = parent, name
@@ -209,9 +209,9 @@ class Places:
 
     def _drop_unknown(self) -> None:
         """Drop the records that the kernel does not reference, except the newest, which it may be about to receive."""
-        late = len(self._places) - _LATEST
-        items = enumerate(self._places.items())
-        self._places = {
+        late = len(self._inodes) - _LATEST
+        items = enumerate(self._inodes.items())
+        self._inodes = {
             ino: place for count, (ino, place) in items if count >= late or place.opened or self._is_known(ino)
         }
-        self._most = max(_KNOWN_MIN, 2 * len(self._places))
+        self._limit = max(_KNOWN_MIN, 2 * len(self._inodes))

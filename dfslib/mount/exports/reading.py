@@ -31,7 +31,7 @@ class Reading:
         self._blocks.clear()
         self._content = None
 
-    def at_hand(self, offset: int, size: int) -> bytes | None:
+    def cached_data(self, offset: int, size: int) -> bytes | None:
         """Return the data if it is cached and no read-ahead is due, else None."""
         if self._content is not None:
             return self._content[offset : offset + size]
@@ -45,7 +45,7 @@ class Reading:
         self.expect(offset + size)
         return block.result()[start : start + size]
 
-    def goes_on(self, offset: int) -> bool:
+    def is_sequential(self, offset: int) -> bool:
         """Return whether a read at `offset` is sequential."""
         return offset == self._expected or offset // READ_MAX in self._blocks
 
@@ -54,11 +54,11 @@ class Reading:
 
     async def read(self, offset: int, size: int) -> bytes:
         """Read `size` bytes, or fewer at the end of the file. Raises the errors of `fetch`."""
-        if (known := self.at_hand(offset, size)) is not None:
+        if (known := self.cached_data(offset, size)) is not None:
             return known
-        goes_on = self.goes_on(offset)
+        is_sequential = self.is_sequential(offset)
         self.expect(offset + size)
-        if not goes_on:
+        if not is_sequential:
             return await self._directly(offset, size)
         parts: list[bytes] = []
         while size:
@@ -96,7 +96,7 @@ class Reading:
         task = self._blocks.get(number)
         if task is None:
             task = asyncio.ensure_future(self._whole(number))
-            task.add_done_callback(_heard)
+            task.add_done_callback(_retrieve_exception)
             self._blocks[number] = task
         return task
 
@@ -104,7 +104,7 @@ class Reading:
         return await self._fetch(number * READ_MAX, (number + 1) * READ_MAX)
 
 
-def _heard(task: asyncio.Task[bytes]) -> None:
+def _retrieve_exception(task: asyncio.Task[bytes]) -> None:
     """Retrieve a fetch's exception, so that asyncio does not log a failed read-ahead that nobody needed."""
     if not task.cancelled():
         task.exception()

@@ -14,7 +14,7 @@ class UnsyncedWrites:
     writes: int = 0
     losses: int = 0
     """How often the verifier changed while there were unsynced writes."""
-    losses_told: int = 0
+    losses_reported: int = 0
     """The losses already reported. As on a local disk, a new handle gets only later ones."""
 
     def written(self, verifier: int) -> None:

@@ -29,7 +29,7 @@ _FSMOUNT: Final = 432
 """System call numbers, the same on every architecture but Alpha. glibc has wrappers only since 2.36."""
 _FSCONFIG_CMD_CREATE: Final = 6
 _CLOEXEC: Final = 1
-_STAND_BY: Final = """
+_PROGRAM: Final = """
 import ctypes, os, signal, sys
 abort, parent = map(int, sys.argv[2:])
 for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):
@@ -48,7 +48,7 @@ os.write(abort, b"1")
 """The watchdog's program. PR_SET_PDEATHSIG fires when the parent thread exits, even if another thread is stuck."""
 
 
-class Guard:
+class AbortWatchdog:
     """Runs the watchdog process until `end`. `abort` is the descriptor from `open_abort`.
 
     Create it in the main thread: the watchdog fires when the creating thread exits.
@@ -57,7 +57,7 @@ class Guard:
     def __init__(self, abort: int) -> None:
         self._abort = abort
         self._process = subprocess.Popen(
-            [sys.executable, "-I", "-S", "-c", _STAND_BY, "dfs-mount-guard", str(abort), str(os.getpid())],
+            [sys.executable, "-I", "-S", "-c", _PROGRAM, "dfs-mount-guard", str(abort), str(os.getpid())],
             stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL,
             pass_fds=[abort], cwd="/", start_new_session=True,
         )  # fmt: skip
@@ -86,7 +86,7 @@ def open_abort(mountpoint: Path) -> int | None:
     except OSError as error:
         reason = error
     try:
-        connections = _mount_unseen()
+        connections = _mount_detached()
         try:
             return os.open(name, os.O_WRONLY | os.O_CLOEXEC, dir_fd=connections)
         finally:
@@ -96,7 +96,7 @@ def open_abort(mountpoint: Path) -> int | None:
         return None
 
 
-def _mount_unseen() -> int:
+def _mount_detached() -> int:
     """Create a detached mount of fusectl and return a descriptor of its root. Raises OSError."""
     context = _system_call(_FSOPEN, b"fusectl", _CLOEXEC)
     try:

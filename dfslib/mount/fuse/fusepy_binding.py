@@ -46,7 +46,7 @@ _ENCODING: Final = "latin-1"
 _UTIME_NOW: Final = (1 << 30) - 1
 _UTIME_OMIT: Final = (1 << 30) - 2
 _NO_ID: Final = (1 << 32) - 1
-_GIVES_UP: Final = frozenset({"init", "destroy", "flush", "release", "releasedir"})
+_ALWAYS_ALLOWED: Final = frozenset({"init", "destroy", "flush", "release", "releasedir"})
 """Operations that run even while the mount refuses service."""
 _LOCK_KINDS: Final = {
     fcntl.F_RDLCK: LockKind.READ,
@@ -123,7 +123,7 @@ async def serve(
     stops: set[asyncio.Task[None]] = set()
 
     async def stop() -> None:
-        if not await loop.run_in_executor(None, _take_off, mountpoint):
+        if not await loop.run_in_executor(None, _try_unmount, mountpoint):
             settle(ended, None)  # not mounted yet
 
     def begin_stop() -> None:
@@ -136,7 +136,7 @@ async def serve(
         await asyncio.gather(*stops)
 
 
-def _take_off(mountpoint: Path) -> bool:
+def _try_unmount(mountpoint: Path) -> bool:
     """Unmount, lazily if the mount is busy, and return whether that succeeded."""
     if sys.platform != "linux":
         return subprocess.run(["umount", str(mountpoint)], check=False).returncode == 0
@@ -200,7 +200,7 @@ class _Operations:
 
     def __call__(self, operation: str, *args: Any) -> Any:
         refusal = self._fs.refusal()
-        if refusal is not None and operation not in _GIVES_UP:
+        if refusal is not None and operation not in _ALWAYS_ALLOWED:
             raise self._fuse.FuseOSError(refusal.errno)
         try:
             return getattr(self, operation)(*args)

@@ -22,7 +22,7 @@ from typing import Final
 from dfslib.errors import DfsError
 from dfslib.model import InodeId
 from dfslib.mount.fuse import protocol as fuse
-from dfslib.mount.fuse.abort_watchdog import Guard, open_abort
+from dfslib.mount.fuse.abort_watchdog import AbortWatchdog, open_abort
 from dfslib.mount.fuse.mounting import READ_AHEAD_KIB, MountOptions, attach, unmount
 from dfslib.mount.fuse.notify import KernelBackings, KernelNotifier
 from dfslib.mount.fuse.protocol import Init, Op
@@ -36,7 +36,7 @@ from dfslib.vfs.filesystem import Buffer, Caller, FileSystem, Handle, NotRevalid
 
 log = logging.getLogger("dfs.fuse")
 
-_READS_A_TURN: Final = 16
+_READS_PER_ROUND: Final = 16
 """Requests to read before yielding to the event loop."""
 _QUEUED_MAX: Final = 1024
 """The most rounds of reading to reach a queued RELEASE. Programs keep adding requests, so the queue may never empty."""
@@ -54,12 +54,12 @@ _KILLED_CHECK_S: Final = 1.0
 Only lock waits are interrupted by any signal. Programs that receive signals all the time (timers, children) do not
 expect EINTR from close(2).
 """
-_TO_THE_END: Final = frozenset({Op.FLUSH, Op.RELEASE, Op.RELEASEDIR})
+_UNINTERRUPTIBLE: Final = frozenset({Op.FLUSH, Op.RELEASE, Op.RELEASEDIR})
 """Never interrupted: these release a program's handles and locks, which matters most when it is killed."""
 _SPECIAL: Final = frozenset({Op.INIT, Op.INTERRUPT, Op.DESTROY})
 """Handled by the binding, without the file system."""
 _STOP_S: Final = 30.0
-_TAKEN_OFF_S: Final = 2.0
+_UNMOUNTED_S: Final = 2.0
 """How long to wait for the kernel to confirm an unmount. It does not while another mount namespace has a copy."""
 _HEAD: Final = fuse.IN_HEADER.size
 _WRITE_HEAD: Final = _HEAD + fuse.WRITE_IN.size
@@ -84,16 +84,16 @@ class LinuxBinding:
         self._requests = Requests(filesystem, owners)
         self._tasks = EagerTasks()
         self._device = -1
-        self._own: str | None = None
+        self._own_device: str | None = None
         """`Mounted.device` of this mount."""
         self._references: dict[InodeId, int] = {}
         """The kernel's lookup count of each inode: the references returned to it, minus those it forgot."""
         self._running: dict[int, asyncio.Task[None]] = {}
-        self._brought: set[int] = set()
+        self._writebacks: set[int] = set()
         """Pending WRITE requests that write back dirty pages. No program waits for these."""
-        self._waits: dict[int, tuple[int, int]] = {}
+        self._pending: dict[int, tuple[int, int]] = {}
         """The opcode and the calling thread of each pending request, including reads that run without a task."""
-        self._quiet = asyncio.Event()
+        self._idle = asyncio.Event()
         """Set when the last pending request is answered."""
         self._reads: dict[int, InodeId] = {}
         """The inode of each pending READ."""
@@ -117,17 +117,17 @@ class LinuxBinding:
         async with self._attaching:
             self._device = await attach(self._mountpoint, self._options)
             os.set_blocking(self._device, False)
-            self._own = await asyncio.to_thread(device_at, self._mountpoint)
+            self._own_device = await asyncio.to_thread(device_at, self._mountpoint)
             abort = await asyncio.to_thread(open_abort, self._mountpoint)
-        guard = None if abort is None else Guard(abort)
+        watchdog = None if abort is None else AbortWatchdog(abort)
         loop.add_reader(self._device, self._read_requests)
         try:
             await self._ended.wait()
         finally:
             loop.remove_reader(self._device)
             await self._finish()
-            if guard is not None:
-                guard.end()
+            if watchdog is not None:
+                watchdog.end()
 
     async def stop(self) -> None:
         """Unmount, lazily if the mount is busy, and make `serve` return."""
@@ -135,7 +135,7 @@ class LinuxBinding:
         async with self._attaching:
             if self._device < 0:
                 return  # any mount at that path belongs to another process
-        if self._own is not None and await asyncio.to_thread(device_at, self._mountpoint) != self._own:
+        if self._own_device is not None and await asyncio.to_thread(device_at, self._mountpoint) != self._own_device:
             log.warning(
                 event(
                     "cannot unmount", mountpoint=self._mountpoint, reason="it was removed, or another mount covers it"
@@ -153,7 +153,7 @@ class LinuxBinding:
                 log.warning(event("cannot unmount", mountpoint=self._mountpoint, reason=again))
         else:
             try:
-                async with asyncio.timeout(_TAKEN_OFF_S):
+                async with asyncio.timeout(_UNMOUNTED_S):
                     await self._ended.wait()
             except TimeoutError:
                 log.warning(
@@ -165,9 +165,9 @@ class LinuxBinding:
         """Wait up to _STOP_S for pending requests, cancel the rest, and release the device."""
         try:
             async with asyncio.timeout(_STOP_S):
-                while self._waits:
-                    self._quiet.clear()
-                    await self._quiet.wait()
+                while self._pending:
+                    self._idle.clear()
+                    await self._idle.wait()
         except TimeoutError:
             late = list(self._running.values())
             for task in late:
@@ -184,7 +184,7 @@ class LinuxBinding:
     # ------------------------------------------------------------------------------------------------ reading
 
     def _read_requests(self) -> None:
-        for _ in range(_READS_A_TURN):
+        for _ in range(_READS_PER_ROUND):
             try:
                 message = self._read_request()
             except OSError as error:
@@ -199,7 +199,7 @@ class LinuxBinding:
                     continue
                 return
             self.take(message)
-            if len(self._waits) <= 1:
+            if len(self._pending) <= 1:
                 return  # a single sequential caller cannot have sent its next request yet
 
     async def _receive_closes(self, ino: InodeId) -> None:
@@ -238,7 +238,7 @@ class LinuxBinding:
         return memoryview(message.tobytes())
 
     def take(self, message: memoryview) -> None:
-        """Dispatch one message from the kernel. Never raises: a malformed request is logged and, if possible, gets EIO."""
+        """Dispatch one kernel message. Never raises: a malformed request is logged and, if possible, gets EIO."""
         try:
             length, op, unique, node, uid, gid, pid, extensions, _ = fuse.IN_HEADER.unpack_from(message)
         except struct.error:
@@ -250,7 +250,7 @@ class LinuxBinding:
             if length != len(message) or end < _HEAD:
                 raise Malformed(f"received {len(message)} bytes, but the header says {length}")
             if op in _SPECIAL:
-                self._take_special(op, unique, message[_HEAD:end])
+                self._dispatch_special(op, unique, message[_HEAD:end])
                 return
             if op == Op.WRITE:
                 request = KernelRequest(op, unique, node, caller, message[_HEAD:_WRITE_HEAD], message[_WRITE_HEAD:end])
@@ -279,50 +279,50 @@ class LinuxBinding:
         if refusal is not None and op == Op.FLUSH:  # fail the call now, but still run the flush
             self._reply_error(unique, refusal.errno)
             self._begin(request)
-            self._is_over(unique)
+            self._remove_pending(unique)
         else:
             self._begin(request)
 
     def _begin(self, request: KernelRequest) -> None:
         unique = request.unique
-        self._waits[unique] = request.op, request.caller.pid
+        self._pending[unique] = request.op, request.caller.pid
         task = self._tasks.start(self._serve(request))
         if task is None:
-            self._is_over(unique)
+            self._remove_pending(unique)
             return
         task.add_done_callback(partial(self._end, unique))
         self._running[unique] = task
         if request.op == Op.WRITE and not self._requests.is_refused(request):
-            self._brought.add(unique)
+            self._writebacks.add(unique)
 
     def _begin_read(self, request: KernelRequest) -> bool:
         """Try to serve a READ without a task, and return whether that is possible. Raises struct.error."""
         handle, offset, size, *_ = fuse.READ_IN.unpack_from(request.data)
-        self._waits[request.unique] = request.op, request.caller.pid
+        self._pending[request.unique] = request.op, request.caller.pid
         self._reads[request.unique] = request.node
         return self._fs.begin_read(Handle(handle), offset, size, partial(self._end_read, request))
 
     def _end_read(self, request: KernelRequest, found: Buffer | DfsError | None) -> None:
         """Reply to a READ that has no task, or retry it in a task if `found` is None. Data may come from any thread."""
-        if request.unique not in self._waits:
+        if request.unique not in self._pending:
             return  # it was interrupted
         if found is None:
             asyncio.get_running_loop().call_soon(self._read_again, request)  # the caller is in the middle of an update
         elif isinstance(found, DfsError):
-            self._is_over(request.unique)
+            self._remove_pending(request.unique)
             self._reply_error(request.unique, found.errno)
         else:
             self._reply(request.unique, (found,))
             if threading.get_ident() == self._thread:
-                self._is_over(request.unique)
+                self._remove_pending(request.unique)
             elif self._loop is not None:
-                self._loop.call_soon_threadsafe(self._is_over, request.unique)
+                self._loop.call_soon_threadsafe(self._remove_pending, request.unique)
 
     def _read_again(self, request: KernelRequest) -> None:
-        if request.unique in self._waits:
+        if request.unique in self._pending:
             self._begin(request)
 
-    def _take_special(self, op: int, unique: int, data: memoryview) -> None:
+    def _dispatch_special(self, op: int, unique: int, data: memoryview) -> None:
         if op == Op.INIT:
             self._init(unique, data)
         elif op == Op.INTERRUPT:
@@ -354,22 +354,22 @@ class LinuxBinding:
             self._fs.forget(ino)
 
     def _interrupt(self, unique: int) -> None:
-        if unique not in self._waits:
+        if unique not in self._pending:
             return  # answered already: interrupts are sent only after their request was read
-        op, pid = self._waits[unique]
-        if op in _TO_THE_END:
+        op, pid = self._pending[unique]
+        if op in _UNINTERRUPTIBLE:
             return
         if op == Op.SETLKW or is_killed(pid):
             if (task := self._running.get(unique)) is not None:
                 task.cancel()
             else:
-                self._is_over(unique)
+                self._remove_pending(unique)
                 self._reply_error(unique, errno.EINTR)
         else:  # the kernel sends only one INTERRUPT, but a fatal signal may follow a harmless one
             asyncio.get_running_loop().call_later(_KILLED_CHECK_S, self._interrupt, unique)
 
     def _refuse_all(self, refusal: DfsError) -> None:
-        for unique in list(self._waits):
+        for unique in list(self._pending):
             self._refuse(unique, refusal)
 
     def _refuse(self, unique: int, refusal: DfsError) -> None:
@@ -377,13 +377,13 @@ class LinuxBinding:
 
         A FLUSH continues in the background, and releases its written data and locks when service resumes.
         """
-        op, _ = self._waits[unique]
-        if op in (Op.RELEASE, Op.RELEASEDIR) or unique in self._brought:
+        op, _ = self._pending[unique]
+        if op in (Op.RELEASE, Op.RELEASEDIR) or unique in self._writebacks:
             return  # no program waits for these
         task = self._running.get(unique)
         if task is not None and op != Op.FLUSH:
             task.cancel()
-        self._is_over(unique)
+        self._remove_pending(unique)
         self._reply_error(unique, refusal.errno)
 
     # ---------------------------------------------------------------------------------------------- answering
@@ -406,20 +406,20 @@ class LinuxBinding:
             self._reply_error(unique, errno.EIO)
 
     def _end(self, unique: int, task: asyncio.Task[None]) -> None:
-        """Clean up after a request's task. This is a callback because a task cancelled before it starts runs no code."""
+        """Clean up after a request's task. This is a callback, since a task cancelled early runs no code."""
         self._running.pop(unique, None)
-        op, _ = self._waits.get(unique, (0, 0))
-        self._is_over(unique)
+        op, _ = self._pending.get(unique, (0, 0))
+        self._remove_pending(unique)
         if task.cancelled():  # only a killed program's LOOKUP is interrupted, so nobody sees that error
             self._reply_error(unique, _KEEPS_DENTRY if op == Op.LOOKUP else errno.EINTR)
 
-    def _is_over(self, unique: int) -> None:
+    def _remove_pending(self, unique: int) -> None:
         """Remove a request from the pending ones."""
-        self._waits.pop(unique, None)
+        self._pending.pop(unique, None)
         self._reads.pop(unique, None)
-        self._brought.discard(unique)
-        if not self._waits:
-            self._quiet.set()
+        self._writebacks.discard(unique)
+        if not self._pending:
+            self._idle.set()
 
     def _answer(self, unique: int, answer: KernelAnswer) -> None:
         if answer.error:
@@ -454,9 +454,9 @@ class LinuxBinding:
         """Negotiate the protocol version and features, and attach the notifier. Raises struct.error."""
         major, minor, read_ahead, low = fuse.INIT_IN.unpack_from(data)
         if major > fuse.MAJOR:  # given our version, the kernel sends INIT again
-            self._reply(unique, [_init_out(fuse.MINOR_MOST, 0, Init(0))])
+            self._reply(unique, [_init_out(fuse.MINOR_MAX, 0, Init(0))])
             return
-        if major < fuse.MAJOR or minor < fuse.MINOR_LEAST:
+        if major < fuse.MAJOR or minor < fuse.MINOR_MIN:
             log.error(event("the kernel's FUSE is too old", version=f"{major}.{minor}"))
             self._reply_error(unique, errno.EPROTO)
             self._ended.set()
@@ -467,7 +467,7 @@ class LinuxBinding:
         offered = Init(low | high << 32)
         if (cap := self._options.max_minor) is not None:
             minor, offered = min(minor, cap), fuse.flags_up_to(cap, offered)
-        minor = min(minor, fuse.MINOR_MOST)
+        minor = min(minor, fuse.MINOR_MAX)
         agreed = offered & fuse.WANTED
         if os.geteuid() != 0:  # passthrough needs root, and would use up a level of file system stacking
             agreed &= ~Init.PASSTHROUGH

@@ -37,9 +37,9 @@ log = logging.getLogger("dfs.mount")
 _DEVICE: Final = "/dev/fuse"
 _MNT_DETACH: Final = 2
 _FUSERMOUNT_S: Final = 30
-_TURN_S: Final = 60.0
+_LOCK_TIMEOUT_S: Final = 60.0
 """Longer than the 10 s allowed for probing an unresponsive mount plus the 30 s allowed for fusermount3."""
-_TURN_POLL_S: Final = 0.1
+_LOCK_POLL_S: Final = 0.1
 _LAYERS_MAX: Final = 16
 """The most dead mounts to remove from one mount point. Nobody stacks more on purpose."""
 READ_AHEAD_KIB: Final = 8192
@@ -74,12 +74,12 @@ async def attach(mountpoint: Path, options: MountOptions) -> int:
         check_mountpoint(mountpoint)
         return mount(mountpoint, options)
 
-    async with _turn(mountpoint):
+    async with _locked(mountpoint):
         return await asyncio.to_thread(check_and_mount)
 
 
 @contextlib.asynccontextmanager
-async def _turn(mountpoint: Path) -> AsyncIterator[None]:
+async def _locked(mountpoint: Path) -> AsyncIterator[None]:
     """Lock the mount point, so that two processes that find the same dead mount do not mount over each other.
 
     The lock is on the parent directory, because a mount hides the directory beneath it. If the parent is not readable,
@@ -92,9 +92,9 @@ async def _turn(mountpoint: Path) -> AsyncIterator[None]:
         return
     try:
         try:
-            async with asyncio.timeout(_TURN_S):
-                while _is_others(above):  # noqa: ASYNC110  # flock(2) has no asynchronous wait
-                    await asyncio.sleep(_TURN_POLL_S)
+            async with asyncio.timeout(_LOCK_TIMEOUT_S):
+                while _is_locked_by_other(above):  # noqa: ASYNC110  # flock(2) has no asynchronous wait
+                    await asyncio.sleep(_LOCK_POLL_S)
         except TimeoutError:
             raise Unavailable("another process is mounting here: try again later", str(mountpoint)) from None
         yield
@@ -102,7 +102,7 @@ async def _turn(mountpoint: Path) -> AsyncIterator[None]:
         os.close(above)
 
 
-def _is_others(directory: int) -> bool:
+def _is_locked_by_other(directory: int) -> bool:
     """Try to lock the directory, and return whether another process holds the lock. False if locks are unsupported."""
     try:
         fcntl.flock(directory, fcntl.LOCK_EX | fcntl.LOCK_NB)
@@ -123,7 +123,7 @@ def check_mountpoint(mountpoint: Path) -> None:
         with mounted(mountpoint) as found:
             if found is None:
                 break
-            _take_off_dead(mountpoint, found)
+            _unmount_dead(mountpoint, found)
     try:
         is_directory = stat.S_ISDIR(mountpoint.stat().st_mode)
     except FileNotFoundError:
@@ -134,7 +134,7 @@ def check_mountpoint(mountpoint: Path) -> None:
         raise NotADirectory("the mount point is not a directory", str(mountpoint))
 
 
-def _take_off_dead(mountpoint: Path, found: Mounted) -> None:
+def _unmount_dead(mountpoint: Path, found: Mounted) -> None:
     """Unmount a mount whose process has died. Raises Exists if it may be alive."""
     life = found.life()
     if life is Life.SILENT:

@@ -14,9 +14,9 @@ from dfslib.model import TYPE_BITS, Attr
 from dfslib.vfs.filesystem import DirectoryEntry, Space
 
 MAJOR: Final = 7
-MINOR_LEAST: Final = 31
+MINOR_MIN: Final = 31
 """Linux 5.4. Older kernels lack explicit data invalidation."""
-MINOR_MOST: Final = 45
+MINOR_MAX: Final = 45
 ROOT_ID: Final = 1
 REQUEST_MAX: Final = 1 << 20
 """Bytes of one READ or WRITE: 256 pages of 4 KiB, the kernel's default limit."""
@@ -130,7 +130,7 @@ _INTRODUCED_IN: Final = {
     Init.NO_EXPORT_SUPPORT: 40,
     Init.HAS_SYNCFS: 47,
 }
-"""The minor version that added each flag of `Init`, for those newer than MINOR_LEAST."""
+"""The minor version that added each flag of `Init`, for those newer than MINOR_MIN."""
 
 
 def flags_up_to(minor: int, offered: Init) -> Init:

@@ -55,7 +55,7 @@ class KernelRequest(Struct, frozen=True, gc=False):
 
 
 class KernelAnswer(Struct, frozen=True, gc=False):
-    """A FUSE reply: `pieces`, or the errno `error`. If the kernel accepts it, it references each of `nodes` once more."""
+    """A FUSE reply: `pieces`, or the errno `error`. Once accepted, it adds a kernel reference to each of `nodes`."""
 
     pieces: Sequence[Buffer] = ()
     nodes: Sequence[InodeId] = ()
@@ -73,7 +73,7 @@ _EMPTY: Final = KernelAnswer()
 _NOT_FOUND: Final = KernelAnswer(error=errno.ENOENT)
 _UNKNOWN: Final = KernelAnswer(error=errno.ENOSYS)
 """After ENOSYS the kernel stops sending the operation, or uses a fallback."""
-_GIVES_UP: Final = frozenset({Op.FORGET, Op.BATCH_FORGET, Op.FLUSH, Op.RELEASE, Op.RELEASEDIR})
+_ALWAYS_ALLOWED: Final = frozenset({Op.FORGET, Op.BATCH_FORGET, Op.FLUSH, Op.RELEASE, Op.RELEASEDIR})
 
 
 class Requests:
@@ -147,7 +147,7 @@ class Requests:
             return not fuse.WRITE_IN.unpack_from(request.data)[3] & fuse.WRITE_CACHE
         if request.op == Op.GETXATTR:
             return request.data[fuse.TWO.size : -1].tobytes() != FLUSH_XATTR
-        return request.op not in _GIVES_UP
+        return request.op not in _ALWAYS_ALLOWED
 
     def handle(self, request: KernelRequest) -> Awaitable[KernelAnswer]:
         return self._handlers[request.op](request)
@@ -362,7 +362,7 @@ class Requests:
 
     def _listed(self, op: int, entries: Sequence[DirectoryEntry], size: int) -> KernelAnswer:
         """Pack as many entries as fit into `size` bytes."""
-        return (self._with_attributes if op == Op.READDIRPLUS else _alone)(entries, size)
+        return (self._with_attributes if op == Op.READDIRPLUS else _without_attributes)(entries, size)
 
     def _with_attributes(self, entries: Sequence[DirectoryEntry], size: int) -> KernelAnswer:
         out: list[bytes] = []
@@ -457,7 +457,7 @@ def _opened(opened: Opened) -> bytes:
     return fuse.OPEN_OUT.pack(opened.handle, flags, opened.backing)
 
 
-def _alone(entries: Sequence[DirectoryEntry], size: int) -> KernelAnswer:
+def _without_attributes(entries: Sequence[DirectoryEntry], size: int) -> KernelAnswer:
     """Pack as many entries as fit into `size` bytes, without attributes."""
     out: list[bytes] = []
     for entry in entries:

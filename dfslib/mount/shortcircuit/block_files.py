@@ -13,7 +13,7 @@ from typing import Any, Final, TypeVar
 
 from dfslib.errors import DfsError, InputOutput
 from dfslib.model import BlockId, NodeId
-from dfslib.mount.shortcircuit.local_datanodes import Neighbours
+from dfslib.mount.shortcircuit.local_datanodes import LocalDatanodes
 from dfslib.runtime.disk import Disk
 from dfslib.runtime.executor import Executor
 from dfslib.transfer.block_file import BadBlock
@@ -23,7 +23,7 @@ _OPEN_MAX: Final = 256
 """Well below a process's default limit of 1,024 open files."""
 _UNUSED_S: Final = 5.0
 """A file is closed after this long without a read. Until then, a deleted block still uses disk space."""
-_LOOK_S: Final = 5.0
+_DISCOVER_S: Final = 5.0
 """How often to look for newly started datanodes."""
 _THREADS: Final = 8
 """The limit on concurrent disk reads."""
@@ -47,7 +47,7 @@ class LocalFile:
         self.window = 0
         """The read-ahead window for small reads, in bytes. 0 while they are not sequential."""
 
-    def leave(self) -> None:
+    def release(self) -> None:
         """Record that a thread has finished with the file."""
         self.threads -= 1
         self.close_if_unused()
@@ -66,19 +66,19 @@ class LocalFiles:
 
     def __init__(self, folders: Sequence[Path], monotonic: Callable[[], float], disk: Disk, executor: Executor) -> None:
         self._disk = disk
-        self.neighbours: Final = Neighbours(folders)
+        self.neighbours: Final = LocalDatanodes(folders)
         self.neighbours.on_withdrawal(self._withdrawn)
         self._monotonic = monotonic
         self._files: OrderedDict[BlockId, LocalFile] = OrderedDict()
         """Least recently used first."""
-        self._asked: dict[BlockId, list[Use]] = {}
+        self._pending: dict[BlockId, list[Use]] = {}
         self._unwanted: set[BlockId] = set()
         """Blocks that were withdrawn while their request was pending."""
         self._pool = executor.pool(_THREADS, "local disk")
         self._done: deque[tuple[LocalFile, Callable[[Any], None], Any]] = deque()
         """Results from the threads, waiting for the event loop."""
         self._is_woken = False
-        self._look_s = monotonic()
+        self._discover_s = monotonic()
 
     def find(self, block: BlockId) -> LocalFile | None:
         """Return the block's file if it is open."""
@@ -92,20 +92,20 @@ class LocalFiles:
         """Open the block's file if necessary and pass it to `use`, once, possibly before this returns."""
         if (file := self.find(block)) is not None:
             use(file)
-        elif (asked := self._asked.get(block)) is not None:
+        elif (asked := self._pending.get(block)) is not None:
             asked.append(use)
         elif (node := self.neighbours.nearest(holders)) is not None:
-            self._asked[block] = [use]
-            self.neighbours.ask(node, block, partial(self._given, block, node))
+            self._pending[block] = [use]
+            self.neighbours.ask(node, block, partial(self._received, block, node))
         else:
             use(None)
 
-    def _given(self, block: BlockId, node: NodeId, descriptor: int | DfsError) -> None:
+    def _received(self, block: BlockId, node: NodeId, descriptor: int | DfsError) -> None:
         if isinstance(descriptor, int):
             opening = asyncio.get_running_loop().run_in_executor(self._pool, _open, block, descriptor, self._disk)
             opening.add_done_callback(partial(self._opened, block, node))
         else:
-            self._tell(block, None)
+            self._deliver(block, None)
 
     def _opened(self, block: BlockId, node: NodeId, opening: asyncio.Future[OpenBlock | None]) -> None:
         opened = None if opening.cancelled() else opening.result()
@@ -113,16 +113,16 @@ class LocalFiles:
             opened.close()
             opened = None
         if opened is None:
-            self._tell(block, None)
+            self._deliver(block, None)
             return
         file = self._files[block] = LocalFile(opened, node, self._monotonic())
         if len(self._files) > _OPEN_MAX:
             self.drop(next(iter(self._files.values())))
-        self._tell(block, file)
+        self._deliver(block, file)
 
-    def _tell(self, block: BlockId, file: LocalFile | None) -> None:
+    def _deliver(self, block: BlockId, file: LocalFile | None) -> None:
         self._unwanted.discard(block)
-        for use in self._asked.pop(block, ()):
+        for use in self._pending.pop(block, ()):
             use(file)
 
     def run(self, file: LocalFile, work: Callable[[], T], ended: Callable[[T | Exception], None]) -> None:
@@ -132,7 +132,7 @@ class LocalFiles:
         """
         file.threads += 1
         reading = self._pool.submit(self._work, asyncio.get_running_loop(), file, work, ended)
-        reading.add_done_callback(lambda one: file.leave() if one.cancelled() else None)
+        reading.add_done_callback(lambda one: file.release() if one.cancelled() else None)
 
     def _work(
         self, loop: asyncio.AbstractEventLoop, file: LocalFile, work: Callable[[], T], ended: Callable[[Any], None]
@@ -151,13 +151,13 @@ class LocalFiles:
                 loop.call_soon_threadsafe(self._take_done)
             except RuntimeError:  # the loop is closed, so nothing else uses the files
                 for one, _, _ in self._done:
-                    one.leave()
+                    one.release()
 
     def _take_done(self) -> None:
         self._is_woken = False
         while self._done:
             file, ended, result = self._done.popleft()
-            file.leave()
+            file.release()
             ended(result)
 
     def drop(self, file: LocalFile) -> None:
@@ -168,8 +168,8 @@ class LocalFiles:
         file.close_if_unused()
 
     def _withdrawn(self, node: NodeId, block: BlockId | None) -> None:
-        """Drop withdrawn files. If `block` is None, the volume may be about to be unmounted, which open files prevent."""
-        if block is not None and block in self._asked:
+        """Drop withdrawn files. If `block` is None, an unmount of the volume may follow, which open files block."""
+        if block is not None and block in self._pending:
             self._unwanted.add(block)
         for file in [file for one, file in self._files.items() if file.node == node and block in (one, None)]:
             self.drop(file)
@@ -177,8 +177,8 @@ class LocalFiles:
     def tick(self) -> None:
         """Look for new datanodes, and close idle files."""
         now_s = self._monotonic()
-        if now_s >= self._look_s:
-            self._look_s = now_s + _LOOK_S
+        if now_s >= self._discover_s:
+            self._discover_s = now_s + _DISCOVER_S
             self.neighbours.look()
         while self._files and (oldest := next(iter(self._files.values()))).used_s < now_s - _UNUSED_S:
             self.drop(oldest)

@@ -27,12 +27,12 @@ from dfslib.wire.undecodable import UNDECODABLE
 
 log = logging.getLogger("dfs.datanodes")
 
-_PATIENCE_S: Final = 0.5
+_TIMEOUT_S: Final = 0.5
 """The timeout for a reply from a local datanode, which may have to wait for its disk."""
 _COPY_S: Final = 600.0
 """The timeout for copying many blocks. No program waits for that."""
 
-Given = Callable[[int | DfsError], None]
+OnDescriptor = Callable[[int | DfsError], None]
 """A callback that receives an error, or the descriptor of a block file, which it must close."""
 Stored = Callable[[GrantedBody | DfsError], None]
 """A callback that receives the result of storing a new block."""
@@ -40,7 +40,7 @@ Withdrawal = Callable[[NodeId, BlockId | None], None]
 """A callback for a block file that must no longer be read. None means all files of a drained or lost datanode."""
 
 
-class Neighbours:
+class LocalDatanodes:
     def __init__(self, folders: Sequence[Path]) -> None:
         self._folders = folders
         self._listeners: list[Withdrawal] = []
@@ -48,7 +48,7 @@ class Neighbours:
         self._known: dict[NodeId, str] = {}
         """The read token of every datanode in the cluster."""
         self._connections: dict[tuple[Path, str], _Connection] = {}
-        self._here: dict[NodeId, _Connection] = {}
+        self._local: dict[NodeId, _Connection] = {}
 
     def on_withdrawal(self, listener: Withdrawal) -> None:
         self._listeners.append(listener)
@@ -57,7 +57,7 @@ class Neighbours:
         """Update the list of the cluster's datanodes."""
         self._known = {node.id: node.reading for node in nodes}
         self._drained = {node.id for node in nodes if node.drained}
-        for node, connection in list(self._here.items()):
+        for node, connection in list(self._local.items()):
             if node not in self._known:
                 connection.close()
             elif node in self._drained:  # keep the connection for blocks in flight
@@ -68,7 +68,7 @@ class Neighbours:
         """Connect to newly started local datanodes, without blocking."""
         for folder in self._folders:
             for name in local_sockets.names(folder):
-                if name in self._known and name not in self._here and (folder, name) not in self._connections:
+                if name in self._known and name not in self._local and (folder, name) not in self._connections:
                     try:
                         connected = local_sockets.connect(folder, name)
                     except OSError as error:
@@ -80,38 +80,40 @@ class Neighbours:
 
     def nearest(self, holders: Sequence[NodeId]) -> NodeId | None:
         """Return one of `holders` that is local, responsive and not drained, or None."""
-        for node in holders if self._here else ():
-            connection = self._here.get(node)
+        for node in holders if self._local else ():
+            connection = self._local.get(node)
             if connection is not None and not connection.is_silent and node not in self._drained:
                 return node
         return None
 
     def usable(self) -> list[NodeId]:
         """Return all local datanodes that are responsive and not drained."""
-        return [node for node in self._here if self.nearest([node]) is not None]
+        return [node for node in self._local if self.nearest([node]) is not None]
 
-    def ask(self, node: NodeId, block: BlockId, given: Given) -> None:
-        """Request the descriptor of a block file. `given` is called once, after this returns."""
-        self._here[node].ask(self._get(node, block), given)
+    def ask(self, node: NodeId, block: BlockId, on_descriptor: OnDescriptor) -> None:
+        """Request the descriptor of a block file. `on_descriptor` is called once, after this returns."""
+        self._local[node].ask(self._get(node, block), on_descriptor)
 
-    def copy(self, node: NodeId, blocks: Sequence[local.WholeBlock], given: Given) -> None:
-        """Request a file that holds exactly the concatenated data of `blocks`. `given` is called once, later."""
+    def copy(self, node: NodeId, blocks: Sequence[local.WholeBlock], on_descriptor: OnDescriptor) -> None:
+        """Request a file that holds exactly the data of `blocks`, in order. `on_descriptor` is called once, later."""
         first, *behind = blocks
-        self._here[node].ask(partial(self._get(node, first.block), plain=first.size, behind=behind), given, _COPY_S)
+        self._local[node].ask(
+            partial(self._get(node, first.block), plain=first.size, behind=behind), on_descriptor, _COPY_S
+        )
 
     def _get(self, node: NodeId, block: BlockId) -> partial[local.Get]:
         return partial(local.Get, block=block, reading=self._known[node])
 
-    def put(self, node: NodeId, question: Callable[[int], local.Put], memory: int, stored: Stored) -> None:
+    def put(self, node: NodeId, request: Callable[[int], local.Put], memory: int, stored: Stored) -> None:
         """Store a block whose data is in the memory file `memory`. `stored` is called once, later, with no timeout.
 
-        `question` builds the request from its number.
+        `request` builds the request from its number.
         """
-        self._here[node].put(question, memory, stored)
+        self._local[node].put(request, memory, stored)
 
     def suspect(self, node: NodeId, block: BlockId, start: int, end: int) -> None:
         """Report a checksum mismatch in a range of a block to its datanode."""
-        if (connection := self._here.get(node)) is not None:
+        if (connection := self._local.get(node)) is not None:
             connection.send(local.Suspect(block, start, end, self._known[node]))
 
     def close(self) -> None:
@@ -119,21 +121,21 @@ class Neighbours:
             connection.close()
 
     def _introduced(self, connection: _Connection, node: NodeId) -> None:
-        if node not in self._known or node in self._here:
+        if node not in self._known or node in self._local:
             connection.close()
             return
-        self._here[node] = connection
+        self._local[node] = connection
         log.info(event("short-circuit reads enabled", node=node))
 
     def _withdrawn(self, connection: _Connection, block: BlockId | None) -> None:
-        for node in [node for node, one in self._here.items() if one is connection]:
+        for node in [node for node, one in self._local.items() if one is connection]:
             for listener in self._listeners:
                 listener(node, block)
 
     def _ended(self, connection: _Connection) -> None:
         self._withdrawn(connection, None)
         self._connections = {place: one for place, one in self._connections.items() if one is not connection}
-        self._here = {node: one for node, one in self._here.items() if one is not connection}
+        self._local = {node: one for node, one in self._local.items() if one is not connection}
 
 
 class _Connection:
@@ -149,28 +151,30 @@ class _Connection:
         self._withdrawn = withdrawn
         self._ended = ended
         self._numbers = count(1)
-        self._asked: dict[int, tuple[Given, asyncio.TimerHandle]] = {}
+        self._pending: dict[int, tuple[OnDescriptor, asyncio.TimerHandle]] = {}
         self._stores: dict[int, Stored] = {}
         self.is_silent = False
         """Whether the datanode missed a timeout and has sent nothing since."""
         self._loop = asyncio.get_running_loop()
-        self._loop.add_reader(connected, self._hear)
+        self._loop.add_reader(connected, self._receive)
 
-    def ask(self, question: Callable[[int], local.Get], given: Given, patience_s: float = _PATIENCE_S) -> None:
+    def ask(
+        self, request: Callable[[int], local.Get], on_descriptor: OnDescriptor, timeout_s: float = _TIMEOUT_S
+    ) -> None:
         number = next(self._numbers)
-        is_silent = patience_s <= _PATIENCE_S
-        self._asked[number] = given, self._loop.call_later(patience_s, self._give_up, number, is_silent)
-        self.send(question(number))
+        is_silent = timeout_s <= _TIMEOUT_S
+        self._pending[number] = on_descriptor, self._loop.call_later(timeout_s, self._time_out, number, is_silent)
+        self.send(request(number))
 
-    def _give_up(self, number: int, is_silent: bool) -> None:
-        given, _ = self._asked.pop(number)
+    def _time_out(self, number: int, is_silent: bool) -> None:
+        on_descriptor, _ = self._pending.pop(number)
         self.is_silent = self.is_silent or is_silent
-        given(Unavailable("the local datanode did not respond"))
+        on_descriptor(Unavailable("the local datanode did not respond"))
 
-    def put(self, question: Callable[[int], local.Put], memory: int, stored: Stored) -> None:
+    def put(self, request: Callable[[int], local.Put], memory: int, stored: Stored) -> None:
         number = next(self._numbers)
         self._stores[number] = stored
-        self.send(question(number), memory)
+        self.send(request(number), memory)
 
     def send(self, message: local.FromMount, *descriptors: int) -> None:
         try:
@@ -185,15 +189,15 @@ class _Connection:
         self._loop.remove_reader(self._socket)
         self._socket.close()
         self._ended(self)
-        asked, self._asked = self._asked, {}
-        for given, timer in asked.values():
+        asked, self._pending = self._pending, {}
+        for on_descriptor, timer in asked.values():
             timer.cancel()
-            given(Unavailable("the local datanode disconnected"))
+            on_descriptor(Unavailable("the local datanode disconnected"))
         stores, self._stores = self._stores, {}
         for stored in stores.values():
             stored(Unavailable("the local datanode disconnected"))
 
-    def _hear(self) -> None:
+    def _receive(self) -> None:
         descriptors: list[int] = []
         try:
             packet, descriptors, flags, _ = socket.recv_fds(self._socket, local.PACKET_MAX, 1, socket.MSG_CMSG_CLOEXEC)
@@ -209,30 +213,30 @@ class _Connection:
             for descriptor in descriptors:  # those that no callback took
                 os.close(descriptor)
 
-    def _take(self, said: local.FromDatanode, descriptors: list[int]) -> None:
-        if isinstance(said, local.Here):
-            self._introduced(self, said.node)
+    def _take(self, reply: local.FromDatanode, descriptors: list[int]) -> None:
+        if isinstance(reply, local.Here):
+            self._introduced(self, reply.node)
             return
-        if isinstance(said, local.Withdrawn):
-            self._withdrawn(self, said.block)
+        if isinstance(reply, local.Withdrawn):
+            self._withdrawn(self, reply.block)
             return
-        if (stored := self._stores.pop(said.number, None)) is not None:
-            if isinstance(said, local.Stored):
-                stored(said.granted)
+        if (stored := self._stores.pop(reply.number, None)) is not None:
+            if isinstance(reply, local.Stored):
+                stored(reply.granted)
             else:
                 stored(
-                    local.reason(said)
-                    if isinstance(said, local.Refused)
+                    local.reason(reply)
+                    if isinstance(reply, local.Refused)
                     else Unavailable("unexpected reply to a block write")
                 )
             return
-        given, timer = self._asked.pop(said.number, (None, None))
-        if given is None or timer is None:
+        on_descriptor, timer = self._pending.pop(reply.number, (None, None))
+        if on_descriptor is None or timer is None:
             return
         timer.cancel()
-        if isinstance(said, local.Refused):
-            given(local.reason(said))
+        if isinstance(reply, local.Refused):
+            on_descriptor(local.reason(reply))
         elif descriptors:
-            given(descriptors.pop())
+            on_descriptor(descriptors.pop())
         else:  # this process has too many open files
-            given(Unavailable("the descriptor did not arrive"))
+            on_descriptor(Unavailable("the descriptor did not arrive"))

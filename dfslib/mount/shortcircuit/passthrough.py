@@ -104,7 +104,7 @@ class Passthrough:
         self._copies: dict[InodeId, Copy] = {}
         self._seen: OrderedDict[FileVersion, None] = OrderedDict()
         """File versions that were opened once, oldest first."""
-        self._asked: FileVersion | None = None
+        self._pending: FileVersion | None = None
         """The file being copied. Only one is copied at a time."""
         self._source: Source | None = None
         """The source of the copy in progress, once the request is sent to the datanode."""
@@ -212,12 +212,12 @@ class Passthrough:
             self._seen[content] = None
             if len(self._seen) > _SEEN_MAX:
                 self._seen.popitem(last=False)
-        elif self._asked is None and self._has_room(file.attr.size):
+        elif self._pending is None and self._fits(file.attr.size):
             del self._seen[content]  # so that a failing copy is not retried at every open
-            self._asked = content
+            self._pending = content
             self._tasks.spawn(self._copy(content, file.attr.size), "copy for the kernel")
 
-    def _has_room(self, size: int) -> bool:
+    def _fits(self, size: int) -> bool:
         taken = sum(copy.size for copy in self._copies.values())
         return len(self._copies) < _COPIES_MAX and taken + size <= _COPIES_BYTES
 
@@ -229,10 +229,10 @@ class Passthrough:
             log.debug(event("cannot create a passthrough copy", inode=content.ino, reason=error))
         finally:  # after any failure, allow other files to be copied
             if found is None:
-                self._asked = None
+                self._pending = None
         if found is not None:
             self._source = found
-            self._local.neighbours.copy(found.node, found.blocks, partial(self._given, content, size, found))
+            self._local.neighbours.copy(found.node, found.blocks, partial(self._received, content, size, found))
 
     async def _find(self, content: FileVersion, size: int) -> Source | None:
         """Return the file's blocks in order, or None unless one local datanode has them all."""
@@ -262,8 +262,8 @@ class Passthrough:
         node = self._local.neighbours.nearest(sorted(holders))
         return None if node is None else Source(node, blocks)
 
-    def _given(self, content: FileVersion, size: int, source: Source, descriptor: int | DfsError) -> None:
-        self._asked = self._source = None
+    def _received(self, content: FileVersion, size: int, source: Source, descriptor: int | DfsError) -> None:
+        self._pending = self._source = None
         if isinstance(descriptor, DfsError):
             log.debug(event("cannot create a passthrough copy", inode=content.ino, reason=descriptor))
             return

@@ -37,7 +37,7 @@ _STEP_BYTES: Final = 4 << 20
 _SMALL_BYTES: Final = 64 << 10
 """Only reads up to this size trigger read-ahead here. For larger ones, the kernel and `will_need` do."""
 _WINDOW_FIRST: Final = 64 << 10
-_WINDOW_MOST: Final = 1 << 20
+_WINDOW_MAX: Final = 1 << 20
 _FOUND_MAX: Final = 256 << 10
 """The largest read served on the event loop. Copying and verifying more costs more than a switch to a thread."""
 _BUFFER_BYTES: Final = _FOUND_MAX + (128 << 10)
@@ -52,22 +52,22 @@ class Reading:
         self.end = end
         self.is_late = False
         self.timer: asyncio.TimerHandle | None = None
-        self._untold = [found]
+        self._callbacks = [found]
 
     def work(self, opened: OpenBlock, end: int) -> Buffer | None:
         """Read the data in a worker thread, and return what to pass to the callback."""
         return opened.read(min(self.start, end), end)
 
-    def tell(self, data: Buffer | None) -> None:
+    def deliver(self, data: Buffer | None) -> None:
         """Pass the result to the callback. Only the first call has an effect, from whichever thread."""
         try:
-            found = self._untold.pop()
+            found = self._callbacks.pop()
         except IndexError:
             return
         found(data)
 
     async def cancel(self) -> None:
-        self._untold.clear()
+        self._callbacks.clear()
 
 
 class Lending(Reading):
@@ -75,7 +75,7 @@ class Lending(Reading):
 
     def work(self, opened: OpenBlock, end: int) -> Buffer | None:
         if self.end <= end:
-            opened.lend(self.start, self.end, self.tell)
+            opened.lend(self.start, self.end, self.deliver)
         return None
 
 
@@ -154,13 +154,13 @@ class LocalBlocks:
     def _is_late(self, reading: Reading) -> None:
         reading.is_late = True
         self._late += 1
-        reading.tell(None)
+        reading.deliver(None)
 
     def _end(self, reading: Reading, data: Buffer | None) -> None:
         if reading.timer is not None:
             reading.timer.cancel()
         self._late -= reading.is_late
-        reading.tell(data)
+        reading.deliver(data)
 
     def _ended(self, reading: Reading, file: LocalFile, found: Buffer | Exception | None) -> None:
         if not isinstance(found, Exception):
@@ -188,14 +188,14 @@ class LocalBlocks:
         if end - start > _SMALL_BYTES:
             return
         if file.next in (start, None):
-            file.window = min(max(_WINDOW_FIRST, 2 * file.window), _WINDOW_MOST)
+            file.window = min(max(_WINDOW_FIRST, 2 * file.window), _WINDOW_MAX)
             self._read_ahead(file, end, end + file.window, file.window // 2)
         else:
             file.window = 0
         file.next = end
 
     def _read_ahead(self, file: LocalFile, start: int, end: int, step: int) -> None:
-        """Extend the read-ahead by at least `step` bytes or to the block's end, because each extension needs a thread."""
+        """Extend the read-ahead by at least `step` bytes or to the block's end. Each extension needs a thread."""
         begun, until = file.ahead
         end = min(end, file.opened.size)
         if not begun <= start <= until:

@@ -10,7 +10,7 @@ from typing import Final
 
 from dfslib.errors import DfsError, Unavailable
 from dfslib.model import NodeId
-from dfslib.mount.shortcircuit.local_datanodes import Neighbours
+from dfslib.mount.shortcircuit.local_datanodes import LocalDatanodes
 from dfslib.runtime.linux_calls import memfd_create
 from dfslib.vfs.filesystem import Buffer
 from dfslib.wire import local
@@ -26,18 +26,18 @@ _SETTLED_S: Final = 20.0
 
 
 class LocalWrites:
-    def __init__(self, neighbours: Neighbours) -> None:
-        self._neighbours = neighbours
+    def __init__(self, neighbours: LocalDatanodes) -> None:
+        self._datanodes = neighbours
         self._spare: dict[int, asyncio.TimerHandle] = {}
         """Descriptors of idle memory files, each with the timer that closes it."""
 
     def near(self) -> list[NodeId]:
         """Return the usable local datanodes."""
-        return self._neighbours.usable()
+        return self._datanodes.usable()
 
     def nearest(self, grant: Grant) -> NodeId | None:
         """Return a usable local datanode among the grant's targets, or None."""
-        return self._neighbours.nearest([target.node for target in grant.targets])
+        return self._datanodes.nearest([target.node for target in grant.targets])
 
     async def put(self, node: NodeId, grant: Grant, pieces: Sequence[Buffer], *, sync: bool) -> GrantedBody:
         """Store a block through the local datanode `node`, like `BlockClient.put_granted`.
@@ -48,11 +48,11 @@ class LocalWrites:
         filling = asyncio.ensure_future(asyncio.to_thread(_fill, memory, pieces))
         try:
             await asyncio.shield(filling)
-            if self._neighbours.nearest([node]) is None:
+            if self._datanodes.nearest([node]) is None:
                 raise Unavailable("the local datanode disconnected")
             answer: asyncio.Future[GrantedBody] = asyncio.get_running_loop().create_future()
-            question = partial(local.Put, grant=grant, size=sum(map(len, pieces)), sync=sync)
-            self._neighbours.put(node, question, memory, partial(_tell, answer))
+            request = partial(local.Put, grant=grant, size=sum(map(len, pieces)), sync=sync)
+            self._datanodes.put(node, request, memory, partial(_settle, answer))
             try:
                 granted = await asyncio.shield(answer)
             except asyncio.CancelledError:
@@ -107,10 +107,10 @@ def _close(memory: int, filling: asyncio.Future[None]) -> None:
     os.close(memory)
 
 
-def _tell(answer: asyncio.Future[GrantedBody], said: GrantedBody | DfsError) -> None:
+def _settle(answer: asyncio.Future[GrantedBody], reply: GrantedBody | DfsError) -> None:
     if answer.done():
         return  # the caller has stopped waiting
-    if isinstance(said, DfsError):
-        answer.set_exception(said)
+    if isinstance(reply, DfsError):
+        answer.set_exception(reply)
     else:
-        answer.set_result(said)
+        answer.set_result(reply)

@@ -39,7 +39,7 @@ class Catalog:
         self._state = state
         self._file = file
         self._clock = clock
-        self._turn = asyncio.Lock()
+        self._lock = asyncio.Lock()
         """Held from reading the cluster's file until the copy has it, so that the copy never goes back in time."""
         self._retry_at_s = float("-inf")
         self._warned: set[str] = set()
@@ -134,7 +134,7 @@ class Catalog:
 
     async def _update(self, change: Callable[[Definitions], Definitions], timeout_s: float) -> Definitions:
         try:
-            async with asyncio.timeout(timeout_s), self._turn:
+            async with asyncio.timeout(timeout_s), self._lock:
                 found = await update(self._file, change)
                 self._copy(found)
         except (TimeoutError, Unavailable) as error:

@@ -24,7 +24,7 @@ from dfslib.runtime.logs import event
 
 log = logging.getLogger("dfs.volumes")
 
-_ANSWER_S: Final = 20.0
+_MOUNT_TIMEOUT_S: Final = 20.0
 """About how long Docker waits for a plugin before it retries."""
 
 
@@ -54,18 +54,18 @@ class Driver:
         self._state = state
         self._place = place
         self._catalog = catalog
-        self._turn = asyncio.Lock()
+        self._lock = asyncio.Lock()
         for volume in self.all():
             if not is_mounted(self.path(volume)):  # the host has rebooted, and Docker may never unmount these ids
                 volume.users.clear()
 
     async def remove(self, name: str) -> None:
         """Remove a volume and keep its directory. Raises NotFound, Unavailable; InvalidArgument while it is in use."""
-        async with self._turn:
+        async with self._lock:
             volume = self._catalog.known(name)
             if volume.users:
                 raise InvalidArgument(f"the volume {name} is in use")
-            await self._take_off_unused(volume.token_file)  # an unmount may have been postponed
+            await self._unmount_unused(volume.token_file)  # an unmount may have been postponed
             await self._catalog.remove(volume)
 
     def all(self) -> list[DockerVolume]:
@@ -81,7 +81,7 @@ class Driver:
     async def mount(self, name: str, user: str) -> Path:
         """Mount a volume for one more container and return its path. Raises NotFound, or Unavailable in an outage."""
         await self._catalog.defined(name)  # outside the lock: it may wait for the cluster
-        async with self._turn:
+        async with self._lock:
             volume = self._catalog.known(name)
             if volume.is_reserved:
                 raise NotFound(f"the volume {name} was removed")
@@ -90,7 +90,7 @@ class Driver:
                 volume.users.append(user)  # first, so that the shared mount is not removed meanwhile
                 self._state.save()
             try:
-                async with asyncio.timeout(_ANSWER_S):
+                async with asyncio.timeout(_MOUNT_TIMEOUT_S):
                     tree = await self._ready(volume.token_file)
                     return await asyncio.to_thread(bind, tree, volume.subdir, self._places(volume))
             except BaseException as error:
@@ -102,22 +102,22 @@ class Driver:
                 raise
 
     async def unmount(self, name: str, user: str) -> None:
-        """Release a volume for one container. The last user of a DFS mount unmounts it, unless it has unflushed data."""
-        async with self._turn:
+        """Release a volume for one container. The last user of a DFS mount unmounts it, once it is flushed."""
+        async with self._lock:
             volume = self._catalog.known(name)
             if user in volume.users:
                 volume.users.remove(user)
                 self._state.save()
             if not volume.users:
                 await asyncio.to_thread(release, self._places(volume))
-            await self._take_off_unused(volume.token_file)
+            await self._unmount_unused(volume.token_file)
 
-    async def _take_off_unused(self, token_file: str) -> None:
+    async def _unmount_unused(self, token_file: str) -> None:
         sharing = [one for one in self.all() if one.token_file == token_file]
         if not any(one.users for one in sharing):
             for one in sharing:  # bind mounts that completed after their request timed out
                 await asyncio.to_thread(release, self._places(one))
-            await asyncio.to_thread(_take_off, self._place.tree(token_file))
+            await asyncio.to_thread(_flush_and_unmount, self._place.tree(token_file))
 
     async def _ready(self, token_file: str) -> Path:
         """Return the DFS mount for this token file, mounting it if it is missing or dead."""
@@ -131,12 +131,12 @@ class Driver:
         return tree
 
 
-def _take_off(tree: Path) -> None:
+def _flush_and_unmount(tree: Path) -> None:
     """Flush and unmount. If the flush does not finish, stay mounted, so that the data is written after the outage."""
     with mounted(tree) as found:
         if found is None:
             return
-        flushed = found.flush(_ANSWER_S / 2)
+        flushed = found.flush(_MOUNT_TIMEOUT_S / 2)
     if flushed is Flushed.NOT_YET:
         log.warning(event("unmount postponed: data is still unflushed", mountpoint=tree, action="it stays mounted"))
         return

@@ -38,8 +38,8 @@ class Scene:
     def __init__(self, path: Path, changes: Changes, exporter: Locks, tasks: Tasks) -> None:
         self._path, self._changes, self._exporter = path, changes, exporter
         with path.open() as file:
-            theirs = changes.folder.attr(file.fileno()).ino
-        self._place = ExportedInode(InodeId(2), ExportedInode(InodeId(2), None, b"", InodeId(2)), b"f", theirs)
+            remote_ino = changes.folder.attr(file.fileno()).ino
+        self._place = ExportedInode(InodeId(2), ExportedInode(InodeId(2), None, b"", InodeId(2)), b"f", remote_ino)
         self._locks = ExporterLocks(self._ask, tasks, lambda _: None)
         self.behind_grant: Callable[[], Awaitable[None]] = nothing
         self.is_away = False
@@ -55,7 +55,7 @@ class Scene:
         return result
 
     def lock(self, granted: Granted = nothing) -> asyncio.Task[None]:
-        holder, lock = Holder(self._place.theirs, LockOwner(1), flock=True), Lock(LockKind.WRITE, 0, LOCK_END, 0)
+        holder, lock = Holder(self._place.remote_ino, LockOwner(1), flock=True), Lock(LockKind.WRITE, 0, LOCK_END, 0)
         return asyncio.create_task(self._locks.set(self._place, Handle(1), holder, lock, granted, wait=True))
 
     def is_free(self) -> bool:

@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from dfslib.model import Attr, Entry, FileType, InodeId
+from dfslib.mount.exports.name_cache import CachedName, Dropped, NameCache
 from dfslib.mount.exports.places import ExportedInode
-from dfslib.mount.exports.told import Dropped, Told, ToldNames
 from dfslib.wire.exports import CACHED_S, WATCHED_S, Entries
 
 ROOT = InodeId(5)
@@ -16,7 +16,7 @@ class Mount:
     def __init__(self) -> None:
         self.now_s = 0.0
         self.dropped: list[Dropped] = []
-        self.told = ToldNames(lambda: self.now_s, self.dropped.extend)
+        self.told = NameCache(lambda: self.now_s, self.dropped.extend)
         self.place = ExportedInode(ROOT, None, b"", ROOT)
 
     def list(self, *names: bytes, meanwhile: tuple[bytes, ...] | None = (), nlink: int = 1, version: int = 0) -> None:
@@ -28,7 +28,9 @@ class Mount:
         with self.told.listing(self.place) as listing:
             if meanwhile != ():
                 self.told.changed(ROOT, ROOT, meanwhile)
-            told = [Told(entry.attr, entry.attr.ino, *listing.told(entry, is_watched=True)) for entry in entries]
+            told = [
+                CachedName(entry.attr, entry.attr.ino, *listing.validity(entry, is_watched=True)) for entry in entries
+            ]
             self.told.add(self.place, b"", Entries(entries, False, ROOT, is_watched=True), told, listing)
 
     def knows(self, name: bytes) -> bool:
@@ -79,7 +81,7 @@ def test_files_with_other_names_are_believed_for_a_second(mount: Mount) -> None:
 def test_what_is_found_to_be_otherwise_is_not_believed(mount: Mount) -> None:
     """The exporter's kernel does not tell it everything."""
     mount.list(b"a", b"b")
-    mount.told.heard(mount.place, b"a", Attr(InodeId(1), FileType.FILE, 0o644, version=2))
+    mount.told.validate(mount.place, b"a", Attr(InodeId(1), FileType.FILE, 0o644, version=2))
     assert not mount.knows(b"a")
     mount.list(b"a", b"b", version=3)
     assert mount.dropped == [Dropped(ROOT, b"a", InodeId(1)), Dropped(ROOT, b"b", InodeId(2))]

@@ -16,25 +16,25 @@ from dfslib.model import Attr, Entry, InodeId
 from dfslib.mount.exports.places import ExportedInode
 from dfslib.wire.exports import CACHED_S, ENTRIES_MAX, WATCHED_S, Entries
 
-_MOST: Final = 50_000
+_NAMES_MAX: Final = 50_000
 """The limit on cached names, of about half a kilobyte each."""
-_WATCHED_MOST: Final = 10_000
+_WATCHED_MAX: Final = 10_000
 """The limit on names of one directory that are cached for more than a second. Dropping each needs a notification."""
 _FIRST: Final = 32
 _GROWTH: Final = 8
 
 
-class Told(NamedTuple):
-    """A cached name, valid until `until_s`. `theirs` is the exporter's inode number.
+class CachedName(NamedTuple):
+    """A cached name, valid until `until_s`. `remote_ino` is the exporter's inode number.
 
-    `turn` is the cache generation, which ends when this mount changes anything. It is 0 if the exporter reports changes
-    to the name, and then the generation does not matter.
+    It is also valid only during its `generation` of the cache, which ends when this mount changes anything. Generation
+    0 never ends: it marks names whose changes the exporter reports.
     """
 
     attr: Attr
-    theirs: InodeId
+    remote_ino: InodeId
     until_s: float
-    turn: int
+    generation: int
 
 
 class Dropped(NamedTuple):
@@ -48,26 +48,26 @@ class Dropped(NamedTuple):
 class Listing:
     """A listing request in flight. `changed` holds the names reported as changed meanwhile; None means all."""
 
-    def __init__(self, began_s: float, turn: int, *, may_last: bool) -> None:
+    def __init__(self, began_s: float, generation: int, *, may_last: bool) -> None:
         self.began_s = began_s
-        self.turn = turn
+        self.generation = generation
         self.may_last = may_last
         """Whether its entries may be cached for more than a second."""
         self.changed: set[bytes] | None = set()
 
-    def told(self, entry: Entry, *, is_watched: bool) -> tuple[float, int]:
+    def validity(self, entry: Entry, *, is_watched: bool) -> tuple[float, int]:
         """Return the expiry time and the cache generation for an entry of this listing."""
         attr = entry.attr
-        is_told_of = is_watched and not attr.is_dir and attr.nlink == 1
-        if is_told_of and self.may_last and self.changed is not None and entry.name not in self.changed:
+        is_reported = is_watched and not attr.is_dir and attr.nlink == 1
+        if is_reported and self.may_last and self.changed is not None and entry.name not in self.changed:
             return self.began_s + WATCHED_S, 0
-        return self.began_s + CACHED_S, self.turn
+        return self.began_s + CACHED_S, self.generation
 
 
 class _Directory:
     def __init__(self, ino: InodeId) -> None:
         self.ino = ino
-        self.names: dict[bytes, Told] = {}
+        self.names: dict[bytes, CachedName] = {}
         self.order: list[bytes] = []
         """The directory's first names, in order and without gaps."""
         self.is_whole = False
@@ -80,7 +80,7 @@ _Key = tuple[InodeId, InodeId]
 """The export's inode, and the exporter's inode number of a directory."""
 
 
-class ToldNames:
+class NameCache:
     def __init__(self, monotonic_s: Callable[[], float], drop: Callable[[Sequence[Dropped]], None]) -> None:
         self._monotonic_s = monotonic_s
         self._drop = drop
@@ -88,18 +88,18 @@ class ToldNames:
         """Least recently listed first."""
         self._count = 0
         self._listings: dict[_Key, list[Listing]] = {}
-        self._turn = 1
+        self._generation = 1
 
-    def find(self, directory: ExportedInode, name: bytes) -> Told | None:
-        known = self._directories.get((directory.root, directory.theirs))
-        told = None if known is None else known.names.get(name)
-        return told if told is not None and not self.has_locks(directory) and self._is_right(told) else None
+    def find(self, directory: ExportedInode, name: bytes) -> CachedName | None:
+        known = self._directories.get((directory.root, directory.remote_ino))
+        cached = None if known is None else known.names.get(name)
+        return cached if cached is not None and not self.has_locks(directory) and self._is_valid(cached) else None
 
     def has_locks(self, directory: ExportedInode) -> bool:
         return directory.locked_until_s > 0 and self._monotonic_s() < directory.locked_until_s
 
-    def _is_right(self, told: Told) -> bool:
-        return told.turn in (0, self._turn) and self._monotonic_s() < told.until_s
+    def _is_valid(self, cached: CachedName) -> bool:
+        return cached.generation in (0, self._generation) and self._monotonic_s() < cached.until_s
 
     def is_missing(self, directory: ExportedInode, name: bytes) -> bool:
         known = self._listed(directory)
@@ -107,7 +107,7 @@ class ToldNames:
 
     def entries(
         self, directory: ExportedInode, after: bytes, limit: int
-    ) -> tuple[list[tuple[bytes, Told, bool]], bool] | None:
+    ) -> tuple[list[tuple[bytes, CachedName, bool]], bool] | None:
         """Return up to `limit` cached names after `after` and whether there are more, or None on a miss.
 
         Each name comes with its cache entry and whether that entry is still valid.
@@ -119,11 +119,11 @@ class ToldNames:
         names = known.order[start : start + limit]
         if not names and not known.is_whole:
             return None
-        found = [(name, told := known.names[name], self._is_right(told)) for name in names]
+        found = [(name, cached := known.names[name], self._is_valid(cached)) for name in names]
         return found, len(known.order) > start + limit or not known.is_whole
 
     def _listed(self, directory: ExportedInode) -> _Directory | None:
-        known = self._directories.get((directory.root, directory.theirs))
+        known = self._directories.get((directory.root, directory.remote_ino))
         if known is None or self.has_locks(directory) or self._monotonic_s() >= known.until_s:
             return None
         return known
@@ -139,10 +139,10 @@ class ToldNames:
     @contextmanager
     def listing(self, directory: ExportedInode) -> Iterator[Listing]:
         """Track changes to a directory while a listing request for it is in flight."""
-        key = directory.root, directory.theirs
+        key = directory.root, directory.remote_ino
         known = self._directories.get(key)
-        may_last = known is None or len(known.names) < _WATCHED_MOST
-        listing = Listing(self._monotonic_s(), self._turn, may_last=may_last)
+        may_last = known is None or len(known.names) < _WATCHED_MAX
+        listing = Listing(self._monotonic_s(), self._generation, may_last=may_last)
         self._listings.setdefault(key, []).append(listing)
         try:
             yield listing
@@ -152,17 +152,17 @@ class ToldNames:
                 del self._listings[key]
 
     def add(
-        self, directory: ExportedInode, after: bytes, found: Entries, told: Sequence[Told], listing: Listing
+        self, directory: ExportedInode, after: bytes, found: Entries, cached: Sequence[CachedName], listing: Listing
     ) -> None:
-        """Cache the listing `found`, which starts after the name `after`. `told` has a cache entry for each name."""
-        key = directory.root, directory.theirs
+        """Cache the listing `found`, which starts after the name `after`. `cached` has a cache entry for each name."""
+        key = directory.root, directory.remote_ino
         known = self._directories.setdefault(key, _Directory(directory.ino))
         self._directories.move_to_end(key)
         self._count -= len(known.names)
         names, dropped = [entry.name for entry in found.entries], list[Dropped]()
-        for name, new in zip(names, told, strict=True):
+        for name, new in zip(names, cached, strict=True):
             old = known.names.get(name)
-            if old is not None and not old.turn and (new.turn or not _are_alike(old.attr, new.attr)):
+            if old is not None and not old.generation and (new.generation or not _are_alike(old.attr, new.attr)):
                 dropped.append(Dropped(known.ino, name, old.attr.ino))
             known.names[name] = new
         self._count += len(known.names)
@@ -174,15 +174,15 @@ class ToldNames:
             known.order += names
             known.is_whole = not found.more
         self._drop(dropped)
-        while self._count > _MOST:
+        while self._count > _NAMES_MAX:
             self._forget(next(iter(self._directories)))
 
-    def heard(self, directory: ExportedInode, name: bytes, attr: Attr) -> None:
+    def validate(self, directory: ExportedInode, name: bytes, attr: Attr) -> None:
         """Drop a cached name if a lookup returned other attributes. The exporter may not have been notified yet."""
-        known = self._directories.get((directory.root, directory.theirs))
-        told = None if known is None else known.names.get(name)
-        if told is not None and not _are_alike(told.attr, attr):
-            self.changed(directory.root, directory.theirs, [name])
+        known = self._directories.get((directory.root, directory.remote_ino))
+        cached = None if known is None else known.names.get(name)
+        if cached is not None and not _are_alike(cached.attr, attr):
+            self.changed(directory.root, directory.remote_ino, [name])
 
     @staticmethod
     def _unlist(known: _Directory) -> None:
@@ -214,16 +214,16 @@ class ToldNames:
         self._count -= len(there)
         self._drop(dropped)
 
-    def doubt(self, place: ExportedInode) -> None:
+    def invalidate_path(self, place: ExportedInode) -> None:
         """Drop every name on the path to `place`, because that path no longer leads to it."""
         while place.parent is not None:
-            self.changed(place.root, place.parent.theirs, [place.name])
+            self.changed(place.root, place.parent.remote_ino, [place.name])
             place = place.parent
         self.forget()
 
     def forget(self) -> None:
-        """Start a new generation after a change by this mount. Watched names stay: the exporter reports their changes."""
-        self._turn += 1
+        """Start a new generation after a change by this mount. Names whose changes the exporter reports stay."""
+        self._generation += 1
 
 
 def _are_alike(one: Attr, other: Attr) -> bool:
@@ -232,6 +232,6 @@ def _are_alike(one: Attr, other: Attr) -> bool:
 
 def _relied_on(known: _Directory, names: Iterable[bytes]) -> Iterator[Dropped]:
     for name in names:
-        attr, _, _, turn = known.names[name]
-        if not turn:
+        attr, _, _, generation = known.names[name]
+        if not generation:
             yield Dropped(known.ino, name, attr.ino)
