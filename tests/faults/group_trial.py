@@ -17,7 +17,7 @@ from typing import Final, NamedTuple
 import requests
 
 from dfslib.namenode.metadata.history import Relation, relate_history
-from dfslib.namenode.store.repeated_store import RepeatedStore
+from dfslib.namenode.store.follower import FollowerStore
 from dfslib.runtime.system import DISK, EXECUTOR
 from http_client import HttpNameNode
 from tests.cluster.group import Group
@@ -325,7 +325,7 @@ def _check(group: Group, clients: Sequence[Client]) -> None:
         server.kill()
     histories = []
     for server in group.namenodes:
-        store = RepeatedStore(Path(server.env["DFS_DB_PATH"]), DISK, EXECUTOR)
+        store = FollowerStore(Path(server.env["DFS_DB_PATH"]), DISK, EXECUTOR)
         store.open()
         histories.append(store.history)
         store.close()
