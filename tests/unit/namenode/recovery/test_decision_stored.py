@@ -68,7 +68,7 @@ def test_where_they_have_parted_most_datanodes_decide() -> None:
     heard(store, "not known", Relation.DIVERGED)
     decision = decide(store, 0.0)
     assert isinstance(decision, Wait)
-    assert "n1 is APART" in decision.detail
+    assert "n1 is DIVERGED" in decision.detail
     heard(store, 2, Relation.DIVERGED)
     assert isinstance(decide(store, 0.0), Outdated)
 
