@@ -1,7 +1,6 @@
-"""The file system of a mount: what `filesystem.FileSystem` promises, over a session with the namenode.
+"""Assembles a mount's file system from the core in `dfslib.vfs`, path revalidation and short-circuit I/O.
 
-No FUSE and no paths here. Permissions are the kernel's to check (`default_permissions`), with attributes that are
-kept right by the namenode's pushes.
+The kernel checks permissions (`default_permissions`), using attributes that the namenode's invalidations keep current.
 """
 
 from __future__ import annotations
@@ -26,23 +25,23 @@ from dfslib.runtime.tasks import Tasks, run_forever
 from dfslib.runtime.tls import ClientTls
 from dfslib.transfer.block_client import BlockClient
 from dfslib.vfs.cache.file import File, open_mode
-from dfslib.vfs.cache.forget import Forgetting
+from dfslib.vfs.cache.forget import ForgetQueue
 from dfslib.vfs.cache.invalidations import Invalidations
 from dfslib.vfs.cache.kernel import CACHE_S, KernelCache
 from dfslib.vfs.cache.open_directories import OpenDirectories
-from dfslib.vfs.cache.read_leases import Leaves
-from dfslib.vfs.cache.tree import KnownTree
+from dfslib.vfs.cache.read_leases import ReadLeases
+from dfslib.vfs.cache.tree import TreeCache
 from dfslib.vfs.data.block_cache import BlockCache
 from dfslib.vfs.data.block_fetches import BlockFetches
 from dfslib.vfs.data.budget import Budget
 from dfslib.vfs.data.datanodes import Datanodes
 from dfslib.vfs.data.open_files import OpenFiles
 from dfslib.vfs.data.parts import Parts
-from dfslib.vfs.data.prefetch import Ahead
+from dfslib.vfs.data.prefetch import Prefetcher
 from dfslib.vfs.data.reader import Reader
 from dfslib.vfs.data.salvage import Salvage
-from dfslib.vfs.data.space_grant import Reserve
-from dfslib.vfs.data.writer import Outlets
+from dfslib.vfs.data.space_grant import SpaceGrant
+from dfslib.vfs.data.writer import WriterContext
 from dfslib.vfs.filesystem import (
     FLUSH_XATTR,
     AttrUpdate,
@@ -63,54 +62,59 @@ from dfslib.vfs.locks.manager import Locks
 from dfslib.vfs.locks.sharing import Sharing
 from dfslib.vfs.ops.allocation import Allocation
 from dfslib.vfs.ops.estale_retries import OPEN_S, Retries
-from dfslib.vfs.ops.foreign_delegations import StrangeDirectories
+from dfslib.vfs.ops.foreign_delegations import ForeignDelegations
 from dfslib.vfs.ops.lookup import Lookups
-from dfslib.vfs.ops.namespace import ChangingNames, check_name
-from dfslib.vfs.ops.open import Opening
-from dfslib.vfs.ops.readdir import ReadingDirectories
-from dfslib.vfs.ops.setattr import ChangingAttributes
-from dfslib.vfs.ops.syncfs import Syncing
+from dfslib.vfs.ops.namespace import NamespaceOps, check_name
+from dfslib.vfs.ops.open import Opener
+from dfslib.vfs.ops.readdir import DirectoryReader
+from dfslib.vfs.ops.setattr import AttributeSetter
+from dfslib.vfs.ops.syncfs import Syncer
 from dfslib.vfs.ops.xattrs import Xattrs
 from dfslib.vfs.options import Options
 from dfslib.vfs.session.client import Call, SessionClient
-from dfslib.vfs.session.dead_sessions import Predecessors
-from dfslib.vfs.writeback.metadata import Completing
+from dfslib.vfs.session.dead_sessions import DeadSessions
+from dfslib.vfs.writeback.metadata import MetadataWriteback
 from dfslib.wire import session as wire
 from dfslib.wire.open_modes import OpenMode, Probe
 
 log = logging.getLogger("dfs.vfs")
 
 _AGE_S: Final = 1.0
-"""A file that is written without a break is sent this often, so that others see it grow."""
+"""A continuously written file is sent this often, so that other clients see it grow."""
 _WRITE_BACK_S: Final = 0.25
 _TICK_S: Final = 0.5
 _ACCESSES_S: Final = 5.0
-"""Times of access are told so rarely: a transaction for each file that is read would be most of the namenode's work."""
+"""Access times are sent this rarely because one transaction per file read would dominate the namenode's work."""
 _FREE_INODES: Final = 1 << 40
-"""There is no bound on files but the namenode's disk."""
+"""Only the namenode's disk limits the number of files."""
 _TYPES: Final = {0: FileType.FILE} | {
     bits: kind for kind, bits in TYPE_BITS.items() if kind not in (FileType.DIRECTORY, FileType.SYMLINK)
 }
 
 
 class VFS:
-    """Implements `filesystem.FileSystem` and `session.Listener`. `name`: of the mount, for operators."""
+    """Implements `filesystem.FileSystem` and `session.client.Listener`. `name` identifies the mount to operators."""
 
     def __init__(self, url: str, name: str, options: Options, ports: Ports) -> None:
         self._clock = clock = ports.clock
         self._options = options
         self._tasks = Tasks()
+        self._atimes_due_s = 0.0
+        self._changes = 0
+        """Counts all known changes by any client. Open directories refetch their entries when it grows."""
+        self._written_bytes = 0
+        self._on_refused: Callable[[DfsError], None] = lambda _: None
         tls = ClientTls.of_environment()
         self._session = SessionClient(
             url, name, self, options.timeout_s, ports.chance, ports.lease_clock.monotonic_s, options.token, tls,
-            Predecessors(options.local_folders, url), options.on_session, clock.wall_ns,
+            DeadSessions(options.local_folders, url), options.on_session, clock.wall_ns,
         )  # fmt: skip
-        self._tree = KnownTree(options.names, lambda ino: self._forgetting.remembers_no_more(ino))
-        self._invalidations = Invalidations(lambda ino: self._leaves.changed(ino))
+        self._tree = TreeCache(options.names, self._queue_forget)
         self._open_directories = OpenDirectories()
         self._kernel = KernelCache(self._tasks, clock.monotonic_s, options.names, self._open_directories.forget)
         self._names = self._kernel.names
-        self._leaves = Leaves(self._session, self._tree, self._names)
+        self._leases = ReadLeases(self._session, self._tree, self._names)
+        self._invalidations = Invalidations(self._leases.changed)
         self._client = BlockClient(tls)
         parts = Parts()
         self._local = LocalBlocks(options.local_folders, clock.monotonic_s, ports.disk, ports.executor)
@@ -129,17 +133,26 @@ class VFS:
             clock.monotonic_s,
         )
         self._files = OpenFiles(
-            self._session, reader, parts, self._invalidations, self._tree, self._leaves, self._kernel, self._tasks,
+            self._session, reader, parts, self._invalidations, self._tree, self._leases, self._kernel, self._tasks,
             clock,
         )  # fmt: skip
         self._files.accesses.are_noted = options.notes_accesses
         self._locks = Locks(self._session, self._files, self._tasks, options.timeout_s)
-        budget = Budget(half, options.timeout_s, self._files.seal, self._leave_to_reads)
-        self._reserve = Reserve(self._session, self._files, budget)
+        budget = Budget(half, options.timeout_s, self._files.seal, self._resize_read_cache)
+        self._reserve = SpaceGrant(self._session, self._files, budget)
         self._salvage = Salvage(self._session, self._files, self._tasks, self._names.path_to, name)
-        outlets = Outlets(
+        self._writeback = MetadataWriteback(
+            self._session, clock, self._tasks, self._files.unclaimed, self._queue_forget,
+            self._names.path_to, name,
+        )  # fmt: skip
+        if options.completes:
+            self._session.writeback = self._files.writeback = self._writeback
+        self._syncing = Syncer(
+            self._session, self._files, self._writeback, self._salvage, self._tasks, options.timeout_s
+        )
+        outlets = WriterContext(
             self._session, self._datanodes, budget, options.timeout_s, clock, self._invalidations, self._committed,
-            self._files.states.content_is_off, self._locks, lambda error: self._syncing.lost(error), self._salvage.add,
+            self._files.states.invalidate_pages, self._locks, self._syncing.lost, self._salvage.add,
         )  # fmt: skip
         self._files.use(outlets)
         self._allocation = Allocation(self._session, self._files, self._invalidations, self._kernel)
@@ -148,53 +161,45 @@ class VFS:
             options.unchanging,
         )  # fmt: skip
         self._retries = Retries(clock.monotonic_s, self._files.release)
-        self._forgetting = Forgetting(
+        self._forgets = ForgetQueue(
             self._session, self._tree, self._kernel, self._invalidations, self._tasks,
-            lambda ino: self._files.is_open(ino) or self._completing.is_asking_for(ino),
+            lambda ino: self._files.is_open(ino) or self._writeback.is_asking_for(ino),
         )  # fmt: skip
         self._lookups = Lookups(
-            self._session, self._files, self._open_directories, self._tree, self._leaves, self._invalidations,
-            self._kernel, self._retries, self._forgetting,
+            self._session, self._files, self._open_directories, self._tree, self._leases, self._invalidations,
+            self._kernel, self._retries, self._forgets,
         )  # fmt: skip
         self._revalidation = Revalidation(
             self._session, self._kernel, self._lookups, self._retries, self._tasks, self.invalidated
         )
-        ahead = Ahead(self._tasks, self._names, self._invalidations, self._leaves, reader, self._lookups.files_behind)
-        self._opening = Opening(
-            self._session, self._files, self._tree, self._leaves, self._invalidations, self._kernel, self._retries,
+        ahead = Prefetcher(
+            self._tasks, self._names, self._invalidations, self._leases, reader, self._lookups.files_after
+        )
+        self._opening = Opener(
+            self._session, self._files, self._tree, self._leases, self._invalidations, self._kernel, self._retries,
             ahead, self._passthrough, self._tasks,
         )  # fmt: skip
-        self._reading_directories = ReadingDirectories(
+        self._reading_directories = DirectoryReader(
             self._open_directories, self._lookups, self._names, self._retries, lambda: self._changes,
             self._invalidations,
         )  # fmt: skip
-        self._strange = StrangeDirectories(self._session, self._tree, self._files, self._invalidations, self._kernel)
+        self._foreign = ForeignDelegations(self._session, self._tree, self._files, self._invalidations, self._kernel)
         self._sharing = Sharing(self._session, self._files, self._locks, self._kernel)
         self._path_calls = PathCalls(
-            self._session, self._files, self._open_directories, self._leaves, self._names, self._retries
+            self._session, self._files, self._open_directories, self._leases, self._names, self._retries
         )
         self._xattrs = Xattrs(self._lookups.attribute)
-        self._attributes = ChangingAttributes(
+        self._attributes = AttributeSetter(
             clock, self._files, self._kernel, self._invalidations, self._lookups, self._opening, self._has_changed
         )
-        self._tell_accesses_s = 0.0
-        self._changes = 0
-        self._written_bytes = 0
-        """Of anything, by anybody, as far as it is heard of."""
-        self._completing = Completing(
-            self._session, clock, self._tasks, self._files.loose, self._forgetting.remembers_no_more,
-            self._names.path_to, name,
-        )  # fmt: skip
-        if options.completes:
-            self._session.completing = self._files.completing = self._completing
-        self._naming = ChangingNames(
-            self._session, self._files, self._tree, self._kernel, self._invalidations, self._lookups, self._completing,
+        self._naming = NamespaceOps(
+            self._session, self._files, self._tree, self._kernel, self._invalidations, self._lookups, self._writeback,
             self._has_changed,
         )  # fmt: skip
-        self._syncing = Syncing(
-            self._session, self._files, self._completing, self._salvage, self._tasks, options.timeout_s
-        )
-        self._tell_refused: Callable[[DfsError], None] = lambda _: None
+
+    def _queue_forget(self, ino: InodeId) -> None:
+        """Break a cycle: the tree cache and the write-back feed the forget queue, which consults both of them."""
+        self._forgets.add(ino)
 
     def _has_changed(self) -> None:
         self._changes += 1
@@ -204,24 +209,23 @@ class VFS:
         if not answer.synced:
             self._syncing.committed(file.ino)
 
-    def _leave_to_reads(self, written_bytes: int) -> None:
+    def _resize_read_cache(self, written_bytes: int) -> None:
         self._cache.limit(self._options.cache_bytes - written_bytes)
 
     async def start(self) -> None:
-        """Raises Unavailable without a namenode, InvalidArgument for one of another version, and NoToken, AccessDenied
-        where it wants another token."""
+        """Connect to the namenode and start the periodic tasks. Raises the errors of `SessionClient.start`."""
         await self._session.start()
         self._tasks.spawn(run_forever(self._tick, _TICK_S, "mount"), "mount tick")
         self._tasks.spawn(run_forever(self._write_back, _WRITE_BACK_S, "write-back"), "write-back")
 
     async def close(self) -> int:
-        """Write what is to be written, end the session. How many files, and changes of names, could not be in time."""
+        """Flush everything and end the session. Return how many files and operations could not be flushed in time."""
         late = len(await self._files.flush_all()) + await self._salvage.flush(self._options.timeout_s)
         if late:
             log.error(event("files not written", count=late))
         if self._session.connected:
-            await self._files.accesses.tell()
-        late += await self._completing.close(self._options.timeout_s)
+            await self._files.accesses.flush()
+        late += await self._writeback.close(self._options.timeout_s)
         await self._files.close()
         await self._session.close()
         await self._tasks.close()
@@ -234,7 +238,7 @@ class VFS:
     async def _write_back(self) -> None:
         """Separate from `_tick`, which can wait for the namenode."""
         self._files.seal(self._clock.monotonic_s() - _AGE_S)
-        self._completing.downgrade_idle()
+        self._writeback.downgrade_idle()
 
     def _report_traffic(self) -> None:
         if self._session.connected and (self._files.read_bytes or self._written_bytes):
@@ -246,19 +250,19 @@ class VFS:
         self._local.tick()
         self._passthrough.tick()
         self._report_traffic()
-        if self._session.connected and self._clock.monotonic_s() >= self._tell_accesses_s:
-            self._tell_accesses_s = self._clock.monotonic_s() + _ACCESSES_S
-            await self._files.accesses.tell()
+        if self._session.connected and self._clock.monotonic_s() >= self._atimes_due_s:
+            self._atimes_due_s = self._clock.monotonic_s() + _ACCESSES_S
+            await self._files.accesses.flush()
             await self._files.renew_receipts()
         if self._session.connected:
-            await self._files.untold.tell()
-            await self._forgetting.tell()
+            await self._files.unreported.report()
+            await self._forgets.flush()
 
-    # ------------------------------------------------------------------------------------ the session's words
+    # --------------------------------------------------------------------------------- events of the session
 
     def invalidated(self, push: wire.Invalidate) -> None:
         self._changes += 1
-        self._completing.others_changed([*push.attributes, *push.contents])
+        self._writeback.others_changed([*push.attributes, *push.contents])
         for ino in push.attributes:
             self._invalidations.changed_by_others(ino)
             self._files.states.attributes_changed(ino)
@@ -281,32 +285,32 @@ class VFS:
         if not recall.directories:
             self._opening.recalled(recall)
         elif recall.number:
-            self._tasks.spawn(self._strange.forget(recall), "forget directories")
+            self._tasks.spawn(self._foreign.forget(recall), "forget directories")
         else:
-            self._tasks.spawn(self._completing.give_back(recall.directories), "give back")
+            self._tasks.spawn(self._writeback.return_delegations(recall.directories), "return delegations")
 
     def probed(self, probe: Probe) -> None:
         self._tasks.spawn(self._sharing.answer(probe), "answer probe")
 
     def nodes_changed(self, nodes: list[wire.Node]) -> None:
         self._revalidation.connected()
-        self._tasks.spawn(self._completing.connected(), "give all back")
+        self._tasks.spawn(self._writeback.connected(), "return all delegations")
         self._reserve.renew(self._session.reserve)
         self._datanodes.use(nodes)
         self._local.use(nodes)
 
     def disconnected(self) -> None:
         self._changes += 1
-        self._completing.disconnected()
+        self._writeback.disconnected()
         self._tree.clear()
-        self._leaves.clear()
-        self._tasks.spawn(self._files.untold.tell(), "tell opens")
+        self._leases.clear()
+        self._tasks.spawn(self._files.unreported.report(), "report opens")
         self._invalidations.all_changed()
         self._files.everything_changed()
         self._revalidation.disconnected()
 
     def refused(self, refusal: DfsError) -> None:
-        self._tell_refused(refusal)
+        self._on_refused(refusal)
 
     async def recover(self, call: Call, *, lost: bool) -> None:
         if lost:
@@ -314,7 +318,7 @@ class VFS:
         await self._files.recover(call, lost=lost)
         await self._locks.reclaim(call, lost=lost)
         self._files.recovered()
-        await call(wire.Forget([]))  # the first request of another kind says that this was all
+        await call(wire.Forget([]))  # any other kind of request ends the recovery
 
     # -------------------------------------------------------------------------------------- names, attributes
 
@@ -324,14 +328,14 @@ class VFS:
 
     @property
     def read_only(self) -> bool:
-        """Whether the mount's token allows no more."""
+        """Whether the mount's token allows only reading."""
         return self._session.read_only
 
     def refusal(self) -> DfsError | None:
         return self._session.refusal
 
     def when_refused(self, tell: Callable[[DfsError], None]) -> None:
-        self._tell_refused = tell
+        self._on_refused = tell
 
     def when_probed(self, receive_closes: Callable[[InodeId], Awaitable[None]]) -> None:
         self._sharing.receive_closes = receive_closes
@@ -386,7 +390,7 @@ class VFS:
     async def mknod(self, caller: Caller, parent: InodeId, name: bytes, mode: int, rdev: int) -> Attr:
         kind = _TYPES.get(stat.S_IFMT(mode))
         if kind is None:
-            raise InvalidArgument("mknod makes files, FIFOs, devices and sockets")
+            raise InvalidArgument("mknod can create only files, FIFOs, devices and sockets")
         new = wire.Create(parent, name, kind, stat.S_IMODE(mode), caller.uid, caller.gid, rdev)
         return await self._make(caller, new)
 
@@ -430,7 +434,7 @@ class VFS:
         check_name(name)
         self._passthrough.check(None, writes=writes(flags))
         since_s, asked = self._retries.since_s(caller, parent), self._retries.resumed.asked(caller)
-        is_suspect = self._names.are_suspect(parent, since_s=since_s, asked=asked)
+        is_suspect = self._names.may_be_stale(parent, since_s=since_s, asked=asked)
         if is_suspect and self._retries.refuse(caller, parent, OPEN_S, making=True):
             raise Stale
         operation = wire.Create(
@@ -445,7 +449,7 @@ class VFS:
             self._retries.refuse(caller, parent, OPEN_S, making=True)
             raise
         attr, number, directories = made
-        self._forgetting.is_given(attr.ino)
+        self._forgets.keep(attr.ino)
         if self._invalidations.others_have_changed(attr.ino, mark):
             self._kernel.attributes_are_old(attr.ino)
         self._lookups.learn(directories, mark)
@@ -506,13 +510,13 @@ class VFS:
 
     async def fsync(self, handle: Handle, *, data_only: bool) -> None:
         await self._files.fsync(handle)
-        await self._completing.told(self._files.get(handle).file.ino, self._options.timeout_s)
+        await self._writeback.until_flushed(self._files.get(handle).file.ino, self._options.timeout_s)
 
     def has_flushed(self, handle: Handle, owner: LockOwner) -> bool:
         return self._files.has_flushed(handle) and not self._locks.holds(self._closing(handle, owner))
 
     def _closing(self, number: Handle, owner: LockOwner) -> Holder:
-        """A program closes a descriptor; whose locks end with that."""
+        """Record the close of a descriptor, and return the holder whose POSIX locks it ends."""
         handle = self._files.get(number)
         self._kernel.used(handle)
         return Holder(handle.file.ino, owner, flock=False)
@@ -563,16 +567,16 @@ class VFS:
 
     async def fsyncdir(self, handle: Handle) -> None:
         ino = self._open_directories.get(handle).ino
-        await self._completing.told(ino, self._options.timeout_s)
-        # A program may have seen a name of another host there that is on one disk only, and not answered yet.
-        with suppress(NotFound, AccessDenied):  # as for one above the token's; the namenode has waited all the same
+        await self._writeback.until_flushed(ino, self._options.timeout_s)
+        # A program may have seen another host's new name there, which is not yet replicated or acknowledged.
+        with suppress(NotFound, AccessDenied):  # as above a token's scope; the namenode has still waited
             await self._session.call(wire.Sync(ino))
 
     async def syncfs(self) -> None:
         await self._syncing.sync()
 
     async def address_of_export(self, ino: InodeId) -> str:
-        """Where the files of a directory are that is an export, with a pass. Raises ExporterAway, InvalidArgument."""
+        """Return the URL of an exported directory, with an access token. Raises ExporterAway, InvalidArgument."""
         answer = await self._session.call(wire.GetExport(ino))
         assert isinstance(answer, wire.Exporter)
         return self._session.url + answer.url if answer.url.startswith("/") else answer.url
@@ -595,7 +599,7 @@ class VFS:
             self._attributes_changed(ino)
 
     def _attributes_changed(self, ino: InodeId) -> None:
-        """By this mount, and the answer did not say to what. One that was asked for before may be from before."""
+        """Invalidate attributes after a change whose reply lacks them. Replies in flight may predate it."""
         self._changes += 1
         self._invalidations.changed(ino)
         self._files.states.attributes_changed(ino)
@@ -618,6 +622,6 @@ class VFS:
         await self._locks.set(handle, holder, lock, wait=wait)
         try:
             self._files.usable(handle)
-        except LockLost:  # another one, while this was waited for
+        except LockLost:  # another lock was lost during the wait
             await self._locks.release(holder)
             raise

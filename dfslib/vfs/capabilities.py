@@ -1,4 +1,4 @@
-"""Facts about a calling thread that FUSE requests lack, read from /proc: capabilities, groups and a pending SIGKILL."""
+"""Facts about a calling thread that the kernel's requests lack, read from /proc: capabilities, groups, SIGKILL."""
 
 from __future__ import annotations
 
@@ -19,8 +19,10 @@ class Capability(enum.IntEnum):
 
 
 def has_capability(caller: Caller, capability: Capability) -> bool:
-    """Whether the caller has it in the mount's own user namespace. Of a thread that cannot be seen from here, root is
-    believed to have all, and nobody else any."""
+    """Return whether the caller has the capability in the mount's user namespace.
+
+    If the thread is not visible in /proc, assume that root has every capability and other users have none.
+    """
     try:
         if caller.pid <= 0 or not _same_user_namespace(caller.pid):
             return caller.pid <= 0 and caller.uid == 0
@@ -31,8 +33,11 @@ def has_capability(caller: Caller, capability: Capability) -> bool:
 
 
 def may_open(caller: Caller, attr: Attr, flags: int) -> bool:
-    """Whether the mode allows it: the kernel checks nothing of a file that it has asked to be made, also where another
-    host has made it first. Of a thread that cannot be seen from here: whatever further groups it has."""
+    """Return whether the file's mode allows the caller to open it with these flags.
+
+    The kernel skips this check for a file that it asked to create, even if another host created it first. If the
+    thread's supplementary groups are unknown, both the group bits and the other bits must allow the access.
+    """
     access = flags & os.O_ACCMODE
     wanted = (READ if access != os.O_WRONLY else 0) | (WRITE if access != os.O_RDONLY or flags & os.O_TRUNC else 0)
     if caller.uid == attr.uid:
@@ -64,8 +69,11 @@ def _groups(caller: Caller) -> list[int] | None:
 
 
 def _status(pid: int, label: bytes) -> list[bytes] | None:
-    """The words behind a label of proc_pid_status(5). Raises OSError. A thread gives itself the name that stands there:
-    any bytes, of which the kernel escapes the line feed, and not the carriage return."""
+    """Return the words that follow a label in proc_pid_status(5). Raises OSError.
+
+    The file is split at line feeds only: a thread can choose any bytes as its name, and the kernel escapes line feeds
+    there but not carriage returns.
+    """
     lines = Path(f"/proc/{pid}/status").read_bytes().split(b"\n")
     return next((line.split()[1:] for line in lines if line.startswith(label)), None)
 

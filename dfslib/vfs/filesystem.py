@@ -1,9 +1,9 @@
-"""The port between the kernel's bindings and the file system: inodes and handles, no FUSE and no paths.
+"""The interface between the kernel bindings and the file system. It uses inodes and handles, not FUSE or paths.
 
-A binding translates requests of the kernel into these calls and their results into answers; `vfs.VFS` is
-the implementation. Every call raises DfsError, whose errno the kernel gets, and nothing else on purpose.
-Calls run concurrently on one event loop. One that is cancelled (the program was interrupted) leaves either
-all or nothing of its effect, and the kernel is told EINTR. Only `fallocate` may have zeroed a file, and not grown it.
+A binding translates the kernel's requests into these calls and their results into replies. `mount.vfs.VFS` is the
+implementation. Calls report failure by DfsError, whose errno goes to the kernel. They run concurrently on one event
+loop. A cancelled call (the program was interrupted) has either its whole effect or none, and the kernel gets EINTR. The
+exception is `fallocate`, which may have zeroed a file without growing it.
 """
 
 from __future__ import annotations
@@ -18,24 +18,26 @@ from dfslib.errors import DfsError, Unavailable
 from dfslib.model import Attr, InodeId
 
 FLUSH_XATTR: Final = b"system.dfs.flush"
-"""Who reads it waits until the namenode has all that was done on the mount: ETXTBSY where that takes too long, EIO
-where something is lost. Unlike syncfs(2) it tells of a loss each time."""
+"""Reading this attribute waits until the namenode has all changes made on the mount. It fails with ETXTBSY on a timeout
+and with EIO if a change was lost. Unlike syncfs(2), it reports a loss every time.
+"""
 
 Handle = NewType("Handle", int)
-"""Names an open file or directory in this process."""
+"""Identifies an open file or directory in this process."""
 LockOwner = NewType("LockOwner", int)
-"""The kernel's opaque name for who holds a lock: a process' table of files (POSIX), or an open file (flock, OFD)."""
+"""The kernel's opaque id of a lock holder: a process's file table (POSIX locks) or an open file (flock, OFD)."""
 Buffer = bytes | bytearray | memoryview
 ReadDone = Callable[[Buffer | DfsError | None], None]
-"""Is told what became of a read: see `FileSystem.begin_read`."""
+"""Receives the outcome of a read: see `FileSystem.begin_read`."""
 
 
 KERNEL_PID: Final = -1
 
 
 class Caller(Struct, frozen=True, gc=False):
-    """Who asks. `pid`: of the thread, 0 where it is in a PID namespace that cannot be seen from here, KERNEL_PID where
-    the kernel itself writes what programs wrote into memory."""
+    """The thread that makes a call. `pid` is 0 if the thread is in a PID namespace that is not visible here, and
+    KERNEL_PID if the kernel is writing back mapped pages.
+    """
 
     uid: int
     gid: int
@@ -43,7 +45,7 @@ class Caller(Struct, frozen=True, gc=False):
 
 
 class AttrUpdate(NamedTuple):
-    """What setattr is to change; None leaves as it is. `now_*` takes the time of the change."""
+    """The changes for `setattr`. None leaves a field unchanged, and `now_*` sets the current time."""
 
     mode: int | None = None
     uid: int | None = None
@@ -54,12 +56,15 @@ class AttrUpdate(NamedTuple):
     now_atime: bool = False
     now_mtime: bool = False
     kill_privileges: bool = False
-    """Also clear setuid, and setgid where the group may execute (what a write or chown by others does)."""
+    """Also clear setuid, and setgid if the group may execute, as an unprivileged write or a chown does."""
 
 
 class Opened(NamedTuple):
-    """`keep_cache`: what the kernel has of the content is still right. `direct`: it must keep none. `backing`: the file
-    of `Backings` that it reads in place of this one, and keeps nothing; with `direct` it only maps that one."""
+    """The result of an open.
+
+    `keep_cache`: the kernel's cached pages are still valid. `direct`: the kernel must not cache pages. `backing`: the
+    number of a file in `Backings` that the kernel reads instead, without caching; with `direct`, only mappings use it.
+    """
 
     handle: Handle
     keep_cache: bool = False
@@ -68,8 +73,10 @@ class Opened(NamedTuple):
 
 
 class DirectoryEntry(NamedTuple):
-    """An entry of a listing. `cookie`: give it to `readdir` to go on behind this entry. `.` and `..` are
-    there, first, with attributes of which only ino and type need be right."""
+    """An entry of a listing. Pass `cookie` to `readdir` to continue after it.
+
+    `.` and `..` come first. Only `ino` and `type` of their attributes need be correct.
+    """
 
     name: bytes
     attr: Attr
@@ -77,7 +84,7 @@ class DirectoryEntry(NamedTuple):
 
 
 class Space(NamedTuple):
-    """As statfs(2) has it: sizes in bytes; of a cluster, divided by the number of copies."""
+    """The fields of statfs(2). Sizes are in bytes; a cluster's are divided by the number of replicas."""
 
     total: int
     free: int
@@ -93,8 +100,11 @@ class LockKind(enum.IntEnum):
 
 
 class Lock(NamedTuple):
-    """A POSIX lock on bytes [start, end]; `end` is the last byte, (1 << 63) - 1 for all to come. A flock
-    covers everything. `pid` is who holds it, for F_GETLK. `receipt`: the namenode's proof of the grant."""
+    """A lock on the bytes [start, end]. An `end` of (1 << 63) - 1 has no upper limit, and a flock covers the whole
+    file.
+
+    `pid` is the holder, for F_GETLK. `receipt` is the namenode's reclaim token for the grant.
+    """
 
     kind: LockKind
     start: int
@@ -103,20 +113,22 @@ class Lock(NamedTuple):
     receipt: bytes = b""
 
     def overlaps(self, other: Lock) -> bool:
-        """Whether some byte is in both."""
+        """Return whether the two ranges share a byte."""
         return self.start <= other.end and other.start <= self.end
 
 
 class Backings(Protocol):
-    """Files of this host that the kernel reads itself, in place of files of the mount."""
+    """Local files that the kernel reads directly in place of files of the mount."""
 
     def add(self, descriptor: int) -> int:
-        """The file's number for `Opened.backing`, until `remove`. The descriptor stays the caller's, and need not stay
-        open. Raises OSError."""
+        """Register a file and return its number for `Opened.backing`, valid until `remove`. Raises OSError.
+
+        The caller keeps the descriptor and may close it.
+        """
         ...
 
     def remove(self, number: int) -> None:
-        """What is open with it goes on with it."""
+        """Unregister a file. Handles that already use it keep working."""
         ...
 
 
@@ -125,42 +137,44 @@ class NotRevalidated(Unavailable):
 
 
 class Notifier(Protocol):
-    """How the file system reaches into the kernel's caches. Safe to call from the event loop: what blocks
-    happens elsewhere, in the order of the calls."""
+    """Invalidates the kernel's caches. Safe on the event loop: blocking work runs elsewhere, in call order."""
 
     @property
     def backings(self) -> Backings | None:
-        """None where the kernel reads no files itself."""
+        """None if the kernel cannot read local files directly."""
         ...
 
     def invalidate_inode(self, ino: InodeId, *, attributes_only: bool = False) -> Awaitable[None]:
-        """Drop an inode's attributes and pages; done when the kernel has. Unknown inodes are fine."""
+        """Drop an inode's attributes and pages. Completes when the kernel has done so. Unknown inodes are ignored."""
         ...
 
     def show_end(self, ino: InodeId, size: Callable[[], int]) -> Awaitable[None]:
-        """A file has at least so many bytes; done when the kernel knows. No page changes. Dropped attributes are not
-        enough: appends, mappings and sendfile(2) go by the size that it has, without asking.
+        """Raise the kernel's size of a file to at least `size()` without changing any page.
 
-        `size` is called in another thread, at the last moment: nothing lowers a size that comes behind a truncation.
-        This does not keep the order of the other calls, nor wait for them."""
+        Dropping the attributes is not enough: appends, mappings and sendfile(2) use the cached size without refreshing
+        it. `size` is called in another thread at the last moment, because nothing would correct a size that arrived
+        after a truncation. This call is not ordered with the others and does not wait for them.
+        """
         ...
 
     def invalidate_entry(self, parent: InodeId, name: bytes) -> Awaitable[None]:
         """Drop a name, which also detaches the mounts at and below it. Unknown names are ignored.
 
-        The order is kept only within a directory, so that one which a waiting program has locked delays no other."""
+        Order is kept only within a directory, so a directory that a waiting program has locked delays no other.
+        """
         ...
 
     @property
     def can_expire(self) -> bool:
-        """Whether `expire` reaches the names."""
+        """Whether the kernel supports `expire` for names."""
         ...
 
     def expire(self, names: Sequence[tuple[InodeId, bytes]], inodes: Sequence[InodeId]) -> Awaitable[None]:
-        """Have names, each in its directory, and attributes of inodes asked for again before they are used. Who works
-        below such a name goes on there, which `invalidate_entry` does not promise.
+        """Make the kernel revalidate these names and the attributes of these inodes before it next uses them.
 
-        This also waits for earlier calls of `invalidate_entry` in these directories; if none is given, in all."""
+        Unlike `invalidate_entry`, this does not disturb programs that work below the names. It also waits for earlier
+        calls of `invalidate_entry` in the same directories, or in all directories if none is given.
+        """
         ...
 
     def invalidate_all(self) -> Awaitable[None]:
@@ -168,59 +182,69 @@ class Notifier(Protocol):
         ...
 
     def knows(self, ino: InodeId) -> bool:
-        """Whether the kernel knows the inode: it is the top directory, or was given and is not forgotten."""
+        """Return whether the kernel holds the inode: it is the root, or was returned to it and not forgotten."""
         ...
 
 
 class FileSystem(Protocol):
-    """Names are bytes without '/' and NUL. `mode` has permission bits only (07777), umask already applied."""
+    """The calls of a mounted file system.
+
+    Names are bytes without '/' or NUL. `mode` has only permission bits (07777), with the umask applied. The `find_*`
+    methods are fast paths that answer from the caches and return None if that is impossible.
+    """
 
     def attach(self, notifier: Notifier) -> None:
         """Called once, before the first request."""
         ...
 
     def refusal(self) -> DfsError | None:
-        """Why programs may do nothing here now; None where they may. They are to be answered with it, but for those
-        that give something up, and the kernel, which brings what they wrote before."""
+        """Return the error with which calls must be refused now, or None.
+
+        Calls that release something are exempt, and so is the kernel's write-back of earlier writes.
+        """
         ...
 
     def when_refused(self, tell: Callable[[DfsError], None]) -> None:
-        """`tell` is called when that begins: whoever waits has no reason to wait on."""
+        """Register a callback for the moment when `refusal` becomes an error, so that waiting calls can be ended."""
         ...
 
     def when_probed(self, receive_closes: Callable[[InodeId], Awaitable[None]]) -> None:
-        """`receive_closes` is called before another host is refused because a file is open here. It returns when
-        `release` has been called for the closes that programs have already made: the kernel sends those later."""
+        """Register a callback that runs before another host is refused because a file is open here.
+
+        It must return once `release` has been called for the closes that programs have already made. The kernel sends
+        those asynchronously.
+        """
         ...
 
     def cache_s(self, ino: InodeId) -> float:
-        """For how long the kernel may keep the attributes of an inode and the name that led to it, which it is given
-        now, in seconds. To be asked, and the answer to be written, in the step of the event loop in which a call has
-        returned."""
+        """Return how many seconds the kernel may cache an inode's attributes and the name that led to it.
+
+        Call this and write the reply in the same event loop step in which the call returned.
+        """
         ...
 
     async def lookup(self, caller: Caller, parent: InodeId, name: bytes) -> Attr: ...
     def find_name(self, caller: Caller, parent: InodeId, name: bytes) -> Attr | None:
-        """What `lookup` would answer, where that is known without asking anybody."""
+        """Return the result of `lookup` if it is cached."""
         ...
 
     def is_missing(self, caller: Caller, parent: InodeId, name: bytes) -> bool:
-        """Whether it is known without asking anybody that `lookup` would raise NotFound."""
+        """Return whether the caches show that `lookup` would raise NotFound."""
         ...
 
     def forget(self, ino: InodeId) -> None:
-        """The kernel knows this inode no more: its last reference went."""
+        """Record that the kernel has dropped its last reference to the inode."""
         ...
 
     async def getattr(self, caller: Caller, ino: InodeId, handle: Handle | None) -> Attr: ...
     def find_attr(self, ino: InodeId) -> Attr | None:
-        """What `getattr` would answer, where that is known without asking anybody."""
+        """Return the result of `getattr` if it is cached."""
         ...
 
     async def setattr(self, caller: Caller, ino: InodeId, update: AttrUpdate, handle: Handle | None) -> Attr: ...
     async def readlink(self, caller: Caller, ino: InodeId) -> bytes: ...
     async def mknod(self, caller: Caller, parent: InodeId, name: bytes, mode: int, rdev: int) -> Attr:
-        """`mode` with the type bits (S_IFREG, S_IFIFO, ...) as mknod(2) has them."""
+        """Create a file or special file. `mode` includes the type bits (S_IFREG, S_IFIFO, ...), as in mknod(2)."""
         ...
 
     async def mkdir(self, caller: Caller, parent: InodeId, name: bytes, mode: int) -> Attr: ...
@@ -237,29 +261,31 @@ class FileSystem(Protocol):
     async def create(
         self, caller: Caller, parent: InodeId, name: bytes, mode: int, flags: int, *, kill_privileges: bool = False
     ) -> tuple[Attr, Opened]:
-        """open(2) with O_CREAT of a name that the kernel does not know; with O_EXCL it must be new. `kill_privileges`:
-        as `open`."""
+        """Open with O_CREAT a name that the kernel has not cached. With O_EXCL it must be new. See also `open`."""
         ...
 
     async def open(self, caller: Caller, ino: InodeId, flags: int, *, kill_privileges: bool = False) -> Opened:
-        """`flags` as open(2) has them; O_TRUNC cuts the file to nothing in the same step, and, with `kill_privileges`,
-        clears setuid and setgid. Raises Stale where
-        the name that led here may lead elsewhere by now: the kernel then looks it up again, and comes again."""
+        """Open a file with the flags of open(2).
+
+        O_TRUNC truncates it in the same call, and `kill_privileges` then clears setuid and setgid. Raises Stale if the
+        path that led here may be outdated; the kernel then looks it up again and retries.
+        """
         ...
 
     def find_open(self, caller: Caller, ino: InodeId, flags: int) -> Opened | None:
-        """What `open` would answer, where that is known without asking anybody: then it is open."""
+        """Open the file like `open`, if that needs no request."""
         ...
 
     async def read(self, handle: Handle, offset: int, size: int) -> Sequence[Buffer]:
-        """Up to `size` bytes in pieces, fewer only at the end of the file. Holes are zeros."""
+        """Return up to `size` bytes in pieces, fewer only at the end of the file. Holes read as zeros."""
         ...
 
     def begin_read(self, handle: Handle, offset: int, size: int, done: ReadDone) -> bool:
-        """`read`, without a task, where one piece of one block has it all. False where it is no such read, and nothing
-        is begun; else `done` is called once, perhaps before this returns: with the bytes, with what went wrong, or
-        with None where that is for `read` to find out. Bytes may come from another thread, and are gone when `done`
-        returns."""
+        """Start a read without a task, if one piece of one block covers it. Otherwise return False and do nothing.
+
+        `done` is called once, possibly before this returns, with the bytes, an error, or None if the caller must fall
+        back to `read`. It may be called in another thread, and the bytes are valid only until it returns.
+        """
         ...
 
     async def write(
@@ -273,30 +299,35 @@ class FileSystem(Protocol):
         kill_privileges: bool = False,
         sync: bool = False,
     ) -> int:
-        """The count of bytes taken, all of them. `data` belongs to the callee from now on. `append`: O_APPEND is set at
-        the moment (fcntl(2) may have changed it since the open), and the offset is the kernel's guess. `sync`: it has
-        O_DSYNC or RWF_DSYNC. The kernel follows such a write with an fsync, except on a `direct` handle."""
+        """Buffer all of `data` and return its length. The file system takes ownership of the buffer.
+
+        `append`: O_APPEND is set now (fcntl(2) may have changed it since the open), so the offset is only the kernel's
+        guess. `sync`: the write has O_DSYNC or RWF_DSYNC. The kernel follows such a write with an fsync, except on a
+        `direct` handle.
+        """
         ...
 
     async def flush(self, handle: Handle, owner: LockOwner) -> None:
-        """A descriptor was closed: give the content to the datanodes, release the owner's POSIX locks.
-        Raises what a write that was taken before came to."""
+        """Handle the close of a descriptor: send its writes to the datanodes and release the owner's POSIX locks.
+
+        Raises the error of an earlier buffered write that failed.
+        """
         ...
 
     def has_flushed(self, handle: Handle, owner: LockOwner) -> bool:
-        """Whether `flush` has nothing to wait for, and succeeds; then this is that close."""
+        """Return True if `flush` would succeed without waiting. This call then replaces it."""
         ...
 
     async def fsync(self, handle: Handle, *, data_only: bool) -> None:
-        """Everything durable on the datanodes. Raises what a write that was taken before came to."""
+        """Make the file durable on the datanodes. Raises the error of an earlier buffered write that failed."""
         ...
 
     async def release(self, handle: Handle) -> None:
-        """The last descriptor of an open file is closed. What was locked through it and is locked still goes."""
+        """Handle the last close of an open file, and release the locks that remain from it."""
         ...
 
     def begin_release(self, handle: Handle) -> bool:
-        """`release`, where nobody has to wait for anything. Else False, and nothing is done."""
+        """Do `release` if it needs no waiting. Otherwise return False and do nothing."""
         ...
 
     async def fallocate(self, caller: Caller, handle: Handle, mode: int, offset: int, length: int) -> None:
@@ -310,31 +341,33 @@ class FileSystem(Protocol):
     async def copy_range(
         self, caller: Caller, source: Handle, source_offset: int, target: Handle, target_offset: int, length: int
     ) -> int:
-        """copy_file_range(2); the count of bytes copied."""
+        """Do copy_file_range(2) and return the number of bytes copied."""
         ...
 
     async def opendir(self, caller: Caller, ino: InodeId) -> Opened: ...
     def find_directory(self, caller: Caller, ino: InodeId) -> Opened | None:
-        """What `opendir` would answer, where that is known without asking anybody: then it is open."""
+        """Open the directory like `opendir`, if that needs no request."""
         ...
 
     async def readdir(self, caller: Caller, handle: Handle, cookie: int) -> Sequence[DirectoryEntry]:
-        """Some entries behind `cookie` (0: from the beginning); none at the end. What was there all the time
-        comes exactly once."""
+        """Return some entries after `cookie` (0 is the start), or none at the end.
+
+        An entry that exists throughout the listing is returned exactly once.
+        """
         ...
 
     def find_entries(self, handle: Handle, cookie: int) -> Sequence[DirectoryEntry] | None:
-        """What `readdir` would answer, where that is known without asking anybody."""
+        """Return the result of `readdir` if it is cached."""
         ...
 
     def releasedir(self, handle: Handle) -> None: ...
     async def fsyncdir(self, handle: Handle) -> None: ...
     async def syncfs(self) -> None:
-        """Return when all that was done is on disks. Raises what keeps it from that, and once that some is lost."""
+        """Make all changes durable. Raises the error that prevents it, and reports a lost change once."""
         ...
 
     async def statfs(self, ino: InodeId) -> Space:
-        """Of the disks on which an inode's files lie."""
+        """Return the space of the storage that holds the inode."""
         ...
 
     async def getxattr(self, caller: Caller, ino: InodeId, name: bytes) -> bytes:
@@ -348,9 +381,9 @@ class FileSystem(Protocol):
     async def listxattr(self, caller: Caller, ino: InodeId) -> Sequence[bytes]: ...
     async def removexattr(self, caller: Caller, ino: InodeId, name: bytes) -> None: ...
     async def get_lock(self, handle: Handle, owner: LockOwner, lock: Lock) -> Lock | None:
-        """A lock that is in the way of this one, if there is any (F_GETLK)."""
+        """Return a lock that conflicts with this one, if any (F_GETLK)."""
         ...
 
     async def set_lock(self, handle: Handle, owner: LockOwner, lock: Lock, *, flock: bool, wait: bool) -> None:
-        """Raises WouldBlock where it is held and not to be waited for, Deadlock."""
+        """Set or release a lock. Raises Deadlock, or WouldBlock if it conflicts and `wait` is False."""
         ...

@@ -1,4 +1,4 @@
-"""What a mount is told about how it is to work."""
+"""The settings of a mount's core."""
 
 from __future__ import annotations
 
@@ -11,21 +11,20 @@ from dfslib.vfs.cache.tree import DEFAULT_NAMES
 
 
 class Options(NamedTuple):
-    """`cache_bytes`: memory for what is to be written, up to half of it, and for what was read. `timeout_s`: how long a
-    call waits for a namenode or datanodes that are away. `names`: so many are remembered past the kernel. `token`: see
-    ShownToken. `local_folders`: where datanodes of this host have their sockets (runtime/local_sockets.py).
-    `unchanging`: nothing is written, and nobody changes a file that is open here: see
-    mount/shortcircuit/passthrough.py. `completes`: see
-    writeback/metadata.py. `notes_accesses`: reading a file sets its time of access. `on_session`: called
-    with the session's id
-    and the token at each connection (mount/process/watchdog.py)."""
-
     cache_bytes: int = 256 << 20
+    """Memory for cached blocks and buffered writes. Writes may use up to half of it."""
     timeout_s: float = 30.0
+    """How long a call waits for an unreachable namenode or datanode."""
     names: int = DEFAULT_NAMES
+    """How many names stay cached after the kernel has forgotten them."""
     token: TokenSource | None = None
     local_folders: tuple[Path, ...] = ()
+    """The folders that hold the sockets of this host's datanodes (runtime/local_sockets.py)."""
     unchanging: bool = False
+    """The mount is read-only, and no client changes a file that is open here (mount/shortcircuit/passthrough.py)."""
     completes: bool = False
+    """Enables metadata write-back in delegated directories (writeback/metadata.py)."""
     notes_accesses: bool = True
+    """Reading a file updates its access time."""
     on_session: Callable[[str, str], None] = lambda session, token: None
+    """Called with the session id and the token after each connect (mount/process/watchdog.py)."""

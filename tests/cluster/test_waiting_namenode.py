@@ -11,7 +11,7 @@ from dfslib.cli.main import main
 from dfslib.errors import Unavailable
 from dfslib.runtime.shown_token import ShownToken
 from dfslib.runtime.tls import ClientTls
-from dfslib.vfs.session.dialer import Dialing
+from dfslib.vfs.session.dialer import Dialer
 from tests.cluster.real_cluster import Cluster, MakeCluster, wait_until
 from tests.cluster.test_restore import detail
 
@@ -47,7 +47,7 @@ def test_commands_tell_the_reason(
 
 def test_a_mount_is_told_the_reason(waiting: Cluster) -> None:
     async def dial() -> None:
-        dialing = Dialing(ShownToken(None), ClientTls.of_environment())
+        dialing = Dialer(ShownToken(None), ClientTls.of_environment())
         dialing.start()
         try:
             await dialing.open(waiting.url.rstrip("/"))

@@ -130,7 +130,7 @@ class Both:
 
     async def _lookup(self, parent: InodeId, name: bytes) -> Attr:
         # The namenode shows a time of access before it answers who has told it, and that may be an earlier one.
-        async with self.vfs._files.accesses._telling:
+        async with self.vfs._files.accesses._sending:
             await self._check_known(parent, name)
         return await self.vfs.lookup(CALLER, parent, name)
 

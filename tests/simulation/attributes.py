@@ -68,7 +68,7 @@ class _Programs:
         assert handle is not None
         await asyncio.gather(self._change_some(handle, pause_s), self._look(handle, pause_s))
         await self._vfs.flush(handle, LockOwner(1))
-        await self._vfs._files.accesses.tell()
+        await self._vfs._files.accesses.flush()
         if self._chance.random() < 0.5:
             self._handle = None
             await self._vfs.release(handle)
@@ -121,7 +121,7 @@ class _Programs:
                     await self._vfs.lookup(caller(), ROOT, self.name.encode())
                 else:
                     await self._vfs.read(handle, 0, 1000)
-                    await self._vfs._files.accesses.tell()
+                    await self._vfs._files.accesses.flush()
 
     async def check_attributes(self) -> None:
         """Raises Broken."""

@@ -292,7 +292,7 @@ class Mount:
 
     def _follow_steps(self) -> None:
         """Note since when it has unflushed operations. It may discard none of them."""
-        steps = self.vfs._completing._steps
+        steps = self.vfs._writeback._steps
         add = steps.add
 
         def added(step: Step) -> None:
@@ -307,14 +307,14 @@ class Mount:
 
     def evicted(self, grace_s: float) -> None:
         """Others go on without its unflushed operations, which take effect later or go to /lost+found."""
-        if self.vfs._completing._steps:
+        if self.vfs._writeback._steps:
             waited_s = self._world.loop.time() - self._untold_since_s
             if waited_s < grace_s * (1 - _DRIFT_MAX) - LEASE_WAIT_S:
                 self._world.fail(f"{self.name} is evicted with operations that are only {waited_s:.2f} s old")
             self._doubt_unflushed("is evicted")
 
     def _doubt_unflushed(self, why: str) -> None:
-        if self.vfs._completing._steps:
+        if self.vfs._writeback._steps:
             self._world.tell(f"{self.name} {why} with operations unflushed since {self._untold_since_s:.4f}")
             self._world.on_loss(self.name, self._untold_since_s)
 

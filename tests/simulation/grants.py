@@ -38,7 +38,7 @@ async def read_after_grants(simulation: Simulation) -> None:
         for filler in range(_FILES_MAX):
             await writer.make(b"%d" % filler, 1)
             await sleep(chance.uniform(0.1, 0.3))
-            if holder.vfs._completing._given.has_names(directory):
+            if holder.vfs._writeback._keys.has_names(directory):
                 break
         else:
             raise Broken(f"{holder.name} does not get a directory that it alone changes")

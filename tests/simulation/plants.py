@@ -39,8 +39,8 @@ from dfslib.vfs.data.file_states import FileStates
 from dfslib.vfs.data.writer import Writer
 from dfslib.vfs.locks.manager import Locks
 from dfslib.vfs.session.client import SessionClient
-from dfslib.vfs.writeback import metadata as completing
-from dfslib.vfs.writeback.delegations import OwnDirectories
+from dfslib.vfs.writeback import metadata
+from dfslib.vfs.writeback.delegations import HeldDelegations
 from dfslib.vfs.writeback.replay import Replay
 from dfslib.wire.messages import JoinRequest
 from dfslib.wire.session import Attributes, GaveBack, Invalidate
@@ -130,7 +130,7 @@ def unchecked_reads() -> None:
 
 def endless_lease() -> None:
     """A mount goes on with what is its own, whether the namenode has heard of it lately or not."""
-    SessionClient.has_leave = property(lambda session: True)  # type: ignore[assignment,method-assign]
+    SessionClient.has_lease = property(lambda session: True)  # type: ignore[assignment,method-assign]
 
 
 def early_grant() -> None:
@@ -140,13 +140,13 @@ def early_grant() -> None:
 
 def early_return() -> None:
     """A mount gives a directory back before it has told all that it did there."""
-    tell_all = OwnDirectories._tell_all
+    tell_all = HeldDelegations._flush_and_return
 
-    async def tell_late(owner: OwnDirectories, directories: Collection[InodeId]) -> None:
+    async def tell_late(owner: HeldDelegations, directories: Collection[InodeId]) -> None:
         await owner._session.ask(GaveBack(0, list(directories)))
         await tell_all(owner, directories)
 
-    OwnDirectories._tell_all = tell_late  # type: ignore[method-assign,assignment]
+    HeldDelegations._flush_and_return = tell_late  # type: ignore[method-assign,assignment]
 
 
 def early_fence() -> None:
@@ -186,12 +186,12 @@ def late_steps() -> None:
 
 def rebuilt_directory() -> None:
     """A mount takes a directory's names from the namenode, which has not been told of the last ones."""
-    completing.Completing._list_beside = lambda _, request, ask: ask(request)  # type: ignore[method-assign,assignment,return-value]
+    metadata.MetadataWriteback._list_without_flush = lambda _, request, ask: ask(request)  # type: ignore[method-assign,assignment,return-value]
 
 
 def overtaken_steps() -> None:
     """What the namenode is asked to change does not wait for what the mount has done elsewhere."""
-    vars(completing)["_CHANGES"] = ()
+    vars(metadata)["_CHANGES"] = ()
 
 
 def old_layout() -> None:

@@ -43,7 +43,7 @@ async def test_a_mount_waits_for_a_holder_and_blames_no_other_datanode(scene: Sc
     mount = await mounted(scene)
     reading = create_task(MountFiles(scene.world, mount).get("file"))
     await sleep(5)
-    assert not mount.vfs._datanodes.suspects()
+    assert not mount.vfs._datanodes.recently_failed()
     holders[0].start()
     assert await reading == CONTENT
 

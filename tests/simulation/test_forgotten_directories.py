@@ -20,7 +20,7 @@ from tests.simulation.test_killed_programs import mount_with_files
 from tests.simulation.test_late_answers import refused
 
 
-async def open_behind_a_rename(scene: Scene, path: str, renamed: str, *, has_leave: bool) -> None:
+async def open_behind_a_rename(scene: Scene, path: str, renamed: str, *, has_lease: bool) -> None:
     """The directory `top/given` is going to be one mount's. The other one knows the path, and hears of that late."""
     world = scene.world
     assert (await scene.call("POST", "/fs/top/given/below?op=mkdir&parents=true")).status == 201
@@ -34,7 +34,7 @@ async def open_behind_a_rename(scene: Scene, path: str, renamed: str, *, has_lea
         way.append((await world.run(knowing.process, knowing.vfs.lookup(caller(), way[-1], name))).ino)
     opened = await world.run(knowing.process, knowing.vfs.open(caller(), way[-1], os.O_RDONLY))
     await world.run(knowing.process, knowing.vfs.release(opened.handle))
-    await sleep(0.1 if has_leave else 2)
+    await sleep(0.1 if has_lease else 2)
     scene.world.network.cut(scene.namenode.process, knowing.process)
     await until_asked_to_forget(Program(world, taking, way[2]))
     assert (await scene.call("POST", f"/fs/{renamed}?op=rename&to=/moved")).status < 300
@@ -66,17 +66,17 @@ async def until_asked_to_forget(program: Program) -> None:
 
 @scenario(1)
 async def test_a_name_in_the_directory(scene: Scene) -> None:
-    await open_behind_a_rename(scene, "top/given/file", "top/given/file", has_leave=False)
+    await open_behind_a_rename(scene, "top/given/file", "top/given/file", has_lease=False)
 
 
 @scenario(1)
 async def test_a_name_above_the_directory(scene: Scene) -> None:
-    await open_behind_a_rename(scene, "top/given/file", "top", has_leave=False)
+    await open_behind_a_rename(scene, "top/given/file", "top", has_lease=False)
 
 
 @scenario(1)
 async def test_a_name_on_the_way_to_a_file_that_is_opened_without_asking(scene: Scene) -> None:
-    await open_behind_a_rename(scene, "top/given/below/file", "top/given/below", has_leave=True)
+    await open_behind_a_rename(scene, "top/given/below/file", "top/given/below", has_lease=True)
 
 
 async def open_by_a_kept_page(scene: Scene, *, by_kernel: bool) -> None:

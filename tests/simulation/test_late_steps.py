@@ -69,7 +69,7 @@ async def require_removed_across_a_restart(scene: Scene, own: Mount, directory: 
     await Program(scene.world, own, directory).remove(b"3")
     restart(scene)
     await sleep(15)
-    assert not own.vfs._completing.losses
+    assert not own.vfs._writeback.losses
     assert (await scene.call("GET", "/fs/own/3")).status == 404
 
 
@@ -127,7 +127,7 @@ async def test_a_file_that_others_write_loses_one_of_two_names(scene: Scene) -> 
     await scene.write("/own/3", b"new")
     scene.world.network.mend()
     await sleep(15)
-    assert not own.vfs._completing.losses
+    assert not own.vfs._writeback.losses
     assert await scene.read("/live") == b"new"
 
 
@@ -170,7 +170,7 @@ async def test_a_file_that_others_write_loses_its_name_while_the_directory_is_th
     await scene.world.run(other.process, other.vfs.write(caller(), opened.handle, 0, b"new", append=False))
     await scene.world.run(other.process, other.vfs.fsync(opened.handle, data_only=False))
     await sleep(15)
-    assert not own.vfs._completing.losses
+    assert not own.vfs._writeback.losses
     assert (await scene.call("GET", "/fs/own/3")).status == 404
 
 
@@ -191,7 +191,7 @@ async def test_a_namenode_that_stops_does_not_answer_without_a_mount_that_it_has
     own, _ = await remove_untold(scene)
     answer = await stop_during_a_recall(scene, create_task(scene.call("PUT", "/fs/own/3", b"new")))
     assert answer.status == 503, answer
-    assert not own.vfs._completing.losses
+    assert not own.vfs._writeback.losses
 
 
 @scenario(1)
@@ -231,7 +231,7 @@ async def test_a_leader_that_stops_takes_the_removal_first_from_a_mount_that_ret
     assert (await putting).status == 201
     await sleep(15)
     assert await scene.read("/own/3") == b"new"
-    assert not own.vfs._completing.losses
+    assert not own.vfs._writeback.losses
 
 
 @scenario(1, namenodes=3)
@@ -241,4 +241,4 @@ async def test_a_leader_that_stops_does_not_answer_without_a_mount_that_returns_
     scene.world.network.mend()
     await sleep(15)
     assert (await scene.call("GET", "/fs/own/3")).status == 404
-    assert not own.vfs._completing.losses
+    assert not own.vfs._writeback.losses

@@ -10,8 +10,8 @@ import pytest
 from dfslib.errors import Exists, NotEmpty
 from dfslib.model import ROOT
 from dfslib.vfs.filesystem import AttrUpdate
-from dfslib.vfs.writeback import delegations as own_directories
-from dfslib.vfs.writeback.delegations import OwnDirectories
+from dfslib.vfs.writeback import delegations
+from dfslib.vfs.writeback.delegations import HeldDelegations
 from tests.simulation.clients import close
 from tests.simulation.cluster import Mount
 from tests.simulation.kernel import caller
@@ -102,7 +102,7 @@ async def require_that_only_its_directory_waits(scene, own, server):
     assert (await scene.call("GET", "/fs/own/3", server=server)).status == 503
     scene.world.network.mend()
     assert (await scene.call("GET", "/fs/own/3", server=server)).status == 404
-    assert not own.vfs._completing.losses
+    assert not own.vfs._writeback.losses
 
 
 @scenario(1)
@@ -180,8 +180,8 @@ async def test_an_operator_evicts_a_mount(scene):
 async def test_a_connected_mount_that_ignores_a_recall_is_evicted(scene):
     own, other, directory = await own_directory(scene)
     with (
-        patch.object(OwnDirectories, "let_go", lambda *_: create_task(sleep(0))),
-        patch.object(own_directories, "_IDLE_S", 1000),
+        patch.object(HeldDelegations, "release", lambda *_: create_task(sleep(0))),
+        patch.object(delegations, "_IDLE_S", 1000),
     ):
         assert 19 < await seconds_for(scene, Program(scene.world, other, directory).make(b"new", 2)) < 23
     assert "recall" in (await listed(scene, own))["evicted"]
@@ -269,9 +269,9 @@ async def test_an_idle_subdirectory_is_removed_and_renamed_locally(scene):
         await run(vfs.mkdir(caller(), directory, name, 0o755))
     await sleep(3)
     assert (await listed(scene, own))["directories"] == 0
-    completed = vfs._completing.completed
+    completed = vfs._writeback.completed
     await run(vfs.rmdir(caller(), directory, b"removed"))
     await run(vfs.rename(caller(), directory, b"renamed", directory, b"new", 0))
-    assert vfs._completing.completed == completed + 2
+    assert vfs._writeback.completed == completed + 2
     for name, status in (("removed", 404), ("renamed", 404), ("new", 200)):
         assert (await scene.call("GET", f"/fs/own/{name}")).status == status

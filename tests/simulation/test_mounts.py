@@ -48,7 +48,7 @@ async def test_a_time_of_access_that_is_set_stays_while_the_read_before_it_is_to
         await vfs.write(caller(), opened.handle, 0, b"content", append=False)
         await vfs.fsync(opened.handle, data_only=False)
         await vfs.read(opened.handle, 0, 1)
-        telling = create_task(vfs._files.accesses.tell())
+        telling = create_task(vfs._files.accesses.flush())
         await sleep(0)
         await vfs.setattr(caller(), attr.ino, AttrUpdate(atime_ns=5), None)
         await telling

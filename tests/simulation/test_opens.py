@@ -144,7 +144,7 @@ async def test_an_open_that_is_told_for_a_program_is_not_given_up(scene: Scene) 
     with patch.object(Sessions, "closed", autospec=True, side_effect=Sessions.closed) as closed:
         with answers_held_back():
             program.opened = await run(mount.process, mount.vfs.open(caller(), program.attr.ino, os.O_RDONLY))
-            await run(mount.process, mount.vfs._files.untold.tell())
+            await run(mount.process, mount.vfs._files.unreported.report())
         await sleep(5)
     closed.assert_not_called()
     await program.check()
@@ -232,7 +232,7 @@ async def test_a_file_is_closed_while_its_open_is_told_and_then_opened_again(sce
     await program.close_and_get_leave()
     with answers_held_back():
         first = await world.run(mount.process, vfs.open(caller(), program.attr.ino, os.O_RDONLY))
-        world.start(mount.process, vfs._files.untold.tell())
+        world.start(mount.process, vfs._files.unreported.report())
         await sleep(0.05)
         await world.run(mount.process, vfs.release(first.handle))
         second = world.start(mount.process, vfs.open(caller(), program.attr.ino, os.O_RDWR))
@@ -250,7 +250,7 @@ async def test_a_file_is_closed_opened_and_removed_while_its_first_open_is_told(
     await program.close_and_get_leave()
     with answers_held_back():
         first = await world.run(mount.process, vfs.open(caller(), program.attr.ino, os.O_RDONLY))
-        world.start(mount.process, vfs._files.untold.tell())
+        world.start(mount.process, vfs._files.unreported.report())
         await sleep(0.02)
         await world.run(mount.process, vfs.release(first.handle))
         second = await world.run(mount.process, vfs.open(caller(), program.attr.ino, os.O_RDONLY))

@@ -106,7 +106,7 @@ async def test_the_answer_to_a_write_does_not_bring_back_an_old_time_of_access(s
     async with program.writing(b"ab"):
         await program.read()
         atime_ns = (await program.stat()).atime_ns
-        await program.run(program.vfs._files.accesses.tell())
+        await program.run(program.vfs._files.accesses.flush())
     assert (await program.stat()).atime_ns == atime_ns
 
 

@@ -48,7 +48,7 @@ async def test_no_number_of_an_inode_is_given_twice(scene: Scene) -> None:
         for name in range(5):
             await sleep(0.1)
             numbers.append((await vfs.mknod(caller(), directory.ino, b"%d" % name, 0o644, 0)).ino)
-        assert vfs._completing._given.numbers_left, "the mount has no range"
+        assert vfs._writeback._keys.numbers_left, "the mount has no range"
 
     async def all_make() -> None:
         await scene.until(scene.all_alive, "the namenode is there")
@@ -85,7 +85,7 @@ async def test_a_silent_mount_is_waited_for_once(scene: Scene) -> None:
     for _ in range(5):
         directories.append((await world.run(own.process, own.vfs.mkdir(caller(), directories[-1], b"d", 0o777))).ino)
         await sleep(0.1)
-    assert len(own.vfs._completing._given.directories) == 5
+    assert len(own.vfs._writeback._keys.directories) == 5
     scene.cluster.cut_off(own)
     began_s = world.loop.time()
     for directory in directories[1:]:
@@ -205,5 +205,5 @@ async def test_steps_that_are_told_again_to_a_full_disk_are_not_done_again(scene
         scene.namenode.start()
         await sleep(3)
     await sleep(20)
-    assert not own.vfs._completing.losses
+    assert not own.vfs._writeback.losses
     assert await Program(world, other, directory).owner(b"3") == 0

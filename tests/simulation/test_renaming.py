@@ -252,8 +252,8 @@ async def test_a_suspicion_ends_though_the_mount_goes_on_renaming(scene: Scene) 
         await sleep(0.3)
         assert (await scene.call("POST", "/fs/d/k?op=rename&to=/d/b")).status < 300
         files = await overtaken
-    assert any(map(vfs._names.are_suspect, files))
+    assert any(map(vfs._names.may_be_stale, files))
     for _ in range(20):
         await sleep(SETTLING_S / 4)
         files = await world.run(mount.process, exchange())
-    assert not any(map(vfs._names.are_suspect, files))
+    assert not any(map(vfs._names.may_be_stale, files))

@@ -152,7 +152,7 @@ async def own_file(scene: Scene) -> Program:
     program = Program(scene, mount, attr.ino, opened.handle)
     await write_and_close(program, b"f")
     await sleep(0.2)
-    assert mount.vfs._session.is_own(attr.ino)
+    assert mount.vfs._session.is_private(attr.ino)
     return program
 
 
@@ -164,7 +164,7 @@ async def refused_beside(scene: Scene, program: Program, call: Coroutine[Any, An
     await sleep(0.1)
     scene.world.network.mend()
     result = await calling
-    assert program.vfs._completing.losses
+    assert program.vfs._writeback.losses
     return result
 
 

@@ -128,7 +128,7 @@ async def test_no_directory_of_a_removed_tree_is_given_to_a_mount(scene: Scene) 
     with patch("dfslib.namenode.blocks.garbage.reap", return_value=0):  # it is not its turn yet
         assert (await scene.call("DELETE", "/fs/t?recursive=true")).status < 300
         await scene.world.run(mount.process, _make_names(mount, directory))
-    assert not mount.vfs._completing.completed
+    assert not mount.vfs._writeback.completed
 
 
 @scenario(1)

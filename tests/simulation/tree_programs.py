@@ -182,7 +182,7 @@ class Program:
         try:
             await again_where_stale(sync)
         except DfsError:
-            if self._vfs._completing.losses:  # in an earlier turn, which is told now
+            if self._vfs._writeback.losses:  # in an earlier turn, which is told now
                 return
             raise
         self.synced = self.done

@@ -16,7 +16,7 @@ from typing import Final
 
 from dfslib.errors import Exists, NotFound, Stale, Unavailable
 from dfslib.model import ROOT, Attr, InodeId
-from dfslib.vfs.cache import forget as forgetting
+from dfslib.vfs.cache import forget
 from dfslib.vfs.cache.dentries import Name
 from dfslib.vfs.filesystem import AttrUpdate, Handle, LockOwner
 from tests.simulation.clients import Broken
@@ -201,7 +201,7 @@ def _make_forgetful() -> None:
     """As with fusepy, the kernel is taken to know nothing. And the namenode hears at once of what a mount forgets, so
     that this crosses other requests."""
     Kernel.knows = lambda self, ino: False  # type: ignore[method-assign]
-    vars(forgetting)["_TOLD_AT"] = 1
+    vars(forget)["_FLUSH_AT"] = 1
 
 
 async def compare_views(simulation: Simulation) -> None:

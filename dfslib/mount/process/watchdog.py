@@ -25,7 +25,7 @@ from dfslib.runtime.shown_token import ShownToken
 from dfslib.runtime.tls import ClientTls
 from dfslib.server_urls import full_urls
 from dfslib.version import PROTOCOL_VERSION
-from dfslib.vfs.session.dialer import CONNECT_TIMEOUT_S, Dialing
+from dfslib.vfs.session.dialer import CONNECT_TIMEOUT_S, Dialer
 from dfslib.wire.session import Failure, Hello, decode_from_namenode, encode
 
 log = logging.getLogger("dfs.mount")
@@ -78,7 +78,7 @@ class Watchdog:
 
 async def report_death(url: str, session: str, token: str) -> bool:
     """End a dead mount's session. Returns whether a namenode has answered."""
-    dialing = Dialing(ShownToken(token or str, full_urls(url)), ClientTls.of_environment())
+    dialing = Dialer(ShownToken(token or str, full_urls(url)), ClientTls.of_environment())
     dialing.start()
     try:
         for _ in range(_ATTEMPTS):
@@ -92,7 +92,7 @@ async def report_death(url: str, session: str, token: str) -> bool:
         await dialing.close()
 
 
-async def _greet(dialing: Dialing, url: str, session: str) -> bool:
+async def _greet(dialing: Dialer, url: str, session: str) -> bool:
     """Ask to resume the session that is reported dead: the namenode ends it, refuses that, and begins no new one."""
     async with await dialing.open(url) as socket, asyncio.timeout(CONNECT_TIMEOUT_S):
         await socket.send_bytes(encode(Hello(PROTOCOL_VERSION, "watchdog", session, dead=[session])))

@@ -65,7 +65,7 @@ class Revalidation:
 
     def connected(self) -> None:
         """Start revalidating, unless that has already been done for this connection."""
-        if self._names.nothing_is_known:
+        if self._names.are_all_distrusted:
             self._names.reconnected(CACHE_S)
             self._running = self._tasks.spawn(self._revalidate(), "revalidate names")
 
@@ -74,7 +74,7 @@ class Revalidation:
         The kernel then walks the path again and repeats the request, which is accepted.
 
         Two names are those of a rename. Their own dentries are checked too, because the kernel moves them."""
-        if self._names.are_current() and self._retries.is_idle and self._session.has_leave:
+        if self._names.are_current() and self._retries.is_idle and self._session.has_lease:
             return
         since_s = min(self._retries.since_s(caller, directory) for directory, _ in names)
         inodes = [directory for directory, _ in names if directory != ROOT and self._kernel.knows(directory)]
@@ -93,7 +93,7 @@ class Revalidation:
     async def _catch_up(self) -> None:
         """Wait for the invalidations that were sent until a moment ago: the mount may have been paused or cut off."""
         now_s = asyncio.get_running_loop().time()
-        if not self._session.has_leave and (self._session.gives_leave or now_s >= self._current_until_s):
+        if not self._session.has_lease and (self._session.grants_leases or now_s >= self._current_until_s):
             await self._session.call(Forget([]))  # changes nothing, and is answered after them
             self._current_until_s = max(self._current_until_s, now_s + _CURRENT_S)
 

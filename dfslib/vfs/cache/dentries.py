@@ -1,10 +1,11 @@
-"""Names that the kernel was given, where they lead, and which inodes it may have reached by names that are no more.
+"""Tracks the dentries that the kernel holds, and the inodes that it may have reached through outdated ones.
 
-The kernel walks along the names that it has. When others change one, a program may have passed it already, or pass it
-until the kernel has dropped it. Suspect is what that name led to, and all that lies below; nothing else is.
+The kernel walks paths along its cached dentries. When another client changes a name, a program may have passed it
+already, or may pass it until the kernel has dropped it. The inode that the name led to and everything below it then
+have a possibly stale path. No other inode does.
 
-A suspicion may begin and end while a program waits for the namenode, and it has come by that name all the same. So
-calls ask what was suspect since a time, `since_s` (ops/estale_retries.py), or just NOW.
+That state may begin and end while a program waits for the namenode, although the program did use the old name. So
+callers pass the time from which staleness counts, `since_s` (ops/estale_retries.py), or NOW.
 """
 
 from __future__ import annotations
@@ -23,46 +24,46 @@ from dfslib.model import ROOT, InodeId
 
 NOW: Final = math.inf
 SETTLING_S: Final = 1.0
-"""A program may be on its way through a name that was dropped this short a time ago."""
+"""A path walk may still be using a dentry this long after it was dropped."""
 _FORGOTTEN_S: Final = 5.0
-"""By then no program is on its way through a name that was forgotten, and nobody has kept what it led to from it."""
+"""After this time no path walk uses an evicted name, or still holds the inode that it led to."""
 _KEPT: Final = 1 << 16
-"""At least; some 350 bytes each."""
+"""The lower bound of the name limit. A name takes about 350 bytes."""
 _EVICTION_BATCH: Final = 1024
 """Names are evicted once this many have been added beyond the limit."""
 _EVICTION_STEPS: Final = 8 * _EVICTION_BATCH
 """Names examined per batch: the oldest may all belong to directories, which are kept."""
 _SETTLED_MAX: Final = 4096
-_WAYS_MAX: Final = 8
+_WALKS_MAX: Final = 8
 
 Name = tuple[InodeId, bytes]
-Way = list[tuple[Name, InodeId]]
-"""The names of a path, upwards, and where each led. It ends at the root, or at a directory to which no name has led
-lately: a program works in that one, or has it open."""
-Asked = Mapping[InodeId, Name]
-"""Inodes that a program cannot have come to by an old name, if by these: see ops/resumed_walks.py."""
-_NONE_ASKED: Final[Asked] = MappingProxyType({})
+Walk = list[tuple[Name, InodeId]]
+"""The names of a path from the bottom up, each with its inode. It ends at the root, or at a directory without a recent
+name, such as a working directory or an open one.
+"""
+FreshNames = Mapping[InodeId, Name]
+"""Inodes with the names by which the caller has just looked them up at the namenode: see ops/resumed_walks.py."""
+_NO_FRESH_NAMES: Final[FreshNames] = MappingProxyType({})
 
 
 @dataclass(frozen=True, eq=False)
 class PendingDrop:
-    """A name that the kernel is being told to drop."""
+    """A dentry that the kernel has been asked to drop."""
 
     name: Name
     led_to: InodeId
 
 
 class Dentry(NamedTuple):
-    """Where one of the kernel's may lead: where it was told `last`, or `earlier`, or, unless it `is_sure`, to an inode
-    that is not known here."""
+    """The inodes that a kernel dentry may lead to: `last`, one of `earlier`, or, unless `is_sure`, an unknown one."""
 
     last: InodeId | None
     earlier: list[InodeId]
     is_sure: bool
 
 
-class _Suspicion:
-    """`names`: those of them that others have changed."""
+class _Staleness:
+    """The state of an inode with a possibly stale path. `names` are its names that other clients have changed."""
 
     __slots__ = ("dropping", "names", "until_s")
 
@@ -73,7 +74,7 @@ class _Suspicion:
 
 
 class _Ended(NamedTuple):
-    """A suspicion that held until `until_s`."""
+    """An inode whose path was possibly stale until `until_s`."""
 
     added_s: float
     until_s: float
@@ -81,20 +82,20 @@ class _Ended(NamedTuple):
     names: set[Name]
 
 
-class _Settled:
-    """The last suspicions that have ended. `lost_until_s`: those that are not here any more had ended by then."""
+class _StaleHistory:
+    """The most recently ended periods of staleness. Those that no longer fit had ended by `lost_until_s`."""
 
     def __init__(self) -> None:
         self._last: deque[_Ended] = deque()
         self.lost_until_s = 0.0
 
-    def add(self, ino: InodeId, suspicion: _Suspicion, now_s: float) -> None:
-        self._last.append(_Ended(now_s, suspicion.until_s, ino, suspicion.names))
+    def add(self, ino: InodeId, staleness: _Staleness, now_s: float) -> None:
+        self._last.append(_Ended(now_s, staleness.until_s, ino, staleness.names))
         if len(self._last) > _SETTLED_MAX:
             self.lost_until_s = max(self.lost_until_s, self._last.popleft().until_s)
 
     def since(self, since_s: float) -> dict[InodeId, set[Name]]:
-        """What was suspect behind that time, and by which names."""
+        """Return the inodes whose paths were possibly stale after that time, with the changed names."""
         found: dict[InodeId, set[Name]] = {}
         for _, until_s, ino, names in takewhile(lambda one: one.added_s > since_s, reversed(self._last)):
             if until_s > since_s:
@@ -102,8 +103,8 @@ class _Settled:
         return found
 
 
-class _Forgotten:
-    """Names that the kernel is being told to forget, or was a moment ago: a program may have passed one just before."""
+class _Expiring:
+    """Names that are expiring in the kernel, or have just expired. A path walk may still be using them."""
 
     def __init__(self, monotonic: Callable[[], float]) -> None:
         self._monotonic = monotonic
@@ -112,12 +113,12 @@ class _Forgotten:
         self._pending: dict[InodeId, Counter[bytes]] = {}
         """By directory, the names that the kernel may still use, and how many expiries of each are in progress."""
         self._until_s: OrderedDict[Name, float] = OrderedDict()
-        """How long the others count; the first ones first."""
+        """When each expired name stops being tracked, earliest first."""
         self._last_until_s = 0.0
 
     @contextmanager
-    def telling(self, led_to: Mapping[Name, InodeId]) -> Iterator[None]:
-        """Inside, the kernel is told of these names. Their time begins behind that."""
+    def expiring(self, led_to: Mapping[Name, InodeId]) -> Iterator[None]:
+        """Track these names while the caller expires them in the kernel, and for _FORGOTTEN_S afterwards."""
         self._expire()
         for name, ino in led_to.items():
             self._take(name)
@@ -153,21 +154,21 @@ class _Forgotten:
                     yield (parent, name), ino
 
     def were_any(self, since_s: float) -> bool:
-        """Whether there are such names, or may have been since that time."""
+        """Return whether any name is tracked now, or may have been since that time."""
         return bool(self._pending) or min(self._monotonic(), since_s) < self._last_until_s
 
     def pop(self, name: Name) -> InodeId | None:
-        """Where it led."""
+        """Stop tracking the name and return its inode."""
         self._expire()
         return self._take(name)
 
     def of(self, ino: InodeId) -> Sequence[Name]:
-        """The first ones first."""
+        """Return the inode's tracked names, oldest first."""
         self._expire()
         return self._names.get(ino, ())
 
     def find(self, name: Name) -> InodeId | None:
-        """Where it led."""
+        """Return the inode that the name led to."""
         self._expire()
         return self._led_to.get(name)
 
@@ -183,11 +184,14 @@ class _Forgotten:
             self._take(first)
 
 
-class Names:
-    """`monotonic`: seconds. `is_directory`: one that the kernel may know. `limit`: of names; those of such directories
-    are kept beyond it, so that the ways to them are known. `on_forgotten` is told of each name that goes though it has
-    not changed: the kernel must not be given it again unless it is learnt anew. `on_full` is called when `evicting` is
-    due."""
+class Dentries:
+    """The mount's model of the kernel's dentry cache.
+
+    `is_directory` returns whether an inode is a directory that the kernel may hold. Names of such directories are kept
+    beyond `limit`, so that their paths stay known. `on_forgotten` is called for each name that is removed although it
+    has not changed; it must be learned again before it is returned to the kernel. `on_full` is called when `evicting`
+    is due.
+    """
 
     def __init__(
         self,
@@ -207,19 +211,19 @@ class Names:
         self._below: dict[InodeId, set[bytes]] = {}
         self._excess = 0
         """Names added beyond the limit since the last eviction."""
-        self._suspicions: dict[InodeId, _Suspicion] = {}
+        self._stale: dict[InodeId, _Staleness] = {}
         self._pending_drops: dict[Name, list[PendingDrop]] = {}
-        """Of the dentries that the kernel may have by each name still."""
-        self._settled = _Settled()
+        """For each name, the old dentries that the kernel may still hold."""
+        self._settled = _StaleHistory()
         self._moving: Counter[Name | InodeId] = Counter()
         """Names that this mount is changing, and the inodes that they led to when it began."""
         self._all_until_s = 0.0
-        self._forgotten = _Forgotten(monotonic)
+        self._forgotten = _Expiring(monotonic)
 
-    # What the kernel knows.
+    # Names that the kernel holds.
 
     def learn(self, parent: InodeId, name: bytes, ino: InodeId) -> None:
-        """The kernel is given this name, or has made it itself."""
+        """Record a name that is being returned to the kernel, or that the kernel has created."""
         key = (parent, name)
         if (before := self._leads_to.get(key)) != ino:
             if before is not None:
@@ -256,7 +260,7 @@ class Names:
             self._on_forgotten(*oldest)
             if is_known(ino):
                 cached[oldest] = ino
-        with self._forgotten.telling(cached):
+        with self._forgotten.expiring(cached):
             yield list(cached)
 
     def cached(self, directory: InodeId | None = None) -> Iterator[tuple[Name, InodeId]]:
@@ -270,65 +274,70 @@ class Names:
 
     def above(self, ino: InodeId) -> list[tuple[Name, InodeId]]:
         """Return the names on the paths by which the kernel may have reached the inode, each with its inode."""
-        return [(name, one) for one in self._on_ways_to(ino, _NONE_ASKED) for name in self._recent_names(one)]
+        return [(name, one) for one in self._with_ancestors(ino, _NO_FRESH_NAMES) for name in self._recent_names(one)]
 
     def find(self, parent: InodeId, name: bytes) -> InodeId | None:
-        """Where the kernel has been told that it leads."""
+        """Return the inode that the kernel last received for this name."""
         return self._leads_to.get((parent, name))
 
     def find_recent(self, parent: InodeId, name: bytes) -> InodeId | None:
-        """As `find`, also of a name that was forgotten a moment ago: the kernel may have it still."""
+        """Like `find`, but include names that were just evicted: the kernel may still hold them."""
         return self.find(parent, name) or self._forgotten.find((parent, name))
 
     def dentry(self, name: Name) -> Dentry:
-        """The one that the kernel holds for a rename. It drops no name while it has the directory's lock
-        (fuse_reverse_inval_entry in fs/fuse/dir.c), though a lookup may have found another inode by it since."""
+        """Return the dentry that the kernel holds during a rename.
+
+        The kernel drops no name while it holds the directory's lock (fuse_reverse_inval_entry in fs/fuse/dir.c),
+        although a lookup may have found another inode under that name since.
+        """
         last = self.find_recent(*name)
         earlier = dict.fromkeys(drop.led_to for drop in self._pending_drops.get(name, ()) if drop.led_to != last)
         return Dentry(last, list(earlier), is_sure=last is not None and not earlier)
 
     def of(self, ino: InodeId) -> Sequence[Name]:
-        """By which the kernel came to it."""
+        """Return the names by which the kernel reached the inode."""
         return self._names.get(ino, ())
 
     def _recent_names(self, ino: InodeId) -> Sequence[Name]:
-        """As `of`, with those that were forgotten a moment ago. One that was learnt again is there twice."""
+        """Like `of`, but include names that were just evicted. One that was learned again appears twice."""
         return (*self.of(ino), *self._forgotten.of(ino))
 
     def path_to(self, ino: InodeId) -> str:
-        """For people: one by which the kernel came to it. It begins with an inode's number where no more is known."""
-        way: dict[InodeId, bytes] = {}
-        while ino != ROOT and ino not in way and (names := self.of(ino)):
+        """Return a path of the inode for messages. If its top is unknown, it starts with an inode number."""
+        parts: dict[InodeId, bytes] = {}
+        while ino != ROOT and ino not in parts and (names := self.of(ino)):
             child, (ino, name) = ino, names[-1]
-            way[child] = name
+            parts[child] = name
         top = "" if ino == ROOT else f"<{ino}>"
-        return "/".join([top, *map(os.fsdecode, reversed(way.values()))]) or "/"
+        return "/".join([top, *map(os.fsdecode, reversed(parts.values()))]) or "/"
 
     @contextmanager
     def forgetting_below(self, directory: InodeId) -> Iterator[list[Name]]:
-        """Inside, the kernel is told to look up these names in a directory before it uses them again: others are going
-        to change them. It keeps them for as long as a change of this mount has the directory's lock."""
+        """Remove and yield a directory's names, which other clients are going to change.
+
+        The caller expires them in the kernel inside the context. The kernel keeps them for as long as a change on this
+        mount holds the directory's lock.
+        """
         led_to = {(directory, name): self._leads_to[directory, name] for name in self._below.get(directory, ())}
         for name in led_to:
             self.remove(*name)
             self._on_forgotten(*name)
-        with self._forgotten.telling(led_to):
+        with self._forgotten.expiring(led_to):
             yield list(led_to)
 
     def may_have_forgotten(self, ino: InodeId, since_s: float) -> bool:
-        """Whether a program may have come here by a name that was forgotten lately."""
+        """Return whether a program may have reached the inode by a recently evicted name."""
         return self._forgotten.were_any(since_s) and not self.leads_to(ino, self.find)
 
     def leads_to(self, ino: InodeId, find: Callable[[InodeId, bytes], InodeId | None]) -> bool:
-        """Whether the kernel came to it by one way only, of which others have changed nothing, and on which each name
-        leads where `find` says."""
-        suspicions = self._suspicions
-        if suspicions:
+        """Return whether the kernel has exactly one path to the inode, which is not stale and agrees with `find`."""
+        stale = self._stale
+        if stale:
             self._forget_settled(self._monotonic())
-        passed: set[InodeId] = set()  # names that changed while nobody told of it may form a ring with new ones
+        passed: set[InodeId] = set()  # names that changed unnoticed may form a cycle with new ones
         while ino != ROOT:
             names = self._names.get(ino, ())
-            if len(names) != 1 or ino in passed or ino in suspicions:
+            if len(names) != 1 or ino in passed or ino in stale:
                 return False
             passed.add(ino)
             parent, name = names[0]
@@ -337,12 +346,14 @@ class Names:
             ino = parent
         return True
 
-    def ways_to(self, directory: InodeId, since_s: float = NOW) -> list[Way]:
-        """By which the kernel may have come to it, also by names that others have changed, or made. Empty where they
-        are not known, too many, or form a ring."""
+    def walks_to(self, directory: InodeId, since_s: float = NOW) -> list[Walk]:
+        """Return the paths by which the kernel may have reached the directory, including names changed by others.
+
+        The result is empty if the paths are unknown, too many, or form a cycle.
+        """
         self._forget_settled(now_s := self._monotonic())
         settled = self._settled.since(since_s)
-        ways: list[Way] = []
+        walks: list[Walk] = []
         pending: list[tuple[InodeId, dict[InodeId, Name]]] = [(directory, {})]
         while pending:
             ino, below = pending.pop()
@@ -350,51 +361,53 @@ class Names:
             names = {*(self.of(ino) or self._forgotten.of(ino)[-1:]), *self._changed_names(ino, settled)}
             if not names:
                 if ino != ROOT and now_s < self._all_until_s:
-                    return []  # its name may have been given to another one while nobody told of that
-                ways.append([(name, led_to) for led_to, name in below.items()])
+                    return []  # its name may have gone to another inode while invalidations were not arriving
+                walks.append([(name, led_to) for led_to, name in below.items()])
             pending += [(name[0], below | {ino: name}) for name in sorted(names)]
-            if ino in below or len(ways) + len(pending) > _WAYS_MAX:
+            if ino in below or len(walks) + len(pending) > _WALKS_MAX:
                 return []
-        return ways
+        return walks
 
     def remove(self, parent: InodeId, name: bytes) -> InodeId | None:
-        """The kernel knows this name no more; where it led."""
+        """Remove a name that the kernel no longer holds, and return its inode."""
         ino = self._leads_to.pop((parent, name), None)
         if ino is not None:
-            self._left(parent, name)
+            self._remove_child(parent, name)
             if len(names := self._names.pop(ino)) > 1:
                 self._names[ino] = tuple(one for one in names if one != (parent, name))
         return ino
 
     def unlinked(self, name: Name) -> InodeId | None:
-        """As `remove`, of a name that this mount has taken away, also one that was forgotten a moment ago."""
+        """Like `remove`, for a name that this mount has unlinked, even if it was just evicted."""
         self._forgotten.pop(name)
         return self.remove(*name)
 
     def renamed(self, name: Name) -> InodeId | None:
-        """As `unlinked`, of both names of a rename: the kernel keeps no dentry by them that it had."""
+        """Like `unlinked`, for either name of a rename: the kernel keeps none of their old dentries."""
         self._pending_drops.pop(name, None)
         return self.unlinked(name)
 
     def forget(self, ino: InodeId) -> None:
-        """The kernel knows the inode no more, nor any of its names."""
+        """Remove all names of an inode that the kernel has forgotten."""
         for key in self._names.pop(ino, ()):
             del self._leads_to[key]
-            self._left(*key)
+            self._remove_child(*key)
             self._on_forgotten(*key)
 
-    def _left(self, parent: InodeId, name: bytes) -> None:
+    def _remove_child(self, parent: InodeId, name: bytes) -> None:
         names = self._below[parent]
         names.discard(name)
         if not names:
             del self._below[parent]
 
-    # What this mount changes.
+    # Changes by this mount.
 
     @contextmanager
     def moving(self, names: Sequence[Name], led_to: Sequence[InodeId | None]) -> Iterator[None]:
-        """Inside, the namenode is asked to change these names. Others may see that before the kernel does. `led_to`:
-        their inodes, where the caller knows them."""
+        """Mark names as changing while the request runs: other clients may see the change before the kernel does.
+
+        `led_to` holds their inodes, if the caller knows them.
+        """
         inodes = filter(None, (*led_to, *(self.find_recent(*one) for one in names)))
         moved = Counter[Name | InodeId]((*names, *inodes))
         self._moving += moved
@@ -403,41 +416,43 @@ class Names:
         finally:
             self._moving -= moved
 
-    def is_moving(self, ino: InodeId, asked: Asked) -> bool:
-        """Whether a program may have come to it by such a name."""
+    def is_moving(self, ino: InodeId, asked: FreshNames) -> bool:
+        """Return whether a program may have reached the inode by a name that this mount is changing."""
         return bool(self._moving) and any(
             self._loses_name(one) and (one not in asked or len({*self._recent_names(one)}) > 1)
-            for one in self._on_ways_to(ino, asked)
+            for one in self._with_ancestors(ino, asked)
         )
 
     def _loses_name(self, ino: InodeId) -> bool:
-        """Whether one of its names is being changed, also one that was learnt after the change began."""
+        """Return whether one of the inode's names is being changed, even one learned after the change began."""
         return any(one in self._moving for one in (ino, *self._recent_names(ino)))
 
-    # What others have changed.
+    # Changes by other clients.
 
     def changed(self, parent: InodeId, name: bytes) -> PendingDrop | None:
-        """Others have changed the name, or may have. What it led to is suspect until `dropped` is given the result, and
-        a moment longer. None where the kernel does not have the name."""
+        """Record that another client may have changed the name. Return None if the kernel does not hold it.
+
+        Its inode has a possibly stale path until the result is passed to `dropped`, and for SETTLING_S afterwards.
+        """
         key = parent, name
         forgotten = self._forgotten.pop(key)
         ino = self.remove(parent, name) or forgotten
         if ino is None:
             return None
-        suspicion = self._suspicions.setdefault(ino, _Suspicion())
-        suspicion.dropping += 1
-        suspicion.names.add(key)
+        staleness = self._stale.setdefault(ino, _Staleness())
+        staleness.dropping += 1
+        staleness.names.add(key)
         drop = PendingDrop(key, ino)
         self._pending_drops.setdefault(key, []).append(drop)
         return drop
 
     def dropped(self, drop: PendingDrop | None) -> None:
-        """The kernel has dropped the name."""
+        """Record that the kernel has dropped the dentry."""
         if drop is None:
             return
-        suspicion = self._suspicions[drop.led_to]
-        suspicion.dropping -= 1
-        suspicion.until_s = self._monotonic() + SETTLING_S
+        staleness = self._stale[drop.led_to]
+        staleness.dropping -= 1
+        staleness.until_s = self._monotonic() + SETTLING_S
         if drop in (pending := self._pending_drops.get(drop.name, [])):
             pending.remove(drop)
             if not pending:
@@ -452,52 +467,54 @@ class Names:
         self._all_until_s = self._monotonic() + timeout_s
 
     def everything_dropped(self) -> None:
-        """The kernel has asked for all that it knows since others have changed it, or is going to."""
+        """Trust names again after SETTLING_S: the kernel has revalidated all of them, or will before it uses them."""
         self._all_until_s = self._monotonic() + SETTLING_S
 
     @property
-    def nothing_is_known(self) -> bool:
-        """Whether that is so for as long as nobody says otherwise."""
+    def are_all_distrusted(self) -> bool:
+        """Whether every name is distrusted until further notice."""
         return self._all_until_s == float("inf")
 
     def are_current(self) -> bool:
-        """Return True only if no name is possibly stale now. This is the fast path of `are_suspect`."""
-        return not self._suspicions and self._monotonic() >= self._all_until_s
+        """Return True only if no name is possibly stale now. This is the fast path of `may_be_stale`."""
+        return not self._stale and self._monotonic() >= self._all_until_s
 
     def are_unverified(self, since_s: float = NOW) -> bool:
         """Return whether the kernel may have used names from before a lost connection, now or since that time."""
         return min(self._monotonic(), since_s) < self._all_until_s
 
-    def are_suspect(self, ino: InodeId, *, since_s: float = NOW, asked: Asked = _NONE_ASKED) -> bool:
+    def may_be_stale(self, ino: InodeId, *, since_s: float = NOW, asked: FreshNames = _NO_FRESH_NAMES) -> bool:
         """Return whether a program may have reached the inode by a stale name: its own, or that of an ancestor."""
         return ino != ROOT if self.are_unverified(since_s) else self.has_changed_path(ino, since_s, asked)
 
-    def has_changed_path(self, ino: InodeId, since_s: float = NOW, asked: Asked = _NONE_ASKED) -> bool:
-        """Like `are_suspect`, but count only the changes that have been reported."""
+    def has_changed_path(self, ino: InodeId, since_s: float = NOW, asked: FreshNames = _NO_FRESH_NAMES) -> bool:
+        """Like `may_be_stale`, but count only the changes that have been reported."""
         now_s = self._monotonic()
         self._forget_settled(now_s)
         if min(now_s, since_s) < self._settled.lost_until_s:
             return ino != ROOT
         settled = self._settled.since(since_s)
-        if not self._suspicions and not settled:
+        if not self._stale and not settled:
             return False
         if now_s - since_s > SETTLING_S and self.may_have_forgotten(ino, since_s):
-            return True  # its way is not known any more
-        suspects = (one for one in self._on_ways_to(ino, asked) if one in self._suspicions or one in settled)
-        return any(one not in asked or not self._is_reached_only_by(one, asked[one], settled) for one in suspects)
+            return True  # its parts is not known any more
+        candidates = (one for one in self._with_ancestors(ino, asked) if one in self._stale or one in settled)
+        return any(one not in asked or not self._is_reached_only_by(one, asked[one], settled) for one in candidates)
 
-    def _is_reached_only_by(self, suspect: InodeId, name: Name, settled: Mapping[InodeId, set[Name]]) -> bool:
-        """Whether the kernel can have no other changed name of it. It has one dentry for a directory, and any number
-        for a file."""
-        return self._is_directory(suspect) or self._changed_names(suspect, settled) == {name}
+    def _is_reached_only_by(self, ino: InodeId, name: Name, settled: Mapping[InodeId, set[Name]]) -> bool:
+        """Return whether the kernel can hold no other changed name of the inode.
+
+        It holds one dentry for a directory, and any number for a file.
+        """
+        return self._is_directory(ino) or self._changed_names(ino, settled) == {name}
 
     def _changed_names(self, ino: InodeId, settled: Mapping[InodeId, set[Name]]) -> set[Name]:
-        """Those for which it is suspect, or was."""
-        pending = self._suspicions[ino].names if ino in self._suspicions else ()
+        """Return the changed names that make, or made, the inode's path possibly stale."""
+        pending = self._stale[ino].names if ino in self._stale else ()
         return {*pending, *settled.get(ino, ())}
 
-    def _on_ways_to(self, ino: InodeId, asked: Asked) -> Iterator[InodeId]:
-        """It, and the directories by which the kernel came to it, without the root."""
+    def _with_ancestors(self, ino: InodeId, asked: FreshNames) -> Iterator[InodeId]:
+        """Yield the inode and the directories through which the kernel reached it, except the root."""
         seen = {ROOT}
         pending = [ino]
         while pending:
@@ -505,9 +522,9 @@ class Names:
                 seen.add(one)
                 yield one
                 pending += [parent for parent, _ in self._recent_names(one)]
-                if one in asked:  # that name is not here where it has changed
+                if one in asked:  # that name is no longer recorded if it has changed
                     pending.append(asked[one][0])
 
     def _forget_settled(self, now_s: float) -> None:
-        for old in [one for one, why in self._suspicions.items() if not why.dropping and why.until_s <= now_s]:
-            self._settled.add(old, self._suspicions.pop(old), now_s)
+        for old in [one for one, why in self._stale.items() if not why.dropping and why.until_s <= now_s]:
+            self._settled.add(old, self._stale.pop(old), now_s)

@@ -1,5 +1,7 @@
-"""The last attributes of directories that the kernel knows. It does not tell in which ones programs work, and those
-can be looked at after they were removed."""
+"""Keeps the last attributes of the directories that the kernel holds.
+
+A removed directory can still be examined by a program that works in it, and the kernel does not report which those are.
+"""
 
 from __future__ import annotations
 
@@ -11,40 +13,43 @@ from msgspec.structs import replace
 from dfslib.model import Attr, InodeId
 
 _LATEST: Final = 1 << 13
-"""These may be on their way to the kernel: twice the longest listing that is given at once."""
+"""This many recent entries may still be in flight to the kernel: twice the longest page of a listing."""
 
 
-class GivenDirectories:
-    """`is_known`: to the kernel."""
+class DirectoryAttributes:
+    """`is_known` returns whether the kernel holds an inode."""
 
     def __init__(self, is_known: Callable[[InodeId], bool]) -> None:
         self._is_known = is_known
         self._attrs: dict[InodeId, Attr] = {}
-        self._most = 2 * _LATEST
+        self._prune_at = 2 * _LATEST
 
     def give(self, attr: Attr) -> None:
-        """Of a listing the kernel takes only some, and never says that it has forgotten the others."""
+        """Record a directory that is being returned to the kernel.
+
+        The kernel uses only part of a listing and never sends a forget for the rest, so old entries are pruned here.
+        """
         self.forget(attr.ino)
         self._attrs[attr.ino] = attr
-        if len(self._attrs) > self._most:
+        if len(self._attrs) > self._prune_at:
             for ino in list(self._attrs)[:-_LATEST]:
                 if not self._is_known(ino):
                     self.forget(ino)
-            self._most = 2 * len(self._attrs)
+            self._prune_at = 2 * len(self._attrs)
 
     def has(self, ino: InodeId) -> bool:
         return ino in self._attrs
 
     def renew(self, attr: Attr) -> None:
-        """The namenode has told this, of any inode."""
+        """Update the attributes if the inode is one of the recorded directories."""
         if attr.ino in self._attrs:
             self._attrs[attr.ino] = attr
 
     def forget(self, ino: InodeId) -> None:
-        """The kernel has."""
+        """Drop a directory that the kernel has forgotten."""
         self._attrs.pop(ino, None)
 
     def as_removed(self, ino: InodeId) -> Attr | None:
-        """None where it is none of them."""
+        """Return the last attributes with a link count of 0, or None if the inode is not recorded."""
         attr = self._attrs.get(ino)
         return None if attr is None else replace(attr, nlink=0)

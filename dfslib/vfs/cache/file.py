@@ -1,4 +1,4 @@
-"""An inode that this mount has open: what is known of it, and who has it open."""
+"""The state of an inode that is open on this mount, and of each of its handles."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from dfslib.vfs.cache.layout import Layouts
 from dfslib.wire.open_modes import OpenMode
 
 _RETRIED_S: Final = 10.0
-"""Buffered writers, as Python's and C's, write once more at their close what was refused: well within this."""
+"""Buffered writers, such as Python's and C's, retry a failed write on close. That happens well within this time."""
 _FMODE_EXEC: Final = 0x20
 """Linux sets this among the open flags of execve(2) (`do_open_execat` in fs/exec.c), and FUSE passes it on."""
 
@@ -29,7 +29,7 @@ def open_mode(flags: int) -> OpenMode:
 
 
 class Loss(NamedTuple):
-    """Bytes that had been taken, up to `end`, were lost by `error`, at this time of the monotonic clock."""
+    """A loss of buffered writes up to the offset `end`, caused by `error` at the monotonic time `at_s`."""
 
     error: DfsError
     end: int
@@ -37,40 +37,44 @@ class Loss(NamedTuple):
 
 
 class OpenFile:
-    """What one open(2) made. `mode`: as it was granted. `is_told`: it is one of those
-    that the namenode counts. `error`: what became of writes
-    that had been taken, told once. `wrote`: whether some of them came through this. `fenced`: why nothing goes through
-    it any more, told each time."""
+    """One open file description.
 
-    def __init__(self, file: File, *, mode: OpenMode = OpenMode.READ, is_told: bool = True) -> None:
+    `mode` is the granted mode. `is_reported`: the namenode counts this open. `wrote`: it has buffered writes. `error`
+    is a write error, which is reported once. `fenced` is an error that every later call reports.
+    """
+
+    def __init__(self, file: File, *, mode: OpenMode = OpenMode.READ, is_reported: bool = True) -> None:
         self.file = file
         self.mode = mode
         self.is_descriptor = True
         """False if the mount opened it for itself, to keep the file for a path lookup."""
-        self.is_told = is_told
+        self.is_reported = is_reported
         self.error: DfsError | None = None
         self.fenced: DfsError | None = None
         self.loss: Loss | None = None
-        """The last one that it was open at."""
+        """The last loss that happened while this handle was open."""
         self.wrote = False
         self.drops_before: int | None = None
-        """The version of the file, where the kernel was told to drop the pages of those before as it opens this."""
+        """The file's version, if this open makes the kernel drop the pages of earlier versions."""
         self.notes_access = True
         self.read_from = False
         self.next_offset = 0
         self.window = 0
-        """Bytes to read ahead; grows while it is read in order."""
+        """Bytes to read ahead. It grows during sequential reads."""
         self.ahead = 0
-        """Up to where this host's disk was told to."""
+        """The offset up to which read-ahead from this host's disk has been requested."""
 
     def check(self) -> None:
-        """Raise why nothing goes through it any more, where that is so."""
+        """Raise the error if the handle is fenced."""
         if self.fenced is not None:
             self.raise_error()
 
-    def check_behind_loss(self, offset: int | None, size: int, now_s: float) -> None:
-        """Raise once more what bytes were lost by, where those that are to be written now come behind them: past the
-        end of a file that lacks them still, or, for a while, appended (`offset` None). `size`: of the file now."""
+    def check_write_after_loss(self, offset: int | None, size: int, now_s: float) -> None:
+        """Raise the error of a loss again if this write would land after the lost bytes.
+
+        That applies to a write past the end of a file that still lacks them and, for _RETRIED_S, to an append (`offset`
+        None). `size` is the file's current size.
+        """
         loss = self.loss
         if loss is None:
             return
@@ -78,32 +82,40 @@ class OpenFile:
             raise loss.error.again()
 
     def check_growth(self, wanted: int, size: int) -> None:
-        """Raise once more what bytes were lost by, where zeros are to take their place. The kernel asks for that by
-        itself when a direct write past the end has failed: it sets the size that it believes the file to have."""
+        """Raise the error of a loss again if growing the file would put zeros in place of the lost bytes.
+
+        The kernel does that by itself after a direct write past the end fails: it sets the size that it expects.
+        """
         if self.loss is not None and size < wanted <= self.loss.end:
             raise self.loss.error.again()
 
-    def knows_loss(self) -> None:
-        """The program has asked what became of its writes: what it appends from here on is meant to be there."""
+    def acknowledge_loss(self) -> None:
+        """Allow appends again: the program has synced, so it has learned of the loss."""
         if self.loss is not None:
             self.loss = self.loss._replace(at_s=float("-inf"))
 
-    def raise_error(self, waited_for: DfsError | None = None, *, is_heard: bool = True) -> None:
-        """Raise what is to be told, and has been told then if it `is_heard`; else what was lost while the caller waited
-        for it, which another call through this handle may have been told."""
+    def raise_error(self, waited_for: DfsError | None = None, *, consume: bool = True) -> None:
+        """Raise the handle's pending error, and clear it if `consume`.
+
+        Without one, raise `waited_for`: a loss that happened during the caller's wait, which another call on this
+        handle may have consumed.
+        """
         error = self.fenced or self.error or waited_for
-        if is_heard:
+        if consume:
             self.error = None
         if error is not None:
             raise error.again()
 
 
 class File:
-    """`attr`: as the namenode had it last; `fresh` False where it may have changed since then. `watched` False: the
-    namenode has told of a change, or the connection was lost, and it tells of no change, not even of the content, until
-    it is asked again. `opens`: how often the namenode counts it as open for us; `closing`: how many more it is just
-    told to count no longer. `receipt`: the last one that it gave, see wire.Open, and when. `next_mark`: as
-    `Invalidations.advance`."""
+    """An open inode.
+
+    `attr` holds the namenode's latest attributes; `fresh` is False if they may have changed since. `watched` is False
+    after an invalidation or a disconnect: the namenode reports no further change, even of the content, until the next
+    request. `opens` is the number of opens that the namenode counts, and `closing` the number of closes in flight.
+    `receipt` is the latest reclaim token (see wire.Open), received at `receipt_s`. `next_mark` is
+    `Invalidations.advance`.
+    """
 
     def __init__(self, ino: InodeId, attr: Attr, next_mark: Callable[[], int]) -> None:
         self.ino = ino
@@ -122,22 +134,26 @@ class File:
         self._unsynced = 1
         self._synced = 0
         self.losses = 0
-        """How often something that had been taken was lost."""
+        """How many times buffered writes were lost."""
         self.last_loss: DfsError | None = None
         self.was_fenced = False
         self.has_closed_writer = False
         """A handle that could write was released. What it wrote may not be committed yet."""
 
     def is_overtaken(self, version: int, mark: int) -> bool:
-        """Whether a later content was learned while an answer with this version, asked for at the mark, was on its way.
+        """Return whether a later version was learned while a reply with this one, requested at `mark`, was in flight.
 
-        One that was known before is gone: the namenode was restored, or has refused what this mount had completed.
+        A later version that was known before the request no longer exists: the namenode was restored, or rejected this
+        mount's write-back.
         """
         return self.attr.version > version and self._version_mark > mark
 
     def learn(self, attr: Attr, mark: int, *, fresh: bool) -> None:
-        """`fresh` False: it may have changed since the mark. Then attributes that have overtaken these stay, since a
-        read that has waited for them finds the end of the file by their size."""
+        """Store attributes that were requested at `mark`. `fresh` is False if they may have changed since.
+
+        In that case attributes that have overtaken them are kept, because a read that waited for those takes the end of
+        the file from their size.
+        """
         if fresh or not self.is_overtaken(attr.version, mark):
             if attr.version != self.attr.version:
                 self._version_mark = self._next_mark()
@@ -146,18 +162,18 @@ class File:
         self.watched = self.watched or fresh
 
     def keep_receipt(self, text: str, now_s: float) -> None:
-        """The one before may expire, or the secret from which it comes be taken away next."""
+        """Store a new reclaim token. The previous one may expire, or the secret that signed it may be retired."""
         if text:
             self.receipt, self.receipt_s = text, now_s
 
     @property
     def unsynced(self) -> bool:
-        """Whether something of it may be in the datanodes' memory only, also of what others have written untold."""
+        """Whether some content may be only in the datanodes' memory, including unreported writes of other clients."""
         return self._synced < self._unsynced or not self.watched
 
     @property
     def may_be_mapped(self) -> bool:
-        """Whether programs may write it in memory; a mapping keeps its open file open."""
+        """Whether programs may write the file through a mapping. A mapping keeps its handle open."""
         return any(handle.mode is OpenMode.MAP for handle in self.handles)
 
     @property
@@ -165,32 +181,32 @@ class File:
         """The modes of its usable handles, other than READ."""
         return sorted({handle.mode for handle in self.handles if handle.fenced is None} - {OpenMode.READ})
 
-    def pass_on(self) -> bool:
-        """Have one of the namenode's opens stand for a handle of which it has not been told; False without one."""
-        untold = next((one for one in self.handles if not one.is_told), None)
-        if untold is not None:
-            untold.is_told = True
-        return untold is not None
+    def assign_open(self) -> bool:
+        """Assign one of the namenode's opens to an unreported handle. Return False if there is no such handle."""
+        unreported = next((one for one in self.handles if not one.is_reported), None)
+        if unreported is not None:
+            unreported.is_reported = True
+        return unreported is not None
 
     def committed_unsynced(self) -> None:
         self._unsynced += 1
 
     def begin_sync(self) -> int:
-        """What `synced` is to be told when all that is committed now is on disks."""
+        """Return the value to pass to `synced` once everything committed so far is durable."""
         return self._unsynced
 
     def synced(self, begun: int) -> None:
         self._synced = max(self._synced, begun)
 
     def lose(self, loss: Loss) -> None:
-        """Something that had been taken is lost."""
+        """Record a loss of buffered writes on every handle."""
         self.fail(loss.error)
         for handle in self.handles:
             before = handle.loss.end if handle.loss is not None else 0
             handle.loss = loss._replace(end=max(before, loss.end))
 
     def fail(self, error: DfsError) -> None:
-        """Everybody who has the file open is to hear of it. What the namenode has is all there is."""
+        """Set an error on every handle, and drop cached state: only what the namenode has is left."""
         self.losses += 1
         self.last_loss = error
         self.fresh = False
@@ -199,13 +215,13 @@ class File:
             handle.error = error
 
     def fence(self, error: DfsError) -> None:
-        """Nothing goes through those who have it open now any more."""
+        """Make every call on the current handles fail from now on."""
         self.fail(error)
         self.was_fenced = True
         for handle in self.handles:
             handle.fenced = error
 
     @property
-    def untold(self) -> DfsError | None:
-        """What was lost, as long as somebody who wrote has not heard of it."""
+    def unreported_error(self) -> DfsError | None:
+        """A write error that has not yet been reported to a handle that wrote."""
         return next((handle.error for handle in self.handles if handle.wrote and handle.error is not None), None)

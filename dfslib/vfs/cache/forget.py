@@ -1,4 +1,4 @@
-"""What the namenode need not tell of any more: inodes that neither the kernel nor this mount remembers."""
+"""Unsubscribes from invalidations of inodes that neither the kernel nor this mount has cached."""
 
 from __future__ import annotations
 
@@ -9,19 +9,19 @@ from dfslib.model import InodeId
 from dfslib.runtime.tasks import Tasks
 from dfslib.vfs.cache.invalidations import Invalidations
 from dfslib.vfs.cache.kernel import KernelCache
-from dfslib.vfs.cache.tree import KnownTree
+from dfslib.vfs.cache.tree import TreeCache
 from dfslib.vfs.session.client import SessionClient
 from dfslib.wire import session as wire
 
-_TOLD_AT: Final = 1000
+_FLUSH_AT: Final = 1000
 
 
-class Forgetting:
+class ForgetQueue:
     def __init__(
-        self, session: SessionClient, tree: KnownTree, kernel: KernelCache, invalidations: Invalidations, tasks: Tasks,
+        self, session: SessionClient, tree: TreeCache, kernel: KernelCache, invalidations: Invalidations, tasks: Tasks,
         is_in_use: Callable[[InodeId], bool],
     ) -> None:  # fmt: skip
-        """`is_in_use`: by this mount, whatever the kernel knows. The namenode is told of such an inode later."""
+        """`is_in_use` returns whether the mount itself needs an inode. Such an inode is forgotten later."""
         self._is_in_use = is_in_use
         self._session = session
         self._tree = tree
@@ -30,18 +30,18 @@ class Forgetting:
         self._tasks = tasks
         self._forgotten: set[InodeId] = set()
 
-    def remembers_no_more(self, ino: InodeId) -> None:
-        """The kernel, or this mount; perhaps the other one does."""
+    def add(self, ino: InodeId) -> None:
+        """Queue an inode that the kernel or the mount has dropped. The other may still hold it."""
         self._forgotten.add(ino)
-        if len(self._forgotten) == _TOLD_AT and self._session.connected:
-            self._tasks.spawn(self.tell(), "forget")
+        if len(self._forgotten) == _FLUSH_AT and self._session.connected:
+            self._tasks.spawn(self.flush(), "forget")
 
-    def is_given(self, ino: InodeId) -> None:
-        """The kernel is given the inode in this step."""
+    def keep(self, ino: InodeId) -> None:
+        """Unqueue an inode that is being returned to the kernel in this event loop step."""
         self._forgotten.discard(ino)
 
-    async def tell(self) -> None:
-        """From here on the namenode does not tell of changes of these: an answer on its way is old when it comes."""
+    async def flush(self) -> None:
+        """Send the queue. No more invalidations arrive for these inodes, so replies in flight become outdated."""
         unknown = [ino for ino in self._forgotten if ino not in self._tree and not self._kernel.knows(ino)]
         self._forgotten = set(filter(self._is_in_use, unknown))
         forgotten = [ino for ino in unknown if ino not in self._forgotten]

@@ -1,7 +1,8 @@
-"""What has changed lately, so that an answer that was on its way meanwhile is not taken for fresh.
+"""Records recent changes, so that a reply that was in flight during a change is not cached as fresh.
 
-The namenode says what others changed before it answers whatever it sees after the change; an answer that was made
-before may still come behind. So whoever wants to keep an answer takes a mark before it asks, and looks here after.
+The namenode sends an invalidation before any reply that reflects the change, but a reply computed earlier may arrive
+after it. So a caller that wants to cache a reply takes a sequence number, its `mark`, before the request, and checks
+here afterwards whether anything has changed since.
 """
 
 from __future__ import annotations
@@ -18,12 +19,12 @@ _Key = TypeVar("_Key", bound=Hashable)
 
 
 class _LastChanges(Generic[_Key]):
-    """When each of what has changed lately did so last."""
+    """The sequence number of the last change of each recently changed key."""
 
     def __init__(self) -> None:
         self._counts: OrderedDict[_Key, int] = OrderedDict()
         self.floor = 0
-        """Of changes up to this one nothing is known any more."""
+        """Changes up to this sequence number are no longer recorded."""
 
     def note(self, key: _Key, count: int) -> None:
         self._counts[key] = count
@@ -32,18 +33,18 @@ class _LastChanges(Generic[_Key]):
             self.floor = self._counts.popitem(last=False)[1]
 
     def forget(self, count: int) -> None:
-        """All changes up to this one, which is the last."""
+        """Discard all records. `count` is the current sequence number."""
         self._counts.clear()
         self.floor = count
 
     def is_noted(self, key: _Key, mark: int) -> bool:
-        """As changed since the mark was taken."""
+        """Return whether a change of the key after `mark` is recorded."""
         return self._counts.get(key, 0) > mark
 
 
 class Invalidations:
     def __init__(self, on_changed: Callable[[InodeId], object] = lambda _: None) -> None:
-        """`on_changed` is told of each inode that has changed."""
+        """`on_changed` is called with each inode that changes."""
         self._on_changed = on_changed
         self._count = 0
         self._inodes: _LastChanges[InodeId] = _LastChanges()
@@ -55,94 +56,94 @@ class Invalidations:
         self._recalled = 0
         self._last_forgotten = 0
         self._name_changed = 0
-        """When others changed one last."""
+        """The sequence number of the last name change by another client."""
 
     def now(self) -> int:
-        """A mark: changes from here on are behind it."""
+        """Return the current sequence number. All later changes have higher ones."""
         return self._count
 
     def advance(self) -> int:
-        """A mark that is later than all that were taken so far."""
+        """Return a sequence number that is higher than all earlier ones."""
         self._count += 1
         return self._count
 
     def changed(self, ino: InodeId) -> None:
-        """Somebody, perhaps this mount, has changed the inode."""
+        """Record a change of the inode by any client, including this mount."""
         self._on_changed(ino)
         self.outdate_answers(ino)
 
     def outdate_answers(self, ino: InodeId) -> None:
-        """An answer about the inode that is on its way may be from before a change. What is known of it stays."""
+        """Treat replies in flight about the inode as outdated, but keep what is cached."""
         self._inodes.note(ino, self.advance())
 
     def changed_by_others(self, ino: InodeId) -> None:
-        """The namenode said so."""
+        """Record an invalidation from the namenode."""
         self.changed(ino)
         self._by_others.note(ino, self._count)
 
     def forgotten(self, ino: InodeId) -> None:
-        """The namenode is told that it is not cached here. It says nothing more of the inode, nor of names in it."""
+        """Record that the namenode will send no more invalidations for the inode or the names in it."""
         self.changed_by_others(ino)
         self._forgotten.note(ino, self._count)
         self._last_forgotten = self._count
 
     def was_any_forgotten(self, inodes: Iterable[InodeId], mark: int) -> bool:
-        """Whether one of them may have been, since the mark was taken."""
+        """Return whether any of the inodes may have been `forgotten` since `mark`."""
         if self._last_forgotten <= mark:
             return False
         return self._forgotten.floor > mark or any(self._forgotten.is_noted(ino, mark) for ino in inodes)
 
     def name_changed(self, parent: InodeId, name: bytes) -> None:
-        """By others."""
+        """Record that another client has changed the name."""
         self._name_changed = self.advance()
         self._names.note((parent, name), self._count)
 
     def renamed(self, parent: InodeId, name: bytes) -> None:
-        """This mount has moved something from or to the name."""
+        """Record that this mount has renamed something from or to the name."""
         self._renamed.note((parent, name), self.advance())
 
     def recalled(self) -> None:
-        """Something is going to be changed by others: what is asked for now may be from before."""
+        """Record a recall: replies in flight may predate the change that it announces."""
         self._recalled = self.advance()
 
     def may_rely(self, mark: int) -> bool:
-        """Whether what was asked for when the mark was taken is as the namenode told it until it says otherwise."""
+        """Return whether a reply requested at `mark` is covered by a lease: no recall has arrived since."""
         return self._recalled <= mark
 
     def all_changed(self) -> None:
-        """Nothing is known for a while."""
+        """Treat every reply in flight as outdated."""
         self._all_changed = self.advance()
         for changes in self._names, self._inodes, self._by_others:
             changes.forget(self._count)
 
     def has_changed(self, ino: InodeId, mark: int) -> bool:
-        """Whether it may have changed since the mark was taken."""
+        """Return whether the inode may have changed since `mark`."""
         return self._inodes.floor > mark or self._inodes.is_noted(ino, mark)
 
     def name_has_changed(self, parent: InodeId, name: bytes, mark: int) -> bool:
-        """Whether others may have changed where it leads since the mark was taken."""
+        """Return whether another client may have changed the name since `mark`."""
         return self.names_are_forgotten(mark) or self._names.is_noted((parent, name), mark)
 
     def was_renamed(self, parent: InodeId, name: bytes, mark: int) -> bool:
-        """By this mount, since the mark was taken. Where that is not known any more, `name_has_changed`."""
+        """Return whether this mount has renamed it since `mark`. If that is unknown, `name_has_changed` is true."""
         return self._renamed.is_noted((parent, name), mark)
 
     def may_keep_name(self, parent: InodeId, name: bytes, mark: int) -> bool:
-        """Whether it is as the namenode told it behind the mark, there or missing, until that says otherwise."""
-        return self._hears_of_names(parent, mark) and not self.name_has_changed(parent, name, mark)
+        """Return whether the result of a lookup requested at `mark` may be cached, whether found or missing."""
+        return self._is_subscribed(parent, mark) and not self.name_has_changed(parent, name, mark)
 
     def may_keep_listing(self, directory: InodeId, mark: int) -> bool:
-        """As `may_keep_name`, of all names."""
+        """Like `may_keep_name`, for all names of a directory."""
         has_changed = self.names_are_forgotten(mark) or self._name_changed > mark
-        return self._hears_of_names(directory, mark) and not has_changed
+        return self._is_subscribed(directory, mark) and not has_changed
 
-    def _hears_of_names(self, directory: InodeId, mark: int) -> bool:
+    def _is_subscribed(self, directory: InodeId, mark: int) -> bool:
         return self.may_rely(mark) and not self.was_any_forgotten([directory], mark)
 
     def names_are_forgotten(self, mark: int) -> bool:
-        """Return whether any name may have changed since the mark, for example because the connection was lost."""
+        """Return whether any name may have changed since `mark`, for example because the connection was lost."""
         return self._names.floor > mark or self._renamed.floor > mark
 
     def others_have_changed(self, ino: InodeId, mark: int) -> bool:
-        """Whether others may have, as far as that is known; or may later, without a word from the namenode."""
+        """Return whether another client is known to have changed the inode since `mark`, or could do so unnoticed."""
         return self._all_changed > mark or self._by_others.is_noted(ino, mark)

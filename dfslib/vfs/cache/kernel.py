@@ -1,4 +1,4 @@
-"""What the kernel may have cached of this mount, and how it hears that it is wrong."""
+"""Tracks what the kernel may have cached of this mount, and invalidates it."""
 
 from __future__ import annotations
 
@@ -8,23 +8,24 @@ from typing import Final
 
 from dfslib.model import InodeId
 from dfslib.runtime.tasks import Tasks
-from dfslib.vfs.cache.dentries import Name, Names, PendingDrop
-from dfslib.vfs.cache.directory_attributes import GivenDirectories
+from dfslib.vfs.cache.dentries import Dentries, Name, PendingDrop
+from dfslib.vfs.cache.directory_attributes import DirectoryAttributes
 from dfslib.vfs.cache.file import File, OpenFile
 from dfslib.vfs.filesystem import Notifier
 from dfslib.wire.session import Invalidate
 
 CACHE_S: Final = 60.0
-"""Attributes and names are kept for so long, because changes of others are pushed. A kernel that cannot expire a
-dentry on request stops using it after this time."""
-_TELLING_S: Final = 60.0
-"""A notification waits for reads of the same pages, and these for datanodes."""
-_TAKEN_S: Final = (0.05, 1.0)
-"""By then a program has taken the answer to its lookup: mostly, and as good as surely."""
+"""How long the kernel caches attributes and names. It can be long because the namenode pushes changes. A kernel that
+cannot expire a dentry on request stops using it after this time.
+"""
+_NOTIFY_TIMEOUT_S: Final = 60.0
+"""A notification waits for reads of the same pages, which in turn wait for datanodes."""
+_REPLY_DELAYS_S: Final = (0.05, 1.0)
+"""Delays after which the kernel has processed a lookup's reply: usually, and almost certainly."""
 
 
 class KernelCache:
-    """`monotonic`: seconds. `names`, `on_forgotten`: see Names."""
+    """The kernel's caches. `names` is the limit of `Dentries`, which also describes `on_forgotten`."""
 
     def __init__(
         self,
@@ -33,38 +34,40 @@ class KernelCache:
         names: int = 0,
         on_forgotten: Callable[[InodeId, bytes], None] = lambda parent, name: None,
     ) -> None:
-        self.directories = GivenDirectories(self.knows)
-        self.names = Names(monotonic, self.directories.has, names, on_forgotten, self._begin_eviction)
+        self.directories = DirectoryAttributes(self.knows)
+        self.names = Dentries(monotonic, self.directories.has, names, on_forgotten, self._begin_eviction)
         self._tasks = tasks
         self._monotonic = monotonic
         self._notifier: Notifier | None = None
         self._pages: dict[InodeId, int] = {}
-        """The version of which the kernel's pages of an inode are, where that is known."""
+        """The version of each inode's cached pages, if known."""
         self._unwatched: set[InodeId] = set()
-        """Those of them that others may have changed since: the namenode has told of a change of attributes, and tells
-        of no other until it is asked again."""
+        """Inodes in `_pages` that may have changed unnoticed: after invalidating the attributes, the namenode reports
+        no further change until the next request.
+        """
         self._dropping: dict[InodeId, int] = {}
-        """Those of which it may still have older pages, with the version that was opened when that was found."""
+        """Inodes of which the kernel may still hold older pages, with the version whose open revealed that."""
         self._doubted_ends: set[InodeId] = set()
-        """Those that may be longer than the kernel has them. No answer with attributes ends that doubt: the kernel
-        drops one that a notification overtakes."""
-        self._telling: dict[InodeId, asyncio.Task[None]] = {}
-        """The last notification of each inode that is under way; it ends behind those before."""
+        """Inodes that may be longer than the kernel's size. A reply with attributes does not settle that, because the
+        kernel discards a reply that a notification has overtaken.
+        """
+        self._notifying: dict[InodeId, asyncio.Task[None]] = {}
+        """The last notification in progress for each inode. It completes after the earlier ones."""
 
     def attach(self, notifier: Notifier) -> None:
         self._notifier = notifier
 
     def knows(self, ino: InodeId) -> bool:
-        """Whether it may have the inode's attributes."""
+        """Return whether the kernel may hold the inode's attributes."""
         return self._notifier is not None and self._notifier.knows(ino)
 
-    # Changes of others.
+    # Changes by other clients.
 
     def others_changed(self, push: Invalidate) -> None:
-        for ino in (*push.contents, *push.attributes):  # behind the latter the namenode may tell of no more
+        for ino in (*push.contents, *push.attributes):  # no content invalidation need follow one of attributes
             self.doubt_end(ino)
         for ino in push.contents:
-            if self.knows(ino):  # it has forgotten most of what it removed, before that is freed
+            if self.knows(ino):  # the kernel forgets most removed files before they are freed
                 self.drop_inode(ino)
             else:
                 self._forget_pages(ino)
@@ -91,7 +94,7 @@ class KernelCache:
         replies that are in flight. Return False as soon as that turns out to be impossible."""
         if self._notifier is None:
             return True
-        for _ in range(2):  # who looks again after that is known at the namenode
+        for _ in range(2):  # a lookup after the second round reaches the namenode
             if not self.can_forget_directory(directory):
                 return False
             with self.names.forgetting_below(directory) as names:
@@ -112,29 +115,30 @@ class KernelCache:
 
     def drop_attributes(self, ino: InodeId) -> None:
         if self._notifier is not None:
-            self._tell(ino, self._notifier.invalidate_inode(ino, attributes_only=True))
+            self._track(ino, self._notifier.invalidate_inode(ino, attributes_only=True))
 
     def attributes_are_old(self, ino: InodeId) -> None:
-        """An answer that the kernel is being given now has attributes from before a change. When it has taken them it
-        does not say; so it is told twice."""
+        """Invalidate outdated attributes that are being returned to the kernel.
+
+        The kernel does not report when it has processed the reply, so they are invalidated twice.
+        """
         self._tasks.spawn(self._drop_attributes_soon(ino), "drop attributes")
 
     async def _drop_attributes_soon(self, ino: InodeId) -> None:
         self.doubt_end(ino)  # only now does the kernel know it
-        for delay_s in _TAKEN_S:
+        for delay_s in _REPLY_DELAYS_S:
             await asyncio.sleep(delay_s)
             if self._notifier is not None:
                 await self._notifier.invalidate_inode(ino, attributes_only=True)
 
     def drop_inode(self, ino: InodeId) -> None:
-        """Its attributes and pages are not what it is."""
+        """Invalidate the inode's attributes and pages."""
         self._forget_pages(ino)
         if self._notifier is not None:
-            self._tell(ino, self._notifier.invalidate_inode(ino))
+            self._track(ino, self._notifier.invalidate_inode(ino))
 
     def drop_all(self) -> None:
-        """Drop all attributes and pages, because invalidations no longer arrive. For names, see
-        mount/revalidate/reconnect.py."""
+        """Drop all attributes and pages because invalidations have stopped. mount/revalidate handles the names."""
         self._pages.clear()
         self._unwatched.clear()
         self._dropping.clear()
@@ -173,12 +177,16 @@ class KernelCache:
             self.names.dropped(drop)
 
     def name_is_old(self, parent: InodeId, name: bytes) -> None:
-        """An answer that the kernel is being given now has a name from before a change: as `attributes_are_old`."""
-        self._tasks.spawn(self._expire(parent, name, self.names.changed(parent, name), _TAKEN_S), "drop old name")
+        """Like `attributes_are_old`, for an outdated name that is being returned to the kernel."""
+        self._tasks.spawn(
+            self._expire(parent, name, self.names.changed(parent, name), _REPLY_DELAYS_S), "drop old name"
+        )
 
     def name_may_lead_to(self, parent: InodeId, name: bytes, ino: InodeId) -> None:
-        """A rename that is being answered may move a dentry of this inode there, which the name need not lead to. The
-        kernel is told without delay, so that it has heard before the next rename, which would hand the doubt on."""
+        """Expire a name to which the rename being answered may move a wrong dentry, of this inode.
+
+        This happens without delay, so that the next rename cannot move the wrong dentry on.
+        """
         self.names.learn(parent, name, ino)
         self._tasks.spawn(self._expire(parent, name, self.names.changed(parent, name), [0.0]), "drop old name")
 
@@ -186,43 +194,43 @@ class KernelCache:
         try:
             for delay_s in delays_s:
                 await asyncio.sleep(delay_s)
-                if self._notifier is not None and self._notifier.can_expire:  # it may be right, and be worked in
+                # it may be correct, and in use as a directory
+                if self._notifier is not None and self._notifier.can_expire:
                     await self._notifier.expire([(parent, name)], [])
                 elif self._notifier is not None:
                     await self._notifier.invalidate_entry(parent, name)
         finally:
             self.names.dropped(drop)
 
-    def _tell(self, ino: InodeId, telling: Awaitable[None]) -> None:
-        task = self._tasks.spawn(_until_done(telling, self._telling.get(ino)), "notify kernel")
-        self._telling[ino] = task
-        task.add_done_callback(lambda _: self._told(ino, task))
+    def _track(self, ino: InodeId, notification: Awaitable[None]) -> None:
+        task = self._tasks.spawn(_until_done(notification, self._notifying.get(ino)), "notify kernel")
+        self._notifying[ino] = task
+        task.add_done_callback(lambda _: self._untrack(ino, task))
 
-    def _told(self, ino: InodeId, task: asyncio.Task[None]) -> None:
-        if self._telling.get(ino) is task:
-            del self._telling[ino]
+    def _untrack(self, ino: InodeId, task: asyncio.Task[None]) -> None:
+        if self._notifying.get(ino) is task:
+            del self._notifying[ino]
 
-    async def has_been_told(self, ino: InodeId) -> bool:
-        """Return when the kernel has dropped what it was told to drop of the inode: what it asks of it after this is
-        fresh. False where that takes too long."""
-        if (task := self._telling.get(ino)) is None:
+    async def until_invalidated(self, ino: InodeId) -> bool:
+        """Wait until the inode's pending invalidations are done. Return False on a timeout."""
+        if (task := self._notifying.get(ino)) is None:
             return True
-        done, _ = await asyncio.wait([task], timeout=_TELLING_S)
+        done, _ = await asyncio.wait([task], timeout=_NOTIFY_TIMEOUT_S)
         return bool(done)
 
     async def write_back(self, ino: InodeId) -> None:
-        """Have the kernel write what programs have stored in mapped pages: it does that when it drops them."""
+        """Make the kernel write back the inode's dirty mapped pages, which it does when it drops them."""
         self.drop_inode(ino)
-        await self.has_been_told(ino)
+        await self.until_invalidated(ino)
 
-    def is_being_told(self, ino: InodeId) -> bool:
-        """Whether it has still to drop something of it."""
-        return ino in self._telling
+    def is_invalidating(self, ino: InodeId) -> bool:
+        """Return whether an invalidation of the inode is pending."""
+        return ino in self._notifying
 
     # Sizes.
 
     def doubt_end(self, ino: InodeId) -> None:
-        """Others may have made it longer."""
+        """Record that another client may have extended the file."""
         if self.knows(ino):
             self._doubted_ends.add(ino)
 
@@ -230,21 +238,27 @@ class KernelCache:
         return ino in self._doubted_ends
 
     def show_end(self, file: File) -> None:
-        """As `Notifier.show_end`, where that is in doubt. Also with attributes that have changed again since: they have
-        all that was written before they were asked for."""
+        """Call `Notifier.show_end` if the kernel's size may be too small.
+
+        Attributes that are no longer fresh will do: they cover everything written before they were requested.
+        """
         if self._notifier is not None and file.ino in self._doubted_ends:
-            # Else the zeros past the old end are written back with a changed last page. Behind O_TRUNC no page may be.
+            # Otherwise a dirty last page is written back with zeros past the old end. After O_TRUNC no page may be
+            # written back.
             if file.may_be_mapped and file.attr.size:
-                self._tell(file.ino, self._notifier.invalidate_inode(file.ino))
-            self._tell(file.ino, _show_end(self._notifier, file, file.attr.size, self._telling.get(file.ino)))
+                self._track(file.ino, self._notifier.invalidate_inode(file.ino))
+            self._track(file.ino, _show_end(self._notifier, file, file.attr.size, self._notifying.get(file.ino)))
             if file.fresh:
                 self._doubted_ends.remove(file.ino)
 
     # Pages.
 
     def opened(self, handle: OpenFile) -> bool:
-        """Whether the pages that the kernel has are those of the file's version. Else it drops them, some time behind
-        the answer and in the thread that opens (fs/fuse/file.c): who comes before that has to drop them, too."""
+        """Return whether the kernel's cached pages belong to the file's current version.
+
+        If not, the kernel drops them in the opening thread, some time after the reply (fs/fuse/file.c). Any open before
+        that must drop them too.
+        """
         ino, version = handle.file.ino, handle.file.attr.version
         if self._pages.get(ino) != version:
             self._pages[ino] = self._dropping[ino] = version
@@ -253,12 +267,12 @@ class KernelCache:
         return handle.drops_before is None
 
     def used(self, handle: OpenFile) -> None:
-        """A program reads, writes or closes it: so open(2) has returned, and has dropped what it was to."""
+        """Record a read, write or close. It proves that open(2) has returned and has dropped the old pages."""
         if handle.drops_before is not None and handle.drops_before == self._dropping.get(handle.file.ino):
             del self._dropping[handle.file.ino]
 
     def changed_here(self, ino: InodeId, version: int) -> None:
-        """This mount made the version; the kernel's pages went along, unless others have changed it, too."""
+        """Record a version made by this mount. The kernel's pages match it, unless another client also wrote."""
         if ino in self._unwatched:
             self._forget_pages(ino)
         elif ino in self._pages:
@@ -276,17 +290,17 @@ class KernelCache:
         self._unwatched.discard(ino)
 
 
-async def _until_done(telling: Awaitable[None], before: asyncio.Task[None] | None = None) -> None:
-    await telling
-    await _behind(before)
+async def _until_done(notification: Awaitable[None], before: asyncio.Task[None] | None = None) -> None:
+    await notification
+    await _after(before)
 
 
 async def _show_end(notifier: Notifier, file: File, size: int, before: asyncio.Task[None] | None) -> None:
-    """Behind the dropping of its pages: the last of them has zeros past the old end. `size`: from before that."""
-    await _behind(before)
+    """Raise the size after the pages are dropped: the last has zeros past the old end. `size` predates the drop."""
+    await _after(before)
     await notifier.show_end(file.ino, lambda: min(size, file.attr.size))
 
 
-async def _behind(before: asyncio.Task[None] | None) -> None:
+async def _after(before: asyncio.Task[None] | None) -> None:
     if before is not None and not before.done():
         await asyncio.wait([before])

@@ -1,4 +1,4 @@
-"""Where the bytes of an open file lie, as far as this mount knows: extents in order, and who holds their blocks."""
+"""The cached layout of an open file: its extents in order, and the datanodes that hold their blocks."""
 
 from __future__ import annotations
 
@@ -13,22 +13,25 @@ from dfslib.model import BLOCK_SIZE, FILE_SIZE_MAX, Attr, BlockId, Extent, NodeI
 Holders = Mapping[BlockId, Sequence[NodeId]]
 
 WINDOW: Final = 4 * BLOCK_SIZE
-"""Bytes of a large file whose extents are asked for at a time: of 4 KiB each, they still fit into one frame. Where
-they do not, the window is told in several spans."""
+"""The range of a large file whose extents are requested at once. With extents of 4 KiB, the reply still fits in one
+frame. With smaller ones, the window arrives as several spans.
+"""
 _SPANS_MAX: Final = 64
 _EXTENTS_MAX: Final = 4096
-"""More are not kept up to date here, but asked for again."""
+"""A layout with more extents is requested again after a commit instead of being updated here."""
 
 
 class KnownExtents:
-    """Some extents of a file; what lies between them is zeros."""
+    """The extents of part or all of a file. Gaps between them are holes."""
 
     def __init__(
         self, size: int, version: int, extents: Sequence[Extent], holders: Holders,
         deferred: Mapping[BlockId, bytes] | None = None,
     ) -> None:  # fmt: skip
-        """`size`, `version`: of the file when it had these extents; its attributes may be of an earlier or a later
-        moment. `deferred`: blocks that the namenode has, with their bytes; b"" where it is to be asked for them."""
+        """`size` and `version` belong to these extents; the cached attributes may be older or newer.
+
+        `deferred` maps the blocks that the namenode holds to their bytes, or to b"" if those must be requested.
+        """
         self.size: Final = size
         self.version: Final = version
         self._extents = sorted(extents, key=lambda extent: extent.offset)
@@ -43,11 +46,11 @@ class KnownExtents:
         return self._holders.get(block, ())
 
     def deferred(self, block: BlockId) -> bytes | None:
-        """Its bytes, b"" where the namenode is to be asked for them; None where datanodes have them."""
+        """Return a deferred block's bytes, b"" if they must be requested, or None if datanodes hold the block."""
         return self._deferred.get(block)
 
     def find(self, start: int, end: int) -> Iterator[Extent]:
-        """The extents of [start, end), cut to that, in order."""
+        """Yield the extents in [start, end) in order, trimmed to that range."""
         index = max(0, bisect_right(self._offsets, start) - 1)
         while index < len(self._extents) and (extent := self._extents[index]).offset < end:
             index += 1
@@ -56,7 +59,7 @@ class KnownExtents:
                 yield Extent(low, high - low, extent.block, extent.block_offset + low - extent.offset)
 
     def with_changes(self, attr: Attr, extents: Sequence[Extent], holders: Holders) -> KnownExtents:
-        """This layout with `extents` laid over it, by which the file has these attributes."""
+        """Return this layout overwritten by `extents`. `attr` holds the attributes after that write."""
         kept: list[Extent] = []
         position = 0
         for new in sorted(extents, key=lambda extent: extent.offset):
@@ -67,13 +70,12 @@ class KnownExtents:
 
 
 class Layouts:
-    """What is known of one file: the layout of all of it, where it is small, or of spans of it, each within
-    a window. Nothing is known of what lies between spans."""
+    """The layout cache of one file: its whole layout if it is small, or else spans that each lie within a window."""
 
     def __init__(self) -> None:
         self._whole: KnownExtents | None = None
         self._spans: OrderedDict[int, tuple[KnownExtents, int]] = OrderedDict()
-        """By where they start, with where they end; the one used last at the end. They may overlap."""
+        """Each span's layout and end by its start, in LRU order. Spans may overlap."""
 
     def forget(self) -> None:
         self._whole = None
@@ -89,7 +91,7 @@ class Layouts:
             self._spans.popitem(last=False)
 
     def find(self, position: int) -> tuple[KnownExtents, int] | None:
-        """The layout that knows the byte at `position`, and up to where."""
+        """Return the cached layout that covers `position`, and the offset up to which it is valid."""
         if self._whole is not None:
             return self._whole, 1 << 62
         for start in chain([window_of(position)], reversed(self._spans)):  # most windows are one span
@@ -99,17 +101,17 @@ class Layouts:
         return None
 
     def is_kept(self, layout: KnownExtents) -> bool:
-        """Whether it is still taken for right."""
+        """Return whether the layout is still cached as valid."""
         return layout is self._whole or any(layout is kept for kept, _ in reversed(self._spans.values()))
 
     def start_for(self, position: int) -> int:
-        """From where to ask for a position that is not known."""
+        """Return the offset from which to request the layout for an uncached position."""
         window = window_of(position)
         before = [range(start, end) for start, (_, end) in self._spans.items() if window <= start < end <= position]
-        return start_behind(max(before, key=lambda span: span.stop), position) if before else window
+        return start_after(max(before, key=lambda span: span.stop), position) if before else window
 
     def committed(self, attr: Attr, extents: Sequence[Extent], holders: Holders) -> None:
-        """These extents lie over what was there, and the file has these attributes."""
+        """Apply a commit of `extents`, after which the file has the attributes `attr`."""
         whole = self._whole
         if whole is None or len(whole) > _EXTENTS_MAX:
             self.forget()
@@ -121,7 +123,9 @@ def window_of(position: int) -> int:
     return position // WINDOW * WINDOW
 
 
-def start_behind(told: range, position: int) -> int:
-    """From where to ask for a position behind a span that was cut. It takes the following spans to be as long as
-    that one, so that they lie side by side in whatever order the file is read."""
-    return position - (position - told.stop) % len(told)
+def start_after(span: range, position: int) -> int:
+    """Return the offset from which to request the layout for a position after a truncated span.
+
+    Later spans are assumed to be equally long, so that they tile the file in whatever order it is read.
+    """
+    return position - (position - span.stop) % len(span)

@@ -1,4 +1,4 @@
-"""Open directories: listings that go on where they were, whatever happens to the directory meanwhile."""
+"""Open directories, whose listings continue correctly while the directory changes."""
 
 from __future__ import annotations
 
@@ -14,17 +14,17 @@ from dfslib.vfs.cache.invalidations import Invalidations
 from dfslib.vfs.filesystem import DirectoryEntry, Handle
 
 _PAGE_FIRST: Final = 64
-_PAGE_MOST: Final = 2048
+_PAGE_MAX: Final = 2048
 _ANSWER: Final = 512
-"""Entries given to the kernel at a time; it takes as many as fit."""
+"""Entries offered to the kernel at a time. It uses as many as fit."""
 _DOTS: Final = 2
 
 Fetch = Callable[[InodeId, bytes, int], Awaitable[tuple[list[Entry], bool]]]
-"""(directory, behind this name, how many) -> entries sorted by name, and whether more follow"""
+"""(directory, name to start after, limit) -> entries sorted by name, and whether more follow"""
 
 
 class _Names:
-    """Names in the order in which they were given, in one piece of memory: a cookie is a place here."""
+    """The names returned so far, in order, packed into one buffer. A cookie is an index into them."""
 
     def __init__(self) -> None:
         self._text = bytearray()
@@ -38,7 +38,7 @@ class _Names:
         self._ends.append(len(self._text))
 
     def last_before(self, count: int) -> bytes:
-        """The last of the first `count` names; b"" of none."""
+        """Return the last of the first `count` names, or b"" if `count` is 0."""
         if not count:
             return b""
         start = self._ends[count - 2] if count > 1 else 0
@@ -50,8 +50,11 @@ class _Names:
 
 
 class OpenDirectory:
-    """`changes`: counts what may make fetched entries wrong; entries from before a change are fetched again. So are
-    those of which no change is heard any more, as `invalidations` says."""
+    """The listing of one directory handle.
+
+    `changes` counts the events that may outdate fetched entries. Entries are fetched again after such an event, and
+    when `invalidations` shows that their changes are no longer reported.
+    """
 
     def __init__(self, ino: InodeId, fetch: Fetch, changes: Callable[[], int], invalidations: Invalidations) -> None:
         self.ino = ino
@@ -61,64 +64,66 @@ class OpenDirectory:
         self._names = _Names()
         self._page: list[Entry] = []
         self._page_at = 0
-        """The place of the page's first entry."""
+        """The index of the page's first entry."""
         self._forgotten = b""
-        """The last of the page's names that the mount has forgotten."""
+        """The last name in the page that the mount has evicted."""
         self._more = True
         self._fetched_at = -1
         self._mark = 0
-        """Of the invalidations, from before the page was asked for."""
+        """The invalidation sequence number from before the page was requested."""
         self._limit = _PAGE_FIRST
-        self._turn = asyncio.Lock()
+        self._lock = asyncio.Lock()
 
     async def begin(self) -> None:
-        """Fetch the first entries, of which the first `read` makes use."""
+        """Fetch the first page, for use by the first `read`."""
         await self._fetch_from(0)
 
     def begin_with(self, entries: list[Entry]) -> None:
-        """As `begin`: these are all."""
+        """Like `begin`, with the complete listing already known."""
         self._page, self._more, self._fetched_at = entries, False, self._changes()
         self._mark = self._invalidations.now()
 
     async def read(self, cookie: int, own: Attr) -> list[DirectoryEntry]:
-        """Some entries behind the cookie, none at the end. `own`: the directory's attributes. Raises
-        InvalidArgument for a cookie that was never given."""
-        async with self._turn:  # two that read the same open directory would mix the places of its names
-            place = self._place(cookie)
-            entries = self._known(place)
-            return self._given(cookie, own, await self._fetch_from(place) if entries is None else entries)
+        """Return some entries after the cookie, or none at the end. `own` holds the directory's attributes.
+
+        Raises InvalidArgument for a cookie that was never issued.
+        """
+        async with self._lock:  # concurrent reads of one handle would mix up the indexes
+            index = self._seek(cookie)
+            entries = self._known(index)
+            return self._issue(cookie, own, await self._fetch_from(index) if entries is None else entries)
 
     def find(self, cookie: int, own: Attr) -> list[DirectoryEntry] | None:
-        """What `read` would answer, where nothing has to be fetched for it. Raises as `read`."""
-        entries = None if self._turn.locked() else self._known(self._place(cookie))
-        return None if entries is None else self._given(cookie, own, entries)
+        """Like `read`, but return None if entries must be fetched."""
+        entries = None if self._lock.locked() else self._known(self._seek(cookie))
+        return None if entries is None else self._issue(cookie, own, entries)
 
     def forget(self, name: bytes) -> None:
-        """It is fetched before it is given again."""
+        """Make sure that the name is fetched before it is returned again."""
         if self._page and name <= self._page[-1].name:
             self._forgotten = max(self._forgotten, name)
 
-    def _place(self, cookie: int) -> int:
-        """Of the first name to be given, with the names that were given before."""
+    def _seek(self, cookie: int) -> int:
+        """Return the index of the first name after the cookie, and discard the names from that index on."""
         if not 0 <= cookie <= len(self._names) + _DOTS:
-            raise InvalidArgument(f"no entry of this directory has the place {cookie}")
-        place = max(0, cookie - _DOTS)
-        if place != len(self._names):
-            self._names.cut(place)
-        if place == 0:
+            raise InvalidArgument(f"invalid directory offset {cookie}")
+        index = max(0, cookie - _DOTS)
+        if index != len(self._names):
+            self._names.cut(index)
+        if index == 0:
             self._limit = _PAGE_FIRST
-        return place
+        return index
 
-    def _given(self, cookie: int, own: Attr, entries: list[Entry]) -> list[DirectoryEntry]:
-        found = [DirectoryEntry(name, attr, place) for name, attr, place in _dots(own) if place > cookie]
+    def _issue(self, cookie: int, own: Attr, entries: list[Entry]) -> list[DirectoryEntry]:
+        found = [DirectoryEntry(name, attr, index) for name, attr, index in _dots(own) if index > cookie]
         for entry in entries[:_ANSWER]:
             self._names.append(entry.name)
             found.append(DirectoryEntry(entry.name, entry.attr, len(self._names) + _DOTS))
         return found
 
-    def _known(self, place: int) -> list[Entry] | None:
-        """Those from `place` on, where they are here, and as fresh as the last change."""
-        offset = place - self._page_at
+    def _known(self, index: int) -> list[Entry] | None:
+        """Return the entries from this index on, if they are cached and still valid."""
+        offset = index - self._page_at
         if 0 <= offset < len(self._page) and self._page[offset].name <= self._forgotten:
             self._fetched_at = -1
         if self._fetched_at != self._changes() or offset < 0 or (offset >= len(self._page) and self._more):
@@ -127,18 +132,18 @@ class OpenDirectory:
         inodes = chain([self.ino], (entry.attr.ino for entry in entries))
         return None if self._invalidations.was_any_forgotten(inodes, self._mark) else entries
 
-    async def _fetch_from(self, place: int) -> list[Entry]:
+    async def _fetch_from(self, index: int) -> list[Entry]:
         changes, mark = self._changes(), self._invalidations.now()
-        self._limit = min(_PAGE_MOST, self._limit * 4) if self._fetched_at == changes else _PAGE_FIRST
-        after = self._names.last_before(place)
+        self._limit = min(_PAGE_MAX, self._limit * 4) if self._fetched_at == changes else _PAGE_FIRST
+        after = self._names.last_before(index)
         entries, more = await self._fetch(self.ino, after, self._limit)
-        self._page, self._page_at, self._more, self._fetched_at = entries, place, more, changes
+        self._page, self._page_at, self._more, self._fetched_at = entries, index, more, changes
         self._forgotten, self._mark = b"", mark
         return entries
 
 
 class OpenDirectories:
-    """By their handles."""
+    """The open directories by handle."""
 
     def __init__(self) -> None:
         self._by_handle: dict[Handle, OpenDirectory] = {}
@@ -170,7 +175,7 @@ class OpenDirectories:
         return ino in self._by_inode
 
     def forget(self, parent: InodeId, name: bytes) -> None:
-        """As `OpenDirectory.forget`, of all that may have it."""
+        """Call `OpenDirectory.forget` on every handle of the directory."""
         for handle in self._by_inode.get(parent, ()):
             self._by_handle[handle].forget(name)
 

@@ -1,8 +1,8 @@
-"""Files that may be opened without asking: of which the namenode has told all, by names that it has told, too.
+"""Read leases: files that can be opened without a request, because their layout and whole path are cached.
 
-It takes that back before somebody changes one of them (`Recall`), and waits with the change for as long as this mount
-may rely on it: behind a question that was answered. A mount that hangs, or is cut off, does not open what others have
-changed meanwhile.
+The namenode sends a `Recall` before another client changes such a file, and delays the change for as long as this mount
+may rely on the lease: a fixed time from the sending of its last answered request. So a mount that hangs or is cut off
+never opens a file that has changed meanwhile.
 """
 
 from __future__ import annotations
@@ -13,69 +13,69 @@ from typing import Final
 import msgspec
 
 from dfslib.model import Attr, InodeId
-from dfslib.vfs.cache.dentries import Names
-from dfslib.vfs.cache.tree import KnownTree
+from dfslib.vfs.cache.dentries import Dentries
+from dfslib.vfs.cache.tree import TreeCache
 from dfslib.vfs.session.client import SessionClient
 from dfslib.wire.session import Attributes, Content
 
 _BYTES_MAX: Final = 32 << 20
-"""A file with one block takes some 100."""
-_LONGEST: Final = 16 << 10
-"""Of a file with more to tell a question is the smaller part."""
+"""A file with one block takes about 100 bytes."""
+_LEASE_BYTES_MAX: Final = 16 << 10
+"""A longer layout is not cached: for such a file, one request is a small part of the cost."""
 _LOOKED_UP: Final = 64
-"""Programs that are between a lookup and its open at a time."""
+"""How many programs may be between a lookup and its open at once."""
 
 
-class _Told(msgspec.Struct, frozen=True, array_like=True):
-    """`version`: of the file of which this is the content."""
+class _Lease(msgspec.Struct, frozen=True, array_like=True):
+    """The layout of one version of a file."""
 
     version: int
     content: Content
 
 
 _encode = msgspec.msgpack.Encoder().encode
-_decode = msgspec.msgpack.Decoder(_Told).decode
+_decode = msgspec.msgpack.Decoder(_Lease).decode
 
 
-class Leaves:
-    def __init__(self, session: SessionClient, tree: KnownTree, names: Names) -> None:
+class ReadLeases:
+    def __init__(self, session: SessionClient, tree: TreeCache, names: Dentries) -> None:
         self._session = session
         self._tree = tree
         self._names = names
         self._files: OrderedDict[InodeId, bytes] = OrderedDict()
-        """Packed; what was learned first goes first."""
+        """Encoded leases, oldest first."""
         self._bytes = 0
         self._looked_up: deque[InodeId] = deque(maxlen=_LOOKED_UP)
 
     def looked_up(self, answer: Attributes) -> None:
-        """As `learn`, of what has come with a name, if anything has."""
+        """Call `learn` for a lookup's reply, if it includes a layout."""
         if answer.extents is not None:
             self.learn(answer.attr, Content(answer.extents, answer.holders, answer.deferred))
             self._looked_up.append(answer.attr.ino)
 
-    def took_a_question(self, ino: InodeId) -> bool:
-        """Whether it was looked up a moment ago, and is opened for the first time since."""
+    def was_just_looked_up(self, ino: InodeId) -> bool:
+        """Return whether this is the first open of the file since a recent lookup request."""
         if found := ino in self._looked_up:
             self._looked_up.remove(ino)
         return found
 
     def learn(self, attr: Attr, content: Content) -> None:
-        """It was told in this step, and nothing was taken back since it was asked for."""
+        """Cache a layout that arrived in this event loop step. No recall may have arrived since it was requested."""
         self.drop(attr.ino)
-        packed = _encode(_Told(attr.version, content)) if self._session.gives_leave else b""
-        if 0 < len(packed) <= _LONGEST:
+        packed = _encode(_Lease(attr.version, content)) if self._session.grants_leases else b""
+        if 0 < len(packed) <= _LEASE_BYTES_MAX:
             self._files[attr.ino] = packed
             self._bytes += len(packed)
             while self._bytes > _BYTES_MAX:
                 self.drop(next(iter(self._files)))
 
     def changed(self, ino: InodeId) -> None:
-        """Nor are the attributes in the tree what they were."""
+        """Drop the lease and the cached attributes of an inode that has changed."""
         self._tree.changed(ino)
         self.drop(ino)
 
     def drop(self, ino: InodeId) -> None:
-        """It has changed, or is going to."""
+        """Drop the lease of a file that has changed or is about to."""
         if (packed := self._files.pop(ino, None)) is not None:
             self._bytes -= len(packed)
 
@@ -83,19 +83,19 @@ class Leaves:
         self._files.clear()
         self._bytes = 0
 
-    def are_for(self, ino: InodeId) -> bool:
-        """Whether what is known of it holds at this moment: it is where the kernel came to it."""
-        if not self._session.has_leave or self._session.has_abandoned:  # no recall comes before this mount's changes
+    def cover(self, ino: InodeId) -> bool:
+        """Return whether the inode's cached state is valid now, and the kernel's path to it is current."""
+        if not self._session.has_lease or self._session.has_abandoned:  # no recall comes before this mount's changes
             return False
         return self._names.leads_to(ino, self._tree.find)
 
     def find(self, ino: InodeId) -> Attributes | None:
-        """What the namenode would answer to who opens it; None where it is to be asked."""
+        """Return the reply that an open would get from the namenode, or None if a request is needed."""
         packed = self._files.get(ino)
-        if packed is None or (attr := self._tree.attr(ino)) is None or not self.are_for(ino):
+        if packed is None or (attr := self._tree.attr(ino)) is None or not self.cover(ino):
             return None
-        told = _decode(packed)
-        if told.version != attr.version:
+        lease = _decode(packed)
+        if lease.version != attr.version:
             return None
-        extents, holders, deferred = told.content.extents, told.content.holders, told.content.deferred
+        extents, holders, deferred = lease.content.extents, lease.content.holders, lease.content.deferred
         return Attributes(attr, extents=extents, holders=holders, deferred=deferred)

@@ -1,8 +1,7 @@
-"""What a mount knows of the tree: names and attributes that the namenode has told, also those that the kernel has
-forgotten since.
+"""The cache of names and attributes received from the namenode. It outlives the kernel's own cache.
 
-The namenode tells of what others change of it; what this mount changes it says itself. Whatever is not known for sure
-goes, and is asked for. Of a directory that was listed as a whole it is known, too, which names are not there.
+The namenode reports other clients' changes, and this mount records its own. Anything uncertain is dropped and requested
+again. For a completely listed directory, the cache also knows which names do not exist.
 """
 
 from __future__ import annotations
@@ -17,59 +16,61 @@ from msgspec.structs import replace
 from dfslib.model import Attr, InodeId
 
 DEFAULT_NAMES: Final = 200_000
-"""Some 300 bytes each."""
+"""A name takes about 300 bytes."""
 
 _UNSURE_MAX: Final = 1000
 _DROPPED_PART: Final = 1000
-"""One in so many goes at a time: a dict walks over all that were removed to find its first key."""
+"""One in this many entries is evicted at a time, because a dict scans removed slots to find its first key."""
 
 _encode = msgspec.msgpack.Encoder().encode
 _decode = msgspec.msgpack.Decoder(Attr).decode
 
 
 class _Changing:
-    """A context in which this mount changes names: an answer from meanwhile may be from before."""
+    """A context for this mount's name changes. A reply that overlaps one may predate it."""
 
     def __init__(self) -> None:
-        self.under_way = 0
+        self.in_progress = 0
         self.ended = 0
 
     def __enter__(self) -> None:
-        self.under_way += 1
+        self.in_progress += 1
 
     def __exit__(self, *_: object) -> None:
-        self.under_way -= 1
+        self.in_progress -= 1
         self.ended += 1
 
     def since(self, mark: int) -> bool:
-        return self.under_way > 0 or mark != self.ended
+        return self.in_progress > 0 or mark != self.ended
 
 
-class KnownTree:
-    """Attributes are kept packed: so they take a fourth of the room. What was learned first goes first."""
+class TreeCache:
+    """Names and attributes, evicted oldest first. Attributes are stored encoded, in a quarter of the memory."""
 
     def __init__(self, limit: int, dropped: Callable[[InodeId], object]) -> None:
-        """`limit`: of names, and of inodes. `dropped` is told of an inode of which nothing is left here."""
+        """`limit` bounds both names and inodes. `dropped` is called when nothing of an inode is cached any more."""
         self._limit = limit
         self._dropped = dropped
         self._attrs: dict[InodeId, bytes] = {}
         self._names: dict[InodeId, dict[bytes, InodeId]] = {}
         """By directory."""
-        self._whole: dict[InodeId, set[bytes]] = {}
-        """Directories of which all names are known, but for these."""
+        self._complete: dict[InodeId, set[bytes]] = {}
+        """Completely listed directories, each with the names that have become uncertain since."""
         self._count = 0
-        """Of names."""
+        """The number of cached names."""
         self.changing: Final = _Changing()
 
     def __contains__(self, ino: object) -> bool:
-        """Whether anything is known of it, so that changes of it are to be told."""
+        """Return whether anything about the inode is cached, so that its invalidations are needed."""
         return ino in self._attrs or ino in self._names
 
     # Attributes.
 
     def learn(self, attr: Attr) -> None:
-        """Told by the namenode, and not changed since. Of a file with several names nothing is kept: this mount may
-        remove one of them that it does not know."""
+        """Cache attributes that have not changed since the namenode sent them.
+
+        Files with several names are not cached: this mount might remove a name without knowing its inode.
+        """
         if attr.nlink > 1 and not attr.is_dir:
             self.changed(attr.ino)
             return
@@ -84,23 +85,23 @@ class KnownTree:
         return None if packed is None else _decode(packed)
 
     def accessed(self, ino: InodeId, atime_ns: int) -> None:
-        """The namenode knows by now that it was read then."""
+        """Update the cached access time to one that the namenode has stored."""
         if (attr := self.attr(ino)) is not None:
             self._attrs[ino] = _encode(replace(attr, atime_ns=atime_ns))
 
     def changed(self, ino: InodeId) -> None:
-        """The inode's attributes are others now."""
+        """Drop the inode's attributes."""
         if self._attrs.pop(ino, None) is not None and ino not in self._names:
             self._dropped(ino)
 
     # Names.
 
     def mark(self) -> int:
-        """To be taken before names are asked for, and given to `enter` with what is answered."""
-        return -1 if self.changing.under_way else self.changing.ended
+        """Return a token to take before requesting names, and to pass to `enter` with the reply."""
+        return -1 if self.changing.in_progress else self.changing.ended
 
     def enter(self, parent: InodeId, name: bytes, ino: InodeId, mark: int | None = None) -> None:
-        """Where a name leads. Without a mark this mount has just made it so."""
+        """Cache a name. Omit `mark` if this mount has just created it."""
         if mark is not None and self.changing.since(mark):
             return
         names = self._names.setdefault(parent, {})
@@ -111,12 +112,12 @@ class KnownTree:
             self.forget_names(next(iter(self._names)))
 
     def find(self, parent: InodeId, name: bytes) -> InodeId | None:
-        """Where it leads; None where that is not known."""
+        """Return the name's inode, or None if it is not cached."""
         return self._names.get(parent, {}).get(name)
 
     def name_changed(self, parent: InodeId, name: bytes) -> None:
-        """It leads elsewhere, or nowhere."""
-        unsure = self._whole.get(parent)
+        """Drop a name that has been changed or removed."""
+        unsure = self._complete.get(parent)
         if unsure is not None:
             unsure.add(name)
             if len(unsure) > _UNSURE_MAX:
@@ -125,48 +126,48 @@ class KnownTree:
         if names is not None and name in names:
             del names[name]
             self._count -= 1
-            if not names and parent not in self._whole:
+            if not names and parent not in self._complete:
                 self.forget_names(parent)
 
     def missing(self, parent: InodeId, name: bytes, mark: int) -> None:
-        """It is not there, as was said to who asked behind the mark."""
+        """Record that a lookup requested at `mark` did not find the name."""
         if not self.changing.since(mark):
             self._sure(parent, name)
 
     def removed(self, parent: InodeId, name: bytes) -> None:
-        """By this mount."""
+        """Record that this mount has removed the name."""
         self._sure(parent, name)
 
     def _sure(self, parent: InodeId, name: bytes) -> None:
-        if (unsure := self._whole.get(parent)) is not None:
+        if (unsure := self._complete.get(parent)) is not None:
             unsure.discard(name)
 
     def is_missing(self, parent: InodeId, name: bytes) -> bool:
-        """Whether it is known that it is not there."""
-        unsure = self._whole.get(parent)
+        """Return whether the name is known not to exist."""
+        unsure = self._complete.get(parent)
         return unsure is not None and name not in unsure and name not in self._names[parent]
 
     def listed(self, directory: InodeId, names: Collection[bytes], mark: int) -> None:
-        """These are all of its names; the mark was taken before they were asked for."""
+        """Record that these are all names of the directory, as requested at `mark`."""
         known = self._names.get(directory, {})
         if self.changing.since(mark) or len(known) != len(names):
             return
         self._names.setdefault(directory, known)
-        self._whole[directory] = set()
-        if len(self._whole) > self._limit:
-            self.forget_names(next(iter(self._whole)))
+        self._complete[directory] = set()
+        if len(self._complete) > self._limit:
+            self.forget_names(next(iter(self._complete)))
 
     def forget_listing(self, directory: InodeId) -> None:
-        """Others may make names there."""
-        if self._whole.pop(directory, None) is not None and not self._names[directory]:
+        """Stop treating the listing as complete: other clients may add names."""
+        if self._complete.pop(directory, None) is not None and not self._names[directory]:
             self.forget_names(directory)
 
     def names(self, directory: InodeId) -> dict[bytes, InodeId] | None:
-        """All of them; None where they are not known."""
-        return None if self._whole.get(directory, True) else self._names[directory]
+        """Return all names of the directory, or None unless the cached listing is complete."""
+        return None if self._complete.get(directory, True) else self._names[directory]
 
     def forget_names(self, directory: InodeId) -> None:
-        self._whole.pop(directory, None)
+        self._complete.pop(directory, None)
         names = self._names.pop(directory, None)
         if names is not None:
             self._count -= len(names)
@@ -174,15 +175,15 @@ class KnownTree:
                 self._dropped(directory)
 
     def forget(self) -> None:
-        """Nothing of it is sure."""
+        """Drop everything, and call `dropped` for each inode."""
         for directory in list(self._names):
             self.forget_names(directory)
         for ino in list(self._attrs):
             self.changed(ino)
 
     def clear(self) -> None:
-        """Nobody tells of changes any more."""
+        """Drop everything without calling `dropped`, after a disconnect."""
         self._attrs.clear()
         self._names.clear()
-        self._whole.clear()
+        self._complete.clear()
         self._count = 0

@@ -1,4 +1,4 @@
-"""When files were last read by programs here. The kernel tells nobody, and the namenode hears of many at a time."""
+"""Collects the access times of files read here, which the kernel does not report, and sends them in batches."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from dfslib.runtime.clocks import Clock
 from dfslib.runtime.logs import event
 from dfslib.vfs.cache.file import File, OpenFile
 from dfslib.vfs.cache.invalidations import Invalidations
-from dfslib.vfs.cache.tree import KnownTree
+from dfslib.vfs.cache.tree import TreeCache
 from dfslib.vfs.session.client import SessionClient
 from dfslib.wire import session as wire
 
@@ -24,17 +24,17 @@ log = logging.getLogger("dfs.open_files")
 
 _RELATIME_NS: Final = 24 * 3600 * 10**9
 _NO_ATIME: Final = getattr(os, "O_NOATIME", 0)
-"""Linux alone has it."""
-_AT_ONCE: Final = 512
-"""With more the namenode would keep others waiting."""
+"""Only Linux has this flag."""
+_BATCH_MAX: Final = 512
+"""A larger batch would delay the namenode's other clients."""
 
 
-class Accesses:
-    """`files`: those that are open. `is_unsure` is told of a file whose attributes are to be asked for."""
+class AccessTimes:
+    """`files` holds the open files. `is_unsure` is called for a file whose attributes must be requested again."""
 
     def __init__(
         self, session: SessionClient, clock: Clock, files: Mapping[InodeId, File], invalidations: Invalidations,
-        tree: KnownTree, is_unsure: Callable[[InodeId], None],
+        tree: TreeCache, is_unsure: Callable[[InodeId], None],
     ) -> None:  # fmt: skip
         self._session = session
         self._clock = clock
@@ -43,17 +43,17 @@ class Accesses:
         self._tree = tree
         self._is_unsure = is_unsure
         self._times: dict[InodeId, int] = {}
-        """Of which the namenode has not heard."""
-        self._telling = asyncio.Lock()
+        """The access times that have not been sent yet."""
+        self._sending = asyncio.Lock()
         self.are_noted = True
-        """False: as mount(8) has noatime."""
+        """False for a `noatime` mount."""
 
     def are_noted_for(self, flags: int) -> bool:
-        """Of a file that is opened with these."""
+        """Return whether reads through a handle with these open flags update the access time."""
         return self.are_noted and not flags & _NO_ATIME
 
     def note(self, handle: OpenFile) -> None:
-        """It is read. As mount(8) has relatime: once a day, or once after each change."""
+        """Record a read. As with `relatime`, the time is updated once a day, or once after each change."""
         if handle.read_from or not handle.notes_access:
             return
         handle.read_from = True
@@ -65,46 +65,48 @@ class Accesses:
         self._times[file.ino] = now_ns
 
     async def before_setting(self, ino: InodeId) -> None:
-        """The time of access is going to be set: what was read before does not count any more. Waits where that is
-        being told, since it would come behind what is set."""
+        """Discard the pending access time because a program is about to set one.
+
+        If it is being sent, wait for that, since it could otherwise overwrite the new value.
+        """
         if ino in self._times:
-            async with self._telling:
-                if ino in self._times:  # else it has been told meanwhile
+            async with self._sending:
+                if ino in self._times:  # unless it was sent meanwhile
                     del self._times[ino]
         if (file := self._files.get(ino)) is not None:
             for handle in file.handles:
                 handle.read_from = False
 
     def present(self, attr: Attr) -> Attr:
-        """The namenode's attributes with what it has not heard of."""
+        """Return the attributes with the pending access time applied."""
         if (atime_ns := self._times.get(attr.ino)) is None:
             return attr
         return replace(attr, atime_ns=max(attr.atime_ns, atime_ns))
 
-    async def tell(self) -> None:
+    async def flush(self) -> None:
         waiting = list(self._times)
-        for first in range(0, len(waiting), _AT_ONCE):
-            async with self._telling:
-                some = waiting[first : first + _AT_ONCE]
+        for first in range(0, len(waiting), _BATCH_MAX):
+            async with self._sending:
+                some = waiting[first : first + _BATCH_MAX]
                 if times := [(ino, self._times[ino]) for ino in some if ino in self._times]:
-                    await self._tell(times)
+                    await self._send(times)
 
-    async def _tell(self, times: list[tuple[InodeId, int]]) -> None:
+    async def _send(self, times: list[tuple[InodeId, int]]) -> None:
         mark = self._invalidations.now()
-        is_told = True
+        is_sent = True
         try:
             await self._session.call(wire.NoteAccess(times))
         except DfsError as error:
             log.info(event("access times not noted", files=len(times), reason=error))
-            is_told = False
+            is_sent = False
         for ino, atime_ns in times:
-            if is_told and not self._invalidations.has_changed(ino, mark):
+            if is_sent and not self._invalidations.has_changed(ino, mark):
                 self._tree.accessed(ino, atime_ns)
                 if (file := self._files.get(ino)) is not None:
                     file.attr = replace(file.attr, atime_ns=atime_ns)
-            else:  # another mount may have told an earlier time behind it
+            else:  # another mount may have sent an earlier time afterwards
                 self._tree.changed(ino)
                 self._is_unsure(ino)
             self._invalidations.outdate_answers(ino)
-            if self._times.get(ino) == atime_ns:  # until here the namenode's answers had the old time
+            if self._times.get(ino) == atime_ns:  # until now the namenode's replies had the old time
                 del self._times[ino]

@@ -13,8 +13,11 @@ from dfslib.wire.session import INLINE_MAX, Piece
 
 
 class Attempts:
-    """To append: of none is it known whether it was done. `lost`: how the namenode knows those in sessions that were
-    lost. `since_s`, `since_ns`: when the first one was made, on both clocks, 0 before; `version`: of the file then."""
+    """The attempts to commit an append whose outcome is unknown.
+
+    `lost` holds the request ids of attempts in lost sessions. `since_s` and `since_ns` are the monotonic and wall times
+    of the first attempt, or 0, and `version` is the file's version at that time.
+    """
 
     def __init__(self) -> None:
         self.lost: list[str] = []
@@ -22,20 +25,23 @@ class Attempts:
         self.since_ns = 0
         self.version = 0
         self.refused: asyncio.Future[None] = asyncio.get_running_loop().create_future()
-        """Done when it is known after all that none was."""
+        """Completes when it is known that no attempt was applied."""
 
     def begin(self, now_s: float, now_ns: int, version: int) -> None:
         if not self.since_ns:
             self.since_s, self.since_ns, self.version = now_s, now_ns, version
 
     def age_s(self, now_s: float, now_ns: int) -> float:
-        """By the clock that has gone further: one may have stood still with its host, or been set."""
+        """Return the age by whichever clock has advanced more: one may have been suspended or set back."""
         return max(now_s - self.since_s, (now_ns - self.since_ns) / 1e9)
 
 
 class Batch:
-    """`base`: with `append`, where its first byte is believed to be; the namenode decides. `born_s`: when it was
-    begun, on the monotonic clock."""
+    """The buffered writes of one commit.
+
+    For an append, `base` is the expected offset of the first byte; the namenode decides the real one. `born_s` is the
+    monotonic time of the first write.
+    """
 
     def __init__(self, *, append: bool, base: int, born_s: float) -> None:
         self.overlay = Overlay()
@@ -45,15 +51,15 @@ class Batch:
         self.mtime_ns = 0
         self.kill_privileges = False
         self.sync = False
-        """Somebody waits for it to be on the datanodes' disks."""
+        """A caller waits for the batch to be durable."""
         self.first_part_s: float | None = None
-        """When its last piece came, where that may be the beginning of an append of which the rest is to come."""
+        """The time of the last write, if it may be the first half of a split append."""
         self.attempts = Attempts()
         self.mark: int | None = None
-        """Taken before its commit was first asked for (cache/invalidations.py): a retry may be given the
-        first answer."""
+        """The invalidation sequence number from before the first commit attempt: a retry may get that attempt's reply.
+        """
         self.outcome: asyncio.Future[DfsError | None] = asyncio.get_running_loop().create_future()
-        """None when it is committed, or what it was lost by."""
+        """None once committed, or the error by which the batch was lost."""
 
     @property
     def size_bytes(self) -> int:
@@ -64,21 +70,21 @@ class Batch:
         return self.size_bytes <= INLINE_MAX
 
     def move_to(self, base: int) -> None:
-        """What is appended goes there."""
+        """Move an append to a new expected offset."""
         self.overlay.shift(base - self.base)
         self.base = base
 
     def inline_pieces(self) -> list[Piece]:
         return [
             Piece(offset - self.base, b"".join(pieces)) for offset, _, pieces in self.overlay.runs()
-        ]  # as bytes: at most INLINE_MAX of them
+        ]  # copies at most INLINE_MAX bytes
 
     def buffers(self) -> list[Buffer]:
-        """All bytes in order, as they go into one block."""
+        """Return all bytes in the order in which they are stored in one block."""
         return [piece for _, _, pieces in self.overlay.runs() for piece in pieces]
 
     def extents(self, block: BlockId) -> Iterator[Extent]:
-        """Where the bytes of that block belong."""
+        """Yield the extents that map that block into the file."""
         position = 0
         for offset, length, _ in self.overlay.runs():
             yield Extent(offset - self.base, length, block, position)

@@ -1,6 +1,6 @@
-"""Pieces of blocks in memory, bounded, the least recently used ones dropped first.
+"""A bounded LRU cache of pieces of blocks.
 
-A block never changes, so what is here is never stale. Pieces are fetched once however many want them at a time.
+Blocks never change, so the cache is never stale. Concurrent readers of a piece share one fetch.
 """
 
 from __future__ import annotations
@@ -17,25 +17,27 @@ from dfslib.runtime.tasks import settle
 from dfslib.vfs.filesystem import Buffer
 
 PAGE: Final = 4 << 10
-"""What a datanode has to read and check for any byte of it, and the kernel to have for it."""
+"""The smallest range that a datanode reads and verifies, and that the kernel caches."""
 UNIT: Final = 64 << 10
-"""What is fetched at least, aligned, where more is wanted than was asked for: small files lie together."""
+"""The smallest aligned range that is fetched for read-ahead. Small files are stored next to each other."""
 _PIECE_COST: Final = 1 << 10
-"""Memory that a piece takes beside its bytes."""
+"""The memory overhead of a piece."""
 
 
 class Fetching(Protocol):
     async def cancel(self) -> None:
-        """What `Fetch` was given to call is not called any more."""
+        """Stop the fetch. Its callback is no longer called."""
 
 
 Fetch = Callable[[BlockId, int, int, Sequence[NodeId], Callable[[Buffer | Exception], None]], Fetching]
-"""Begin to fetch bytes of a block; what is given as the last is called with them, or with what went wrong, later."""
+"""(block, start, end, holders, callback): starts a fetch, and later calls the callback with the bytes or an error."""
 
 
 class CachedPiece:
-    """Bytes [start, start + length) of a block, `data` when they are here; fewer where the block ends before.
-    `error` where they could not be had."""
+    """The bytes [start, start + length) of a block, or fewer if the block ends earlier.
+
+    `data` is set when they arrive, and `error` if the fetch fails.
+    """
 
     __slots__ = ("_waiters", "data", "error", "fetching", "length", "start")
 
@@ -54,22 +56,22 @@ class CachedPiece:
             self.data = memoryview(found)
         self.fetching = None
         waiters, self._waiters = self._waiters, []
-        for tell in waiters:
-            tell()
+        for callback in waiters:
+            callback()
 
-    def when_settled(self, tell: Callable[[], None]) -> None:
-        """It is not yet; `tell` is called when there is `data` or `error`."""
-        self._waiters.append(tell)
+    def when_settled(self, callback: Callable[[], None]) -> None:
+        """Register a callback for when `data` or `error` is set. Neither may be set yet."""
+        self._waiters.append(callback)
 
     async def arrival(self) -> None:
-        """Wait until there is `data` or `error`. Whoever gives up waiting leaves it to the others who want it."""
+        """Wait until `data` or `error` is set. Cancelling the wait does not cancel the fetch."""
         if self.data is None and self.error is None:
             waiter: asyncio.Future[None] = asyncio.get_running_loop().create_future()
             self.when_settled(partial(settle, waiter, None))
             await waiter
 
     def part(self, start: int, end: int) -> memoryview:
-        """Bytes [start, end) of the block, which have arrived. Raises InputOutput where it ends before."""
+        """Return the block's bytes [start, end), which must have arrived. Raises InputOutput if it is shorter."""
         assert self.data is not None
         data = self.data[start - self.start : end - self.start]
         if len(data) != end - start:
@@ -78,7 +80,7 @@ class CachedPiece:
 
 
 class BlockCache:
-    """Long pieces are found by each of their units, short ones by each of their pages: either way there are few."""
+    """Long pieces are indexed by unit and short ones by page, so that a piece has few index entries."""
 
     def __init__(self, limit_bytes: int, fetch: Fetch) -> None:
         self._limit = limit_bytes
@@ -93,20 +95,22 @@ class BlockCache:
         return self._used
 
     def limit(self, limit_bytes: int) -> None:
-        """Hold so much from now on."""
+        """Set the size limit, and evict pieces down to it."""
         self._limit = limit_bytes
         self._shrink()
 
     def find(self, block: BlockId, position: int) -> CachedPiece | None:
-        """The piece that has this byte of the block, arrived or on its way."""
+        """Return the piece that covers this byte of the block, whether it has arrived or not."""
         piece = self._units.get((block, position // UNIT)) or self._pages.get((block, position // PAGE))
         if piece is not None:
             self._pieces.move_to_end(piece)
         return piece
 
     def start(self, block: BlockId, start: int, end: int, holders: Sequence[NodeId], grain: int) -> CachedPiece:
-        """Begin to fetch [start, end), widened to multiples of `grain` (PAGE or UNIT), up to the first of these that
-        is here already. `start` is not."""
+        """Start fetching [start, end), aligned to `grain` (PAGE or UNIT). `start` must not be cached.
+
+        The fetch stops at the first grain that is already cached.
+        """
         first = start // grain
         last = first + 1
         while last * grain < end and not self._has(block, last * grain, grain):
@@ -123,18 +127,18 @@ class BlockCache:
         return piece
 
     def _has(self, block: BlockId, position: int, grain: int) -> bool:
-        """Pages of a unit that are here do not keep it from being fetched as a whole."""
+        """Return whether a grain is cached. Cached pages do not prevent fetching their whole unit."""
         return (block, position // UNIT) in self._units or (grain == PAGE and (block, position // PAGE) in self._pages)
 
     def _table(self, piece: CachedPiece) -> tuple[dict[tuple[BlockId, int], CachedPiece], int]:
-        """Where it is found, and by what."""
+        """Return the index that holds the piece, and its granularity."""
         if piece.start % UNIT or piece.length % UNIT:
             return self._pages, PAGE
         return self._units, UNIT
 
     def _arrived(self, piece: CachedPiece, found: Buffer | Exception) -> None:
         if isinstance(found, Exception):
-            self._remove(piece)  # whoever waits gets the error; the next one asks again
+            self._remove(piece)  # current waiters get the error, and the next reader retries
         piece.settle(found)
 
     def _shrink(self) -> None:
@@ -155,7 +159,7 @@ class BlockCache:
         for piece in list(self._pieces):
             if piece.fetching is not None:
                 await piece.fetching.cancel()
-                piece.settle(InputOutput("the mount is ending"))
+                piece.settle(InputOutput("the mount is shutting down"))
         self._pieces.clear()
         self._units.clear()
         self._pages.clear()

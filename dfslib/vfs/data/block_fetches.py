@@ -1,4 +1,4 @@
-"""What the cache of blocks fetches: from this host's disk where that has the block, else from datanodes over HTTP."""
+"""Fetches for the block cache: from this host's disk if it has the block, and otherwise from datanodes over HTTP."""
 
 from __future__ import annotations
 
@@ -19,30 +19,30 @@ class BlockFetches:
         self._datanodes = datanodes
 
     def begin(self, block: BlockId, start: int, end: int, holders: Sequence[NodeId], done: Done) -> Fetching:
-        """As block_cache.Fetch."""
+        """Implements `block_cache.Fetch`."""
 
-        def elsewhere() -> Fetching:
+        def over_http() -> Fetching:
             return self._datanodes.begin(block, start, end, holders, done)
 
         if not self._local.has(block, holders):
-            return elsewhere()
-        fetch = _Fetch(elsewhere, done)
-        fetch.under_way = self._local.read(block, start, end, holders, fetch.found)
+            return over_http()
+        fetch = _Fetch(over_http, done)
+        fetch.current = self._local.read(block, start, end, holders, fetch.found)
         return fetch
 
 
 class _Fetch:
-    def __init__(self, elsewhere: Callable[[], Fetching], done: Done) -> None:
-        self.under_way: Fetching | None = None
-        self._elsewhere = elsewhere
+    def __init__(self, over_http: Callable[[], Fetching], done: Done) -> None:
+        self.current: Fetching | None = None
+        self._over_http = over_http
         self._done = done
 
     def found(self, data: Buffer | None) -> None:
         if data is None:
-            self.under_way = self._elsewhere()
+            self.current = self._over_http()
         else:
             self._done(data)
 
     async def cancel(self) -> None:
-        if self.under_way is not None:
-            await self.under_way.cancel()
+        if self.current is not None:
+            await self.current.cancel()

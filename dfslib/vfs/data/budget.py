@@ -1,4 +1,4 @@
-"""A bound on the bytes that were written and are not on the datanodes yet, over all files of a mount."""
+"""Bounds the written bytes that are not on the datanodes yet, across all files of a mount."""
 
 from __future__ import annotations
 
@@ -10,10 +10,10 @@ from dfslib.errors import Unavailable
 
 
 class Budget:
-    """`pressure` is called when somebody has to wait: give to the datanodes what is here. `changed` is told how many
-    bytes are taken.
+    """A FIFO semaphore over buffered bytes.
 
-    `timeout_s`: how long a writer waits for room, while the datanodes or the namenode are away.
+    `pressure` is called when a writer has to wait, and should start sending buffers. `changed` receives the number of
+    bytes in use. `timeout_s` is how long a writer waits while the datanodes or the namenode are unreachable.
     """
 
     def __init__(
@@ -35,7 +35,7 @@ class Budget:
         return self._limit
 
     async def take(self, size: int, *, at_once: bool = False) -> None:
-        """Raises Unavailable where there is no room in time; then nothing is taken. `at_once`: also without room."""
+        """Acquire `size` bytes, or raise Unavailable after the timeout. With `at_once`, ignore the limit."""
         if at_once or (not self._waiting and self._fits(size)):
             self._add(size)
             return
@@ -47,12 +47,14 @@ class Budget:
                 await turn
         except BaseException as error:
             if turn.done() and not turn.cancelled():
-                self.give(size)  # it came at the very moment
+                self.give(size)  # it was granted at the same moment
             else:
                 self._waiting = deque(entry for entry in self._waiting if entry[1] is not turn)
                 self._serve()
             if isinstance(error, TimeoutError):
-                raise Unavailable(f"the datanodes took nothing for {self._timeout_s:g} s") from None
+                raise Unavailable(
+                    f"the write buffer is full: the datanodes accepted no data for {self._timeout_s:g} s"
+                ) from None
             raise
 
     def give(self, size: int) -> None:
@@ -64,7 +66,7 @@ class Budget:
         self._changed(self._used)
 
     def _fits(self, size: int) -> bool:
-        return self._used + size <= self._limit or not self._used  # one write alone may be larger than all
+        return self._used + size <= self._limit or not self._used  # a single write may exceed the limit
 
     def _serve(self) -> None:
         while self._waiting and self._fits(self._waiting[0][0]):

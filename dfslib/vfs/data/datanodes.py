@@ -1,4 +1,4 @@
-"""Which datanode a mount asks, and what it does when that one fails or hesitates."""
+"""Chooses the datanode for each block read and write, and fails over if it fails or is slow."""
 
 from __future__ import annotations
 
@@ -23,11 +23,11 @@ from dfslib.wire.session import NEAR_MAX, Grant, Node
 log = logging.getLogger("dfs.datanodes")
 
 _HEDGE_S: Final = 1.0
-"""A read that has not come by then, or half of it, is also asked of another datanode; the first answer counts."""
-_SUSPECT_S: Final = 5.0
-"""A datanode that failed is asked last for so long."""
+"""A read that takes this long, or at least half of it, is also sent to another datanode. The first reply wins."""
+_AVOID_S: Final = 5.0
+"""A datanode that failed is tried last for this long."""
 _PROBE_AFTER_S: Final = 2.0
-"""Of a block: whether the datanode that has it is there at all is asked this often."""
+"""During a block upload, the datanode is probed at this interval."""
 _RETRY_S: Final = 0.2
 
 
@@ -36,10 +36,10 @@ _Begun = dict[asyncio.Future[bytearray], str]
 
 
 class Reading:
-    """One read on its way. As long as nothing is amiss it needs no task, which is half of what a page costs."""
+    """One block read in flight. It needs no task unless it fails or is slow; a task would double the cost of a page."""
 
     def __init__(self, read: Callable[[_Begun], Coroutine[Any, Any, bytearray]], done: Done) -> None:
-        """`read`: how to go on with what was asked already. `done` is called later and once, unless cancelled."""
+        """`read` continues with the requests already sent. `done` is called later, once, unless cancelled."""
         self._read = read
         self._done = done
         self._loop = asyncio.get_running_loop()
@@ -49,25 +49,25 @@ class Reading:
         self._task: asyncio.Task[bytearray] | None = None
 
     def ask(self, client: BlockClient, url: str, block: BlockId, start: int, end: int) -> bool:
-        """Ask one datanode, if that can be done right now."""
+        """Send the read to one datanode, if that needs no waiting. Return whether it was sent."""
         self._asked = client.begin_read(url, BlockRange(block, start, end), self._arrived)
         self._url = url
         return self._asked is not None
 
     @property
-    def waits(self) -> bool:
-        """Whether one datanode was asked, has not answered, and is all there is hope in."""
+    def is_waiting(self) -> bool:
+        """Whether the read is still waiting for its first and only datanode."""
         return self._asked is not None and self._task is None
 
-    def hesitates(self) -> None:
-        """The datanode asked takes long: it is to be one of several."""
+    def hedge(self) -> None:
+        """Start hedging: keep the slow first request, and try other datanodes too."""
         if self._asked is not None:
             self._asked.watch()
             self._first = self._loop.create_future()
-            self._first.add_done_callback(self._outrun)
-            self.go_on({self._first: self._url})
+            self._first.add_done_callback(self._abandon_first)
+            self.continue_in_task({self._first: self._url})
 
-    def go_on(self, begun: _Begun) -> None:
+    def continue_in_task(self, begun: _Begun) -> None:
         self._task = self._loop.create_task(self._read(begun))
         self._task.add_done_callback(self._ended)
 
@@ -81,16 +81,16 @@ class Reading:
 
     def _arrived(self, found: bytearray | DfsError) -> None:
         self._asked = None
-        if self._first is not None:  # others were asked meanwhile
+        if self._first is not None:  # the read is being hedged
             if not self._first.done():
                 _settle(self._first, found)
         elif isinstance(found, DfsError):
-            self.go_on({})
+            self.continue_in_task({})
         else:
-            done, self._done = self._done, _nothing  # what it holds may be long, and this is known for a while
+            done, self._done = self._done, _ignore  # the callback may hold large buffers, and this object lives on
             done(found)
 
-    def _outrun(self, first: asyncio.Future[bytearray]) -> None:
+    def _abandon_first(self, first: asyncio.Future[bytearray]) -> None:
         if first.cancelled() and self._asked is not None:
             self._asked.give_up()
             self._asked = None
@@ -102,7 +102,7 @@ class Reading:
                 self._done(error or task.result())
 
 
-def _nothing(_: bytearray | Exception) -> None:
+def _ignore(_: bytearray | Exception) -> None:
     pass
 
 
@@ -114,7 +114,7 @@ def _settle(future: asyncio.Future[bytearray], found: bytearray | DfsError) -> N
 
 
 class Datanodes:
-    """`timeout_s`: how long a read goes on trying. `monotonic`: seconds."""
+    """Block I/O with the datanodes. A read is retried for up to `timeout_s`."""
 
     def __init__(
         self, client: BlockClient, parts: Parts, timeout_s: float, monotonic: Callable[[], float],
@@ -126,40 +126,40 @@ class Datanodes:
         self._timeout_s = timeout_s
         self._monotonic = monotonic
         self._urls: dict[NodeId, str] = {}
-        self._suspect_until: dict[str, float] = {}
+        self._avoid_until: dict[str, float] = {}
         self._new: list[Reading] = []
         self._seen: list[Reading] = []
         self._rounds = False
 
     def use(self, nodes: Sequence[Node]) -> None:
-        """The datanodes that there are now."""
+        """Set the current list of datanodes."""
         self._urls = {node.id: node.public_url for node in nodes}
         if nodes:
-            self._client.reading = nodes[0].reading  # one for all
+            self._client.reading = nodes[0].reading  # the same for all datanodes
 
     def begin(self, block: BlockId, start: int, end: int, holders: Sequence[NodeId], done: Done) -> Reading:
-        """`read`, begun when this returns."""
+        """Start a `read` before returning, and pass its outcome to `done`."""
         reading = Reading(partial(self.read, block, start, end, holders), done)
-        url = self._urls.get(holders[0]) if holders and not self._suspect_until else None
+        url = self._urls.get(holders[0]) if holders and not self._avoid_until else None
         if url is not None and not is_part(block) and reading.ask(self._client, url, block, start, end):
-            self._note(reading)
+            self._schedule_hedge(reading)
         else:
-            reading.go_on({})
+            reading.continue_in_task({})
         return reading
 
-    def _note(self, reading: Reading) -> None:
-        """See to it that others are asked, too, should it take long: in rounds for all of them, as almost none does."""
+    def _schedule_hedge(self, reading: Reading) -> None:
+        """Schedule the read for hedging. All reads share one timer, since almost none needs it."""
         self._new.append(reading)
         if not self._rounds:
             self._rounds = True
             asyncio.get_running_loop().call_later(_HEDGE_S / 2, self._round)
 
     def _round(self) -> None:
-        """Those that have seen a whole round wait for longer than half of _HEDGE_S."""
+        """Hedge the reads that have waited a whole round, which is at least half of _HEDGE_S."""
         for reading in self._seen:
-            if reading.waits:
-                reading.hesitates()
-        self._seen, self._new = [reading for reading in self._new if reading.waits], []
+            if reading.is_waiting:
+                reading.hedge()
+        self._seen, self._new = [reading for reading in self._new if reading.is_waiting], []
         self._rounds = bool(self._seen)
         if self._rounds:
             asyncio.get_running_loop().call_later(_HEDGE_S / 2, self._round)
@@ -172,12 +172,11 @@ class Datanodes:
         holders: Sequence[NodeId],
         begun: _Begun,
     ) -> bytearray:
-        """Bytes [start, end) of a block, fewer where it ends, from whichever datanode gives them first. `begun`: which
-        of them were asked already.
+        """Return the bytes [start, end) of a block, or fewer at its end, from the first datanode that delivers them.
 
-        Raises NotFound where no datanode knows the block, or the mount has no pass for it: its layout is an old one;
-        NotEnoughDatanodes, at once, where its holders are known to be away; InputOutput where none could give it in
-        time.
+        `begun` holds the requests already sent. Raises NotFound if the layout is outdated: no datanode has the block,
+        or the access token is invalid. Raises NotEnoughDatanodes at once if its holders are known to be down, and
+        InputOutput after the timeout.
         """
         deadline = self._monotonic() + self._timeout_s
         while True:
@@ -209,7 +208,7 @@ class Datanodes:
             while untried or running:
                 if untried:
                     url = untried.pop(0)
-                    running[asyncio.create_task(self._ask(url, block, start, end))] = url
+                    running[asyncio.create_task(self._read_from(url, block, start, end))] = url
                 done, _ = await asyncio.wait(
                     running, timeout=_HEDGE_S if untried else None, return_when=asyncio.FIRST_COMPLETED
                 )
@@ -218,15 +217,15 @@ class Datanodes:
                     error = task.exception()
                     if error is None:
                         for slow in running.values():
-                            self._suspect(slow)
+                            self._avoid(slow)
                         return task.result()
                     if not isinstance(error, DfsError):
                         raise error
                     if isinstance(error, AccessDenied):
-                        raise NotFound(f"block {format_block(block)}: the pass is old, or was never given")
+                        raise NotFound(f"block {format_block(block)}: its access token is expired or missing")
                     failures[url] = error
                     if not isinstance(error, NotFound | NotEnoughDatanodes):  # neither is this datanode's fault
-                        self._suspect(url)
+                        self._avoid(url)
                         log.warning(event("read failed", block=format_block(block), datanode=url, reason=str(error)))
             return None
         finally:
@@ -234,26 +233,28 @@ class Datanodes:
                 task.cancel()
             await asyncio.gather(*running, return_exceptions=True)
 
-    async def _ask(self, url: str, block: BlockId, start: int, end: int) -> bytearray:
-        """Raises as BlockClient.read."""
+    async def _read_from(self, url: str, block: BlockId, start: int, end: int) -> bytearray:
+        """Read from one datanode. Raises the errors of `BlockClient.read`."""
         if not is_part(block):
             return await self._client.read(url, block, start, end)
         if (part := self._parts.find(block)) is None:
-            raise NotFound("nobody remembers this part of a block")
+            raise NotFound("the access token for this part of a block is no longer cached")
         return await self._client.read_part(url, part.path, part.shown, start, end)
 
     def near(self) -> list[NodeId]:
-        """Those of this host that take blocks as memory."""
+        """Return the datanodes on this host that accept blocks through shared memory."""
         return [] if self._local is None else self._local.near()[:NEAR_MAX]
 
     async def put(self, grant: Grant, pieces: Sequence[Buffer], *, sync: bool) -> GrantedBody:
-        """Store a block on the grant's targets by way of one of them. Raises NoSpace, Unavailable and what else
-        the datanode says; the caller then asks for another grant."""
+        """Store a block on the grant's targets through one of them.
+
+        Raises NoSpace, Unavailable or another error of the datanode. The caller then requests a new grant.
+        """
         urls = self._order([target.node for target in grant.targets])
         if not urls:
             raise Unavailable("there is no datanode")
         here = self._local.nearest(grant) if self._local is not None else None
-        if self._local is not None and here in self._urls and self._urls[here] not in self._suspect_until:
+        if self._local is not None and here in self._urls and self._urls[here] not in self._avoid_until:
             urls[0] = self._urls[here]
             put = self._local.put(here, grant, pieces, sync=sync)
         else:
@@ -262,18 +263,21 @@ class Datanodes:
             return await self._put_watched(urls[0], put)
         except NoSpace:
             raise
-        except NotEnoughDatanodes as error:  # it has passed the block on to others
+        except NotEnoughDatanodes as error:  # it forwarded the block, and other targets failed
             for node in error.failed:
                 if (url := self._urls.get(NodeId(node))) is not None:
-                    self._suspect(url)
+                    self._avoid(url)
             raise
         except DfsError:
-            self._suspect(urls[0])
+            self._avoid(urls[0])
             raise
 
     async def _put_watched(self, url: str, put: Coroutine[Any, Any, GrantedBody]) -> GrantedBody:
-        """A datanode may take long for a block, because of its disk or of the others; one that hangs answers nothing
-        else either. The caller's time has to be enough for a second one."""
+        """Run an upload, and fail early if the datanode stops answering probes.
+
+        A slow disk or replica can delay a healthy upload, but a hung datanode answers nothing. The caller needs time
+        left to try another one.
+        """
         putting = asyncio.create_task(put)
         try:
             while not (await asyncio.wait([putting], timeout=_PROBE_AFTER_S))[0]:
@@ -290,20 +294,20 @@ class Datanodes:
             putting.cancel()
             await asyncio.gather(putting, return_exceptions=True)
 
-    def suspects(self) -> list[NodeId]:
-        """Those that have failed, or were too slow, a moment ago."""
+    def recently_failed(self) -> list[NodeId]:
+        """Return the datanodes that have recently failed or been slow."""
         now = self._monotonic()
-        return [node for node, url in self._urls.items() if self._suspect_until.get(url, now) > now]
+        return [node for node, url in self._urls.items() if self._avoid_until.get(url, now) > now]
 
-    def _suspect(self, url: str) -> None:
-        self._suspect_until[url] = self._monotonic() + _SUSPECT_S
+    def _avoid(self, url: str) -> None:
+        self._avoid_until[url] = self._monotonic() + _AVOID_S
 
     def _order(self, first: Sequence[NodeId]) -> list[str]:
-        """All URLs, once each: those of `first`, in that order, then the others; suspects last."""
+        """Return each datanode's URL once: `first` in order, then the others, and recently failed ones last."""
         known = [self._urls[node] for node in first if node in self._urls]
         urls = list(dict.fromkeys([*known, *self._urls.values()]))
-        if self._suspect_until:
+        if self._avoid_until:
             now = self._monotonic()
-            self._suspect_until = {url: until for url, until in self._suspect_until.items() if until > now}
-            urls.sort(key=lambda url: url in self._suspect_until)  # stable
+            self._avoid_until = {url: until for url, until in self._avoid_until.items() if until > now}
+            urls.sort(key=lambda url: url in self._avoid_until)  # stable
         return urls

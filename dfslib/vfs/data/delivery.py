@@ -1,7 +1,7 @@
-"""How a batch of writes becomes part of its file: its bytes to the datanodes, then one commit at the namenode.
+"""Makes a batch of writes part of its file: uploads its bytes to the datanodes, then commits at the namenode.
 
-Several batches of a file may be on their way to datanodes at a time; each is committed after the one before it, and
-never when that one was lost. What fails for a reason that may pass is tried again for as long as it takes.
+Several batches of a file may upload concurrently. Each is committed after its predecessor, and never if that was lost.
+Transient errors are retried without a time limit.
 """
 
 from __future__ import annotations
@@ -35,25 +35,25 @@ from dfslib.wire import session as wire
 log = logging.getLogger("dfs.writer")
 
 _RETRY_FIRST_S: Final = 0.1
-_RETRY_MOST_S: Final = 5.0
+_RETRY_MAX_S: Final = 5.0
 _KNOWN_S: Final = 570.0
-"""For so long the namenode surely knows what it has done: it does for ten minutes."""
+"""The namenode remembers a request's outcome for ten minutes. This leaves a margin."""
 _ATTEMPT_S: Final = 60.0
-"""What is left of that is enough for another attempt."""
-_ATTEMPTS_MOST: Final = 64
-_RETRIES_UNFORESEEN: Final = 5
-"""For errors of which nobody knows whether they pass."""
+"""Another attempt is made only if this much of that time is left."""
+_ATTEMPTS_MAX: Final = 64
+_UNEXPECTED_RETRIES: Final = 5
+"""The retry limit for errors that may or may not be transient."""
 
 
 class Stored(NamedTuple):
-    """A batch's bytes on datanodes."""
+    """The block in which a batch was stored, and its extents."""
 
     extents: list[Extent]
     ref: BlockRef
 
 
 class Delivered(NamedTuple):
-    """`stored`: None where the bytes went with the commit. `mark`: taken before it was asked for (`Batch.mark`)."""
+    """A committed batch. `stored` is None if the bytes were sent inline. For `mark`, see `Batch.mark`."""
 
     answer: wire.Attributes
     stored: Stored | None
@@ -61,24 +61,26 @@ class Delivered(NamedTuple):
 
 
 class OutcomeUnknown(Exception):
-    """An append of which nobody can tell whether it was done: done again, it might be there twice."""
+    """It is unknown whether an append was committed, so a retry could duplicate it."""
 
 
 class Generations(Protocol):
-    """Of the locks that programs of this mount have."""
+    """The generations of this mount's file locks, which fence its writes."""
 
     def generation(self, ino: InodeId) -> int:
-        """Under which the mount writes to a file now."""
+        """Return the generation under which the mount writes to the file now."""
         ...
 
     def refused(self, ino: InodeId, generation: int) -> bool:
-        """The namenode says that this one is lost. False: it was given up since, and what was refused may be said again
-        in the one of now."""
+        """Handle a write rejected under this generation. Return whether the lock is lost.
+
+        If not, it was released since, and the write may be retried under the current generation.
+        """
         ...
 
 
 class Delivery:
-    """Of one file's batches. `refused` is told of one that is surely not committed, and has to be stored again."""
+    """Delivers one file's batches. `refused` is called for an uncommitted batch that must be uploaded again."""
 
     def __init__(
         self, file: File, locks: Generations, clock: Clock, session: SessionClient, datanodes: Datanodes,
@@ -94,12 +96,15 @@ class Delivery:
         self._refused = refused
         self._grants = Grants(file.ino, session, datanodes)
         self.last_error: DfsError | None = None
-        """Why something is still not written."""
+        """The error that delays the current write."""
 
     async def deliver(self, batch: Batch, before: asyncio.Future[DfsError | None] | None) -> Delivered:
-        """`before`: the outcome of the batch before this one. Raises what cannot pass; then, and when it is cancelled,
-        the batch is not part of the file, and its block is given up. Raises OutcomeUnknown."""
-        delay_s, unforeseen = _RETRY_FIRST_S, 0
+        """Upload and commit a batch. `before` is the outcome of the previous batch.
+
+        Raises OutcomeUnknown or a permanent error. After such an error or a cancellation, the batch is not part of the
+        file and its block is abandoned.
+        """
+        delay_s, unexpected = _RETRY_FIRST_S, 0
         while True:
             try:
                 return await self._try(batch, before)
@@ -111,18 +116,17 @@ class Delivery:
             except DfsError as error:
                 if not error.retryable and not isinstance(error, InputOutput | ChecksumMismatch):
                     raise
-                unforeseen += not error.retryable
-                if unforeseen > _RETRIES_UNFORESEEN:
+                unexpected += not error.retryable
+                if unexpected > _UNEXPECTED_RETRIES:
                     raise
                 self.last_error = error
                 log.warning(event("write delayed", inode=self._ino, reason=str(error), again_in_s=delay_s))
             await asyncio.sleep(delay_s)
-            delay_s = min(_RETRY_MOST_S, delay_s * 2)
+            delay_s = min(_RETRY_MAX_S, delay_s * 2)
 
     def commit_here(self, batch: Batch) -> Delivered | None:
-        """Make a batch part of its file at once, where this mount is to do that itself; None where the namenode is.
-        Raises what it would."""
-        if not self._session.is_own(self._ino):
+        """Commit a batch locally if the file is private to this mount, or return None. Raises the namenode's errors."""
+        if not self._session.is_private(self._ino):
             return None
         operation = self._operation(batch, None, self._locks.generation(self._ino), 0)
         answer = self._session.at_once(operation)
@@ -139,7 +143,7 @@ class Delivery:
             if not batch.fits_inline:
                 stored = await self._store(batch)
             if before is not None:
-                await asyncio.wait([before])  # not the future itself: cancelled here, it would be for all
+                await asyncio.wait([before])  # awaiting it directly would pass a cancellation on to its other waiters
                 if (lost := before.result()) is not None:
                     raise lost
             if batch.mark is None:
@@ -152,7 +156,7 @@ class Delivery:
                 self._grants.abandon(stored.ref.block)
 
     async def _store(self, batch: Batch) -> Stored:
-        """Bring the bytes to datanodes that have room, as one block. Raises what may pass, and NoSpace."""
+        """Upload the batch as one block, avoiding full datanodes. Raises NoSpace and transient errors."""
         full: set[NodeId] = set()
         while True:
             try:
@@ -173,8 +177,7 @@ class Delivery:
         return Stored(list(batch.extents(grant.block)), ref)
 
     async def _commit(self, batch: Batch, stored: Stored | None) -> wire.Attributes:
-        """Make the bytes part of the file. It waits for a namenode that is away, so that it is known at the end
-        whether it was done; only a session that is lost meanwhile leaves that open."""
+        """Commit the batch. This waits through outages, so the outcome is known unless the session is lost."""
         if batch.append:
             batch.attempts.begin(self._clock.monotonic_s(), self._clock.wall_ns(), self._file.attr.version)
         while True:
@@ -225,13 +228,15 @@ class Delivery:
         )
 
     def _condition(self, batch: Batch) -> tuple[int, float | None]:
-        """The version that the file must have, 0 for any, and how long the attempt may take. What was appended in a
-        session that is over must not be appended twice: the namenode knows for some minutes whether it was, and after
-        that by the file being as it was before. Raises OutcomeUnknown after too many lost attempts."""
+        """Return the version that the file must have (0 for any), and the attempt's time limit.
+
+        An append from a lost session must not be applied twice. The namenode remembers it for some minutes; after that,
+        only an unchanged version proves that it was not applied. Raises OutcomeUnknown after too many lost attempts.
+        """
         attempts = batch.attempts
         if not attempts.lost:
             return 0, None
-        if len(attempts.lost) > _ATTEMPTS_MOST:
+        if len(attempts.lost) > _ATTEMPTS_MAX:
             raise OutcomeUnknown
         left_s = _KNOWN_S - attempts.age_s(self._clock.monotonic_s(), self._clock.wall_ns())
         return (0, left_s) if left_s > _ATTEMPT_S else (attempts.version, None)

@@ -1,6 +1,6 @@
-"""What is known of the files that are open in this mount, as answers, commits and others' changes come.
+"""Keeps the cached state of open files up to date as replies, commits and invalidations arrive.
 
-It opens, closes, reads and writes none of them (data/open_files.py).
+Opening, closing, reading and writing are in open_files.py.
 """
 
 from __future__ import annotations
@@ -15,19 +15,19 @@ from dfslib.runtime.clocks import Clock
 from dfslib.vfs.cache.file import File
 from dfslib.vfs.cache.invalidations import Invalidations
 from dfslib.vfs.cache.kernel import KernelCache
-from dfslib.vfs.cache.tree import KnownTree
-from dfslib.vfs.data.atimes import Accesses
+from dfslib.vfs.cache.tree import TreeCache
+from dfslib.vfs.data.atimes import AccessTimes
 from dfslib.vfs.data.writer import Writer
 from dfslib.vfs.session.client import SessionClient
 from dfslib.wire import session as wire
 
 
 class FileStates:
-    """`files`, `writers`: those of OpenFiles, which alone adds and removes some."""
+    """`files` and `writers` belong to OpenFiles, which alone adds and removes entries."""
 
     def __init__(
         self, session: SessionClient, files: Mapping[InodeId, File], writers: Mapping[InodeId, Writer],
-        invalidations: Invalidations, tree: KnownTree, kernel: KernelCache, clock: Clock,
+        invalidations: Invalidations, tree: TreeCache, kernel: KernelCache, clock: Clock,
     ) -> None:  # fmt: skip
         self._session = session
         self._files = files
@@ -35,10 +35,10 @@ class FileStates:
         self._invalidations = invalidations
         self._tree = tree
         self._kernel = kernel
-        self.accesses: Final = Accesses(session, clock, files, invalidations, tree, self.attributes_changed)
+        self.accesses: Final = AccessTimes(session, clock, files, invalidations, tree, self.attributes_changed)
 
     def present(self, attr: Attr) -> Attr:
-        """The namenode's attributes with what was written here and is not committed."""
+        """Return the namenode's attributes with this mount's uncommitted writes applied."""
         attr = self.accesses.present(attr)
         writer = self._writers.get(attr.ino)
         if writer is None or writer.idle:
@@ -48,40 +48,40 @@ class FileStates:
             attr,
             mode=attr.unprivileged_mode if writer.kills_privileges else attr.mode,
             size=max(attr.size, writer.size),
-            allocated=min(max(attr.size, writer.size), attr.allocated + writer.pending_bytes),  # tar -S believes a 0
+            allocated=min(max(attr.size, writer.size), attr.allocated + writer.pending_bytes),  # tar -S trusts a 0
             mtime_ns=mtime_ns or attr.mtime_ns,
             ctime_ns=max(attr.ctime_ns, mtime_ns),
         )
 
     def known(self, ino: InodeId) -> Attr | None:
-        """The attributes of an open file, if nobody has changed them since."""
+        """Return the attributes of an open file, if they are fresh."""
         file = self._files.get(ino)
         return self.present(file.attr) if file is not None and file.fresh else None
 
     def unsure_of_size(self, ino: InodeId) -> Writer | None:
-        """Its writer, where only the answer to a commit can tell whether the known size has an append of this mount."""
+        """Return the file's writer if the cached size may or may not include an append that is being committed."""
         writer = self._writers.get(ino)
         return writer if writer is not None and writer.may_be_in(writer.file.attr.version) else None
 
     def latest(self, attr: Attr) -> Attr:
-        """These from an answer that was just learned, or those that have overtaken them where the file is open."""
+        """Return these attributes, or the newer ones of the open file."""
         file = self._files.get(attr.ino)
         return file.attr if file is not None and file.attr.version > attr.version else attr
 
     def learn(self, attr: Attr, mark: int) -> None:
-        """The namenode told these; the mark was taken before it was asked."""
+        """Store attributes from a reply that was requested at `mark`."""
         if (file := self._files.get(attr.ino)) is not None:
             self._learn(file, attr, mark)
 
     def _learn(self, file: File, attr: Attr, mark: int) -> None:
         if attr.version != file.attr.version:
-            self._doubt_content(file)  # in both cases: no later answer would tell that they are of another version
+            self._doubt_content(file)  # even if the reply is outdated: no later one would reveal the change
         file.learn(attr, mark, fresh=not self._invalidations.has_changed(file.ino, mark))
         if (writer := self._writers.get(file.ino)) is not None:
             writer.follow_end()
 
     def changed_here(self, attr: Attr, mark: int) -> None:
-        """This mount changed the content (not by a commit), and the answer said this."""
+        """Store the reply to a content change by this mount other than a commit, such as a truncation."""
         ino = attr.ino
         fresh = not self._invalidations.has_changed(ino, mark)
         self._invalidations.changed(ino)
@@ -97,47 +97,46 @@ class FileStates:
             self._kernel.changed_here(ino, attr.version)
 
     def committed(self, file: File, answer: wire.Attributes, mark: int) -> None:
-        """A batch of writes is part of the file now; the mark was taken before the namenode was first asked. Layouts
-        are the writer's to bring up to date."""
+        """Store the reply to a commit that was first requested at `mark`. The writer updates the layouts."""
         has_changed = self._invalidations.has_changed(file.ino, mark)
-        if has_changed:  # what is known by now may be from behind the commit
+        if has_changed:  # the cached state may be newer than the commit
             file.fresh = False
             file.layouts.forget()
-        if file.is_overtaken(answer.attr.version, mark):  # reads have had the batch's bytes over those of later changes
-            self.content_is_off(file)
+        if file.is_overtaken(answer.attr.version, mark):  # reads showed the batch on top of later changes
+            self.invalidate_pages(file)
         self._invalidations.changed(file.ino)
-        if answer.attr.ctime_ns < file.attr.ctime_ns:  # it is that of the write now, and `present` has shown the later
+        if answer.attr.ctime_ns < file.attr.ctime_ns:  # `present` has shown a later ctime than the write's
             self._kernel.drop_attributes(file.ino)
         file.learn(answer.attr, mark, fresh=file.fresh)
         if file.fresh:
             self._tree.learn(answer.attr)
-        if not file.watched:  # the version may have content of others, too
+        if not file.watched:  # the version may include other clients' writes
             self._doubt_content(file)
-            file.watched = not has_changed  # a change behind the commit was the last that the namenode tells of
+            file.watched = not has_changed  # after one invalidation, the namenode sends no more
         self._kernel.changed_here(file.ino, answer.attr.version)
 
-    def content_is_off(self, file: File) -> None:
-        """What the kernel has of the content is not what it is."""
+    def invalidate_pages(self, file: File) -> None:
+        """Invalidate the kernel's pages of the file."""
         self._kernel.drop_inode(file.ino)
 
     def attributes_changed(self, ino: InodeId) -> None:
-        """What is known of them is not right any more."""
+        """Mark the file's cached attributes as outdated."""
         if (file := self._files.get(ino)) is not None:
             file.fresh = file.watched = False
 
     def content_changed(self, ino: InodeId) -> None:
-        """By others: nor is what is known of the content."""
+        """Mark the file's attributes and layout as outdated after another client's write."""
         self.attributes_changed(ino)
         if (file := self._files.get(ino)) is not None:
             self._doubt_content(file)
 
     def _doubt_content(self, file: File) -> None:
-        """Others may have written it: neither where its bytes lie is known, nor whether they are on disks."""
+        """Drop the layout and treat the file as unsynced, because another client may have written it."""
         file.layouts.forget()
         file.committed_unsynced()
 
     def names_changed_here(self) -> None:
-        """Link counts may be others."""
+        """Mark all open files' attributes as outdated: their link counts may have changed."""
         for file in self._files.values():
             file.fresh = False
 
@@ -153,5 +152,5 @@ class FileStates:
             answer = await self._session.call(wire.GetAttr(file.ino))
             assert isinstance(answer, wire.Attributes)
             self._learn(file, answer.attr, mark)
-            if file.attr.version == answer.attr.version:  # else what has overtaken it may be from before a restore
+            if file.attr.version == answer.attr.version:  # otherwise the newer cached version may predate a restore
                 return

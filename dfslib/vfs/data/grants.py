@@ -1,4 +1,4 @@
-"""The new blocks of one file: asked of the namenode for all batches that wait, and given up where they are not used."""
+"""Allocates the new blocks of one file, in one request for all waiting batches, and abandons unused ones."""
 
 from __future__ import annotations
 
@@ -15,9 +15,9 @@ from dfslib.vfs.session.client import SessionClient
 from dfslib.wire import session as wire
 
 _UPLOADS: Final = 2
-"""Of one file at a time: while one is committed, the next is on its way."""
+"""Concurrent uploads per file: the next batch uploads while one commits."""
 _AHEAD_MAX: Final = 8
-"""Batches that have their block before their turn. The others get theirs when more is known of the datanodes."""
+"""The limit of batches that get a block before their turn. Later ones benefit from newer datanode state."""
 
 
 class Grants:
@@ -31,25 +31,25 @@ class Grants:
         self._ready: deque[wire.Grant] = deque()
         """Grants for those batches, at most one each."""
         self._coming = 0
-        """How many more were asked for, and are not answered yet."""
+        """How many extra grants have been requested and not yet received."""
         self._abandoning: set[asyncio.Task[None]] = set()
 
     @contextlib.asynccontextmanager
     async def turn(self, full: Collection[NodeId]) -> AsyncIterator[wire.Grant]:
-        """A block to be stored inside; it is given up where that raises, and else the caller's to commit or `abandon`.
-        It is on none of the datanodes that are `full`.
+        """Wait for an upload slot, and yield a grant that avoids the `full` datanodes.
 
-        Raises what the namenode says, and BlockGone in place of what went wrong with a grant that has waited: its
-        datanodes and its passes are those of some time ago.
+        The block is abandoned if the body raises; otherwise the caller must commit or `abandon` it. Raises the
+        namenode's errors. If a grant that was allocated ahead fails, this raises BlockGone instead, since its targets
+        and tokens may just be outdated.
         """
         await self._wait()
         try:
             has_waited = bool(self._ready) and not full
-            grant = self._ready.popleft() if has_waited else await self._ask(full)
+            grant = self._ready.popleft() if has_waited else await self._allocate(full)
             try:
                 yield grant
             except BaseException as error:
-                self.abandon(grant.block, self._datanodes.suspects())
+                self.abandon(grant.block, self._datanodes.recently_failed())
                 self._keep(0)  # they may name the same datanodes
                 if has_waited and isinstance(error, DfsError):
                     raise BlockGone(error.message) from error
@@ -67,17 +67,17 @@ class Grants:
         finally:
             self._waiting -= 1
 
-    async def _ask(self, full: Collection[NodeId]) -> wire.Grant:
-        """Blocks are ours until they are committed or given up, also where nobody waits for them any more."""
-        # Other batches do not get blocks that avoid what only this one has found full.
+    async def _allocate(self, full: Collection[NodeId]) -> wire.Grant:
+        """Request grants. If the caller is cancelled, they are abandoned, since the session owns them until then."""
+        # Other batches do not get blocks that avoid datanodes which only this one has found full.
         more = 0 if full else max(0, min(self._waiting, _AHEAD_MAX) - self._coming)
         request = wire.Allocate(self._ino, 1 + more, self._datanodes.near(), sorted(full))
-        asking = asyncio.ensure_future(self._session.call(request))
+        allocation = asyncio.ensure_future(self._session.call(request))
         self._coming += more
         try:
-            answer = await asyncio.shield(asking)
+            answer = await asyncio.shield(allocation)
         except asyncio.CancelledError:
-            self._spawn(self._abandon_unused(asking))
+            self._spawn(self._abandon_unused(allocation))
             raise
         finally:
             self._coming -= more
@@ -90,20 +90,22 @@ class Grants:
         while len(self._ready) > count:
             self.abandon(self._ready.pop().block)
 
-    async def _abandon_unused(self, asking: asyncio.Future[wire.Result]) -> None:
+    async def _abandon_unused(self, allocation: asyncio.Future[wire.Result]) -> None:
         with contextlib.suppress(DfsError):
-            answer = await asking
+            answer = await allocation
             assert isinstance(answer, wire.Grants)
             for grant in answer.grants:
                 self.abandon(grant.block)
 
     def abandon(self, block: BlockId, failed: Sequence[NodeId] = ()) -> None:
-        """The block is not going to be committed; the next one had better not go to those that failed. Nobody waits for
-        it; what the namenode does not hear of, it gives up itself when the session ends. Said of one that was committed
-        all the same, it changes nothing."""
-        self._spawn(self._tell_abandoned(block, failed))
+        """Release an uncommitted block in the background, and report the datanodes that failed.
 
-    async def _tell_abandoned(self, block: BlockId, failed: Sequence[NodeId]) -> None:
+        If the message is lost, the namenode releases the block when the session ends. It has no effect on a block that
+        was committed after all.
+        """
+        self._spawn(self._send_abandon(block, failed))
+
+    async def _send_abandon(self, block: BlockId, failed: Sequence[NodeId]) -> None:
         with contextlib.suppress(DfsError):
             await self._session.call(wire.Abandon([block], list(failed)), patient=True)
 
@@ -113,7 +115,7 @@ class Grants:
         task.add_done_callback(self._abandoning.discard)
 
     async def close(self) -> None:
-        """What is not given up yet goes with the session."""
+        """Cancel pending abandons. The namenode releases those blocks with the session."""
         for task in self._abandoning:
             task.cancel()
         await asyncio.gather(*self._abandoning, return_exceptions=True)

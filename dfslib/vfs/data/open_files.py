@@ -1,6 +1,6 @@
-"""The files that are open in this mount: how they come and go, and their bytes.
+"""The files that are open on this mount: opening, closing, reading, writing and recovery.
 
-What is known of them meanwhile is in data/file_states.py.
+file_states.py keeps their cached attributes up to date.
 """
 
 from __future__ import annotations
@@ -19,64 +19,64 @@ from dfslib.runtime.tasks import Tasks
 from dfslib.vfs.cache.file import File, OpenFile, open_mode
 from dfslib.vfs.cache.invalidations import Invalidations
 from dfslib.vfs.cache.kernel import KernelCache
-from dfslib.vfs.cache.read_leases import Leaves
-from dfslib.vfs.cache.tree import KnownTree
+from dfslib.vfs.cache.read_leases import ReadLeases
+from dfslib.vfs.cache.tree import TreeCache
 from dfslib.vfs.capabilities import may_open
 from dfslib.vfs.data.file_states import FileStates
 from dfslib.vfs.data.parts import Parts
 from dfslib.vfs.data.reader import Reader
 from dfslib.vfs.data.reclaim_tokens import renew_some
-from dfslib.vfs.data.unreported_opens import UntoldOpens
-from dfslib.vfs.data.writer import Outlets, Writer
+from dfslib.vfs.data.unreported_opens import UnreportedOpens
+from dfslib.vfs.data.writer import Writer, WriterContext
 from dfslib.vfs.filesystem import KERNEL_PID, Buffer, Caller, Handle, ReadDone
 from dfslib.vfs.session.client import Call, SessionClient
-from dfslib.vfs.writeback.metadata import Completing
-from dfslib.vfs.writeback.unclaimed_opens import LooseOpens, tell_close
+from dfslib.vfs.writeback.metadata import MetadataWriteback
+from dfslib.vfs.writeback.unclaimed_opens import UnclaimedOpens, send_close
 from dfslib.wire import session as wire
 from dfslib.wire.open_modes import OpenMode
 
 log = logging.getLogger("dfs.open_files")
 
 _FETCH_AT_OPEN: Final = 128 << 10
-"""Who opens a file this small is going to read all of it."""
-_ON_DISK_MAX: Final = 1 << 16
-"""Some 100 bytes each."""
+"""A file up to this size is prefetched on open, because programs read it whole."""
+_DURABLE_MAX: Final = 1 << 16
+"""An entry takes about 100 bytes."""
 
 
 class OpenFiles:
-    """`outlets` without the two callbacks that are this object's: see `_outlets`."""
+    """The table of open files and handles. `use` must be called before the first write."""
 
     def __init__(
-        self, session: SessionClient, reader: Reader, parts: Parts, invalidations: Invalidations, tree: KnownTree,
-        leaves: Leaves, kernel: KernelCache, tasks: Tasks, clock: Clock,
+        self, session: SessionClient, reader: Reader, parts: Parts, invalidations: Invalidations, tree: TreeCache,
+        leases: ReadLeases, kernel: KernelCache, tasks: Tasks, clock: Clock,
     ) -> None:  # fmt: skip
         self._session = session
         self._reader = reader
         self.read_bytes = 0
-        """Since the last report to the namenode."""
+        """Bytes read since the last report to the namenode."""
         self._parts = parts
         self._invalidations = invalidations
         self._tree = tree
-        self._leaves = leaves
+        self._leases = leases
         self._kernel = kernel
         self._tasks = tasks
         self._clock = clock
         self._files: dict[InodeId, File] = {}
         self._writers: dict[InodeId, Writer] = {}
-        self.loose: Final = LooseOpens(session, tasks)
-        self.untold: Final = UntoldOpens(session, tasks, self._files, self.loose.close)
+        self.unclaimed: Final = UnclaimedOpens(session, tasks)
+        self.unreported: Final = UnreportedOpens(session, tasks, self._files, self.unclaimed.close)
         self._handles: dict[Handle, OpenFile] = {}
         self._next_handle = 1
         self.states: Final = FileStates(session, self._files, self._writers, invalidations, tree, kernel, clock)
         self.accesses: Final = self.states.accesses
-        self._outlets: Outlets | None = None
-        self.completing: Completing | None = None
-        self._on_disk: dict[InodeId, int] = {}
-        """Versions of files that are not open any more, of which nothing is in the datanodes' memory only."""
+        self._outlets: WriterContext | None = None
+        self.writeback: MetadataWriteback | None = None
+        self._durable: dict[InodeId, int] = {}
+        """The versions of closed files that are known to be durable."""
         self._taken_over: set[InodeId] = set()
         """During a recovery: files open for reading and writing that another host has changed or may have mapped."""
 
-    def use(self, outlets: Outlets) -> None:
+    def use(self, outlets: WriterContext) -> None:
         self._outlets = outlets
 
     # -------------------------------------------------------------------------------------- open and release
@@ -84,55 +84,61 @@ class OpenFiles:
     async def create(
         self, caller: Caller, operation: wire.Create, flags: int, *, kill_privileges: bool
     ) -> tuple[Attr, Handle, list[Attr]]:
-        """The file's attributes, the handle, and the directory's attributes. Raises Stale where others have made the
-        name, and the kernel is to look at what they have made."""
+        """Create and open a file. Return its attributes, the handle, and the directory's attributes.
+
+        Raises Stale if another client has created the name and the kernel must check what it is.
+        """
 
         def refuse(answer: wire.Attributes) -> bool:
             is_file = answer.attr.type is FileType.FILE
             return not answer.created and not (is_file and may_open(caller, answer.attr, flags))
 
-        answer, mark = await self._ask_for_open(operation, refuse)
+        answer, mark = await self._request_open(operation, refuse)
         file, _, number = self._opened(answer, mark, flags)
         if answer.created:
             file.synced(file.begin_sync())
         elif flags & os.O_TRUNC:
-            await self._cut_to_nothing(file, number, kill_privileges)
+            await self._truncate(file, number, kill_privileges)
         return self.states.present(file.attr), number, answer.directories
 
     async def open(
         self, ino: InodeId, flags: int, *, kill_privileges: bool, refuse: Callable[[Attr], bool] = lambda _: False
     ) -> tuple[OpenFile, Handle]:
-        """`refuse` is asked when all is heard of that others did before. Raises NotFound where the inode is gone, Stale
-        where it is refused."""
+        """Open a file. Raises NotFound if the inode is gone, and Stale if `refuse` returns True.
+
+        `refuse` is called once the invalidations of all earlier changes have arrived.
+        """
         operation = wire.Open(ino, open_mode=open_mode(flags))
-        answer, mark = await self._ask_for_open(operation, lambda answer: refuse(answer.attr))
+        answer, mark = await self._request_open(operation, lambda answer: refuse(answer.attr))
         file, handle, number = self._opened(answer, mark, flags)
         if flags & os.O_TRUNC:
-            await self._cut_to_nothing(file, number, kill_privileges)
+            await self._truncate(file, number, kill_privileges)
         elif (flags & os.O_ACCMODE) == os.O_RDONLY and answer.attr.size <= _FETCH_AT_OPEN:
             self._reader.fetch_small(file)
         return handle, number
 
     def find_own(self, ino: InodeId) -> wire.Attributes | None:
-        """What the namenode would answer to who opens a file that only this mount knows."""
-        return None if self.completing is None else self.completing.find(ino)
+        """Return the reply that an open would get, if the file is private to this mount and its content is cached."""
+        return None if self.writeback is None else self.writeback.find(ino)
 
     def open_known(self, answer: wire.Attributes, flags: int) -> tuple[OpenFile, Handle] | None:
-        """Read a file that the namenode need not be asked about, as it would answer. None where that is not all."""
+        """Open a file for reading from a cached reply, without a request. Return None if a request is needed."""
         file = self._files.get(answer.attr.ino)
         if file is not None and (file.was_fenced or not file.fresh):
             return None
-        file, handle, number = self._opened(answer, self._invalidations.now(), flags, is_told=False)
+        file, handle, number = self._opened(answer, self._invalidations.now(), flags, is_reported=False)
         if answer.attr.size <= _FETCH_AT_OPEN:
             self._reader.fetch_small(file)
         return handle, number
 
-    async def _cut_to_nothing(self, file: File, number: Handle, kill_privileges: bool) -> None:
-        """O_TRUNC of a file that was there. Not before it is sure that it is the right one, nor over what this mount
-        is still to write of it. Where it fails, the file is not open."""
+    async def _truncate(self, file: File, number: Handle, kill_privileges: bool) -> None:
+        """Apply O_TRUNC to an existing file, and close the handle if that fails.
+
+        This runs only after the path has been verified, and after this mount's pending writes.
+        """
         cut = False
         try:
-            await self.written(file.ino)  # or lost, and no loss
+            await self.written(file.ino)  # a loss does not matter here
             mark = self._invalidations.now()
             answer = await self.change(
                 file.ino,
@@ -146,44 +152,46 @@ class OpenFiles:
             if not cut:
                 self.release(number)
 
-    async def _ask_for_open(
+    async def _request_open(
         self, operation: wire.Open | wire.Create, refuse: Callable[[wire.Attributes], bool]
     ) -> tuple[wire.Attributes, int]:
-        """The answer, and the mark from before it. Raises Stale where it is refused; whatever it raises, the file is
-        closed again."""
+        """Send an open. Return the reply and the invalidation sequence number from before the request.
+
+        Raises Stale if `refuse` returns True. On any error, the file is closed again.
+        """
         mark = self._invalidations.now()
         answer = await self._session.call(operation)
         assert isinstance(answer, wire.Attributes)
-        with self.loose.holding(answer.attr.ino):
+        with self.unclaimed.holding(answer.attr.ino):
             await self._until_clean(answer.attr.ino)
             if refuse(answer):
                 raise Stale
         return answer, mark
 
     def _opened(
-        self, answer: wire.Attributes, mark: int, flags: int, *, is_told: bool = True
+        self, answer: wire.Attributes, mark: int, flags: int, *, is_reported: bool = True
     ) -> tuple[File, OpenFile, Handle]:
         ino = answer.attr.ino
         changed = self._invalidations.has_changed(ino, mark)
-        if self._invalidations.others_have_changed(ino, mark):  # perhaps while nobody told of it
+        if self._invalidations.others_have_changed(ino, mark):  # possibly while invalidations were not arriving
             self._kernel.doubt_end(ino)
-        if is_told and not changed:
+        if is_reported and not changed:
             self._tree.learn(answer.attr)
             if answer.extents is not None and self._invalidations.may_rely(mark):
-                self._leaves.learn(answer.attr, wire.Content(answer.extents, answer.holders, answer.deferred))
+                self._leases.learn(answer.attr, wire.Content(answer.extents, answer.holders, answer.deferred))
         file = self._files.get(ino)
         if file is None:
             file = self._files[ino] = File(ino, answer.attr, self._invalidations.advance)
             file.fresh = file.watched = not changed
-            if self._on_disk.pop(ino, None) == answer.attr.version:
+            if self._durable.pop(ino, None) == answer.attr.version:
                 file.synced(file.begin_sync())
         else:
             self.states.learn(answer.attr, mark)
         file.keep_receipt(answer.receipt, self._clock.monotonic_s())
         if answer.extents is not None and not changed:
             file.layouts.learn_whole(self._parts.layout(answer))
-        file.opens += is_told
-        handle = OpenFile(file, mode=OpenMode.DIRECT if answer.direct else open_mode(flags), is_told=is_told)
+        file.opens += is_reported
+        handle = OpenFile(file, mode=OpenMode.DIRECT if answer.direct else open_mode(flags), is_reported=is_reported)
         handle.is_descriptor = flags != os.O_PATH
         handle.notes_access = self.accesses.are_noted_for(flags)
         file.handles.add(handle)
@@ -222,13 +230,13 @@ class OpenFiles:
         return number in self._handles
 
     def usable(self, number: Handle) -> OpenFile:
-        """Raises LockLost where nothing goes through it any more."""
+        """Return the handle's open file. Raises LockLost if it is fenced."""
         handle = self.get(number)
         handle.check()
         return handle
 
     def release(self, number: Handle) -> None:
-        """The last descriptor is closed. What is still to be written is written on."""
+        """Release a handle after its last close. Pending writes continue in the background."""
         handle = self.get(number)
         del self._handles[number]
         file = handle.file
@@ -236,7 +244,9 @@ class OpenFiles:
         file.has_closed_writer |= handle.wrote or handle.mode is OpenMode.MAP
         if (writer := self._writers.get(file.ino)) is not None and writer.idle and not file.handles:
             del self._writers[file.ino]
-        if file.ino in self._writers or (handle.is_told and not file.pass_on() and not self._closed_at_once(file)):
+        if file.ino in self._writers or (
+            handle.is_reported and not file.assign_open() and not self._close_locally(file)
+        ):
             self._tasks.spawn(self._release(handle), "release")
         else:
             self._drop_unused(file)
@@ -252,22 +262,22 @@ class OpenFiles:
             # Several descriptors may have been closed meanwhile, and it may have been opened and written again.
             if writer.idle and not file.handles and self._writers.get(file.ino) is writer:
                 del self._writers[file.ino]
-        if handle.is_told and not file.pass_on():
+        if handle.is_reported and not file.assign_open():
             await self._closed(file)
         self._drop_unused(file)
 
-    def _closed_at_once(self, file: File) -> bool:
-        """As `_closed`, where this mount tells that later."""
+    def _close_locally(self, file: File) -> bool:
+        """Queue the close for write-back instead of calling `_closed`. Return whether that was possible."""
         if self._session.at_once(wire.Close(file.ino)) is None:
             return False
         file.opens -= 1
         return True
 
     async def _closed(self, file: File) -> None:
-        """One of the namenode's opens stands for nobody any more."""
+        """Close one of the namenode's opens that no handle owns any more."""
         file.opens -= 1
         file.closing += 1
-        await tell_close(self._session, file.ino)
+        await send_close(self._session, file.ino)
         file.closing -= 1
         self._drop_unused(file)
 
@@ -275,13 +285,13 @@ class OpenFiles:
         if not file.opens and not file.closing and not file.handles and self._files.get(file.ino) is file:
             del self._files[file.ino]
             if not file.unsynced:
-                if len(self._on_disk) >= _ON_DISK_MAX:
-                    self._on_disk.clear()
-                self._on_disk[file.ino] = file.attr.version
+                if len(self._durable) >= _DURABLE_MAX:
+                    self._durable.clear()
+                self._durable[file.ino] = file.attr.version
 
     def everything_changed(self) -> None:
-        """Those that are not open any more, too."""
-        self._on_disk.clear()
+        """Mark the cached state of all files, open or closed, as outdated."""
+        self._durable.clear()
         self.states.everything_changed()
 
     async def renew_receipts(self) -> None:
@@ -300,7 +310,7 @@ class OpenFiles:
         return pieces
 
     def begin_read(self, number: Handle, offset: int, size: int, done: ReadDone) -> bool:
-        """As `FileSystem.begin_read`."""
+        """See `FileSystem.begin_read`."""
         handle = self._handles.get(number)
         if handle is None or handle.fenced is not None or not handle.file.fresh:
             return False
@@ -318,14 +328,14 @@ class OpenFiles:
         handle = self.get(number)
         by_kernel = caller.pid == KERNEL_PID
         if (error := handle.fenced or handle.error) is not None:
-            if by_kernel:  # it notes that for whoever mapped the page; the handle's own program is to hear it, too
+            if by_kernel:  # the kernel records it for the mapping; keep it for the handle's program too
                 raise error.again()
             handle.raise_error()
         if offset < 0:
-            raise InvalidArgument("an offset is not negative")
-        append = append and not by_kernel  # it writes pages back where they belong
+            raise InvalidArgument("the offset must not be negative")
+        append = append and not by_kernel  # the kernel writes pages back at their own offsets
         writer = self._writer(handle.file)
-        handle.check_behind_loss(None if append else offset, writer.size, self._clock.monotonic_s())
+        handle.check_write_after_loss(None if append else offset, writer.size, self._clock.monotonic_s())
         handle.wrote = True
         self._kernel.used(handle)
         await writer.write(
@@ -337,7 +347,7 @@ class OpenFiles:
             kill_privileges=kill_privileges,
         )
         if kill_privileges and handle.file.attr.unprivileged_mode != handle.file.attr.mode:
-            self._kernel.drop_attributes(handle.file.ino)  # it notes that the size is another, and not the mode
+            self._kernel.drop_attributes(handle.file.ino)  # the kernel updates the size by itself, but not the mode
         return len(data)
 
     def _writer(self, file: File) -> Writer:
@@ -348,39 +358,42 @@ class OpenFiles:
         return writer
 
     def has_flushed(self, number: Handle) -> bool:
-        """Whether `flush` has nothing to do, and succeeds."""
+        """Return whether `flush` would succeed with nothing to do."""
         handle = self._handles.get(number)
         return (
             handle is not None and handle.fenced is None and not handle.wrote and handle.file.ino not in self._writers
         )
 
     async def flush(self, number: Handle, *, closes: bool = False) -> None:
-        """Return when the namenode has what was written; `closes`: or as soon as nobody can tell that it has not."""
+        """Wait until the file's writes are committed. With `closes`, a local commit of a private file is enough."""
         handle = self.usable(number)
-        if closes and self.completing is not None and self.completing.is_own(handle.file.ino):
+        if closes and self.writeback is not None and self.writeback.is_private(handle.file.ino):
             writer = self._writers.get(handle.file.ino)
             if writer is not None and writer.commit_here():
                 return
         lost = await self.written(handle.file.ino)
         handle.check()
         if handle.wrote:
-            # Each copy of a descriptor is closed, also by a child that heeds no error: the writer is still to hear it.
-            handle.raise_error(lost, is_heard=not closes)
+            # Every duplicate of a descriptor is closed, even by a child that ignores errors, so keep the error for the
+            # writer.
+            handle.raise_error(lost, consume=not closes)
 
     async def fsync(self, number: Handle) -> None:
         handle = self.usable(number)
         lost = await self._writer(handle.file).flush(sync=True)
-        handle.knows_loss()
+        handle.acknowledge_loss()
         handle.raise_error(lost)
 
     async def written(self, ino: InodeId) -> DfsError | None:
-        """What was written of it up to now is committed, or lost: what it was lost by. Raises Unavailable in an
-        outage."""
+        """Wait until the file's writes so far are committed or lost. Return the error of a loss.
+
+        Raises Unavailable in an outage.
+        """
         writer = self._writers.get(ino)
         return None if writer is None else await writer.flush()
 
     async def seen(self, ino: InodeId) -> bool:
-        """What others have changed of it up to now is what programs here see. False where that cannot be had."""
+        """Make other clients' changes of the file visible to programs here. Return False if that fails."""
         if (file := self._files.get(ino)) is not None and self._kernel.is_end_doubted(ino):
             try:
                 await self.states.refresh(file)
@@ -388,45 +401,51 @@ class OpenFiles:
                 log.warning(event("size of a locked file not known", inode=ino, reason=error))
                 return False
             self._kernel.show_end(file)
-        return await self._kernel.has_been_told(ino)
+        return await self._kernel.until_invalidated(ino)
 
     async def before_renaming(self, parent: InodeId, name: bytes) -> None:
-        """A file has all that was written of it before it takes another name: what is replaced by that is gone. Raises
-        Unavailable in an outage, and what some of it was lost by."""
+        """Commit a file's writes before it is renamed, since the file that it replaces is destroyed.
+
+        Raises Unavailable in an outage, or the error of a lost write.
+        """
         if self.settled:
             return
         try:
             found = await self._session.call(wire.Lookup(parent, name))
         except NotFound:
-            return  # as the renaming says, too
+            return  # the rename reports that
         assert isinstance(found, wire.Attributes)
         await self.before_changing(found.attr.ino, None)
 
     @property
     def settled(self) -> bool:
-        """Whether all that was written is committed, and whoever lost something knows it."""
-        return not self._writers or all(writer.idle and writer.file.untold is None for writer in self._writers.values())
+        """Whether all writes are committed and all losses have been reported."""
+        return not self._writers or all(
+            writer.idle and writer.file.unreported_error is None for writer in self._writers.values()
+        )
 
     async def before_changing(self, ino: InodeId, number: Handle | None) -> None:
-        """What was written of it is committed. Raises Unavailable in an outage, and what it was lost by, as long as who
-        wrote it has not been told: what comes behind what is lost would make something of it that nobody wrote."""
+        """Commit the file's writes before another change. Raises Unavailable in an outage.
+
+        Raises the error of a loss that has not been reported to the writer: a change on top of lost writes would
+        produce content that no program wrote.
+        """
         if number is not None:
             self.usable(number)
         await self._session.until_settled(ino)
         lost = await self.written(ino)
         if number is not None:
             self.get(number).raise_error(lost)
-        elif (file := self._files.get(ino)) is not None and (lost := lost or file.untold) is not None:
+        elif (file := self._files.get(ino)) is not None and (lost := lost or file.unreported_error) is not None:
             raise lost.again()
 
     def check_growth(self, number: Handle, size: int) -> None:
-        """Raises what it has lost where the file is to have so many bytes, and some of them are among those."""
+        """Raise the handle's loss if growing the file to `size` would put zeros in place of lost bytes."""
         handle = self.get(number)
         handle.check_growth(size, self._writer(handle.file).size)
 
     async def change(self, ino: InodeId, make: Callable[[int], wire.Operation]) -> wire.Attributes:
-        """Ask for another change of the content, under the generation of locks that `make` is given. Raises LockLost,
-        and what else the namenode does."""
+        """Send the change that `make` builds for the current lock generation. Raises LockLost, among others."""
         assert self._outlets is not None
         while True:
             generation = self._outlets.locks.generation(ino)
@@ -440,11 +459,13 @@ class OpenFiles:
             return answer
 
     def fence(self, ino: InodeId) -> None:
-        """Fence a file whose lock is lost, so that the new holder's bytes are not overwritten. Uncommitted writes go to
-        /lost+found, and its open descriptors fail from now on. Later opens are not affected.
+        """Fence a file whose lock is lost, so that the new holder's bytes are not overwritten.
+
+        Uncommitted writes go to /lost+found, and its open descriptors fail from now on. Later opens are not affected.
 
         A lock often guards other files too, as SQLite's guards its WAL. So if it is lost during a recovery, the files
-        that another host has taken over in the meantime are fenced with it."""
+        that another host has taken over in the meantime are fenced with it.
+        """
         taken_over, self._taken_over = self._taken_over, set()
         for one in (ino, *sorted(taken_over - {ino})):
             self._fence(one, LockLost("a lock that guarded this file was lost; open the file again"))
@@ -456,18 +477,18 @@ class OpenFiles:
             return
         log.error(event("open file fenced", inode=ino, handles=len(file.handles)))
         file.fence(error)
-        self._kernel.drop_inode(ino)  # pages that programs have changed in memory are given back, and refused
+        self._kernel.drop_inode(ino)  # dirty mapped pages are written back, and rejected
 
     async def _until_clean(self, ino: InodeId) -> None:
-        """Else the kernel could give pages of those who lost a lock to who opens the file now. Raises Unavailable."""
+        """Wait until the kernel has dropped a fenced file's pages, to hide them from a new open. Raises Unavailable."""
         file = self._files.get(ino)
-        if file is not None and file.was_fenced and not await self._kernel.has_been_told(ino):
-            raise Unavailable("the kernel still has pages of those who lost a lock on this file")
+        if file is not None and file.was_fenced and not await self._kernel.until_invalidated(ino):
+            raise Unavailable("the kernel still caches pages from before this file's lock was lost; try again")
 
     # --------------------------------------------------------------------------------------------- all files
 
     def seal(self, born_before_s: float = float("inf")) -> None:
-        """Begin to send what was written before."""
+        """Start sending the batches that were begun before this time."""
         for writer in list(self._writers.values()):
             writer.seal_if_older(born_before_s)
 
@@ -476,7 +497,7 @@ class OpenFiles:
         return not all(writer.idle for writer in self._writers.values())
 
     async def flush_all(self) -> list[DfsError]:
-        """Why files could not be written, or not in time: one error for each."""
+        """Flush all files, and return one error for each that failed or timed out."""
         writers = list(self._writers.values())
         results = await asyncio.gather(*(writer.flush() for writer in writers), return_exceptions=True)
         return [one if isinstance(one, DfsError) else InputOutput(repr(one)) for one in results if one is not None]
@@ -486,27 +507,29 @@ class OpenFiles:
             await writer.close()
 
     async def recover(self, call: Call, *, lost: bool) -> None:
-        """Open again, with a namenode that does not know of it, what is open here, or is going to be closed.
-        `lost`: the mount was evicted."""
-        counts = self.loose.counts.copy()  # all in one step: an open goes from one count to another meanwhile
-        new = set() if self.completing is None else self.completing.untold_files()
+        """Reclaim all opens, including those being closed, from a namenode that does not know them.
+
+        `lost`: the mount was evicted.
+        """
+        counts = self.unclaimed.counts.copy()  # without an await: opens move between the counts
+        new = set() if self.writeback is None else self.writeback.unflushed_files()
         for file in self._files.values():
             file.fresh = False
-            if not file.opens and file.ino not in new:  # `untold` opens those behind the steps that make them
-                file.opens += file.pass_on()
+            if not file.opens and file.ino not in new:  # those are reported after their creation is flushed
+                file.opens += file.assign_open()
             counts[file.ino] += file.opens + file.closing
         files = self._files.copy()
-        if self.completing is not None:
-            counts.subtract(self.completing.untold_opens)
-            await self.completing.keep_removed(call)
+        if self.writeback is not None:
+            counts.subtract(self.writeback.unflushed_opens)
+            await self.writeback.keep_removed(call)
         for ino, count in counts.items():
-            await self._open_again(call, ino, count, files.get(ino), lost=lost)
+            await self._reclaim(call, ino, count, files.get(ino), lost=lost)
 
     def recovered(self) -> None:
         """Note that the locks are reclaimed, too."""
         self._taken_over.clear()
 
-    async def _open_again(self, call: Call, ino: InodeId, count: int, file: File | None, *, lost: bool) -> None:
+    async def _reclaim(self, call: Call, ino: InodeId, count: int, file: File | None, *, lost: bool) -> None:
         held = self.modes(ino) or ([OpenMode.WRITE] if self.has_closed_writer(ino) else [])
         reads_and_writes = OpenMode.MAP in held or OpenMode.DIRECT in held
         try:
@@ -524,4 +547,4 @@ class OpenFiles:
                 raise
             if ino in self._files:
                 log.error(event("open file lost", inode=ino, reason=error))  # noqa: TRY400
-                self._fence(ino, Stale("the file went while the namenode was away"))
+                self._fence(ino, Stale("the file was removed while the namenode was unreachable"))

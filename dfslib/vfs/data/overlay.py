@@ -1,4 +1,4 @@
-"""Bytes that were written and are not on the datanodes yet: pieces by offset, none over another."""
+"""Buffered writes that are not on the datanodes yet, as non-overlapping pieces sorted by offset."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from dfslib.vfs.filesystem import Buffer
 
 _JOIN_BELOW = 64 << 10
-"""Pieces this small are joined with the one before: who writes line by line makes one piece, not thousands."""
+"""Adjacent pieces are joined up to this size, so that line-by-line writes make one piece instead of thousands."""
 
 
 class Overlay:
@@ -21,7 +21,7 @@ class Overlay:
         return bool(self._starts)
 
     def __len__(self) -> int:
-        """How many pieces."""
+        """Return the number of pieces."""
         return len(self._starts)
 
     @property
@@ -30,11 +30,11 @@ class Overlay:
 
     @property
     def end(self) -> int:
-        """Behind the last byte; 0 without any."""
+        """The offset after the last byte, or 0 if empty."""
         return self._starts[-1] + len(self._pieces[-1]) if self._starts else 0
 
     def write(self, offset: int, data: Buffer) -> None:
-        """Lay bytes over whatever was there. `data` is kept, not copied, unless it is small."""
+        """Overwrite a range. `data` is kept without a copy, unless it is small."""
         if offset < self.end:
             self.cut(offset, offset + len(data))
         index = bisect_right(self._starts, offset)
@@ -52,12 +52,12 @@ class Overlay:
             piece = self._pieces[index] = bytearray(piece)
         try:
             piece += data
-        except BufferError:  # somebody reads it right now
+        except BufferError:  # a reader holds a view of it
             self._pieces[index] = bytearray(piece) + data
         return True
 
     def cut(self, start: int, end: int) -> None:
-        """Forget the bytes [start, end)."""
+        """Remove the bytes [start, end)."""
         if start >= end or not self._starts:
             return
         first = max(0, bisect_right(self._starts, start) - 1)
@@ -81,7 +81,7 @@ class Overlay:
         self._pieces[first:last] = pieces
 
     def find(self, start: int, end: int) -> Iterator[tuple[int, memoryview]]:
-        """The parts of [start, end) that are here, in order."""
+        """Yield the buffered parts of [start, end) in order."""
         index = max(0, bisect_right(self._starts, start) - 1)
         while index < len(self._starts) and self._starts[index] < end:
             offset, piece = self._starts[index], self._pieces[index]
@@ -91,7 +91,7 @@ class Overlay:
             index += 1
 
     def runs(self) -> Iterator[tuple[int, int, list[Buffer]]]:
-        """Pieces that touch one another together: (offset, length, pieces), in order."""
+        """Yield each run of adjacent pieces in order, as (offset, length, pieces)."""
         offset = length = 0
         run: list[Buffer] = []
         for start, piece in zip(self._starts, self._pieces, strict=True):
@@ -106,5 +106,5 @@ class Overlay:
             yield offset, length, run
 
     def shift(self, by: int) -> None:
-        """Move everything by so many bytes."""
+        """Move all pieces by this many bytes."""
         self._starts = [start + by for start in self._starts]

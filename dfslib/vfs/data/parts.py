@@ -1,7 +1,7 @@
-"""What a mount that is bound to a directory may read of blocks: parts of them, each with a pass.
+"""Block parts: the ranges of blocks that a mount with a path-scoped token may read, each with an access token.
 
-To the rest of the mount a part is a block of its own, with a number below zero: it is cached, cut and read ahead like
-others, and what lies beside it in the true block is out of reach.
+The rest of the mount treats a part as a block with a negative id. It is cached, sliced and prefetched like any other,
+and the rest of the real block is out of reach.
 """
 
 from __future__ import annotations
@@ -16,11 +16,11 @@ from dfslib.wire import routes
 from dfslib.wire import session as wire
 
 _PARTS_MAX: Final = 1 << 18
-"""Remembered; a layout with an older one is asked for again."""
+"""The limit of cached parts. A layout that refers to an evicted one is requested again."""
 
 
 class Part(NamedTuple):
-    """`path`: at any datanode. `shown`: the pass for it."""
+    """A part's URL path on any datanode, and its access token (`shown`)."""
 
     path: str
     shown: str
@@ -30,21 +30,21 @@ class Parts:
     def __init__(self) -> None:
         self._numbers = count(1)
         self._blocks: OrderedDict[str, BlockId] = OrderedDict()
-        """By their paths, the one used last at the end."""
+        """The parts' ids by path, in LRU order."""
         self._parts: dict[BlockId, Part] = {}
 
     def layout(self, answer: wire.Layout | wire.Attributes) -> KnownExtents:
-        """As the namenode has told it."""
-        told = answer if isinstance(answer, wire.Layout) else answer.attr
-        size, version, extents = told.size, told.version, answer.extents or []
+        """Convert a reply to a layout, replacing each extent that has an access token by a part."""
+        source = answer if isinstance(answer, wire.Layout) else answer.attr
+        size, version, extents = source.size, source.version, answer.extents or []
         if not answer.passes:
             return KnownExtents(size, version, extents, answer.holders, answer.deferred)
-        own = [self._own(*pair) for pair in zip(extents, answer.passes, strict=True)]
+        own = [self._as_part(*pair) for pair in zip(extents, answer.passes, strict=True)]
         holders = {new.block: answer.holders.get(old.block, ()) for old, new in zip(extents, own, strict=True)}
         return KnownExtents(size, version, own, holders, answer.deferred)
 
-    def _own(self, extent: Extent, shown: str) -> Extent:
-        if not shown:  # the namenode has it
+    def _as_part(self, extent: Extent, shown: str) -> Extent:
+        if not shown:  # a deferred block, which the namenode holds
             return extent
         path = routes.part(extent.block, extent.block_offset, extent.block_offset + extent.length)
         block = self._blocks.pop(path, None) or BlockId(-next(self._numbers))

@@ -1,4 +1,4 @@
-"""Reading of open files: from what was written here, from the cache of blocks, and ahead of those who read in order."""
+"""Reads open files from buffered writes and the block cache, and reads ahead for sequential readers."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from dfslib.model import Extent, InodeId
 from dfslib.runtime.logs import event
 from dfslib.vfs.cache.file import File, OpenFile
 from dfslib.vfs.cache.invalidations import Invalidations
-from dfslib.vfs.cache.layout import WINDOW, KnownExtents, start_behind, window_of
+from dfslib.vfs.cache.layout import WINDOW, KnownExtents, start_after, window_of
 from dfslib.vfs.data.block_cache import PAGE, UNIT, BlockCache, CachedPiece
 from dfslib.vfs.data.local import LocalReader
 from dfslib.vfs.data.parts import Parts
@@ -26,24 +26,24 @@ from dfslib.wire import session as wire
 log = logging.getLogger("dfs.reader")
 
 _NEAR: Final = 1 << 20
-"""The kernel reads ahead itself, several requests at a time and in any order: this far off is still in order."""
+"""A read this close still counts as sequential: the kernel sends its own read-ahead requests in any order."""
 _NEAR_FIRST: Final = 128 << 10
-"""As long as a reader is not in order, it takes more to be: reads all over a file come near one another at times."""
+"""The stricter distance for a handle that is not sequential yet: random reads sometimes land close together."""
 _WINDOW_FIRST: Final = 512 << 10
-_WINDOW_MOST: Final = 16 << 20
+_WINDOW_MAX: Final = 16 << 20
 _FETCH: Final = 2 << 20
-"""Bytes of one request to a datanode for those who read in order."""
+"""The size of one datanode request for a sequential reader."""
 _LONG: Final = 512 << 10
-"""The kernel that asks for so much at a time asks for more meanwhile, and the disk need not be told what comes next."""
+"""With requests this large, the kernel already reads ahead enough, so the local disk needs no hint."""
 _ATTEMPTS: Final = 5
 _PAUSE_FIRST_S: Final = 0.2
-_PAUSE_MOST_S: Final = 2.0
-"""While the holders of a block are away, each attempt has every other datanode ask the namenode."""
+_PAUSE_MAX_S: Final = 2.0
+"""While a block's holders are down, each attempt makes every other datanode query the namenode."""
 _ZEROS: Final = memoryview(bytes(1 << 20))
 
 
 class _Part(NamedTuple):
-    """Bytes of one content. `is_last`: they reach its end, and what lies behind them by now is of another."""
+    """Bytes of one version of a file. `is_last`: they reach its end, so any later bytes belong to another version."""
 
     data: list[Buffer]
     is_last: bool
@@ -54,29 +54,29 @@ class Reader:
         self, session: SessionClient, parts: Parts, invalidations: Invalidations, cache: BlockCache, local: LocalReader,
         limit_bytes: int, timeout_s: float, monotonic: Callable[[], float],
     ) -> None:  # fmt: skip
-        """`timeout_s`: how long a read waits for the holders of a block. `monotonic`: seconds."""
+        """`timeout_s` is how long a read waits for the holders of a block."""
         self._session = session
         self._parts = parts
         self._invalidations = invalidations
         self._cache = cache
         self._local = local
-        self._window_most = min(_WINDOW_MOST, limit_bytes // 4)
+        self._window_max = min(_WINDOW_MAX, limit_bytes // 4)
         self._timeout_s = timeout_s
         self._monotonic = monotonic
         self._asked: dict[tuple[InodeId, int], asyncio.Future[bool]] = {}
-        """Layouts that are on their way, by where they start: whether the answer has come."""
+        """The layout requests in flight, by inode and start. Each resolves to whether a reply arrived."""
 
     async def read(self, handle: OpenFile, writer: Writer | None, offset: int, size: int) -> list[Buffer]:
-        """Up to `size` bytes from `offset`, fewer only at the end of the file.
+        """Return up to `size` bytes from `offset`, fewer only at the end of the file.
 
-        Raises InputOutput where no datanode gives them, Unavailable without a namenode.
+        Raises InputOutput if no datanode delivers them, and Unavailable if the namenode is unreachable.
         """
         window = self._read_ahead(handle, offset, size)
-        if _is_behind_end(handle.file, writer, offset):  # only here: a part may tell of more than the attributes do
+        if _is_past_end(handle.file, writer, offset):  # checked only here: a layout may be newer than the attributes
             return []
         parts: list[Buffer] = []
         position = offset
-        while position < offset + size:  # a part ends where the layout that is known here does
+        while position < offset + size:  # a part ends where the cached layout ends
             part = await self._wait_for_part(handle.file, writer, position, offset + size, window)
             parts += part.data
             if part.is_last:
@@ -85,8 +85,10 @@ class Reader:
         return parts
 
     def begin(self, handle: OpenFile, offset: int, size: int, done: ReadDone) -> bool:
-        """As `FileSystem.begin_read`, of a file of which nothing is still to be written. Of blocks that come over the
-        network only for reads all over a file: for those in order there is reading ahead to be done."""
+        """Do `FileSystem.begin_read` for a file without pending writes.
+
+        For remote blocks this handles only random reads, because sequential ones need read-ahead.
+        """
         file = handle.file
         end = min(offset + size, file.attr.size)
         known = file.layouts.find(offset)
@@ -101,9 +103,9 @@ class Reader:
                 done(memoryview(deferred)[extent.block_offset : extent.block_offset + extent.length])
             return bool(deferred)
         if self._local.has(extent.block, layout.holders(extent.block)):
-            self._begin_here(handle, layout, extent, size, done)
+            self._begin_local(handle, layout, extent, size, done)
             return True
-        if _is_in_order(handle, offset):
+        if _is_sequential(handle, offset):
             return False
         start, stop = extent.block_offset, extent.block_offset + extent.length
         piece = self._cache.find(extent.block, start)
@@ -113,26 +115,26 @@ class Reader:
             return False
         handle.window, handle.next_offset = 0, offset + size
         if piece.data is None:
-            piece.when_settled(partial(_tell, piece, start, stop, file, done))
+            piece.when_settled(partial(_finish_cached, piece, start, stop, file, done))
         else:
-            _tell(piece, start, stop, file, done)
+            _finish_cached(piece, start, stop, file, done)
         return True
 
-    def _begin_here(self, handle: OpenFile, layout: KnownExtents, extent: Extent, size: int, done: ReadDone) -> None:
-        """From this host's disk. The kernel keeps what was read and what lies ahead, and nothing is kept here."""
+    def _begin_local(self, handle: OpenFile, layout: KnownExtents, extent: Extent, size: int, done: ReadDone) -> None:
+        """Read from this host's disk. The page cache holds the data and read-ahead, so the block cache is bypassed."""
         window = self._read_ahead(handle, extent.offset, size)
         block, start, end = extent.block, extent.block_offset, extent.block_offset + extent.length
         data = self._local.find(block, start, end)
         if data is not None:
             done(data)
         else:
-            self._local.lend(block, start, end, layout.holders(block), partial(_tell_whole, extent.length, done))
+            self._local.lend(block, start, end, layout.holders(block), partial(_finish_local, extent.length, done))
         if window and size < _LONG and not extent.end + window // 2 <= handle.ahead <= extent.end + window:
             handle.ahead = extent.end + window
             self._prefetch(handle.file, extent.end, min(handle.file.attr.size, handle.ahead))
 
     async def _wait_for_part(self, file: File, writer: Writer | None, start: int, end: int, window: int) -> _Part:
-        """`_read_part`, again and again while the holders of a block are away."""
+        """Retry `_read_part` while the holders of a block are down."""
         deadline_s, pause_s = self._monotonic() + self._timeout_s, _PAUSE_FIRST_S
         try:
             return await self._read_part(file, writer, start, end, window)
@@ -143,24 +145,24 @@ class Reader:
             async with asyncio.timeout(max(0.0, deadline_s - self._monotonic())):
                 while True:
                     await asyncio.sleep(pause_s)
-                    pause_s = min(2 * pause_s, _PAUSE_MOST_S)
-                    file.layouts.forget()  # the bytes may lie in another block by now
+                    pause_s = min(2 * pause_s, _PAUSE_MAX_S)
+                    file.layouts.forget()  # the bytes may be in another block by now
                     with suppress(NotEnoughDatanodes):
                         return await self._read_part(file, writer, start, end, window)
         except TimeoutError:
             raise InputOutput(reason) from None
 
     async def _read_part(self, file: File, writer: Writer | None, start: int, end: int, window: int) -> _Part:
-        """Bytes from `start` on, at most up to `end`; none at the end of the file."""
+        """Read from `start` up to at most `end`. The result is empty at the end of the file."""
         for attempt in range(_ATTEMPTS):
-            layout, known_to = await self._layout_behind_commits(file, writer, start)
+            layout, known_to = await self._layout_after_commits(file, writer, start)
             if writer is not None and not (writer.fits(layout) and file.layouts.is_kept(layout)):
-                # The overlay does not fit this layout. One from behind a flush has all that was written before this
-                # read began, and needs no overlay.
+                # The buffered writes do not fit this layout. After a flush, the layout has everything written before
+                # this read began.
                 await writer.flush()
                 writer = None
                 layout, known_to = await self._layout(file, start)
-            # Nothing awaits from here until all is collected: layout, size and overlay are of one moment.
+            # No await until everything is collected, so the layout, size and buffered writes are consistent.
             size = writer.size_over(layout.size) if writer is not None else layout.size
             if start >= size:
                 return _Part([], is_last=True)
@@ -170,13 +172,13 @@ class Reader:
             try:
                 found = await self._fetch(file, layout, wanted, window)
             except NotFound:
-                # The block went, because somebody has written over it: the layout is an old one.
+                # The block was overwritten and deleted, so the layout is outdated.
                 file.layouts.forget()
                 if attempt == _ATTEMPTS - 1:
                     raise InputOutput("a block of this file is on no datanode") from None
                 continue
             except InputOutput:
-                # A datanode that does not answer may have been the only one not to say that the block went.
+                # The block may have been deleted, with one silent datanode hiding that.
                 if attempt or not self._session.connected or not await self._has_moved(file, start, wanted):
                     raise
                 continue
@@ -185,9 +187,11 @@ class Reader:
             return _Part([data for _, data in in_order], is_last=stop == size)
         raise AssertionError("unreachable")
 
-    async def _layout_behind_commits(self, file: File, writer: Writer | None, start: int) -> tuple[KnownExtents, int]:
-        """As `_layout`. Where it does not fit what was appended here, commits under way may be the reason. This
-        waits for those, which need no datanode, while a flush may."""
+    async def _layout_after_commits(self, file: File, writer: Writer | None, start: int) -> tuple[KnownExtents, int]:
+        """Like `_layout`, but wait for commits in flight if the layout does not fit this mount's appends.
+
+        That is cheaper than a flush, which may need the datanodes.
+        """
         layout, known_to = await self._layout(file, start)
         if writer is not None and writer.is_committing:
             last = writer.last_outcome
@@ -197,26 +201,26 @@ class Reader:
         return layout, known_to
 
     async def _has_moved(self, file: File, start: int, wanted: Sequence[tuple[tuple[int, int], list[Extent]]]) -> bool:
-        """Whether these bytes lie elsewhere by now."""
+        """Return whether a fresh layout maps these ranges to other extents."""
         file.layouts.forget()
         layout, _ = await self._layout(file, start)
         return any(list(layout.find(*gap)) != extents for gap, extents in wanted)
 
     def fetch_small(self, file: File) -> None:
-        """Have all of a small file on its way."""
+        """Start fetching all of a small file."""
         self._prefetch(file, 0, file.attr.size)
 
     def _read_ahead(self, handle: OpenFile, offset: int, size: int) -> int:
-        """How much to fetch beyond what is asked for."""
-        if _is_in_order(handle, offset):
-            handle.window = min(max(handle.window * 2, _WINDOW_FIRST), self._window_most)
+        """Update the handle's read-ahead window for this read, and return it."""
+        if _is_sequential(handle, offset):
+            handle.window = min(max(handle.window * 2, _WINDOW_FIRST), self._window_max)
             handle.next_offset = max(handle.next_offset, offset + size)
         else:
             handle.window, handle.next_offset = 0, offset + size
         return handle.window
 
     async def _layout(self, file: File, position: int) -> tuple[KnownExtents, int]:
-        """The layout that knows the byte at `position`, and up to where."""
+        """Return the layout that covers `position`, and the offset up to which it is valid."""
         if (known := file.layouts.find(position)) is not None:
             return known
         try:
@@ -226,7 +230,10 @@ class Reader:
             raise Unavailable(f"no answer from the namenode for {self._session.timeout_s:g} s") from None
 
     async def _learn(self, file: File, position: int, limit: asyncio.Timeout) -> tuple[KnownExtents, int]:
-        """As `_layout`. `limit` is set once it waits for another reader: it has the time of one call for all then."""
+        """Request the layout for `_layout`, or wait for another reader's request.
+
+        The first such wait sets `limit`, so that all remaining work shares one call's timeout.
+        """
         start, answered, attempts = 0, None, 0
         while (known := file.layouts.find(position)) is None:
             start = max(start, file.layouts.start_for(position))
@@ -234,17 +241,17 @@ class Reader:
                 if limit.when() is None:
                     limit.reschedule(asyncio.get_running_loop().time() + self._session.timeout_s)
                 if await asyncio.shield(asked):
-                    answered = start  # it waits no more: the answers about a file that keeps changing are not kept
+                    answered = start  # do not wait again: replies about a changing file are not cached
                 continue
-            layout, told = await self._ask(file, start)
-            if position not in told:
-                start = start_behind(told, position)
+            layout, span = await self._ask(file, start)
+            if position not in span:
+                start = start_after(span, position)
             elif (attempts := attempts + 1) == _ATTEMPTS:
-                return layout, told.stop
+                return layout, span.stop
         return known
 
     async def _ask(self, file: File, start: int) -> tuple[KnownExtents, range]:
-        """The layout from `start` on, and of which bytes it is. It is kept unless the file has changed meanwhile."""
+        """Request the layout from `start`, and return it with its range. It is cached unless the file has changed."""
         mark, end = self._invalidations.now(), window_of(start) + WINDOW
         request = wire.GetLayout(file.ino, start, end, may_cut=True)
         with self._asking(file.ino, start):
@@ -253,20 +260,20 @@ class Reader:
             except SessionLost:  # the request changes nothing, so the new session can repeat it
                 answer = await self._session.call(request)
         assert isinstance(answer, wire.Layout)
-        layout, told = self._parts.layout(answer), range(start, answer.cut_at or end)
-        if answer.version > file.attr.version:  # perhaps by this mount's own change, of which only its answer tells
-            file.fresh = False  # the next read is not to go by the size from before, or by spans that are kept
+        layout, span = self._parts.layout(answer), range(start, answer.cut_at or end)
+        if answer.version > file.attr.version:  # possibly by this mount's own change, whose reply is still in flight
+            file.fresh = False  # the next read must not use the old size or cached spans
         if self._invalidations.has_changed(file.ino, mark):
-            return layout, told  # it may lack what was committed here, and is not in the overlay any more
-        if start == 0 and answer.size <= told.stop:
+            return layout, span  # it may lack a local commit that has already left the write buffer
+        if start == 0 and answer.size <= span.stop:
             file.layouts.learn_whole(layout)
         else:
-            file.layouts.learn_span(told, layout)
-        return layout, told
+            file.layouts.learn_span(span, layout)
+        return layout, span
 
     @contextmanager
     def _asking(self, ino: InodeId, start: int) -> Iterator[None]:
-        """Others who want the same wait meanwhile: a long layout takes the namenode a second for each who asks."""
+        """Make other readers wait for this request: a long layout costs the namenode a second each time."""
         asked: asyncio.Future[bool] = asyncio.get_running_loop().create_future()
         self._asked.setdefault((ino, start), asked)
         has_come = False
@@ -281,7 +288,7 @@ class Reader:
     async def _fetch(
         self, file: File, layout: KnownExtents, wanted: Sequence[tuple[tuple[int, int], list[Extent]]], window: int
     ) -> list[tuple[int, Buffer]]:
-        """The bytes of the gaps, holes as zeros; by offset."""
+        """Return the bytes of the wanted ranges with their offsets. Holes are zeros."""
         parts: list[tuple[int, Buffer | tuple[CachedPiece, int, int]]] = []
         for (start, end), extents in wanted:
             position = start
@@ -296,7 +303,7 @@ class Reader:
         return [(at, part if not isinstance(part, tuple) else await _slice(*part)) for at, part in parts]
 
     async def _deferred(self, file: File, extent: Extent, data: bytes) -> memoryview:
-        """The extent's bytes of a block that is `data`, or that the namenode has. Raises NotFound where it has not."""
+        """Return an extent of a deferred block from `data`, or from the namenode if that is empty. Raises NotFound."""
         if not data:
             start = extent.block_offset
             answer = await self._session.call(wire.ReadDeferred(extent.block, file.ino, start, start + extent.length))
@@ -307,7 +314,7 @@ class Reader:
     def _pieces(
         self, layout: KnownExtents, extent: Extent, window: int
     ) -> Iterator[tuple[int, tuple[CachedPiece, int, int]]]:
-        """The pieces of blocks that make up an extent, asked for where they are not here."""
+        """Yield the cache pieces that make up an extent, and start fetching the missing ones."""
         position, end = extent.block_offset, extent.block_offset + extent.length
         while position < end:
             piece = self._cache.find(extent.block, position)
@@ -320,7 +327,7 @@ class Reader:
             position = upto
 
     def _prefetch(self, file: File, start: int, end: int) -> None:
-        """Have what follows on its way, as far as it is known where it lies; in requests of full length."""
+        """Start fetching a range in full-size requests, as far as its layout is cached."""
         if end < file.attr.size:
             end = end // _FETCH * _FETCH
         known = file.layouts.find(start) if start < end else None
@@ -329,7 +336,7 @@ class Reader:
             self._begin_fetching(layout, start, min(end, known_to))
 
     def expect(self, layout: KnownExtents) -> None:
-        """Have all of a file on its way that is not open."""
+        """Start fetching all of a file that is not open."""
         self._begin_fetching(layout, 0, layout.size)
 
     def _begin_fetching(self, layout: KnownExtents, start: int, end: int) -> None:
@@ -348,20 +355,20 @@ class Reader:
                 position = piece.start + piece.length
 
 
-def _is_behind_end(file: File, writer: Writer | None, position: int) -> bool:
-    """Whether the attributes tell that, so that no layout is needed."""
+def _is_past_end(file: File, writer: Writer | None, position: int) -> bool:
+    """Return whether the attributes alone show that the position is past the end."""
     if writer is None:
         return position >= file.attr.size
     return position >= writer.size and not writer.appends_elsewhere(file.attr.size)
 
 
-def _is_in_order(handle: OpenFile, offset: int) -> bool:
+def _is_sequential(handle: OpenFile, offset: int) -> bool:
     near = _NEAR if handle.window else _NEAR_FIRST
     return -near <= offset - handle.next_offset <= near
 
 
-def _tell(piece: CachedPiece, start: int, end: int, file: File, done: ReadDone) -> None:
-    """The piece is settled."""
+def _finish_cached(piece: CachedPiece, start: int, end: int, file: File, done: ReadDone) -> None:
+    """Pass a settled piece's bytes or error to `done`, or None to fall back to `read`."""
     found: Buffer | DfsError | None = None
     if piece.error is None:
         try:
@@ -371,17 +378,17 @@ def _tell(piece: CachedPiece, start: int, end: int, file: File, done: ReadDone) 
     elif isinstance(piece.error, DfsError) and not isinstance(piece.error, NotFound | InputOutput | NotEnoughDatanodes):
         found = piece.error
     else:
-        file.layouts.forget()  # the block may have gone, since it was written over or has moved: see `_read_part`
+        file.layouts.forget()  # the block may have been overwritten or moved: see `_read_part`
     done(found)
 
 
-def _tell_whole(length: int, done: ReadDone, data: Buffer | None) -> None:
-    """What was read from this host's disk; None, for others to be asked, where that is not all."""
+def _finish_local(length: int, done: ReadDone, data: Buffer | None) -> None:
+    """Pass a local read's bytes to `done`, or None if they are incomplete."""
     done(data if data is not None and len(data) == length else None)
 
 
 async def _slice(piece: CachedPiece, start: int, end: int) -> memoryview:
-    """Bytes [start, end) of the block. Raises what fetching them raised."""
+    """Return the block's bytes [start, end) once they arrive. Raises the error of the fetch."""
     if piece.data is None:
         await piece.arrival()
         if (error := piece.error) is not None:

@@ -1,4 +1,4 @@
-"""Keeps the receipts of files good that are open for long: by these a mount opens them again at another namenode."""
+"""Renews the reclaim tokens of long-open files. A mount needs them to reopen its files at another namenode."""
 
 from __future__ import annotations
 
@@ -15,21 +15,21 @@ from dfslib.wire import session as wire
 
 log = logging.getLogger("dfs.open_files")
 
-_RECEIPT_S: Final = 24 * 3600.0
-"""Receipts are good for a week: so the namenode may be away for days, and what is open here stays open."""
-_RECEIPTS_AT_ONCE: Final = 64
-"""Whoever asks has other things to do, too."""
+_RENEW_AFTER_S: Final = 24 * 3600.0
+"""Tokens are valid for a week, so open files survive a namenode outage of several days."""
+_RENEWALS_MAX: Final = 64
+"""The limit per call, so that the caller's other periodic work is not delayed."""
 
 
 async def renew_some(session: SessionClient, files: Iterable[File], monotonic: Callable[[], float]) -> None:
-    """`monotonic`: seconds."""
-    old_s = monotonic() - _RECEIPT_S
-    for file in list(islice((file for file in files if file.receipt and file.receipt_s < old_s), _RECEIPTS_AT_ONCE)):
-        file.receipt_s = monotonic()  # where it fails, it is tried again as late
+    """Renew some of the tokens that are older than a day."""
+    old_s = monotonic() - _RENEW_AFTER_S
+    for file in list(islice((file for file in files if file.receipt and file.receipt_s < old_s), _RENEWALS_MAX)):
+        file.receipt_s = monotonic()  # a failed renewal is retried a day later
         try:
             answer = await session.call(wire.GetAttr(file.ino))
         except DfsError as error:
-            log.info(event("no new receipt", inode=file.ino, reason=error))
+            log.info(event("cannot renew a reclaim token", inode=file.ino, reason=error))
             continue
         assert isinstance(answer, wire.Attributes)
         file.keep_receipt(answer.receipt, monotonic())

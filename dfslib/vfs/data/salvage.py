@@ -42,7 +42,7 @@ class _Writes(NamedTuple):
 
 
 class Salvage:
-    """`mount`: its name. Files are stored one at a time, because they share directories that may have to be created."""
+    """Stores one file at a time, because files share directories that may have to be created. `mount` is its name."""
 
     def __init__(
         self, session: SessionClient, files: OpenFiles, tasks: Tasks, path_to: Callable[[InodeId], str], mount: str
@@ -72,7 +72,7 @@ class Salvage:
                 await self._store(self._queue.popleft())
         finally:
             self._storing = None
-        self._session.begin_anew()  # drops the caches: the namenode does not notify a mount of its own changes
+        self._session.force_reconnect()  # drops the caches: the namenode does not notify a mount of its own changes
 
     async def _store(self, writes: _Writes) -> None:
         size_bytes = sum(batch.size_bytes for batch in writes.batches)
@@ -100,7 +100,7 @@ class Salvage:
 
 
 async def _retrying(attempt: Callable[[], Awaitable[T]]) -> T:
-    """Repeat through outages. Raises errors that will not pass."""
+    """Retry through outages. Raises permanent errors."""
     while True:
         try:
             return await attempt()

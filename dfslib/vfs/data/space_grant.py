@@ -1,7 +1,7 @@
-"""How much a mount takes from programs before it knows that datanodes have had room for it.
+"""Limits how many bytes a mount buffers before it knows that the datanodes have space for them.
 
-The namenode gives each mount a share of what is free (namenode/sessions/space_grants.py). A write beyond that share
-waits for those before it, and then until it is stored: so the write that does not fit is the only one that fails.
+The namenode grants each mount a share of the free space (namenode/sessions/space_grants.py). A write beyond the grant
+waits for earlier writes, and then until it is stored itself. So only the write that does not fit fails.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from dfslib.vfs.session.client import SessionClient
 from dfslib.wire import session as wire
 
 
-class Reserve:
+class SpaceGrant:
     def __init__(self, session: SessionClient, files: OpenFiles, budget: Budget) -> None:
         self._session = session
         self._files = files
@@ -25,8 +25,11 @@ class Reserve:
         self._share_bytes = self._left_bytes = math.inf
 
     def renew(self, share: int | None) -> None:
-        """The namenode has said so, and knew of all that is committed. None: it does not know the room, as while
-        datanodes are away; they will come back with no more than they had."""
+        """Set a new grant, which accounts for all committed writes.
+
+        None keeps the old grant: the free space is unknown, as while datanodes are down, and they return with no more
+        than they had.
+        """
         if share is not None:
             self._share_bytes = share
         self._left_bytes = self._share_bytes - self._budget.used_bytes
@@ -34,8 +37,10 @@ class Reserve:
     async def write(
         self, caller: Caller, handle: Handle, offset: int, data: Buffer, *, append: bool, kill_privileges: bool
     ) -> int:
-        """As `OpenFiles.write`; beyond the share it raises NoSpace, too, and what else the bytes are lost by. The
-        kernel's own writes, of mapped pages, wait for nothing."""
+        """Like `OpenFiles.write`, but store a write beyond the grant at once, and raise NoSpace or its other error.
+
+        The kernel's write-back of mapped pages never waits.
+        """
         may_wait = caller.pid != KERNEL_PID
         if may_wait and not self._covers(len(data)):
             await self._settle()
@@ -43,18 +48,20 @@ class Reserve:
         is_covered = self._covers(size)
         self._left_bytes -= size
         if may_wait and not is_covered:
-            with suppress(Unavailable):  # it is written on, as all is in an outage
+            with suppress(Unavailable):  # the write continues in the background, like any in an outage
                 await self._files.flush(handle)
         return size
 
     def _covers(self, size: int) -> bool:
-        """Whether there is room for so many bytes more, or nobody could tell."""
+        """Return whether the grant covers `size` more bytes, or cannot be checked because the mount is disconnected."""
         return size <= self._left_bytes or not self._session.connected
 
     async def _settle(self) -> None:
-        """Store all that was taken, and ask for a new share. Else a write beyond the share could take the room of those
-        before it, or be lost in one batch with them."""
-        await self._files.flush_all()  # whoever has lost something is told by its handle
+        """Store all buffered writes and request a new grant.
+
+        Otherwise a write beyond the grant could use up the space of earlier writes, or be lost in one batch with them.
+        """
+        await self._files.flush_all()  # losses are reported through the handles
         with suppress(Unavailable):
             answer = await self._session.call(wire.GetSpace())
             assert isinstance(answer, wire.SpaceAnswer)

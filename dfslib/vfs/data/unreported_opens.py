@@ -1,4 +1,4 @@
-"""What programs have opened without the namenode's knowing: it is told before others may remove it, and soon anyway."""
+"""Reports opens made under a read lease to the namenode: periodically, and before others may remove the file."""
 
 from __future__ import annotations
 
@@ -17,8 +17,8 @@ from dfslib.wire import session as wire
 log = logging.getLogger("dfs.open_files")
 
 
-class UntoldOpens:
-    """`files`: those that are open. `close` tells the namenode that one of its opens has ended."""
+class UnreportedOpens:
+    """`files` holds the open files. `close` closes one of the namenode's opens."""
 
     def __init__(
         self,
@@ -31,34 +31,33 @@ class UntoldOpens:
         self._tasks = tasks
         self._files = files
         self._close = close
-        self._telling: dict[InodeId, asyncio.Task[None]] = {}
+        self._reporting: dict[InodeId, asyncio.Task[None]] = {}
 
-    async def tell(self, inodes: Collection[InodeId | None] = (None,)) -> None:
-        """Return when the namenode knows of these that are open now, or after the session's timeout; None among them
-        stands for all."""
+    async def report(self, inodes: Collection[InodeId | None] = (None,)) -> None:
+        """Report those of the inodes that are open, waiting at most the session's timeout. A None selects all files."""
         all_of_them = None in inodes
         for ino in self._files if all_of_them else filter(None, inodes):
             file = self._files.get(ino)
-            if file is not None and not file.opens and file.handles and ino not in self._telling:
-                self._telling[ino] = self._tasks.spawn(self._tell(ino), "tell open")
-        if not self._telling:
+            if file is not None and not file.opens and file.handles and ino not in self._reporting:
+                self._reporting[ino] = self._tasks.spawn(self._report(ino), "report open")
+        if not self._reporting:
             return
-        if waited_for := [task for ino, task in self._telling.items() if all_of_them or ino in inodes]:
+        if waited_for := [task for ino, task in self._reporting.items() if all_of_them or ino in inodes]:
             await asyncio.wait(waited_for, timeout=self._session.timeout_s)
 
-    async def _tell(self, ino: InodeId) -> None:
-        """For who has it open when the answer comes: it may be closed and opened again meanwhile."""
+    async def _report(self, ino: InodeId) -> None:
+        """Report one open. It goes to a handle that is open when the reply arrives, which may be a newer one."""
         try:
-            await self._session.call(wire.Open(ino), patient=True)  # one that is given up is closed again
+            await self._session.call(wire.Open(ino), patient=True)  # an abandoned open is closed again
         except NotFound:
             if (file := self._files.get(ino)) is not None:
-                file.fail(Stale("the file went while the namenode was away"))
+                file.fail(Stale("the file was removed while the namenode was unreachable"))
         except DfsError as error:
-            log.info(event("open file not told", inode=ino, reason=error))
+            log.info(event("cannot report an open file", inode=ino, reason=error))
         else:
-            if (file := self._files.get(ino)) is not None and file.pass_on():
+            if (file := self._files.get(ino)) is not None and file.assign_open():
                 file.opens += 1
             else:
                 self._close(ino)
         finally:
-            del self._telling[ino]
+            del self._reporting[ino]

@@ -1,20 +1,19 @@
-"""Writing of one open file: collected in memory, sent in large blocks, committed in the order it was written.
+"""Buffers the writes to one open file, uploads them in large blocks, and commits them in order.
 
-    current   what is being written to
-    queue     sealed batches: on their way to the datanodes, and committed one after the other (data/delivery.py)
+    current   the batch that receives writes
+    queue     sealed batches, which are uploaded and then committed in order (delivery.py)
 
-What is in either is seen by reads of this mount. A batch is dropped when the namenode has answered its commit. What
-fails for a reason that may pass is tried again for as long as it takes, and whoever waits for it (close, fsync) does
-so up to a time limit.
+Reads on this mount see both. A batch is dropped when its commit is acknowledged. Transient errors are retried without a
+limit; callers that wait (close, fsync) have a timeout.
 
-What can never succeed (no space, file too large) is lost, and all that was written behind it with it: what is left of
-the file is a beginning of what was written, never a later part without the one before. Everybody who has the file
-open is told, at the next write, fsync or close. What is written after that goes to the file as it is then, but for what
-would come behind the lost bytes without them (file.OpenFile.check_behind_loss).
+A batch that fails permanently (no space, file too large) is lost, along with all later ones. So the file keeps a prefix
+of the writes, never a later write without an earlier one. Every handle gets the error at its next write, fsync or
+close. Later writes apply to the file as it is then, unless they would land after the lost bytes
+(`OpenFile.check_write_after_loss`).
 
-Linux hands one write(2) over in two requests where it begins within a page that is not cached and goes beyond that.
-Of an append both have to be in one batch, or another host's come between them: a batch is not sent unasked behind what
-may be a first part.
+Linux splits a write(2) into two requests if it starts inside an uncached page and extends past it. Both halves of an
+append must be in one batch, or another host's append could land between them. So a batch that may end in a first half
+is sent only on demand.
 """
 
 from __future__ import annotations
@@ -45,36 +44,41 @@ from dfslib.wire import session as wire
 log = logging.getLogger("dfs.writer")
 
 _SEND_FROM: Final = 4 << 20
-"""A batch of this size is sent as soon as nothing else of the file is on its way."""
+"""A batch of this size is sent if fewer than _AHEAD batches are in flight."""
 _BATCH_MAX: Final = 32 << 20
-"""One block. Larger ones would take more memory per file that is written, until they are committed."""
+"""One block. Larger batches would hold more memory per file until they are committed."""
 _PIECES_MAX: Final = 8192
-"""Scattered writes in one batch; their extents fit into one frame."""
+"""The limit of scattered writes in one batch, so that their extents fit in one frame."""
 _SLICE: Final = 8 << 20
 _AHEAD: Final = 2
-"""Batches on their way; behind so many, the current one is filled to the full."""
-_REST_S: Final = 0.5
-"""By then the kernel has brought the second part of a write."""
+"""With this many batches in flight, the current one is filled completely."""
+_SPLIT_WRITE_S: Final = 0.5
+"""The kernel delivers the second half of a split write within this time."""
 _QUIET_S: Final = 0.2
 """A file is sent once it has not been written for this long. With the mount's timer and the namenode's sync of the
 datanodes, that makes it durable about a second after its last write."""
-_SYNC_PATIENCE: Final = 4
-"""Time limits that the datanodes may take to sync all that they have in memory."""
+_SYNC_TIMEOUTS: Final = 4
+"""The datanodes get this many timeouts to sync everything that they have in memory."""
 
 
 async def sync_blocks(session: SessionClient, ino: InodeId, timeout_s: float) -> None:
-    """Return when what is committed of a file is on the datanodes' disks. These may take longer than `timeout_s`, for
-    which a namenode may be away. Raises Unavailable, and what the namenode answers."""
+    """Wait until the file's committed content is durable. Raises Unavailable or the namenode's error.
+
+    The limit is a multiple of `timeout_s`, because a sync may take longer than a tolerated namenode outage.
+    """
     try:
-        async with asyncio.timeout(_SYNC_PATIENCE * timeout_s):
+        async with asyncio.timeout(_SYNC_TIMEOUTS * timeout_s):
             await session.call(wire.Sync(ino), patient=True)
     except TimeoutError:
-        raise Unavailable("the datanodes' disks do not answer") from None
+        raise Unavailable("timed out waiting for the datanodes to sync the file") from None
 
 
-class Outlets(NamedTuple):
-    """What all writers of a mount share. `committed` is told after the fact; `content_is_off`: the file is other than
-    was believed; `lost`: why bytes that were taken are given up; `salvage`: see `Salvage.add`."""
+class WriterContext(NamedTuple):
+    """The objects and callbacks that all writers of a mount share.
+
+    `committed` is called after a commit, `invalidate_pages` when the kernel's pages have become wrong, and `lost` when
+    buffered writes are dropped. For `salvage`, see `Salvage.add`.
+    """
 
     session: SessionClient
     datanodes: Datanodes
@@ -83,16 +87,16 @@ class Outlets(NamedTuple):
     clock: Clock
     invalidations: Invalidations
     committed: Callable[[File, wire.Attributes, int], None]
-    content_is_off: Callable[[File], None]
+    invalidate_pages: Callable[[File], None]
     locks: Generations
     lost: Callable[[DfsError], None]
     salvage: Callable[[Attr, Sequence[Batch], DfsError], None]
 
 
 class Writer:
-    def __init__(self, file: File, outlets: Outlets) -> None:
+    def __init__(self, file: File, outlets: WriterContext) -> None:
         self.file = file
-        self._out = outlets
+        self._context = outlets
         self._delivery = Delivery(
             file, outlets.locks, outlets.clock, outlets.session, outlets.datanodes, outlets.invalidations, self._refused
         )
@@ -103,27 +107,29 @@ class Writer:
 
     @property
     def size(self) -> int:
-        """Of the file, with what was written here."""
+        """The file's size, including buffered writes."""
         return self.size_over(self.file.attr.size)
 
     def size_over(self, committed: int) -> int:
-        """Of a content of so many bytes, with what was written here. Others may have left an append no room: it is
-        refused when it is committed."""
+        """Return the size of a file of `committed` bytes with the buffered writes applied.
+
+        It is capped: an append for which other clients have left no space fails at its commit.
+        """
         return min(max([committed, *(batch.overlay.end for batch in self._batches())]), FILE_SIZE_MAX)
 
     @property
     def pending_bytes(self) -> int:
-        """Written here, and not committed."""
+        """The number of uncommitted bytes."""
         return sum(batch.size_bytes for batch in self._batches())
 
     @property
     def mtime_ns(self) -> int:
-        """When the last byte was written that is not committed; 0 without any."""
+        """The time of the last uncommitted write, or 0."""
         return max((batch.mtime_ns for batch in self._batches()), default=0)
 
     @property
     def kills_privileges(self) -> bool:
-        """Whether what is not committed was written by somebody at whose writes setuid and setgid go."""
+        """Whether an uncommitted write clears setuid and setgid."""
         return any(batch.kill_privileges for batch in self._batches())
 
     @property
@@ -132,13 +138,15 @@ class Writer:
 
     @property
     def last_outcome(self) -> asyncio.Future[DfsError | None]:
-        """Of the batch that was sealed last; there is one while `is_committing`. Who waits for commits waits for none
-        behind it: a program may append for ever."""
+        """The outcome of the last sealed batch, which exists while `is_committing`.
+
+        Callers that wait for commits stop at this batch, because a program may append forever.
+        """
         return self._queue[-1].outcome
 
     @property
     def is_committing(self) -> bool:
-        """Whether the namenode was asked to commit a batch, and may have done so."""
+        """Whether a commit has been requested and may have been applied."""
         return bool(self._queue) and self._queue[0].mark is not None
 
     @property
@@ -146,17 +154,19 @@ class Writer:
         return self.is_committing and self._queue[0].append
 
     def may_be_in(self, version: int) -> bool:
-        """Whether a content may have the append that is being committed. Only the version from before the commit surely
-        lacks it. The size does not tell, since others may have cut the file."""
+        """Return whether this version may include the append that is being committed.
+
+        Only the version from before the commit certainly lacks it. The size proves nothing, since another client may
+        have truncated the file.
+        """
         return self._is_committing_append and self._queue[0].attempts.version != version
 
     def fits(self, layout: KnownExtents) -> bool:
-        """Whether what was appended here and is not committed may be laid over it."""
+        """Return whether the uncommitted appends can be laid over this layout."""
         return not self.may_be_in(layout.version) and not self.appends_elsewhere(layout.size)
 
     def appends_elsewhere(self, committed: int) -> bool:
-        """Whether, behind a content of so many bytes, what was appended here and is not committed goes elsewhere than
-        was believed: others have changed the file since."""
+        """Return whether a file size of `committed` moves the uncommitted appends from their expected offsets."""
         end = committed
         for batch in self._batches():
             if batch.append and batch.base != end:
@@ -165,14 +175,16 @@ class Writer:
         return False
 
     def overwrites_others(self, now: Attr) -> bool:
-        """Whether others have changed the file, which has these attributes, and uncommitted writes would overwrite some
-        of it. A commit of this mount whose answer was lost is recognised by its time."""
+        """Return whether another client has changed the file and uncommitted writes would overwrite part of it.
+
+        `now` holds its current attributes. A commit of this mount whose reply was lost is recognised by its mtime.
+        """
         if now.version <= self.file.attr.version or any(batch.mtime_ns == now.mtime_ns for batch in self._queue):
             return False
         return any(not batch.append and batch.overlay.start < now.size for batch in self._batches())
 
     def find(self, start: int, end: int) -> Iterator[tuple[int, memoryview]]:
-        """What was written of [start, end) and is not committed, in order."""
+        """Return the uncommitted parts of [start, end) in order."""
         gaps = [(start, end)]
         found: list[tuple[int, memoryview]] = []
         for batch in reversed(list(self._batches())):
@@ -199,17 +211,17 @@ class Writer:
     async def write(
         self, handle: OpenFile | None, offset: int, data: Buffer, now_ns: int, *, append: bool, kill_privileges: bool
     ) -> None:
-        """Take bytes; with `append` they go to the end, wherever it is when they are committed.
+        """Buffer a write. With `append`, it goes to wherever the end is at its commit.
 
-        Raises FileTooLarge, and Unavailable where the buffer stays full; then nothing of a write of up to 8 MiB
-        is taken. What is lost while this waits for room is raised, and the handle has been told then: these bytes come
-        behind what is lost, too. `handle`: None where the kernel itself writes.
+        Raises FileTooLarge, or Unavailable if the buffer stays full; a write of up to 8 MiB then has no effect. A loss
+        during the wait for buffer space is raised too, and counts as reported to the handle, since these bytes would
+        follow the lost ones. `handle` is None for the kernel's write-back.
         """
         view = memoryview(data)
         losses = self.file.losses
         for start in range(0, len(view), _SLICE):
             part = view[start : start + _SLICE] if len(view) > _SLICE else data
-            await self._out.budget.take(len(part), at_once=self._awaits_rest)
+            await self._context.budget.take(len(part), at_once=self._awaits_second_half)
             try:
                 if self.file.losses != losses and (loss := self.file.last_loss) is not None:
                     if handle is not None:
@@ -218,46 +230,46 @@ class Writer:
                 if (self.size if append else offset + start) + len(part) > FILE_SIZE_MAX:
                     raise FileTooLarge
             except DfsError:
-                self._out.budget.give(len(part))
+                self._context.budget.give(len(part))
                 raise
-            self._take(offset + start, part, now_ns, append=append, kill_privileges=kill_privileges)
+            self._buffer(offset + start, part, now_ns, append=append, kill_privileges=kill_privileges)
 
-    def _take(self, offset: int, data: Buffer, now_ns: int, *, append: bool, kill_privileges: bool) -> None:
+    def _buffer(self, offset: int, data: Buffer, now_ns: int, *, append: bool, kill_privileges: bool) -> None:
         if self._current is not None and self._current.append != append:
             self.seal()
         batch = self._current
         if batch is None:
-            batch = self._current = Batch(append=append, base=self.size, born_s=self._out.clock.monotonic_s())
+            batch = self._current = Batch(append=append, base=self.size, born_s=self._context.clock.monotonic_s())
         before = batch.size_bytes
-        # Appends of a batch are one piece: not behind what others have appended since the first of them.
+        # A batch's appends stay contiguous, even if another client has appended since the first.
         position = max(batch.base, batch.overlay.end) if append else offset
         batch.overlay.write(position, data)
         if position != offset:
-            self._out.content_is_off(self.file)
-        self._out.budget.give(len(data) - (batch.size_bytes - before))  # written over: counted once
-        batch.mtime_ns, self._written_s = now_ns, self._out.clock.monotonic_s()
+            self._context.invalidate_pages(self.file)
+        self._context.budget.give(len(data) - (batch.size_bytes - before))  # overwritten bytes count once
+        batch.mtime_ns, self._written_s = now_ns, self._context.clock.monotonic_s()
         batch.kill_privileges |= kill_privileges
         ends_page = offset % mmap.PAGESIZE != 0 and (offset + len(data)) % mmap.PAGESIZE == 0
-        is_first_part = append and ends_page and batch.first_part_s is None  # never two in a row: the batch is to go
+        is_first_part = append and ends_page and batch.first_part_s is None  # not twice in a row, so the batch is sent
         batch.first_part_s = self._written_s if is_first_part else None
         self._send_if_full()
 
     @property
-    def _awaits_rest(self) -> bool:
-        """Whether the rest of an append may be on its way here."""
+    def _awaits_second_half(self) -> bool:
+        """Whether the second half of a split append may still arrive."""
         first_part_s = None if self._current is None else self._current.first_part_s
-        return first_part_s is not None and self._out.clock.monotonic_s() - first_part_s < _REST_S
+        return first_part_s is not None and self._context.clock.monotonic_s() - first_part_s < _SPLIT_WRITE_S
 
     def _send_if_full(self) -> None:
         batch = self._current
-        if batch is None or self._awaits_rest:
+        if batch is None or self._awaits_second_half:
             return
         full = batch.size_bytes >= _BATCH_MAX or len(batch.overlay) >= _PIECES_MAX
         if full or (batch.size_bytes >= _SEND_FROM and len(self._queue) < _AHEAD):
             self.seal()
 
     def seal(self) -> None:
-        """Begin to send what was written up to now."""
+        """Start sending the current batch."""
         batch = self._current
         if batch is None:
             return
@@ -269,38 +281,39 @@ class Writer:
         task.add_done_callback(lambda _: self._tasks.pop(batch))
 
     def commit_here(self) -> bool:
-        """Whether this mount itself has made what was written part of the file: then it cannot be refused any more. Not
-        where something was lost before that somebody has to be told of."""
+        """Try to commit the current batch locally, after which it cannot be rejected. Return whether that was done.
+
+        It is not done while an earlier loss is unreported.
+        """
         batch = self._current
-        if batch is None or self._queue or self.file.untold is not None or not batch.fits_inline:
+        if batch is None or self._queue or self.file.unreported_error is not None or not batch.fits_inline:
             return False
         try:
             delivered = self._delivery.commit_here(batch)
-        except DfsError:  # it is told of it in `_deliver`
+        except DfsError:  # `_deliver` reports it
             return False
         if delivered is None:
             return False
         self._current = None
-        self._out.budget.give(batch.size_bytes)
+        self._context.budget.give(batch.size_bytes)
         self._committed(batch, delivered)
         return True
 
     def seal_if_older(self, born_before_s: float) -> None:
         """Send the current batch if it was begun before this time, or its writer has paused."""
-        if self._current is None or self._awaits_rest:
+        if self._current is None or self._awaits_second_half:
             return
-        if self._current.born_s < born_before_s or self._out.clock.monotonic_s() - self._written_s > _QUIET_S:
+        if self._current.born_s < born_before_s or self._context.clock.monotonic_s() - self._written_s > _QUIET_S:
             self.seal()
 
     async def flush(self, *, sync: bool = False) -> DfsError | None:
-        """Return when all that was written up to now is committed or lost; what it was lost by. `sync`: and on the
-        datanodes' disks.
+        """Wait until all writes so far are committed (with `sync`, durable) or lost. Return the error of a loss.
 
-        Raises Unavailable where that takes longer than the time limit; it is tried further then.
+        Raises Unavailable after the timeout. The writes then continue in the background.
         """
         if sync and self._current is not None and not self._queue and not self.file.unsynced:
             self._current.sync = True
-            self.commit_here()  # where it can, without a task
+            self.commit_here()  # needs no task if it succeeds
         self.seal()
         if self._queue and (lost := await self._wait_for(self._queue)) is not None:
             return lost
@@ -309,31 +322,31 @@ class Writer:
         return None
 
     async def until_answered(self) -> None:
-        """Return when the batch of `is_committing` is committed, refused or lost. Raises Unavailable, as `flush`."""
+        """Wait until the batch being committed is accepted, rejected or lost. Raises Unavailable after the timeout."""
         ends: list[asyncio.Future[Any]] = [self._queue[0].outcome, self._queue[0].attempts.refused]
-        done, _ = await asyncio.wait(ends, timeout=self._out.timeout_s, return_when=asyncio.FIRST_COMPLETED)
+        done, _ = await asyncio.wait(ends, timeout=self._context.timeout_s, return_when=asyncio.FIRST_COMPLETED)
         if not done:
             raise self._not_written()
 
     async def _wait_for(self, batches: Iterable[Batch]) -> DfsError | None:
-        done, late = await asyncio.wait([batch.outcome for batch in batches], timeout=self._out.timeout_s)
+        done, late = await asyncio.wait([batch.outcome for batch in batches], timeout=self._context.timeout_s)
         lost = next((loss for one in done if (loss := one.result()) is not None), None)
         if lost is None and late:
             raise self._not_written()
         return lost
 
     def _not_written(self) -> Unavailable:
-        reason = self._delivery.last_error or Unavailable(f"nothing was answered for {self._out.timeout_s:g} s")
+        reason = self._delivery.last_error or Unavailable(f"no reply for {self._context.timeout_s:g} s")
         return Unavailable(f"not written yet: {reason.message}")
 
     async def _sync(self) -> None:
-        """Raises Unavailable."""
+        """Make the committed content durable. Raises Unavailable."""
         begun = self.file.begin_sync()
-        await sync_blocks(self._out.session, self.file.ino, self._out.timeout_s)
+        await sync_blocks(self._context.session, self.file.ino, self._context.timeout_s)
         self.file.synced(begun)
 
     async def close(self) -> None:
-        """Give up what is not written."""
+        """Cancel the writes in flight."""
         tasks = list(self._tasks.values())
         for task in tasks:
             task.cancel()
@@ -354,23 +367,28 @@ class Writer:
             return
         except Exception as error:
             log.exception(event("writing failed unexpectedly", inode=self.file.ino))
-            self.lose(InputOutput(f"unforeseen {type(error).__name__}; the mount's log tells more"), batch)
+            self.lose(
+                InputOutput(f"write failed with an unexpected {type(error).__name__}; see the mount's log"), batch
+            )
             return
         self._queue.remove(batch)
-        self._out.budget.give(batch.size_bytes)
+        self._context.budget.give(batch.size_bytes)
         self._committed(batch, delivered)
         batch.outcome.set_result(None)
         self._send_if_full()
 
     def lose(self, error: DfsError, since: Batch | None = None, *, salvage: bool = False) -> None:
-        """Give up what is not committed, from one batch on: what came behind it would otherwise be in the file without
-        it. Does nothing where there is nothing. `salvage`: store the bytes in /lost+found."""
+        """Drop the uncommitted batches from `since` on, or all: later ones must not reach the file without earlier
+        ones.
+
+        With `salvage`, store their bytes in /lost+found.
+        """
         lost = list(dropwhile(lambda batch: since not in (None, batch), self._batches()))
         if not lost:
             return
         size_bytes = sum(batch.size_bytes for batch in lost)
         if salvage:
-            self._out.salvage(self.file.attr, lost, error)
+            self._context.salvage(self.file.attr, lost, error)
         else:
             log.error(event("writes lost", inode=self.file.ino, bytes=size_bytes, batches=len(lost), reason=error))
         self._current = None
@@ -381,13 +399,13 @@ class Writer:
                     task.cancel()
             batch.outcome.set_result(error)
         end = max(batch.overlay.end for batch in lost)
-        self.file.lose(Loss(error, end, self._out.clock.monotonic_s()))
-        self._out.content_is_off(self.file)
-        self._out.lost(error)
-        self._out.budget.give(size_bytes)  # last: whoever waits for room is to see that
+        self.file.lose(Loss(error, end, self._context.clock.monotonic_s()))
+        self._context.invalidate_pages(self.file)
+        self._context.lost(error)
+        self._context.budget.give(size_bytes)  # last, so that waiting writers see the loss
 
     def _refused(self, batch: Batch) -> None:
-        """Its commit is under way no more: `stat` and reads need not wait for the datanodes that are to store it."""
+        """Reset a batch whose commit was rejected, so that `stat` and reads do not wait for its new upload."""
         batch.attempts.refused.set_result(None)
         batch.mark, batch.attempts = None, Attempts()
         self.follow_end()
@@ -396,23 +414,23 @@ class Writer:
         file, answer, stored = self.file, delivered.answer, delivered.stored
         if not batch.sync and not answer.synced:
             file.committed_unsynced()
-        self._out.committed(file, answer, delivered.mark)
-        if stored is None or batch.attempts.lost:  # else it may be an earlier attempt's block
+        self._context.committed(file, answer, delivered.mark)
+        if stored is None or batch.attempts.lost:  # after a lost attempt, the committed block may be that attempt's
             file.layouts.forget()
         else:
             shift = answer.offset if batch.append else 0
             placed = [Extent(e.offset + shift, e.length, e.block, e.block_offset) for e in stored.extents]
             file.layouts.committed(answer.attr, placed, {stored.ref.block: stored.ref.nodes})
         if batch.append and answer.offset != batch.base:
-            self._out.content_is_off(file)
+            self._context.invalidate_pages(file)
         self.follow_end()
 
     def follow_end(self) -> None:
-        """The file has new attributes: what was appended here goes behind their size, unless it may be within that."""
+        """Move uncommitted appends to the file's new end, unless the new size may already include them."""
         end = self.file.attr.size
         if self._is_committing_append or not self.appends_elsewhere(end):
             return
-        self._out.content_is_off(self.file)
+        self._context.invalidate_pages(self.file)
         for batch in self._batches():
             if batch.append:
                 batch.move_to(end)

@@ -1,6 +1,6 @@
-"""Calls of programs for locks that are under way, and what they have gained that no program has been told it has.
+"""Tracks lock calls in progress, and the ranges granted to them that no program knows it holds yet.
 
-Threads of a process are one holder, so what one call gains, another may have been granted as well.
+The threads of a process are one holder, so several calls may have been granted the same range.
 """
 
 from __future__ import annotations
@@ -15,20 +15,20 @@ from dfslib.vfs.locks.held import HeldLocks, Holder
 
 @dataclass(eq=False)
 class LockRequest:
-    """To the namenode. `outcome` ends once the mount knows what the answer means."""
+    """A lock request in flight. `outcome` completes once the mount has processed the reply."""
 
     seq: int
     lock: Lock
     outcome: asyncio.Future[bool]
-    only_gives_up: bool
-    """It makes a read lock of what is held. The mount counts that as done, so it is never cancelled."""
+    only_downgrades: bool
+    """It only downgrades a held lock. The mount counts that as done, so it is never cancelled."""
     is_withdrawn: bool = False
-    """An unlock comes behind it: whatever its answer is, it is made again."""
+    """An unlock follows it, so it is repeated whatever its reply is."""
 
 
 @dataclass(eq=False)
 class LockCall:
-    """It makes one request after the other."""
+    """A program's lock call, which makes its requests one at a time."""
 
     holder: Holder
     lock: Lock
@@ -39,7 +39,7 @@ class LockCall:
 class LockCalls:
     def __init__(self) -> None:
         self._calls: dict[Holder, list[LockCall]] = {}
-        self._untold = HeldLocks()
+        self._unreported = HeldLocks()
 
     def begin(self, holder: Holder, lock: Lock) -> LockCall:
         call = LockCall(holder, lock)
@@ -47,14 +47,14 @@ class LockCalls:
         return call
 
     def granted(self, call: LockCall, lock: Lock, gained: Iterable[Lock]) -> None:
-        """`gained`: the parts of the lock of which the holder had nothing before."""
+        """Record a grant. `gained` holds the parts of the lock that the holder did not hold before."""
         call.granted.append(lock)
         for part in gained:
-            self._untold.set(call.holder, part)
+            self._unreported.set(call.holder, part)
 
     def succeeded(self, call: LockCall) -> None:
         self._end(call)
-        self._untold.set(call.holder, call.lock._replace(kind=LockKind.UNLOCK))
+        self._unreported.set(call.holder, call.lock._replace(kind=LockKind.UNLOCK))
 
     def failed(self, call: LockCall) -> None:
         self._end(call)
@@ -65,19 +65,19 @@ class LockCalls:
             del self._calls[call.holder]
 
     def given_up(self, holder: Holder, unlock: Lock) -> None:
-        self._untold.set(holder, unlock)
+        self._unreported.set(holder, unlock)
 
     def left_over(self, holder: Holder) -> list[Lock]:
-        """The unlocks of what failed calls have gained, and no call under way has been granted."""
+        """Return unlocks for the ranges that failed calls have gained and no call in progress has been granted."""
         needed = HeldLocks()
         for call in self._calls.get(holder, ()):
             for lock in call.granted:
                 needed.set(holder, lock)
-        untold = [part for whose, part in self._untold.of(holder.ino) if whose == holder]
-        return [gap._replace(kind=LockKind.UNLOCK) for part in untold for gap in needed.gaps(holder, part)]
+        unreported = [part for whose, part in self._unreported.of(holder.ino) if whose == holder]
+        return [gap._replace(kind=LockKind.UNLOCK) for part in unreported for gap in needed.gaps(holder, part)]
 
     def open_requests(self, holder: Holder, locks: list[Lock]) -> list[LockRequest]:
-        """The holder's requests without an outcome that are for any bytes of these."""
+        """Return the holder's requests in flight that overlap any of these locks."""
         return [
             request
             for call in self._calls.get(holder, ())

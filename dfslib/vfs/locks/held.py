@@ -1,4 +1,4 @@
-"""The locks that programs of this mount hold, so that a namenode that does not know them any more can be told. Pure."""
+"""Records the locks that this mount's programs hold, so that they can be reclaimed from a namenode. No I/O."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ class Holder(NamedTuple):
 
 
 class LockedThrough:
-    """Who may hold what was locked through an open file."""
+    """Records, for each open file, the holders that have locked through it."""
 
     def __init__(self) -> None:
         self._holders: dict[Handle, set[Holder]] = {}
@@ -28,14 +28,14 @@ class LockedThrough:
         return handle in self._holders
 
     def drop(self, holder: Holder) -> None:
-        """It holds nothing."""
+        """Remove a holder that has no locks left."""
         for holders in self._holders.values():
             holders.discard(holder)
 
     def close(self, handle: Handle) -> Iterator[Holder]:
-        """An open file is closed for good: whose locks go with it, if there are any still."""
+        """Handle the last close of an open file, and yield the holders whose locks end with it."""
         for holder in self._holders.pop(handle, ()):
-            # An owner's number may be another open file's by now, which has locked as well.
+            # Another open file may have reused the owner id and taken a lock too.
             if not any(holder in holders for holders in self._holders.values()):
                 yield holder
 
@@ -47,8 +47,7 @@ class HeldLocks:
         self._generations: dict[InodeId, int] = {}
 
     def set(self, holder: Holder, lock: Lock, generation: int = 0) -> None:
-        """This lock was granted, or, with UNLOCK, given up. `generation`: of the mount's locks on the inode, as the
-        namenode told with the grant; 0 of one that tells none."""
+        """Record a granted lock, or an UNLOCK. `generation` is the lock generation from the grant, or 0."""
         kept: list[Lock] = []
         for old in self._locks.get(holder, []):
             if not old.overlaps(lock):
@@ -68,14 +67,14 @@ class HeldLocks:
         self.granted(holder.ino, generation)
 
     def downgrade(self, holder: Holder, lock: Lock) -> None:
-        """Turn the write locks within a range into read locks. They keep their receipts."""
+        """Turn the write locks within a range into read locks. They keep their reclaim tokens."""
         for held in list(self._locks.get(holder, ())):
             if held.kind is LockKind.WRITE and held.overlaps(lock):
                 start, end = max(held.start, lock.start), min(held.end, lock.end)
                 self.set(holder, held._replace(kind=LockKind.READ, start=start, end=end))
 
     def granted(self, ino: InodeId, generation: int) -> None:
-        """Answers may come in another order than grants: the last generation counts."""
+        """Record a grant's generation. Replies may arrive out of order, so the highest counts."""
         if ino in self._holders:
             self._generations[ino] = max(self._generations.get(ino, 0), generation)
 
@@ -83,11 +82,11 @@ class HeldLocks:
         return holder in self._locks
 
     def writes_within(self, holder: Holder, lock: Lock) -> bool:
-        """Whether it holds a write lock on some of the lock's bytes."""
+        """Return whether the holder has a write lock on any of the lock's bytes."""
         return any(held.kind is LockKind.WRITE and held.overlaps(lock) for held in self._locks.get(holder, ()))
 
     def gaps(self, holder: Holder, lock: Lock) -> list[Lock]:
-        """The parts of the lock of which it holds nothing, of either kind."""
+        """Return the parts of the lock on which the holder has no lock of either kind."""
         found, start = [], lock.start
         for held in self._locks.get(holder, ()):
             if held.start > lock.end:
@@ -106,7 +105,7 @@ class HeldLocks:
             self._generations.pop(holder.ino, None)
 
     def generation(self, ino: InodeId) -> int:
-        """0 where nothing is held, or the namenode tells none."""
+        """Return the inode's lock generation, or 0 if nothing is held or the namenode sent none."""
         return self._generations.get(ino, 0)
 
     def inodes(self) -> list[InodeId]:

@@ -1,6 +1,6 @@
 """The mount's part in sharing an open file with other hosts: it answers probes and keeps direct writes coherent.
 
-The namenode decides who may run, write and map a file (namenode/sessions/sharing.py).
+The namenode decides which hosts may execute, write and map a file (namenode/sessions/sharing.py).
 """
 
 from __future__ import annotations
@@ -53,11 +53,11 @@ class Sharing:
         await self._locks.until_closed(ino)
         if self._files.has_closed_writer(ino):  # the next holder must find what this one wrote
             await self._files.written(ino)
-        if ino in self._files.loose.counts:  # the namenode has granted an open that has no handle yet
+        if ino in self._files.unclaimed.counts:  # the namenode has granted an open that has no handle yet
             return list(OpenMode)
         return self._files.modes(ino)
 
     async def wrote_directly(self, handle: OpenFile) -> None:
         """Drop the cached pages that a direct write has bypassed. Older kernels, such as 6.1, keep them."""
         self._kernel.drop_inode(handle.file.ino)
-        await self._kernel.has_been_told(handle.file.ino)
+        await self._kernel.until_invalidated(handle.file.ino)

@@ -25,9 +25,9 @@ _KEEP_SIZE: Final = 0x01
 _PUNCH_HOLE: Final = 0x02
 _ZERO_RANGE: Final = 0x10
 _FIRST_REACH: Final = 64 << 10
-"""Bytes that a seek asks about first: cp(1) seeks twice for each hole, and a window of many extents takes a second."""
+"""The range of a seek's first request: cp(1) seeks twice per hole, and a window of many extents takes a second."""
 _REACH_GROWTH: Final = 64
-"""A seek that goes far asks for whole windows from its third request on."""
+"""A long seek requests whole windows from its third request on."""
 
 
 class Allocation:
@@ -43,11 +43,11 @@ class Allocation:
         """Raises NoSpace for a range that does not fit into the cluster now. Space is not reserved."""
         file = self._files.get(number).file
         if offset < 0 or length <= 0:
-            raise InvalidArgument("an offset is not negative, and a length more than 0")
+            raise InvalidArgument("the offset must not be negative, and the length must be positive")
         if offset + length > FILE_SIZE_MAX:
             raise FileTooLarge
         if mode not in (0, _KEEP_SIZE, _PUNCH_HOLE | _KEEP_SIZE, _ZERO_RANGE, _ZERO_RANGE | _KEEP_SIZE):
-            raise NotSupported("only holes, zeros and growth")
+            raise NotSupported("unsupported fallocate mode; only KEEP_SIZE, PUNCH_HOLE and ZERO_RANGE are supported")
         await self._files.before_changing(file.ino, number)
         if not mode & _PUNCH_HOLE:
             await self._require_space(file, offset, length)
@@ -64,7 +64,7 @@ class Allocation:
 
     async def _require_space(self, file: File, offset: int, length: int) -> None:
         """Count the file's stored bytes as lying in the range as far as possible, so nothing that fits is refused."""
-        if self._session.reserve is None or length <= self._session.reserve:  # None: datanodes are away
+        if self._session.reserve is None or length <= self._session.reserve:  # None: datanodes are down
             return
         await self._files.states.refresh(file)
         needed = length - max(0, min(file.attr.allocated, file.attr.size - offset))
@@ -74,7 +74,7 @@ class Allocation:
             raise NoSpace(f"cannot allocate {needed} bytes: the cluster has {space.available} bytes free")
 
     async def _kill_privileges(self, caller: Caller, file: File) -> None:
-        """The kernel leaves it to a file system, and does not say whether the caller may keep them."""
+        """Clear setuid and setgid unless the caller has CAP_FSETID. The kernel leaves both steps to the file system."""
         await self._files.states.refresh(file)
         if file.attr.unprivileged_mode == file.attr.mode or has_capability(caller, Capability.FSETID):
             return
@@ -88,9 +88,9 @@ class Allocation:
 
     async def seek(self, number: Handle, offset: int, whence: int) -> int:
         if whence not in (os.SEEK_DATA, os.SEEK_HOLE):
-            raise InvalidArgument("only SEEK_DATA and SEEK_HOLE are asked of a file system")
+            raise InvalidArgument("whence must be SEEK_DATA or SEEK_HOLE")
         file = self._files.usable(number).file
-        if self._files.may_be_mapped(file.ino):  # what was stored in mapped pages is no hole
+        if self._files.may_be_mapped(file.ino):  # dirty mapped pages are not holes
             with suppress(NoSuchOffset):
                 found = await self._seek(file, offset, whence)
                 if found == (offset if whence == os.SEEK_DATA else file.attr.size):
@@ -99,7 +99,7 @@ class Allocation:
         return await self._seek(file, offset, whence)
 
     async def _seek(self, file: File, offset: int, whence: int) -> int:
-        await self._files.written(file.ino)  # what is lost is a hole, and who writes next is told
+        await self._files.written(file.ino)  # lost writes are holes; the next write reports the error
         await self._files.states.refresh(file)
         size = file.attr.size
         if not 0 <= offset < size:
@@ -119,8 +119,10 @@ class Allocation:
         raise NoSuchOffset
 
     async def _next_data(self, file: File, position: int, until: int) -> tuple[int, int]:
-        """The first run of data from `position` on, as far as one answer tells and at most `until`; empty, at the end
-        of that, where there is none."""
+        """Return the first run of data in [position, until), as far as one reply covers it.
+
+        If available is none, return an empty range at the end of what the reply covered.
+        """
         window_end = min(window_of(position) + WINDOW, until)
         answer = await self._session.call(wire.GetLayout(file.ino, position, window_end, may_cut=True))
         assert isinstance(answer, wire.Layout)
@@ -140,28 +142,28 @@ class Allocation:
     async def copy_range(
         self, caller: Caller, source: Handle, source_offset: int, target: Handle, target_offset: int, length: int
     ) -> int:
-        """No byte moves: the two files share the blocks from then on."""
+        """Copy a range without moving data: the two files share its blocks afterwards."""
         if min(source_offset, target_offset, length) < 0:
-            raise InvalidArgument("an offset or length is not negative")
+            raise InvalidArgument("offsets and the length must not be negative")
         origin = self._files.get(source).file
-        goal = self._files.get(target).file
-        ino = goal.ino
+        destination = self._files.get(target).file
+        ino = destination.ino
         await self._files.before_changing(origin.ino, source)
         await self._files.before_changing(ino, target)
         while True:
             await self._files.states.refresh(origin)
-            there = min(length, origin.attr.size - source_offset)
-            if there <= 0:
+            available = min(length, origin.attr.size - source_offset)
+            if available <= 0:
                 return 0
-            if target_offset + there > FILE_SIZE_MAX:
+            if target_offset + available > FILE_SIZE_MAX:
                 raise FileTooLarge
-            await self._kill_privileges(caller, goal)
-            if await self._copy(wire.CopyRange(origin.ino, source_offset, ino, target_offset, there, whole=True)):
-                goal.committed_unsynced()  # the blocks of the source may be in the datanodes' memory only
-                return there
+            await self._kill_privileges(caller, destination)
+            if await self._copy(wire.CopyRange(origin.ino, source_offset, ino, target_offset, available, whole=True)):
+                destination.committed_unsynced()  # the blocks of the source may be in the datanodes' memory only
+                return available
 
     async def _copy(self, request: wire.CopyRange) -> bool:
-        """False where others have cut the source, and nothing was done."""
+        """Send the copy. Return False, with nothing copied, if another client has truncated the source."""
         try:
             await self._change(request.target, lambda held: replace(request, generation=held))
         except ConditionFailed:

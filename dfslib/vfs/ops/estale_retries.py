@@ -1,12 +1,12 @@
-"""Who was answered ESTALE, and so comes once more.
+"""Tracks the threads that were answered ESTALE and will retry.
 
-Where the kernel is told ESTALE, it walks the whole path again, asks for every name on it, and tries once more, in the
-same system call of the same thread. If that fails, too, the program sees ESTALE. So a thread is refused once; its next
-attempt is taken, whatever has changed meanwhile: the names that it came by were looked up after its call began. What it
-finds on its second way is kept open for it, so that it is still there when it arrives.
+On ESTALE, the kernel looks up every name of the path again and retries once, in the same system call and thread. A
+second ESTALE reaches the program. So a thread is refused only once. Its retry is accepted whatever has changed
+meanwhile, because its names were looked up after its call began. The file that the second walk finds is held open, so
+that it still exists when the retry arrives.
 
-Threads of which the kernel does not tell the number (0: they are in another PID namespace) cannot be told apart. For
-them each lookup of an inode is good for one attempt.
+Threads in another PID namespace all have the pid 0 and cannot be distinguished. For them, each lookup of an inode
+allows one attempt.
 """
 
 from __future__ import annotations
@@ -19,28 +19,30 @@ from typing import Final, NamedTuple
 from dfslib.model import Attr, InodeId
 from dfslib.vfs.cache.dentries import NOW, SETTLING_S, Name
 from dfslib.vfs.filesystem import Caller, Handle
-from dfslib.vfs.ops.resumed_walks import ResumedWays
+from dfslib.vfs.ops.resumed_walks import ResumedWalks
 
 OPEN_S: Final = 60.0
-"""By then a refused open has come back, on the most loaded machine."""
+"""A refused open is retried within this time, even on a heavily loaded machine."""
 LOOK_S: Final = 5.0
-"""After a refused stat(2) the second way ends with a lookup, of which nothing tells what it was for."""
+"""The limit for a refused stat(2). Its retry ends with a lookup, so its end cannot be detected."""
 _MISSES_MAX: Final = 16
-"""Of one name on one way. The kernel asks again each time that it meets a dentry which another thread has made
-meanwhile (__lookup_slow in fs/namei.c); a program that polls for the name is not to ask the namenode for ever."""
+"""The limit of failed lookups of one name in one walk. The kernel repeats a lookup whenever it meets a dentry that
+another thread has just created (__lookup_slow in fs/namei.c), but a program that polls for the name must not query the
+namenode forever.
+"""
 _LONG_S: Final = SETTLING_S / 10
-"""Of a wait on a thread's way along a path: for shorter ones, suspicions last long enough."""
+"""Waits in a path walk count from this length on. SETTLING_S covers shorter ones."""
 
 
 class Found(NamedTuple):
-    """What a lookup led to. `handle`: by which it is kept, a file."""
+    """The result of a lookup, and for a file the handle that holds it open."""
 
     attr: Attr
     handle: Handle | None
 
 
 class _Waited(NamedTuple):
-    """How long a thread has, on its way along a path. Behind `until_s` it is taken to be in another system call."""
+    """A thread's total wait in its current path walk. After `until_s`, it is assumed to be in another system call."""
 
     total_s: float
     until_s: float
@@ -50,37 +52,37 @@ class _Retry:
     def __init__(self, refused: InodeId, until_s: float, *, opens: bool) -> None:
         self.refused = refused
         self.opens = opens
-        """It is sure to come again, as a refused fstat(2) is not."""
+        """The retry is certain to arrive, unlike that of a refused fstat(2)."""
         self.until_s = until_s
         self.found: dict[InodeId, Found] = {}
         self.credits: Counter[InodeId] = Counter()
         self.may_make_in: set[InodeId] | None = None
-        """The name is not there: the second attempt comes only if it is to make it, in one of these."""
+        """Set if the name is missing: the retry arrives only to create it, in one of these directories."""
         self.missed: Name | None = None
-        """That name, while the kernel may ask for it once more (ops/resumed_walks.py)."""
+        """The missing name, while the kernel may look it up once more (resumed_walks.py)."""
         self.misses = 0
         self.changes: tuple[Name, ...] = ()
         """The names of a refused change. The same change by the same thread is the second attempt."""
 
     @property
     def is_expected(self) -> bool:
-        """Whether the second attempt may be on its way still: no name of it was missing."""
+        """Whether the retry may still arrive: no name of its path was missing."""
         return self.may_make_in is None
 
 
 class Retries:
-    """`monotonic`: seconds. `release`: what is kept open is needed no more."""
+    """The expected retries, by thread. `release` closes a handle that is no longer needed."""
 
     def __init__(self, monotonic: Callable[[], float], release: Callable[[Handle], None]) -> None:
         self._monotonic = monotonic
         self._release = release
         self._retries: dict[Caller, _Retry] = {}
         self._waited: dict[Caller, _Waited] = {}
-        self.resumed = ResumedWays(monotonic, release, LOOK_S)
+        self.resumed = ResumedWalks(monotonic, release, LOOK_S)
 
     @contextmanager
     def waiting(self, caller: Caller) -> Iterator[None]:
-        """Inside, the caller waits for a step along a path. That counts on its first way only."""
+        """Measure the caller's wait for one step of a path walk. Only its first walk counts."""
         began_s, before_s, is_first = self._monotonic(), self.waited_s(caller), not self.is_expected(caller)
         try:
             yield
@@ -90,14 +92,15 @@ class Retries:
                 self._waited[caller] = _Waited(before_s + now_s - began_s, now_s + SETTLING_S)
 
     def waited_s(self, caller: Caller) -> float:
-        """For how long slow answers have held it up on its present way."""
+        """Return how long slow replies have delayed the caller's current path walk."""
         waited = self._waited.get(caller)
         return waited.total_s if waited is not None and self._monotonic() < waited.until_s else 0.0
 
     def since_s(self, caller: Caller, ino: InodeId) -> float:
-        """To be asked when a call comes: since when suspicions count for it (cache/dentries.py). A second
-        attempt has come by
-        new names, and may be forgotten as such before its answer is there."""
+        """Return the time from which stale paths count for a call (cache/dentries.py). Call this when the call arrives.
+
+        A retry has used fresh names, but may no longer be recorded as a retry when its reply arrives.
+        """
         retry = self._find(caller)
         if retry is not None and (ino in retry.found or ino == retry.refused):
             return NOW
@@ -106,8 +109,10 @@ class Retries:
     def refuse(
         self, caller: Caller, ino: InodeId, life_s: float, *, is_open: bool = False, making: bool = False
     ) -> bool:
-        """Whether what the caller asks of this inode is to be answered ESTALE; False: it has been, and this is its
-        second attempt. `is_open`: the inode is open in this mount. `making`: a name is to be made in it."""
+        """Return True if the call must fail with ESTALE, and expect its retry. Return False if it is that retry.
+
+        `is_open`: the inode is open on this mount. `making`: the call creates a name in it.
+        """
         self._waited.pop(caller, None)
         retry = self._find(caller)
         if retry is not None and self._is_second(retry, caller, ino, is_open=is_open, making=making):
@@ -138,7 +143,7 @@ class Retries:
         if retry.may_make_in is not None:
             return making and ino in retry.may_make_in
         if caller.pid:
-            # Without a name on the way, as from a working directory or an open descriptor, nothing is looked up.
+            # A path without names, such as a working directory or a descriptor, causes no lookup.
             return ino in retry.found or (ino == retry.refused and not retry.found)
         if retry.credits[ino] > 0:
             retry.credits[ino] -= 1
@@ -152,24 +157,26 @@ class Retries:
         return retry is not None and (ino == retry.refused or ino in retry.found)
 
     def is_expected(self, caller: Caller) -> bool:
-        """Whether a lookup may be on the second way of a call."""
+        """Return whether the caller's lookups may belong to a retry."""
         retry = self._find(caller)
         return retry is not None and retry.is_expected
 
     def must_ask(self, caller: Caller, name: Name) -> bool:
-        """Whether a lookup is for the namenode to answer, and the file that it finds is to be kept."""
+        """Return whether a lookup must go to the namenode, and must hold open the file that it finds."""
         if (retry := self._find(caller)) is not None and (retry.is_expected or name == retry.missed):
             return True
         return bool(self.resumed.asked(caller))
 
     def begins_again(self, caller: Caller) -> bool:
-        """Whether a lookup is the first one on the second way of an open. Then it is in a working directory, or an open
-        one, to which no name has led."""
+        """Return whether a lookup is the first of an open's retry.
+
+        It then starts in a working directory or an open one, which no name has led to.
+        """
         retry = self._find(caller) if caller.pid else None
         return retry is not None and retry.opens and not retry.found and retry.is_expected
 
     def found(self, caller: Caller, name: Name, found: Found) -> None:
-        """A lookup led to this."""
+        """Record a successful lookup, and take ownership of its handle."""
         retry = self._find(caller)
         if is_back := retry is not None and name == retry.missed:
             self.end(caller)
@@ -181,32 +188,32 @@ class Retries:
                 self._release(found.handle)
             return
         if caller.pid:  # only the last file on a path can be what is opened
-            self._give_up(retry)
+            self._release_handles(retry)
         elif (before := retry.found.get(found.attr.ino)) is not None and before.handle is not None:
             self._release(before.handle)
         retry.found[found.attr.ino] = found
         retry.credits[found.attr.ino] += 1
 
     def not_found(self, caller: Caller, name: Name) -> None:
-        """A name is not there."""
+        """Record a lookup of a missing name."""
         retry = self._find(caller)
         if not caller.pid or retry is None:
             return
         retry.misses += 1
         if retry.is_expected:
             retry.may_make_in, retry.missed = {*retry.found, name[0]}, name
-            self._give_up(retry)
+            self._release_handles(retry)
         elif name != retry.missed or retry.misses >= _MISSES_MAX:
             retry.missed = None
 
     def attr(self, caller: Caller, ino: InodeId) -> Attr | None:
-        """What the caller's second way has found of an inode."""
+        """Return the inode's attributes if the caller's retry has looked it up."""
         retry = self._find(caller)
         found = None if retry is None else retry.found.get(ino)
         return None if found is None else found.attr
 
     def done(self, caller: Caller) -> None:
-        """The caller has opened what it wanted."""
+        """Record that the caller's open has succeeded."""
         self._waited.pop(caller, None)
         if caller.pid:
             self.end(caller)
@@ -214,7 +221,7 @@ class Retries:
     def end(self, caller: Caller) -> None:
         self.resumed.end(caller)
         if (retry := self._retries.pop(caller, None)) is not None:
-            self._give_up(retry)
+            self._release_handles(retry)
 
     def expire(self) -> None:
         self.resumed.expire()
@@ -227,7 +234,7 @@ class Retries:
         retry = self._retries.get(caller)
         return retry if retry is not None and self._monotonic() < retry.until_s else None
 
-    def _give_up(self, retry: _Retry) -> None:
+    def _release_handles(self, retry: _Retry) -> None:
         for ino, found in list(retry.found.items()):
             if found.handle is not None:
                 retry.found[ino] = Found(found.attr, None)

@@ -1,4 +1,4 @@
-"""Directories that are going to be another mount's alone: this one forgets them first."""
+"""Drops this mount's cached state of directories that are about to be delegated to another mount."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from dfslib.model import InodeId
 from dfslib.runtime.logs import event
 from dfslib.vfs.cache.invalidations import Invalidations
 from dfslib.vfs.cache.kernel import KernelCache
-from dfslib.vfs.cache.tree import KnownTree
+from dfslib.vfs.cache.tree import TreeCache
 from dfslib.vfs.data.open_files import OpenFiles
 from dfslib.vfs.session.client import SessionClient
 from dfslib.wire import session as wire
@@ -17,11 +17,11 @@ from dfslib.wire import session as wire
 log = logging.getLogger("dfs.delegation")
 
 
-class StrangeDirectories:
+class ForeignDelegations:
     def __init__(
         self,
         session: SessionClient,
-        tree: KnownTree,
+        tree: TreeCache,
         files: OpenFiles,
         invalidations: Invalidations,
         kernel: KernelCache,
@@ -37,8 +37,8 @@ class StrangeDirectories:
         is_forgotten = await self._forget(recall.directories)
         try:
             await self._session.ask(wire.GaveBack(recall.number, refused=not is_forgotten))
-        except DfsError as error:  # then it is given to nobody
-            log.info(event("directories not forgotten", reason=error))
+        except DfsError as error:  # the delegation is then not granted
+            log.info(event("cannot acknowledge a directory recall", reason=error))
 
     async def _forget(self, directories: list[InodeId]) -> bool:
         if not all(map(self._kernel.can_forget_directory, directories)):

@@ -1,4 +1,4 @@
-"""Programs here make, remove and move names: the mount corrects what it knows, since the namenode tells only others."""
+"""Creates, removes and renames names, and updates the caches: the namenode notifies only other clients."""
 
 from __future__ import annotations
 
@@ -10,23 +10,23 @@ from dfslib.model import NAME_MAX, Attr, InodeId
 from dfslib.vfs.cache.dentries import Dentry, Name
 from dfslib.vfs.cache.invalidations import Invalidations
 from dfslib.vfs.cache.kernel import KernelCache
-from dfslib.vfs.cache.tree import KnownTree
+from dfslib.vfs.cache.tree import TreeCache
 from dfslib.vfs.data.open_files import OpenFiles
 from dfslib.vfs.ops.lookup import Lookups
 from dfslib.vfs.session.client import SessionClient
-from dfslib.vfs.writeback.metadata import Completing
+from dfslib.vfs.writeback.metadata import MetadataWriteback
 from dfslib.wire import session as wire
 
 _RENAME_NOREPLACE: Final = 1
 _RENAME_EXCHANGE: Final = 2
 
 
-class ChangingNames:
-    """The calls are those of `FileSystem`. `has_changed` is told before the namenode is asked."""
+class NamespaceOps:
+    """The name changes of `FileSystem`. `has_changed` is called before each request."""
 
     def __init__(
-        self, session: SessionClient, files: OpenFiles, tree: KnownTree, kernel: KernelCache,
-        invalidations: Invalidations, lookups: Lookups, completing: Completing, has_changed: Callable[[], None],
+        self, session: SessionClient, files: OpenFiles, tree: TreeCache, kernel: KernelCache,
+        invalidations: Invalidations, lookups: Lookups, writeback: MetadataWriteback, has_changed: Callable[[], None],
     ) -> None:  # fmt: skip
         self._session = session
         self._files = files
@@ -35,7 +35,7 @@ class ChangingNames:
         self._names = kernel.names
         self._invalidations = invalidations
         self._lookups = lookups
-        self._completing = completing
+        self._writeback = writeback
         self._has_changed = has_changed
 
     async def make(self, operation: wire.Create) -> Attr:
@@ -47,19 +47,18 @@ class ChangingNames:
         return attr
 
     def making(self, parent: InodeId, name: bytes) -> int:
-        """This mount makes a name: where it leads is not known before that is done. Gives the mark from which on what
-        is told of the directory is fresh."""
+        """Drop a name that is about to be created. Return the sequence number from which replies about it are fresh."""
         mark = self._changing_names(parent)
         self._tree.name_changed(parent, name)
         return mark
 
     def made(self, parent: InodeId, name: bytes, ino: InodeId, mark: int) -> None:
-        """The kernel is told where it leads."""
+        """Record a created name that is being returned to the kernel."""
         self._lookups.made((parent, name), ino, mark)
         self._lookups.given(parent, name, ino, mark)
 
     def _changing_names(self, *directories: InodeId) -> int:
-        """To be called before and after. Gives the mark from which on what is told of them is fresh."""
+        """Invalidate inodes before and after a change. Return the sequence number from which replies are fresh."""
         self._has_changed()
         for directory in directories:
             self._invalidations.changed(directory)
@@ -71,7 +70,7 @@ class ChangingNames:
         self._files.states.names_changed_here()
         mark = self.making(parent, name)
         with self._tree.changing:
-            attr = self._lookups.heard(await self._lookups.call(ino, wire.Link(ino, parent, name)), mark)
+            attr = self._lookups.accept_reply(await self._lookups.call(ino, wire.Link(ino, parent, name)), mark)
         self._invalidations.outdate_answers(ino)
         self.made(parent, name, ino, mark)
         return attr
@@ -88,7 +87,7 @@ class ChangingNames:
 
     async def rename(self, parent: InodeId, name: bytes, new_parent: InodeId, new_name: bytes, flags: int) -> None:
         if flags & ~(_RENAME_NOREPLACE | _RENAME_EXCHANGE) or flags == _RENAME_NOREPLACE | _RENAME_EXCHANGE:
-            raise InvalidArgument("only one of RENAME_NOREPLACE and RENAME_EXCHANGE")
+            raise InvalidArgument("rename supports either RENAME_NOREPLACE or RENAME_EXCHANGE, and no other flag")
         check_name(new_name)
         exchange = bool(flags & _RENAME_EXCHANGE)
         old, new = (parent, name), (new_parent, new_name)
@@ -101,21 +100,24 @@ class ChangingNames:
         mark = self._invalidations.now()
         moved = {source: self._lookups.leads_to(source) for source in moves}
         await self._change_names(operation, old, new)
-        is_unheard = self._invalidations.was_any_forgotten((directory for directory, _ in moves), mark)
+        is_unsubscribed = self._invalidations.was_any_forgotten((directory for directory, _ in moves), mark)
         for source, target in moves.items():
-            if (ino := moved[source]) is None or is_unheard or self._invalidations.name_has_changed(*source, mark):
-                self._tree.forget()  # attributes of what was moved are others now, and nobody knows whose
+            if (ino := moved[source]) is None or is_unsubscribed or self._invalidations.name_has_changed(*source, mark):
+                self._tree.forget()  # the moved inode's attributes have changed, and it is unknown which inode that is
             else:
                 self._lookups.made(target, ino, mark)
         self._move_as_the_kernel(moves, dentries, began)
 
     def _move_as_the_kernel(self, moves: Mapping[Name, Name], dentries: Mapping[Name, Dentry], began: int) -> None:
-        """The kernel moves the dentries that it had before it asked, even where it has been told otherwise since: of
-        changes of others, or of this one, since it checks names without the directory's lock (fuse_dentry_revalidate).
-        And others may have changed the new name before the answer was here. Where it is not sure that a new name leads
-        to the right inode, all to which it may lead are suspect.
+        """Mirror the kernel's handling of a rename in the model of its dentries.
 
-        `moves`: old names to new ones. `dentries`: of the old ones, at the mark `began`."""
+        The kernel moves the dentries that it held before the request, even if it has received newer information since:
+        invalidations, or the effect of this rename, because it revalidates names without the directory's lock
+        (fuse_dentry_revalidate). Another client may also have changed the new name before the reply arrived. If a new
+        name may lead to the wrong inode, all its candidates are marked as possibly stale.
+
+        `moves` maps old names to new ones. `dentries` holds the old names' dentries at the sequence number `began`.
+        """
         names = dict.fromkeys((*moves, *moves.values()))
         is_overtaken = any(self._invalidations.name_has_changed(*one, began) for one in names)
         led_to = {one: self._names.renamed(one) for one in names}
@@ -131,30 +133,30 @@ class ChangingNames:
                 self._kernel.name_is_old(*target)
 
     def where(self, names: Iterable[Name]) -> list[InodeId | None]:
-        """Where each has led last; None where that is not known."""
+        """Return the last known inode of each name, or None."""
         return [self._tree.find(*one) or self._names.find(*one) for one in names]
 
     async def _change_names(self, operation: wire.Operation, *names: Name) -> list[InodeId | None]:
-        """Where the names have led, as far as that is known."""
+        """Send an unlink, rmdir or rename. Return the inodes that the names led to, if known."""
         led_to = self.where(names)
         for one in names:
-            if self._completing.lacks(*one) and (ino := self._tree.find(*one)) and (attr := self._tree.attr(ino)):
-                self._completing.learn(*one, attr)
+            if self._writeback.lacks(*one) and (ino := self._tree.find(*one)) and (attr := self._tree.attr(ino)):
+                self._writeback.learn(*one, attr)
         self._files.states.names_changed_here()
         mark = self._changing_names(*{parent for parent, _ in names})
-        for one in names:  # nothing is known of them until that is done
+        for one in names:  # they are unknown until the request completes
             self._tree.name_changed(*one)
         try:
             with self._tree.changing, self._names.moving(names, led_to):
-                await self._files.untold.tell(led_to)  # what loses its name is kept for who is known to have it open
+                await self._files.unreported.report(led_to)  # the namenode keeps a removed file only for reported opens
                 answer = await self._session.call(operation)
         finally:
-            # What was fetched meanwhile may be from before.
+            # Replies that arrived meanwhile may predate the change.
             self._files.states.names_changed_here()
             self._changing_names(*filter(None, led_to))
         assert isinstance(answer, wire.Done)
         self._lookups.learn(answer.directories, mark)
-        if not isinstance(operation, wire.Rename):  # which does nothing to two names of one file
+        if not isinstance(operation, wire.Rename):  # a rename between two names of one file removes neither
             self._lookups.removed(*names[0], mark)
         return led_to
 

@@ -1,5 +1,4 @@
-"""open(2): asked of the namenode, or, where it has given leave (cache/read_leases.py), answered in the step
-in which it comes."""
+"""open(2): answered at once under a read lease (cache/read_leases.py), and otherwise sent to the namenode."""
 
 from __future__ import annotations
 
@@ -14,14 +13,14 @@ from dfslib.errors import DfsError, NotFound, Stale
 from dfslib.model import Attr, InodeId
 from dfslib.runtime.logs import event
 from dfslib.runtime.tasks import Tasks
-from dfslib.vfs.cache.dentries import Asked
+from dfslib.vfs.cache.dentries import FreshNames
 from dfslib.vfs.cache.file import open_mode
 from dfslib.vfs.cache.invalidations import Invalidations
 from dfslib.vfs.cache.kernel import KernelCache
-from dfslib.vfs.cache.read_leases import Leaves
-from dfslib.vfs.cache.tree import KnownTree
+from dfslib.vfs.cache.read_leases import ReadLeases
+from dfslib.vfs.cache.tree import TreeCache
 from dfslib.vfs.data.open_files import OpenFiles
-from dfslib.vfs.data.prefetch import Ahead
+from dfslib.vfs.data.prefetch import Prefetcher
 from dfslib.vfs.filesystem import Caller, Handle, Opened
 from dfslib.vfs.ops.estale_retries import OPEN_S, Retries
 from dfslib.vfs.session.client import SessionClient
@@ -36,7 +35,7 @@ class DirectReads(Protocol):
 
     @property
     def unchanging(self) -> bool:
-        """Whether the mount was told that its files never change."""
+        """Whether the mount's options promise that its open files never change."""
 
     def has_open(self, ino: InodeId) -> bool:
         """Return whether the kernel is reading the file directly. If so, every open must go through `answer`."""
@@ -45,15 +44,16 @@ class DirectReads(Protocol):
         """Return how the kernel is to read a new handle. On InUse or NotPermitted the handle is closed."""
 
 
-class Opening:
+class Opener:
     def __init__(
-        self, session: SessionClient, files: OpenFiles, tree: KnownTree, leaves: Leaves, invalidations: Invalidations,
-        kernel: KernelCache, retries: Retries, ahead: Ahead, passthrough: DirectReads, tasks: Tasks,
+        self, session: SessionClient, files: OpenFiles, tree: TreeCache, leases: ReadLeases,
+        invalidations: Invalidations, kernel: KernelCache, retries: Retries, ahead: Prefetcher,
+        passthrough: DirectReads, tasks: Tasks,
     ) -> None:  # fmt: skip
         self._session = session
         self._files = files
         self._tree = tree
-        self._leaves = leaves
+        self._leases = leases
         self._invalidations = invalidations
         self._kernel = kernel
         self._retries = retries
@@ -62,48 +62,51 @@ class Opening:
         self._tasks = tasks
 
     def find(self, caller: Caller, ino: InodeId, flags: int) -> Opened | None:
-        """As `FileSystem.find_open`. Not for who comes the second time, and for nobody before the kernel has heard
-        of what has changed, or where it may read the file itself."""
+        """See `FileSystem.find_open`.
+
+        This returns None for an ESTALE retry, while a kernel invalidation is pending, and if the kernel may read the
+        file directly.
+        """
         if open_mode(flags) is not OpenMode.READ or self._passthrough.unchanging:
             return None
         if self._retries.is_expected(caller) or self._passthrough.has_open(ino):
             return None
-        if self._kernel.is_being_told(ino) or self._kernel.is_end_doubted(ino):
+        if self._kernel.is_invalidating(ino) or self._kernel.is_end_doubted(ino):
             return None
-        if self._retries.waited_s(caller) and self._kernel.names.are_suspect(
+        if self._retries.waited_s(caller) and self._kernel.names.may_be_stale(
             ino, since_s=self._retries.since_s(caller, ino)
         ):
             return None
-        answer = self._leaves.find(ino) or self._files.find_own(ino)
+        answer = self._leases.find(ino) or self._files.find_own(ino)
         if answer is None or answer.attr.immutable:
             return None
         opened = self._files.open_known(answer, flags)
         if opened is None:
             return None
         self._retries.done(caller)
-        self._ahead.opened(ino, was_known=not self._leaves.took_a_question(ino))
+        self._ahead.opened(ino, was_known=not self._leases.was_just_looked_up(ino))
         handle, number = opened
         return Opened(number, keep_cache=self._kernel.opened(handle))
 
     async def open(self, caller: Caller, ino: InodeId, flags: int, *, kill_privileges: bool) -> Opened:
-        """As `FileSystem.open`."""
+        """See `FileSystem.open`."""
         if (known := self.find(caller, ino, flags)) is not None:
             return known
         number = await self.open_if_current(caller, ino, flags, kill_privileges=kill_privileges)
-        if self._session.gives_leave and not flags & (os.O_ACCMODE | os.O_TRUNC):
+        if self._session.grants_leases and not flags & (os.O_ACCMODE | os.O_TRUNC):
             self._ahead.opened(ino, was_known=False)
         self._kernel.show_end(self._files.get(number).file)
         try:
-            await self._kernel.has_been_told(ino)
+            await self._kernel.until_invalidated(ino)
         except asyncio.CancelledError:
             self._files.release(number)
             raise
         return self._passthrough.answer(number, flags)
 
     async def open_if_current(self, caller: Caller, ino: InodeId, flags: int, *, kill_privileges: bool) -> Handle:
-        """Raises Stale where the caller's path may lead elsewhere by now: the kernel walks it once more."""
+        """Open a file at the namenode. Raises Stale if the caller's path may be outdated; the kernel then retries."""
         asked = self._retries.resumed.asked(caller)
-        is_moving = self._kernel.names.is_moving(ino, asked)  # that may have ended when the answer comes
+        is_moving = self._kernel.names.is_moving(ino, asked)  # the change may be over when the reply arrives
         refuse = partial(self._refuse, caller, asked, is_moving, self._retries.since_s(caller, ino))
         try:
             _, number = await self._files.open(ino, flags, kill_privileges=kill_privileges, refuse=refuse)
@@ -113,33 +116,32 @@ class Opening:
         self._retries.done(caller)
         return number
 
-    def _refuse(self, caller: Caller, asked: Asked, was_moving: bool, since_s: float, attr: Attr) -> bool:
-        if not was_moving and not self._kernel.names.are_suspect(attr.ino, since_s=since_s, asked=asked):
+    def _refuse(self, caller: Caller, asked: FreshNames, was_moving: bool, since_s: float, attr: Attr) -> bool:
+        if not was_moving and not self._kernel.names.may_be_stale(attr.ino, since_s=since_s, asked=asked):
             return False
         return self._retries.refuse(caller, attr.ino, OPEN_S, is_open=self._files.is_open(attr.ino))
 
     def recalled(self, recall: wire.Recall) -> None:
-        """The namenode takes leave back."""
+        """Handle the recall of read leases."""
         self._invalidations.recalled()
         leads_to_directory = False
         for ino in recall.files:
-            self._leaves.drop(ino)
+            self._leases.drop(ino)
         for parent, name in recall.names:
             led_to = self._tree.find(parent, name)
-            if led_to not in recall.files:  # one that is not known here any more may have been a directory's
+            if led_to not in recall.files:  # a name that is no longer cached may have been a directory's
                 attr = None if led_to is None else self._tree.attr(led_to)
                 leads_to_directory |= attr is None or attr.is_dir
             self._tree.name_changed(parent, name)
             self._tree.forget_listing(parent)
         if recall.number:
             files = [None] if leads_to_directory else recall.files
-            self._tasks.spawn(self._give_back(recall.number, files), "give back")
+            self._tasks.spawn(self._release_leases(recall.number, files), "release leases")
 
-    async def _give_back(self, number: int, files: Collection[InodeId | None]) -> None:
-        """Once the namenode knows which of the files are open, as in UntoldOpens: they are kept then, whoever removes
-        them."""
-        await self._files.untold.tell(files)
+    async def _release_leases(self, number: int, files: Collection[InodeId | None]) -> None:
+        """Acknowledge a recall after reporting which of the files are open, so that they survive a removal."""
+        await self._files.unreported.report(files)
         try:
             await self._session.call(wire.GaveBack(number))
-        except DfsError as error:  # it waits for no longer than this mount may rely on it
-            log.info(event("not told that it is given back", reason=error))
+        except DfsError as error:  # the namenode waits only until the lease expires
+            log.info(event("cannot acknowledge a recall", reason=error))

@@ -1,4 +1,4 @@
-"""opendir(3) and readdir(3): from memory where a directory is known, else by asking for its entries."""
+"""opendir(3) and readdir(3): from the cache if it has the whole listing, and otherwise from the namenode."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from contextlib import suppress
 
 from dfslib.errors import NotFound, Stale
 from dfslib.model import Attr, FileType, InodeId
-from dfslib.vfs.cache.dentries import Names
+from dfslib.vfs.cache.dentries import Dentries
 from dfslib.vfs.cache.invalidations import Invalidations
 from dfslib.vfs.cache.open_directories import OpenDirectories, OpenDirectory
 from dfslib.vfs.filesystem import Caller, DirectoryEntry, Handle, Opened
@@ -15,11 +15,11 @@ from dfslib.vfs.ops.estale_retries import OPEN_S, Retries
 from dfslib.vfs.ops.lookup import Lookups
 
 
-class ReadingDirectories:
-    """`changes`, `invalidations`: as directories.OpenDirectory."""
+class DirectoryReader:
+    """For `changes` and `invalidations`, see `OpenDirectory`."""
 
     def __init__(
-        self, directories: OpenDirectories, lookups: Lookups, names: Names, retries: Retries,
+        self, directories: OpenDirectories, lookups: Lookups, names: Dentries, retries: Retries,
         changes: Callable[[], int], invalidations: Invalidations,
     ) -> None:  # fmt: skip
         self._directories = directories
@@ -32,8 +32,8 @@ class ReadingDirectories:
     async def open(self, caller: Caller, ino: InodeId) -> Opened:
         directory = OpenDirectory(ino, self._lookups.entries, self._changes, self._invalidations)
         since_s, asked = self._retries.since_s(caller, ino), self._retries.resumed.asked(caller)
-        await directory.begin()  # when that is answered, all is heard of that others did before
-        if self._names.are_suspect(ino, since_s=since_s, asked=asked) and self._retries.refuse(caller, ino, OPEN_S):
+        await directory.begin()  # after its reply, all earlier invalidations have arrived
+        if self._names.may_be_stale(ino, since_s=since_s, asked=asked) and self._retries.refuse(caller, ino, OPEN_S):
             raise Stale
         self._retries.done(caller)
         return Opened(self._directories.add(directory))
@@ -41,7 +41,7 @@ class ReadingDirectories:
     def find_open(self, caller: Caller, ino: InodeId) -> Opened | None:
         """See FileSystem.find_directory."""
         since_s = self._retries.since_s(caller, ino)
-        if self._names.are_suspect(ino, since_s=since_s) or (entries := self._lookups.known_entries(ino)) is None:
+        if self._names.may_be_stale(ino, since_s=since_s) or (entries := self._lookups.known_entries(ino)) is None:
             return None
         directory = OpenDirectory(ino, self._lookups.entries, self._changes, self._invalidations)
         directory.begin_with(entries)

@@ -1,4 +1,4 @@
-"""chmod(2), chown(2), truncate(2), utimensat(2): attributes are set behind all that programs here have written."""
+"""chmod(2), chown(2), truncate(2) and utimensat(2), ordered after this mount's buffered writes."""
 
 from __future__ import annotations
 
@@ -16,12 +16,12 @@ from dfslib.vfs.cache.kernel import KernelCache
 from dfslib.vfs.data.open_files import OpenFiles
 from dfslib.vfs.filesystem import AttrUpdate, Caller, Handle
 from dfslib.vfs.ops.lookup import Lookups
-from dfslib.vfs.ops.open import Opening
+from dfslib.vfs.ops.open import Opener
 from dfslib.wire import session as wire
 
 
-class ChangingAttributes:
-    """`has_changed` is told before the namenode is asked."""
+class AttributeSetter:
+    """`has_changed` is called before each request."""
 
     def __init__(
         self,
@@ -30,7 +30,7 @@ class ChangingAttributes:
         kernel: KernelCache,
         invalidations: Invalidations,
         lookups: Lookups,
-        opening: Opening,
+        opening: Opener,
         has_changed: Callable[[], None],
     ) -> None:
         self._clock = clock
@@ -45,7 +45,7 @@ class ChangingAttributes:
         """See FileSystem.setattr."""
         if update.size is None or handle is not None:
             return await self._set(caller, ino, update, handle)
-        # truncate(2) comes by a cached name, and must not cut a file that others have just renamed or replaced.
+        # truncate(2) uses a cached name, and must not truncate a file that was just renamed or replaced.
         opened = await self._opening.open_if_current(caller, ino, os.O_WRONLY, kill_privileges=False)
         try:
             return await self._set(caller, ino, update, None)
@@ -60,17 +60,17 @@ class ChangingAttributes:
         atime_ns = None if atime_ns is None else clamped_time(atime_ns)
         mtime_ns = None if mtime_ns is None else clamped_time(mtime_ns)
         if mtime_ns is not None and self._files.may_be_mapped(ino):
-            await self._kernel.write_back(ino)  # later it would set the time again
+            await self._kernel.write_back(ino)  # a later write-back would overwrite the time
         if update.size == 0:
             if handle is not None:
                 self._files.usable(handle)
-            await self._files.written(ino)  # nothing is too little of what was written to be cut to nothing
+            await self._files.written(ino)  # lost writes do not matter when truncating to zero
         elif update.size is not None or atime_ns is not None or mtime_ns is not None:
-            await self._files.before_changing(ino, handle)  # a commit behind it would set the time again
+            await self._files.before_changing(ino, handle)  # a later commit would overwrite the time
             if update.size is not None and handle is not None:
                 self._files.check_growth(handle, update.size)
         elif update.mode is not None and update.mode & (stat.S_ISUID | stat.S_ISGID):
-            await self._files.written(ino)  # a commit behind it would clear them again
+            await self._files.written(ino)  # a later commit would clear the bits
         if atime_ns is not None:
             await self._files.accesses.before_setting(ino)
         self._invalidations.changed(ino)

@@ -1,4 +1,4 @@
-"""Extended attributes through a mount: which names there are, and for whom."""
+"""Extended attributes on a mount: the supported namespaces, and which callers may use them."""
 
 from __future__ import annotations
 
@@ -14,14 +14,14 @@ from dfslib.wire import session as wire
 _CREATE: Final = 1
 _REPLACE: Final = 2
 _TRUSTED: Final = b"trusted."
-"""Who has no CAP_SYS_ADMIN does not see these (xattr(7)); in a list the kernel leaves that to the file system."""
+"""Hidden without CAP_SYS_ADMIN (xattr(7)). In listings, the kernel leaves that to the file system."""
 _IMMUTABLE: Final = b"trusted.dfs.immutable"
-"""In no list: `cp -a` and `rsync -X` would give it to a copy that they have not finished."""
+"""Never listed: `cp -a` and `rsync -X` would set it on a copy that they have not finished."""
 
 
 class Xattrs:
     def __init__(self, call: Callable[[Caller, InodeId, wire.Operation], Awaitable[wire.Result]]) -> None:
-        """`call` gives the answer to what is asked of an inode."""
+        """`call` sends a request about an inode."""
         self._call = call
 
     async def get(self, caller: Caller, ino: InodeId, name: bytes) -> bytes:
@@ -52,8 +52,10 @@ class Xattrs:
 
 
 def require_possible(name: bytes) -> None:
-    """Raises NoAttribute, NotSupported for what no file has. The kernel asks at every write, and ls(1) for each file,
-    until it hears that there are no labels."""
+    """Raise NoAttribute or NotSupported for a name that no file can have.
+
+    The kernel requests one on every write, and ls(1) one per file until it learns that labels are unsupported.
+    """
     if name == FLUSH_XATTR:
         return
     if name.startswith(b"security.") and name != b"security.selinux":
@@ -69,4 +71,4 @@ def _check_change(caller: Caller, name: bytes) -> None:
 
 def _check(name: bytes) -> None:
     if not name.startswith((b"user.", _TRUSTED)):
-        raise NotSupported("no ACLs, capabilities or labels")
+        raise NotSupported("only user.* and trusted.* attributes are supported")

@@ -1,13 +1,14 @@
-"""Requests that were sent, and whose programs were killed or whose time was up: the namenode may do them all the same.
+"""Tracks requests whose caller was killed or timed out after they were sent. The namenode may still apply them.
 
-It tells a mount nothing of its own changes: who asks corrects what is cached, by the answer. So an abandoned change is
-taken for somebody else's. And it keeps an open file until it is told of the close, so an abandoned open is closed.
+The namenode does not notify a mount of its own changes; normally the caller updates the caches from the reply. So an
+abandoned change is handled like another client's. The namenode also keeps a file open until it receives a close, so an
+abandoned open is closed.
 
-It does requests in any order, and the kernel's locks on the file or directory have gone with the call. So later calls
-wait here instead: else a late truncate or unlink would take along what they have synced.
+The namenode runs requests in any order, and the kernel released its locks on the file or directory when the call ended.
+So later calls wait here. Otherwise a late truncate or unlink could destroy data that they have synced.
 
-The answer may be late or lost, and sending the request again could make a file long after the program has had its
-error. So a request that does nothing takes its number: the namenode repeats its answer to a number that it has had.
+The reply may be late or lost, and resending the request could create a file long after the program received its error.
+So a no-op is sent under the same number: the namenode repeats its reply to a number that it has seen.
 """
 
 from __future__ import annotations
@@ -23,12 +24,15 @@ from dfslib.vfs.session.outbox import Pending
 from dfslib.wire import session as wire
 
 _ORDERED: Final = (wire.Write, wire.Commit, wire.SetLock, wire.Lookup, wire.ReadDirectory)
-"""Wait as changes do. Opens do not: other mounts' changes may be waiting for them."""
+"""Requests that wait for abandoned changes, as changes do. Opens do not: other mounts may be waiting for them."""
 
 
 class AbandonedRequests:
-    """`pending`: the session's requests by number, which it sends over each new connection. `new` adds one to them;
-    `send` sends one if there is a connection. `invalidate` drops what is cached."""
+    """The abandoned requests of one session.
+
+    `pending` holds the session's requests by number, which it resends on each new connection. `new` adds a request to
+    them, `send` sends one if connected, and `invalidate` drops cached state.
+    """
 
     def __init__(
         self,
@@ -44,24 +48,25 @@ class AbandonedRequests:
         self._send = send
         self._invalidate = invalidate
         self.followed: dict[int, wire.Operation] = {}
-        """By number, with the closes of what they have opened. They stay pending until they are settled or dropped."""
+        """Abandoned requests and the closes of abandoned opens, by number. They stay pending until settled or dropped.
+        """
 
     def given_up(self, seq: int, operation: wire.Operation) -> None:
-        """The caller of a pending request waits no longer."""
+        """Record that the caller of a pending request has stopped waiting."""
         pending = self._pending[seq]
-        if pending.is_answered:  # just now: others may have seen the change
+        if pending.is_answered:  # just now, and other clients may have seen the change
             self._disregard(operation)
         if pending.sent and (_opens(operation) or _changed_by(operation) is not None):
-            pending.ask_instead(wire.encode(wire.Request(seq, wire.Forget([]))))
+            pending.replace_frame(wire.encode(wire.Request(seq, wire.Forget([]))))
             self._follow(operation, seq, pending)
 
     async def before(self, operation: wire.Operation, limit_s: float | None) -> None:
-        """Return when a request cannot overtake an abandoned change. Raises Unavailable after the time."""
+        """Wait until the request cannot overtake an abandoned change. Raises Unavailable after `limit_s`."""
         if isinstance(operation, _ORDERED) or _changed_by(operation) is not None:
             await self.until_over(wire.named_in(operation), limit_s)
 
     async def until_over(self, inodes: Sequence[InodeId], limit_s: float | None) -> None:
-        """Wait for the changes that name one of these. Raises Unavailable after the time."""
+        """Wait for the abandoned changes to any of these inodes. Raises Unavailable after `limit_s`."""
         if answers := [
             self._pending[seq].answer
             for seq, one in self.followed.items()
@@ -74,7 +79,7 @@ class AbandonedRequests:
                 raise Unavailable(f"no answer from the namenode for {limit_s:g} s to an earlier change") from None
 
     def settle(self, message: wire.Answer | wire.Failure) -> None:
-        """One of those that are `followed` is answered."""
+        """Handle the reply to a request in `followed`."""
         operation = self.followed.pop(message.seq)
         self._pending.pop(message.seq).answer.cancel()
         self._disregard(operation)
@@ -83,8 +88,10 @@ class AbandonedRequests:
             self._follow(close, *self._new(close))
 
     def drop(self) -> None:
-        """The namenode has forgotten these requests: a close would end an open that a program needs. What was cached
-        has gone with the connection."""
+        """Discard all abandoned requests because the namenode has forgotten them.
+
+        A close would now end an open that a program needs. The caches were already dropped with the connection.
+        """
         for seq in self.followed:
             self._pending.pop(seq).answer.cancel()
         self.followed.clear()
@@ -103,7 +110,9 @@ def _opens(operation: wire.Operation) -> bool:
 
 
 def _changed_by(operation: wire.Operation) -> wire.Invalidate | None:
-    """As the namenode tells it to others; None for what changes nothing, and for writes, which are sent again."""
+    """Return the invalidation that other clients get for this operation. None for reads, and for writes: those are
+    resent.
+    """
     match operation:
         case wire.Create() | wire.Link() | wire.Unlink() | wire.Rmdir():
             return wire.Invalidate(wire.named_in(operation), [], [(operation.parent, operation.name)])

@@ -1,12 +1,11 @@
-"""A mount's session with the namenode: pipelined requests over one WebSocket that mends itself.
+"""A mount's session with the namenode: pipelined requests over one WebSocket that reconnects by itself.
 
-A call waits for its answer across breaks of the connection: when it is back, what was not answered is sent again
-under the same number, and the namenode does it once. A namenode that was restarted, or that has given the session
-up, is told first what is open and locked here (`Listener.recover`); until it has been, over however many connections,
-nothing else is sent.
+A call keeps waiting across reconnects. Unanswered requests are resent under the same number, and the namenode applies
+each once. If the namenode has restarted or expired the session, the mount first reclaims its opens and locks
+(`Listener.recover`). Nothing else is sent until that has finished, however many connections it takes.
 
-One that refuses the mount's token is as good as away: calls wait, until another token is shown or their time is up.
-Programs need not wait with them (`SessionClient.refusal`).
+A namenode that rejects the token is treated as unreachable: calls wait until a new token is accepted or they time out.
+Programs can be failed sooner (`SessionClient.refusal`).
 """
 
 from __future__ import annotations
@@ -39,9 +38,9 @@ from dfslib.runtime.tls import ClientTls
 from dfslib.server_urls import full_urls
 from dfslib.version import PROTOCOL_VERSION, VERSION
 from dfslib.vfs.session.abandoned_requests import AbandonedRequests
-from dfslib.vfs.session.dead_sessions import Predecessors
+from dfslib.vfs.session.dead_sessions import DeadSessions
 from dfslib.vfs.session.deadlines import Deadlines
-from dfslib.vfs.session.dialer import CONNECT_TIMEOUT_S, Dialing
+from dfslib.vfs.session.dialer import CONNECT_TIMEOUT_S, Dialer
 from dfslib.vfs.session.outbox import Outbox, Pending
 from dfslib.wire.open_modes import Probe
 from dfslib.wire.session import (
@@ -68,11 +67,11 @@ log = logging.getLogger("dfs.session")
 
 _RETRY_FIRST_S: Final = 0.05
 _RETRY_MOST_S: Final = 1.0
-"""A namenode that has started waits for little longer until mounts tell what they have completed."""
+"""A restarted namenode waits only slightly longer than this for mounts to flush their operations."""
 _TIME_EVERY_S: Final = 1.0
 """How often a busy mount reports its clock."""
 _SHORT_S: Final = 1.0
-"""A connection that ends before."""
+"""A connection that ends sooner counts as failed, so the reconnect backs off."""
 _GOODBYE_S: Final = 2.0
 _WAITING_LOG_S: Final = 10.0
 """A wait for another mount is logged this often."""
@@ -80,56 +79,61 @@ _WAITING_LOG_S: Final = 10.0
 Call = Callable[[Operation], Awaitable[Result]]
 
 
-class Completing(Protocol):
+class Writeback(Protocol):
     def at_once(self, operation: Operation) -> Result | None:
         """See `SessionClient.at_once`."""
         ...
 
     async def call(self, operation: Operation, ask: Call, limit_s: float | None) -> Result:
-        """As `SessionClient.call`, for what `at_once` has no answer to: within the time, if there is a limit."""
+        """Do `SessionClient.call` for an operation that `at_once` could not apply, within `limit_s` if given."""
         ...
 
-    def is_own(self, ino: InodeId) -> bool:
-        """See `SessionClient.is_own`."""
+    def is_private(self, ino: InodeId) -> bool:
+        """See `SessionClient.is_private`."""
         ...
 
     def is_missing(self, parent: InodeId, name: bytes) -> bool:
-        """Whether the directory is this mount's, and is known not to have the name."""
+        """Return whether the directory is delegated to this mount and is known not to contain the name."""
         ...
 
 
 class Listener(Protocol):
-    """Who is told what the namenode says unasked. Called in the order in which it was said."""
+    """Receives the namenode's notifications, in the order in which they were sent, and connection events."""
 
     def invalidated(self, push: Invalidate) -> None: ...
     def recalled(self, recall: Recall) -> None: ...
     def probed(self, probe: Probe) -> None: ...
     def nodes_changed(self, nodes: list[Node]) -> None: ...
     def may_have_changed(self, named: Invalidate) -> None:
-        """By a request of this mount for which nobody waits. The inodes behind the names are not told."""
+        """Handle the effects of an abandoned request. The inodes that its names led to are not included."""
         ...
 
     def disconnected(self) -> None:
-        """From here on the namenode tells of no change: nothing that was cached may be trusted."""
+        """Distrust all caches: invalidations no longer arrive."""
         ...
 
     def refused(self, refusal: TokenRefused) -> None:
-        """From here on the namenode does not let the mount in. Called after `disconnected`, once until it does."""
+        """Handle a rejection of the mount's token. Called after `disconnected`, and once until a token is accepted."""
         ...
 
     async def recover(self, call: Call, *, lost: bool) -> None:
-        """The namenode does not know what is open and locked here. `lost`: it had given the session up, others
-        may have had the locks meanwhile. What is sent with `call` comes before all other requests. Cancelled where the
-        namenode has forgotten what it was told by then; it begins again."""
+        """Reclaim this mount's opens and locks from a namenode that does not know them.
+
+        `lost`: the session had expired, so other clients may have held the locks since. Requests made with `call`
+        precede all others. If the namenode loses its state again, this is cancelled and restarted.
+        """
         ...
 
 
 class SessionClient:
-    """`url`: of the namenode, or of several of a group with commas between them: where one does not answer, the next is
-    asked. `timeout_s`: how long a call waits for a namenode that is away. `name`: of the mount, for operators.
-    `chance`: keeps apart those that come back after a restart. `since_boot_s` goes on while the machine sleeps, and
-    while the process is stopped in the midst of a step: what the namenode allows for a time is over then. `token`: see
-    ShownToken. `on_session`: see Options. `wall_ns`: reported to the namenode, which detects clock skew."""
+    """The client side of a session.
+
+    `url` names one namenode, or several of a group separated by commas, which are tried in turn. `name` identifies the
+    mount to operators. `timeout_s` is how long a call waits for an unreachable namenode. `chance` adds jitter to
+    reconnects. `since_boot_s` must keep running while the machine sleeps or the process is stopped, because leases
+    expire then too. `wall_ns` is reported to the namenode, which detects clock skew. For `token` and `on_session`, see
+    Options.
+    """
 
     def __init__(
         self,
@@ -141,13 +145,13 @@ class SessionClient:
         since_boot_s: Callable[[], float],
         token: TokenSource | None = None,
         tls: ClientTls | None = None,
-        predecessors: Predecessors | None = None,
+        dead_sessions: DeadSessions | None = None,
         on_session: Callable[[str, str], None] = lambda session, token: None,
         wall_ns: Callable[[], int] = lambda: 0,
     ) -> None:
         self._urls = [one.rstrip("/") for one in full_urls(url)]
         self._url = self._urls[0]
-        """The one that is asked now."""
+        """The namenode in use."""
         self._name = name
         self._listener = listener
         self.timeout_s = timeout_s
@@ -157,8 +161,8 @@ class SessionClient:
         self._on_session = on_session
         self._wall_ns = wall_ns
         self._time_due_s = 0.0
-        self._dialing = Dialing(self._token, tls or ClientTls())
-        self._predecessors = predecessors or Predecessors((), url)
+        self._dialer = Dialer(self._token, tls or ClientTls())
+        self._dead_sessions = dead_sessions or DeadSessions((), url)
         self._id = ""
         self._seq = 0
         self._pending: dict[int, Pending] = {}
@@ -176,47 +180,47 @@ class SessionClient:
         self._closing = False
         self._cluster_id = ""
         self.read_only = False
-        """Whether the token allows no more."""
+        """Whether the token allows only reading."""
         self.reserve: int | None = None
-        """Bytes that this mount may count on (data/space_grant.py), as it was told last."""
+        """The latest space grant in bytes (data/space_grant.py)."""
         self.grace_s = 0.0
-        """How long the namenode waits for a mount that is away."""
-        self._leave_s = 0.0
-        self._has_leave_until_s = 0.0
+        """How long the namenode keeps the session of a disconnected mount."""
+        self._lease_s = 0.0
+        self._lease_until_s = 0.0
         self._reader: asyncio.Task[None] | None = None
-        self.completing: Completing | None = None
-        """Answers what it can, if there is one."""
+        self.writeback: Writeback | None = None
+        """Applies operations locally if it can. None if metadata write-back is off."""
         self.refusal: TokenRefused | None = None
-        """Why the namenode does not let the mount in, where it was asked last."""
+        """Why the namenode rejected the last connection attempt, if it rejected the token."""
 
     @property
     def connected(self) -> bool:
-        """Whether changes of others are heard of."""
+        """Whether the session is ready and receives invalidations."""
         return self._ready
 
     @property
     def last_connected_s(self) -> float:
-        """When it was `connected` last, by the loop's clock."""
+        """The event loop time at which `connected` was last true."""
         return asyncio.get_running_loop().time() if self._ready else self._ready_until_s
 
     @property
-    def gives_leave(self) -> bool:
-        """Whether the namenode says before somebody changes what it has told."""
-        return self._leave_s > 0
+    def grants_leases(self) -> bool:
+        """Whether the namenode grants read leases."""
+        return self._lease_s > 0
 
     @property
-    def has_leave(self) -> bool:
-        """Whether it waits with that at this moment, until this mount has heard of it."""
-        return self._ready and self._since_boot_s() < self._has_leave_until_s
+    def has_lease(self) -> bool:
+        """Whether the leases are valid now, so the namenode would recall them before a change."""
+        return self._ready and self._since_boot_s() < self._lease_until_s
 
     @property
     def has_abandoned(self) -> bool:
-        """Whether the namenode may still do something for which nobody waits."""
+        """Whether the namenode may still apply an abandoned request."""
         return bool(self._abandoned.followed)
 
     @property
     def url(self) -> str:
-        """Of the namenode that is asked now, without a slash at its end."""
+        """The URL of the namenode in use, without a trailing slash."""
         return self._url
 
     @property
@@ -224,18 +228,20 @@ class SessionClient:
         return self._cluster_id
 
     async def start(self) -> None:
-        """Connect, and stay connected until closed. Raises Unavailable, InvalidArgument where the namenode and
-        this mount do not understand each other, NoToken, AccessDenied."""
-        self._dialing.start()
+        """Connect, and keep reconnecting until closed.
+
+        Raises Unavailable, NoToken, AccessDenied, or InvalidArgument if the namenode is incompatible.
+        """
+        self._dialer.start()
         try:
             welcome = await self._connect_first()
         except BaseException:
-            await self._dialing.close()
+            await self._dialer.close()
             raise
         self._task = asyncio.create_task(self._stay_connected(welcome), name="session")
 
     async def _connect_first(self) -> Welcome:
-        """To the first that answers. Raises as `_connect`."""
+        """Connect to the first namenode that responds. Raises the errors of `_connect`."""
         for _ in self._urls[1:]:
             with contextlib.suppress(Unavailable):
                 return await self._connect()
@@ -245,14 +251,14 @@ class SessionClient:
     def _turn_to_next(self) -> None:
         self._url = self._urls[(self._urls.index(self._url) + 1) % len(self._urls)]
 
-    def begin_anew(self) -> None:
-        """Nothing that is known can be trusted: connect again, as if the connection had ended."""
-        self._has_leave_until_s = float("-inf")  # in this step, not when that is noticed
+    def force_reconnect(self) -> None:
+        """Force a reconnect, which invalidates all caches."""
+        self._lease_until_s = float("-inf")  # now, not when the closed connection is noticed
         if self._reader is not None:
             self._reader.cancel()
 
     async def close(self) -> None:
-        """End the session: its locks and what is open go. Calls that wait fail."""
+        """End the session, which releases its locks and opens. Waiting calls fail."""
         if self._task is None:
             return
         self._closing = True
@@ -260,7 +266,7 @@ class SessionClient:
             with contextlib.suppress(DfsError, TimeoutError):
                 async with asyncio.timeout(_GOODBYE_S):
                     await self.call(Goodbye())
-                    self._predecessors.close()
+                    self._dead_sessions.close()
         self._task.cancel()
         await asyncio.gather(self._task, return_exceptions=True)
         if self._socket is not None:  # the task was cancelled before it began
@@ -269,44 +275,46 @@ class SessionClient:
         self._abandoned.drop()
         for pending in self._pending.values():
             if not pending.answer.done():
-                pending.answer.set_exception(Unavailable("the mount is ending"))
-        await self._dialing.close()
+                pending.answer.set_exception(Unavailable("the mount is shutting down"))
+        await self._dialer.close()
 
     async def call(self, operation: Operation, *, patient: bool = False) -> Result:
-        """The answer. `patient`: it may take for ever while the namenode is there (a lock that is waited for).
+        """Run an operation and return its result. With `patient` it has no timeout, as for a blocking lock.
 
-        Raises the DfsError that the namenode answers with, Unavailable after the timeout. A call that is
-        cancelled or times out may still be done, but is not sent again; a file that it has opened is closed.
+        Raises the namenode's DfsError, or Unavailable after the timeout. A call that is cancelled or times out may
+        still be applied, but is not resent; a file that it opened is closed.
         """
         limit_s = None if patient else self.timeout_s
         if self._abandoned.followed:
             await self._abandoned.before(operation, limit_s)
-        if self.completing is None:
+        if self.writeback is None:
             return await self.ask(operation, patient=patient)
-        if (answer := self.completing.at_once(operation)) is not None:
+        if (answer := self.writeback.at_once(operation)) is not None:
             return answer
-        return await self.completing.call(operation, partial(self.ask, patient=patient), limit_s)
+        return await self.writeback.call(operation, partial(self.ask, patient=patient), limit_s)
 
     async def until_settled(self, ino: InodeId) -> None:
-        """Return when no abandoned change of a file can come any more, so its size is known. Raises Unavailable."""
+        """Wait until no abandoned change can reach the file, so that its size is known. Raises Unavailable."""
         if self._abandoned.followed:
             await self._abandoned.until_over([ino], self.timeout_s)
 
     def at_once(self, operation: Operation) -> Result | None:
-        """The answer, where this mount completes that itself; then it is done. Raises what the namenode would. None:
-        `call` it."""
-        return None if self.completing is None else self.completing.at_once(operation)
+        """Apply an operation locally and return its result, or return None if it needs `call`.
 
-    def is_own(self, ino: InodeId) -> bool:
-        """Whether nobody else has seen a file. No other one is written `at_once`."""
-        return self.completing is not None and self.completing.is_own(ino)
+        Raises the error that the namenode would return.
+        """
+        return None if self.writeback is None else self.writeback.at_once(operation)
+
+    def is_private(self, ino: InodeId) -> bool:
+        """Return whether no other client has seen the file. Only such files are written by `at_once`."""
+        return self.writeback is not None and self.writeback.is_private(ino)
 
     async def ask(self, operation: Operation, *, patient: bool = False) -> Result:
-        """As `call`, and always of the namenode."""
+        """Like `call`, but always send the operation to the namenode."""
         return await self.begin(operation, patient=patient)[1]
 
     def begin(self, operation: Operation, *, patient: bool = False) -> tuple[int, Coroutine[Any, Any, Result]]:
-        """A call's number, and the call, which is to be awaited."""
+        """Create a request. Return its number and a coroutine that sends it, which the caller must await."""
         seq, pending = self._new(operation, first=False)
         return seq, self._wait(seq, pending, operation, patient)
 
@@ -358,7 +366,7 @@ class SessionClient:
                 lost = not await self._serve(welcome, lost=lost)
                 if self._since_boot_s() - began_s > _SHORT_S:
                     delay_s = _RETRY_FIRST_S
-                else:  # one of the two does not bear what the other one says
+                else:  # the two sides may keep rejecting each other's messages
                     delay_s = await self._rest(delay_s)
             try:
                 welcome = await self._connect()
@@ -374,24 +382,24 @@ class SessionClient:
                 self._refused(error)
             except DfsError as error:
                 welcome = None
-                log.warning(event("namenode away", namenode=self._url, reason=str(error)))
+                log.warning(event("namenode unreachable", namenode=self._url, reason=str(error)))
                 self._turn_to_next()
             delay_s = await self._rest(delay_s)
 
     async def _rest(self, delay_s: float) -> float:
-        """For up to so long; how long the next one is."""
+        """Sleep for up to `delay_s` and return the next delay."""
         await asyncio.sleep(delay_s * self._chance.uniform(0.5, 1.0))
         return min(_RETRY_MOST_S, delay_s * 2)
 
     def _refused(self, error: DfsError) -> None:
         if self.refusal is None:
-            log.error(event("the namenode lets this mount do nothing", namenode=self._url, reason=error))
+            log.error(event("mount's token rejected", namenode=self._url, reason=error))
             self.refusal = TokenRefused(error.message)
             self._listener.refused(self.refusal)
 
     async def _connect(self) -> Welcome:
-        """Raises Unavailable, Stale, InvalidArgument, NoToken, and what else the namenode refuses with."""
-        socket = await self._dialing.open(self._url)
+        """Open a connection. Raises Unavailable, Stale, InvalidArgument, NoToken, or another error of the namenode."""
+        socket = await self._dialer.open(self._url)
         try:
             first = await self._greet(socket)
         except BaseException:
@@ -400,17 +408,17 @@ class SessionClient:
         self._socket, self._cluster_id = socket, first.cluster_id
         self.read_only = first.rights is Rights.READ
         self.reserve, self.grace_s = first.reserve, first.grace_s
-        self._leave_s, self._has_leave_until_s = first.leave_s, 0.0
+        self._lease_s, self._lease_until_s = first.leave_s, 0.0
         if self.refusal is not None:
             self.refusal = None
-            log.info(event("the namenode lets this mount in again", namenode=self._url))
+            log.info(event("mount's token accepted again", namenode=self._url))
         return first
 
     async def _greet(self, socket: aiohttp.ClientWebSocketResponse) -> Welcome:
-        """Raises as `_connect`."""
+        """Exchange Hello and Welcome. Raises the errors of `_connect`."""
         try:
             async with asyncio.timeout(CONNECT_TIMEOUT_S):
-                dead = [] if self._id else self._predecessors.find()
+                dead = [] if self._id else self._dead_sessions.find()
                 hello = Hello(PROTOCOL_VERSION, self._name, self._id, dead, VERSION, self._wall_ns() // 10**6)
                 await socket.send_bytes(encode(hello))
                 first = _decode(await socket.receive())
@@ -419,19 +427,19 @@ class SessionClient:
         if isinstance(first, Failure):
             raise from_code(first.error, first.message)
         if not isinstance(first, Welcome):
-            raise InvalidArgument(f"{self._url} is no namenode that this mount understands")
+            raise InvalidArgument(f"{self._url} is not a compatible namenode; check the URL and its version")
         if self._cluster_id not in ("", first.cluster_id):
             raise InvalidArgument(f"{self._url} is the namenode of another cluster: {first.cluster_id}")
         return first
 
     async def _serve(self, welcome: Welcome, *, lost: bool) -> bool:
-        """Until the connection ends. False where a new session has to be begun: see `_recovered`."""
+        """Run a connection until it ends. Return False if a new session is needed: see `_recovered`."""
         socket = self._socket
         assert socket is not None
         if self._id != welcome.session:
             self._id = welcome.session
-            self._predecessors.have_ended()
-            self._predecessors.note(self._id)
+            self._dead_sessions.have_ended()
+            self._dead_sessions.note(self._id)
         self._on_session(self._id, self._token.text())
         self._listener.nodes_changed(welcome.nodes)
         self._reader = reading = asyncio.create_task(self._read(socket), name="session reading")
@@ -446,7 +454,7 @@ class SessionClient:
                 return False
             if self._recovery is None:
                 self._ready = True
-                self._send_all(first=False)  # nothing that comes now is sent before what was waiting
+                self._send_all(first=False)  # waiting requests go out before new ones
             await asyncio.wait([reading])
             return True
         finally:
@@ -464,8 +472,10 @@ class SessionClient:
                 await socket.close()
 
     async def _recovered(self, reading: asyncio.Task[None]) -> bool:
-        """Wait until the namenode has been told all, if it is to be, or the connection ends under it: then it goes on
-        with the next one. False where it failed for no good reason, and only a new session is known to be right."""
+        """Wait until the recovery, if any, has finished or the connection ends; it then continues on the next one.
+
+        Return False if it failed unexpectedly. Only a new session is safe after that.
+        """
         if self._recovery is None:
             return True
         self._send_all(first=True)
@@ -488,7 +498,7 @@ class SessionClient:
             await asyncio.gather(recovery, return_exceptions=True)
 
     async def _call_first(self, operation: Operation) -> Result:
-        """A call of the recovery, which waits for as long as it takes."""
+        """Send a request of the recovery, and retry it without a time limit."""
         delay_s = _RETRY_FIRST_S
         while True:
             seq, pending = self._new(operation, first=True)
@@ -505,7 +515,7 @@ class SessionClient:
             delay_s = min(_RETRY_MOST_S, delay_s * 2)
 
     def _send_all(self, *, first: bool) -> None:
-        """Those of the recovery, or the others, in their order."""
+        """Send, in order, either the pending requests of the recovery (`first`) or all others."""
         for pending in self._pending.values():
             if pending.first == first:
                 self._send(pending)
@@ -519,11 +529,11 @@ class SessionClient:
                     log.warning(event("connection ended", namenode=self._url, reason=str(error)))
                 return
             except DfsError as error:
-                log.warning(event("the namenode is not understood", namenode=self._url, reason=str(error)))
+                log.warning(event("undecodable message from the namenode", namenode=self._url, reason=str(error)))
                 return
             self._take(message)
             if isinstance(message, Failure) and message.error == NoToken.code:
-                return  # it is about to end the connection, and until then the kernel would go on with what it has
+                return  # do not wait for the namenode to disconnect: the kernel would keep using its caches
 
     def _take(self, message: FromNamenode) -> None:
         abandoned = self._abandoned.followed
@@ -552,26 +562,26 @@ class SessionClient:
                     log.info(event("waiting for another mount to return a directory", mount=holder))
 
     def _answered(self, seq: int) -> asyncio.Future[Result] | None:
-        """What waits for the answer that has come; None where nothing does."""
+        """Record that a reply has arrived, and return the future that waits for it, if any."""
         if (pending := self._pending.get(seq)) is None:
             return None
         pending.is_answered = True
         if pending.answer.done():
             return None
-        self._has_leave_until_s = max(self._has_leave_until_s, pending.sent_s + self._leave_s)
+        self._lease_until_s = max(self._lease_until_s, pending.sent_s + self._lease_s)
         return pending.answer
 
     def _fail_what_was_sent(self) -> None:
-        """Their numbers meant something in a session that is gone: whether they were done is not known."""
+        """Fail the requests that were sent in a lost session: whether they were applied is unknown."""
         self._abandoned.drop()
         for seq, pending in self._pending.items():
             if pending.sent and not pending.answer.done():
-                error = SessionLost("the session was lost while this was under way", request=f"{self._id}:{seq}")
+                error = SessionLost("the session was lost while the request was in flight", request=f"{self._id}:{seq}")
                 pending.answer.set_exception(error)
 
 
 def _decode(message: aiohttp.WSMessage) -> FromNamenode:
-    """Raises Unavailable where the connection has ended, InvalidArgument for what is no frame of a session."""
+    """Decode a frame. Raises Unavailable if the connection has ended, and InvalidArgument if the frame is invalid."""
     if message.type is not aiohttp.WSMsgType.BINARY:
         raise Unavailable(f"the connection ended: {message.type.name.lower()}")
     try:

@@ -1,7 +1,7 @@
-"""Sessions of mounts of this host whose process was killed. The next mount of the same cluster has the namenode end
-them: else it would keep what they had locked from everybody for as long as a mount may be away.
+"""Finds the sessions of killed mounts on this host, so that the next mount of the same cluster can end them.
 
-Each mount has a file with the id of its session, and holds a lock on it that ends with its process.
+Otherwise their locks would block other clients for the whole grace period. Each mount writes its session id to a file
+and holds a lock on it, which ends with its process.
 """
 
 from __future__ import annotations
@@ -24,9 +24,11 @@ _FOLDER: Final = "mounts"
 _LONGEST: Final = 1 << 16
 
 
-class Predecessors:
-    """`folders`: the first where this user may write is taken, and without one nothing is known. `url`: as mounts are
-    given it."""
+class DeadSessions:
+    """The session files of one cluster's mounts, kept in the first of `folders` that this user may write to.
+
+    Without such a folder, nothing is recorded or found. `url` is the namenode's URL as given to the mount.
+    """
 
     def __init__(self, folders: Sequence[Path], url: str) -> None:
         self._folder = next((made for folder in folders if (made := _own_folder(folder)) is not None), None)
@@ -36,7 +38,7 @@ class Predecessors:
         self._found: list[Path] = []
 
     def find(self) -> list[str]:
-        """The sessions of those that are dead; of many only some."""
+        """Return the session ids of up to DEAD_MAX dead mounts."""
         self._found = []
         sessions = []
         for path in _files_in(self._folder):
@@ -48,14 +50,14 @@ class Predecessors:
         return sessions
 
     def have_ended(self) -> None:
-        """The namenode has been told of those that were found."""
+        """Delete the files of the sessions that `find` returned, once the namenode has ended them."""
         for path in self._found:
-            with suppress(OSError):  # then it is told once more
+            with suppress(OSError):  # the session is then reported again
                 path.unlink()
         self._found = []
 
     def note(self, session: str) -> None:
-        """This mount's, from now on."""
+        """Record this mount's current session."""
         if self._folder is None:
             return
         try:
@@ -67,10 +69,10 @@ class Predecessors:
             os.pwrite(self._file, text, 0)
             os.ftruncate(self._file, len(text))
         except OSError as error:
-            log.warning(event("a next mount will not know of this session", folder=self._folder, reason=error))
+            log.warning(event("cannot record the session id", folder=self._folder, reason=error))
 
     def close(self) -> None:
-        """The session has ended as it should."""
+        """Delete this mount's file after a clean shutdown."""
         if self._file is not None and self._path is not None:
             with suppress(OSError):
                 self._path.unlink()
@@ -79,7 +81,7 @@ class Predecessors:
 
 
 def _own_folder(folder: Path) -> Path | None:
-    """Where nobody else reads: who knows a session's id can end it."""
+    """Create a private subfolder, or return None. It must be private because a session id allows ending the session."""
     made = folder / _FOLDER
     try:
         with suppress(FileExistsError):
@@ -99,7 +101,7 @@ def _files_in(folder: Path | None) -> list[Path]:
 
 
 def _left_behind(path: Path) -> list[str]:
-    """The lines of a file whose process is dead."""
+    """Return the lines of a session file if its process is dead, and no lines otherwise."""
     try:
         with path.open("rb") as file:
             fcntl.flock(file, fcntl.LOCK_SH | fcntl.LOCK_NB)

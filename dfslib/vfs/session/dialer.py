@@ -1,4 +1,4 @@
-"""Opens the WebSockets of a mount's session: shows the token, and says why a namenode refuses."""
+"""Opens the WebSockets of a mount's session: sends the token, and turns a rejected handshake into an error."""
 
 from __future__ import annotations
 
@@ -21,14 +21,14 @@ from dfslib.wire.versions import Role
 
 CONNECT_TIMEOUT_S: Final = 5.0
 _HANDSHAKE_S: Final = 15.0
-"""A namenode of a group may have to wait for another one that leads; one that hangs takes connections all the same."""
+"""A namenode of a group may have to wait for a leader. A hung namenode still accepts connections."""
 _HEARTBEAT_S: Final = 5.0
-"""A connection on which not even a pong comes for half of this is given up: the peer may be gone without a word."""
+"""The ping interval. A connection is closed if the pong takes half this long, since a peer may vanish silently."""
 _RENEW_S: Final = 35.0
 """Longer than a lookup in the local Docker engine may take."""
 
 
-class Dialing:
+class Dialer:
     def __init__(self, token: ShownToken, tls: ClientTls) -> None:
         self._token = token
         self._tls = tls
@@ -46,7 +46,7 @@ class Dialing:
             await self._http.close()
 
     async def open(self, url: str) -> aiohttp.ClientWebSocketResponse:
-        """`url`: of a namenode. Raises Unavailable, InvalidArgument, NoToken, AccessDenied, LimitReached."""
+        """Connect to a namenode. Raises Unavailable, InvalidArgument, NoToken, AccessDenied or LimitReached."""
         token = await self._in_thread(self._token.read) if self._token.may_change else self._token.text()
         try:
             return await self._open(url, token)
@@ -73,7 +73,7 @@ class Dialing:
                     compress=0,
                     headers=authorization(token),
                 )
-        except aiohttp.WSServerHandshakeError as error:  # which has the token: it is the cause of none of ours
+        except aiohttp.WSServerHandshakeError as error:  # it contains the token, so it is never chained
             headers: Mapping[str, str] = error.headers or {}
             if wrong := wrong_server(error.status, headers, Role.NAMENODE):
                 raise InvalidArgument(f"{url}/ {wrong}") from None
@@ -83,7 +83,7 @@ class Dialing:
                 case AccessDenied.code:
                     raise AccessDenied(f"{url}/ refuses this mount") from None
                 case LimitReached.code:
-                    raise LimitReached(f"{url}/: this client asks for too much at the moment") from None
+                    raise LimitReached(f"{url}/: this client has exceeded its request limit; try again later") from None
             reason = message_in(headers) or f"{error.status} {error.message}"
             raise Unavailable(f"{url}: {reason}") from None
         except (aiohttp.ClientError, OSError, TimeoutError) as error:

@@ -1,7 +1,7 @@
-"""Requests on their way into one connection: in their order, and no call waits for a peer that takes nothing.
+"""The send queue of one connection. It keeps requests in order, and no call blocks on a peer that stops reading.
 
-One task alone writes. aiohttp has all who wait for room in a connection share one future: a call that is cancelled
-there cancels the others, and none is woken when the connection is given up.
+Only one task writes. In aiohttp, all writers that wait for buffer space share one future: cancelling one cancels the
+others, and none is woken when the connection is abandoned.
 """
 
 from __future__ import annotations
@@ -17,8 +17,11 @@ from dfslib.wire.session import Result
 
 
 class Pending:
-    """A request that is waited for. `first`: it is part of what the namenode is to be told before all else.
-    `is_answered`: also where the wait was cancelled just before."""
+    """A request that awaits its reply.
+
+    `first`: it belongs to the recovery, which precedes all other requests. `is_answered` is set even if the wait was
+    cancelled just before the reply.
+    """
 
     __slots__ = ("answer", "first", "frame", "is_answered", "sent", "sent_s")
 
@@ -30,8 +33,8 @@ class Pending:
         self.sent_s = 0.0
         self.is_answered = False
 
-    def ask_instead(self, frame: bytes) -> None:
-        """Its caller has gone, and this is sent under its number from now on."""
+    def replace_frame(self, frame: bytes) -> None:
+        """Replace an abandoned request by another frame with the same number."""
         self.frame = frame
         self.answer = asyncio.get_running_loop().create_future()
 
@@ -48,7 +51,7 @@ class Outbox:
         self._more.set()
 
     async def run(self) -> None:
-        """Until it is cancelled. What nobody waits for any more is not sent."""
+        """Send queued requests until cancelled, skipping those that nothing waits for."""
         while True:
             await self._more.wait()
             self._more.clear()
@@ -56,7 +59,7 @@ class Outbox:
                 pending = self._queue.popleft()
                 if pending.answer.done():
                     continue
-                if not pending.sent:  # what comes for one that is sent again may answer the first
+                if not pending.sent:  # keep the first time: the reply may be to the first attempt
                     pending.sent, pending.sent_s = True, self._since_boot_s()
                 with contextlib.suppress(ConnectionError, aiohttp.ClientError, RuntimeError):  # it is sent again
                     await self._socket.send_bytes(pending.frame)

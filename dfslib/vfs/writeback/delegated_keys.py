@@ -1,5 +1,4 @@
-"""What is known of the metadata in directories that the namenode has given to this mount alone: as keys, so that the
-rules of the namespace run on it as they do there."""
+"""The metadata of delegated directories, exposed as keys so that the namenode's namespace rules can run on it."""
 
 from __future__ import annotations
 
@@ -19,41 +18,44 @@ from dfslib.wire import session as wire
 
 _TOTALS: Final = records.encode(records.Totals())
 _MISSING_MAX: Final = 4096
-"""Names of a directory that are known not to be there."""
+"""The limit of negative entries per directory."""
 _LISTED_MAX: Final = 4096
-"""Names of a directory are sorted for each page."""
+"""Larger directories are not listed locally, because their names are sorted for each page."""
 _LAST_INODE: Final = records.encode(1 << 62)
 
 
-class NotGiven(Exception):
-    """It is for the namenode to say."""
+class NotDelegated(Exception):
+    """The operation cannot be decided locally and must go to the namenode."""
 
 
-class GivenKeys:
-    """A ReadTxn. Raises NotGiven for whatever others may know or change."""
+class DelegatedKeys:
+    """A ReadTxn over the delegated directories. Raises NotDelegated for anything that other clients may know or change.
+
+    A private inode is one that this mount has created and no other client has seen.
+    """
 
     number: Final = 0
 
-    def __init__(self, untold_max: int) -> None:
-        """`untold_max`: of so many steps the namenode may not know yet."""
+    def __init__(self, unflushed_max: int) -> None:
+        """`unflushed_max` is the largest possible number of unflushed operations."""
         self._names: dict[InodeId, dict[bytes, bytes]] = {}
-        """Of each directory that is given, with their values."""
+        """The encoded dentries of each delegated directory."""
         self._parents: dict[InodeId, InodeId] = {}
-        """Of these directories."""
+        """The parent of each delegated directory."""
         self._below: dict[InodeId, set[InodeId]] = {}
-        """The same, by their parents."""
+        """The delegated directories by parent."""
         self._missing: dict[InodeId, set[bytes]] = {}
-        """Of those directories of which not all names are known: some that are not there."""
-        self._removed_lately: deque[tuple[InodeId, bytes]] = deque(maxlen=untold_max)
-        """These are not forgotten: the namenode may take them to be there still."""
+        """Names known not to exist, for each directory whose listing is incomplete."""
+        self._removed_lately: deque[tuple[InodeId, bytes]] = deque(maxlen=unflushed_max)
+        """Negative entries that must be kept, because their removal may not be flushed yet."""
         self._attrs: dict[InodeId, bytes] = {}
-        """Of these directories, and of what is in them."""
-        self._own: dict[InodeId, InodeId] = {}
-        """What this mount has made and nobody else has seen, with its directory; NOTHING if it may be in several."""
+        """The encoded attributes of the delegated directories and their entries."""
+        self._private: dict[InodeId, InodeId] = {}
+        """The private inodes, each with its directory, or NOTHING if it may be in several."""
         self._exclusive: set[InodeId] = set()
         """The directories that may be changed here. The others are idle, and can only be read."""
         self._unused = range(0)
-        """Numbers for what is going to be made."""
+        """Inode numbers reserved for new files."""
 
     @property
     def directories(self) -> Sequence[InodeId]:
@@ -65,7 +67,7 @@ class GivenKeys:
 
     @property
     def size(self) -> int:
-        """How many inodes are known."""
+        """The number of cached inodes."""
         return len(self._attrs)
 
     @property
@@ -87,54 +89,54 @@ class GivenKeys:
             self._exclusive.add(directory)
 
     def require_exclusive(self, directories: Iterable[InodeId]) -> None:
-        """Raises NotGiven unless all of these may be changed here."""
+        """Raises NotDelegated unless all of these may be changed here."""
         if not self._exclusive.issuperset(directories):
-            raise NotGiven
+            raise NotDelegated
 
     def require_changeable(self, ino: InodeId) -> None:
-        """Raises NotGiven unless others can reach the inode only through an exclusive lease of this mount."""
-        if (directory := self._own.get(ino)) is None:
-            raise NotGiven
+        """Raises NotDelegated unless others can reach the inode only through an exclusive lease of this mount."""
+        if (directory := self._private.get(ino)) is None:
+            raise NotDelegated
         if (ino if ino in self._names else directory) not in self._exclusive and self.attr(ino).nlink:
-            raise NotGiven
+            raise NotDelegated
 
     def knows(self, ino: InodeId) -> bool:
         return ino in self._attrs or ino in self._names
 
-    def is_own(self, ino: InodeId) -> bool:
-        return ino in self._own
+    def is_private(self, ino: InodeId) -> bool:
+        return ino in self._private
 
     def disown(self, ino: InodeId) -> None:
-        """Others are going to see it."""
-        self._own.pop(ino, None)
+        """Stop treating the inode as private: other clients are about to see it."""
+        self._private.pop(ino, None)
 
     def attr(self, ino: InodeId) -> Attr:
-        """Raises NotGiven where others may change it."""
-        if ino not in self._own and ino not in self._names:
-            raise NotGiven
+        """Return the inode's attributes. Raises NotDelegated if other clients may change them."""
+        if ino not in self._private and ino not in self._names:
+            raise NotDelegated
         return records.decode_attr(self._inode(ino))
 
     def version(self, ino: InodeId) -> int:
-        """The latest one that this mount knows of. Raises NotGiven."""
+        """Return the latest known version. Raises NotDelegated."""
         return records.decode_attr(self._inode(ino)).version
 
     def require_movable(self, ino: InodeId) -> None:
-        """Raises NotGiven for a directory that others may hold or enter: a flush must not wait for another flush."""
+        """Raises NotDelegated for a directory that others may hold or enter: one flush must not wait for another."""
         if ino not in self._exclusive and records.decode_attr(self._inode(ino)).is_dir:
-            raise NotGiven
+            raise NotDelegated
 
     def is_unknown(self, directory: InodeId, name: bytes) -> bool:
-        """Whether the directory is given, and only the namenode knows where the name leads."""
+        """Return whether the directory is delegated but the name is not cached, as present or as missing."""
         missing = self._missing.get(directory)
         return missing is not None and name not in missing and name not in self._names[directory]
 
-    def find_out(self, directory: InodeId, name: bytes, attr: Attr | None) -> None:
-        """Where an unknown name leads; None: nowhere."""
+    def learn_name(self, directory: InodeId, name: bytes, attr: Attr | None) -> None:
+        """Cache the namenode's result for an unknown name. `attr` is None if the name does not exist."""
         if attr is None:
             self._is_missing(directory, name)
             return
         self._names[directory][name] = records.encode(records.Dentry(attr.ino, attr.type))
-        if attr.ino not in self._own and attr.ino not in self._names:
+        if attr.ino not in self._private and attr.ino not in self._names:
             self._attrs[attr.ino] = records.encode(attr)
 
     def _is_missing(self, directory: InodeId, name: bytes) -> None:
@@ -144,7 +146,7 @@ class GivenKeys:
             missing.add(name)
 
     def give(self, directory: Attr, entries: Sequence[Entry], *, whole: bool) -> None:
-        """A directory, with all that is in it, or with nothing."""
+        """Add a delegated directory, with all of its entries (`whole`) or none."""
         if not whole:
             self._missing[directory.ino] = set()
         self._names[directory.ino] = {
@@ -153,53 +155,53 @@ class GivenKeys:
         self._exclusive.add(directory.ino)
         self._place(directory)
         for attr in (directory, *(entry.attr for entry in entries)):
-            if attr.ino not in self._own and (attr is directory or attr.ino not in self._names):
+            if attr.ino not in self._private and (attr is directory or attr.ino not in self._names):
                 self._attrs[attr.ino] = records.encode(attr)
 
-    def take_back(self, directories: Iterable[InodeId]) -> set[InodeId]:
-        """Others may see them, and what is in them: these. Directories there stay this mount's."""
+    def remove_delegations(self, directories: Iterable[InodeId]) -> set[InodeId]:
+        """Remove delegations, and return the inodes that are no longer cached. Subdirectories stay delegated."""
         seen: set[InodeId] = set()
         for directory in directories:
             seen.add(directory)
             for value in self._names.pop(directory, {}).values():
                 ino = records.decode_dentry(value).ino
                 seen.add(ino)
-                self._own.pop(ino, None)
+                self._private.pop(ino, None)
                 if ino not in self._names:
                     self._attrs.pop(ino, None)
             self._removed(directory)
         return {ino for ino in seen if not self.knows(ino)}
 
     def learn(self, attr: Attr) -> None:
-        """The namenode has said so, and this mount has done nothing to it since."""
-        if attr.ino in self._own or attr.ino in self._names:
+        """Store attributes from the namenode. This mount must not have changed the inode since."""
+        if attr.ino in self._private or attr.ino in self._names:
             self._attrs[attr.ino] = records.encode(attr)
 
     def learn_version(self, attr: Attr) -> None:
-        """The namenode has said so at some time. Of others' files nothing else is kept up to date."""
-        if attr.ino not in self._own and (value := self._attrs.get(attr.ino)) is not None:
+        """Raise the version of a file that is not private. Its other attributes are not kept up to date."""
+        if attr.ino not in self._private and (value := self._attrs.get(attr.ino)) is not None:
             known = records.decode_attr(value)
             if known.version < attr.version:
                 self._attrs[attr.ino] = records.encode(replace(known, version=attr.version))
 
     def clear(self) -> None:
-        """All may be others', and the namenode may have forgotten whose the unused numbers are."""
+        """Drop all delegations, and the unused inode numbers: the namenode may have forgotten the reservation."""
         self._unused = range(0)
         self._names.clear()
         self._parents.clear()
         self._below.clear()
         self._missing.clear()
         self._attrs.clear()
-        self._own.clear()
+        self._private.clear()
         self._exclusive.clear()
 
     def accessed(self, ino: InodeId, atime_ns: int) -> None:
-        """The namenode knows of that."""
+        """Update an access time that the namenode has stored."""
         if (value := self._attrs.get(ino)) is not None:
             self._attrs[ino] = records.encode(replace(records.decode_attr(value), atime_ns=atime_ns))
 
     def below(self, parents: Collection[InodeId]) -> list[InodeId]:
-        """Directories that are given, and lie in these."""
+        """Return the delegated directories whose parent is one of these."""
         return [ino for parent in parents for ino in sorted(self._below.get(parent, ()))]
 
     def _place(self, directory: Attr) -> None:
@@ -215,43 +217,43 @@ class GivenKeys:
                 del self._below[parent]
 
     def is_gone(self, ino: InodeId) -> bool:
-        """Whether it has no name any more; then it is forgotten."""
-        if ino not in self._own or (value := self._attrs.get(ino)) is None or records.decode_attr(value).nlink:
+        """Return whether a private inode has lost its last name, and if so, drop it."""
+        if ino not in self._private or (value := self._attrs.get(ino)) is None or records.decode_attr(value).nlink:
             return False
         self._removed(ino)
         return True
 
     def forget(self, ino: InodeId) -> None:
-        """Its attributes are to be asked for."""
+        """Drop the inode's attributes, so that they are requested again."""
         self._attrs.pop(ino, None)
 
     def reserve(self, first: InodeId, end: InodeId) -> None:
         self._unused = range(first, end)
 
     def next_number(self) -> InodeId:
-        """Raises NotGiven when there are no more."""
+        """Return the next reserved inode number. Raises NotDelegated if none is left."""
         if not self._unused:
-            raise NotGiven
+            raise NotDelegated
         return InodeId(self._unused[0])
 
     def made(self, directory: InodeId, attr: Attr) -> None:
-        """This mount has made it by `run`, with the next number."""
+        """Record an inode that `run` has created with `next_number`."""
         self._unused = self._unused[1:]
-        self._own[attr.ino] = directory
+        self._private[attr.ino] = directory
         if attr.is_dir:
             self._exclusive.add(attr.ino)
             self._names[attr.ino] = {}
             self._place(attr)
 
     def enter(self, directory: InodeId, name: bytes, attr: Attr) -> None:
-        """The namenode has made it there, for this mount."""
+        """Record a name that the namenode has created for this mount."""
         self._names[directory][name] = records.encode(records.Dentry(attr.ino, attr.type))
         self._attrs[attr.ino] = records.encode(attr)
         if not attr.is_dir:
-            self._own[attr.ino] = directory
+            self._private[attr.ino] = directory
 
     def remove(self, directory: InodeId, name: bytes) -> bool:
-        """The namenode has removed it, for this mount. Whether it was known."""
+        """Record that the namenode has removed a name for this mount. Return whether the name was cached."""
         self._is_missing(directory, name)
         if (value := self._names[directory].pop(name, None)) is None:
             return False
@@ -259,7 +261,7 @@ class GivenKeys:
         return True
 
     def _removed(self, ino: InodeId) -> None:
-        self._own.pop(ino, None)
+        self._private.pop(ino, None)
         self._attrs.pop(ino, None)
         self._names.pop(ino, None)
         self._missing.pop(ino, None)
@@ -267,53 +269,55 @@ class GivenKeys:
         self._displace(ino)
 
     def find(self, directory: InodeId, name: bytes) -> InodeId | None:
-        """Where a name leads. Raises NotGiven."""
+        """Return the name's inode, or None if it does not exist. Raises NotDelegated."""
         value = self._dentry(directory, name)
         return None if value is None else records.decode_dentry(value).ino
 
     def lacks(self, directory: InodeId, name: bytes) -> bool:
-        """Whether it is known that the name is not there."""
+        """Return whether the name is known not to exist."""
         names = self._names.get(directory)
         return names is not None and name not in names and not self.is_unknown(directory, name)
 
     def list(self, directory: InodeId, after: bytes, limit: int) -> tuple[list[Entry], bool]:
-        """Up to `limit` entries behind a name, and whether there are more. Raises NotGiven."""
+        """Return up to `limit` entries after a name, and whether more follow. Raises NotDelegated."""
         names = self._entries(directory)
         if len(names) > _LISTED_MAX:
-            raise NotGiven
-        behind = sorted(name for name in names if name > after)
-        found = [Entry(name, self.attr(records.decode_dentry(names[name]).ino)) for name in behind[:limit]]
-        return found, len(behind) > limit
+            raise NotDelegated
+        later = sorted(name for name in names if name > after)
+        found = [Entry(name, self.attr(records.decode_dentry(names[name]).ino)) for name in later[:limit]]
+        return found, len(later) > limit
 
     def run(self, request: wire.Operation, ino: InodeId, now_ns: int) -> Attr | None:
-        """Do what the namenode would do; `ino`: the number of what is made. Raises NotGiven, and what the namespace
-        does: then nothing is done."""
+        """Apply an operation as the namenode would. `ino` is the inode that it creates or changes.
+
+        Raises NotDelegated or an error of the namespace rules, and then changes nothing.
+        """
         txn = WriteBuffer(self)
         done = operation_of(request, ino).run(txn, now_ns)
         self._apply(txn.writes)
         if isinstance(request, wire.Rename):
-            for moved in (ino, self.find(request.parent, request.name)):  # two of them, where they are exchanged
+            for moved in (ino, self.find(request.parent, request.name)):  # an exchange moves two
                 if moved is not None and moved in self._names:
                     self._place(self.attr(moved))
             if request.parent != request.new_parent:
                 self._moved(ino, request.new_parent)
                 if (other := self.find(request.parent, request.name)) is not None:
                     self._moved(other, request.parent)
-        elif isinstance(request, wire.Link) and self._own[ino] != request.parent:
-            self._own[ino] = wire.NOTHING
+        elif isinstance(request, wire.Link) and self._private[ino] != request.parent:
+            self._private[ino] = wire.NOTHING
         return done.attr
 
     def _moved(self, ino: InodeId, directory: InodeId) -> None:
-        if ino in self._own:
-            self._own[ino] = directory if self.attr(ino).nlink == 1 else wire.NOTHING
+        if ino in self._private:
+            self._private[ino] = directory if self.attr(ino).nlink == 1 else wire.NOTHING
 
     def lost_name(self, ino: InodeId) -> None:
-        """`run` has taken a name from it. Others' files are known for their names alone: nothing else drops them."""
-        if ino not in self._own:
+        """Drop a file that lost a name in `run`, unless it is private: it was cached only for that name."""
+        if ino not in self._private:
             self._attrs.pop(ino, None)
 
     def write(self, request: wire.Write, now_ns: int) -> Attr:
-        """As the namenode is going to. Raises NotGiven where only it knows what comes of that."""
+        """Apply a write as the namenode will. Raises NotDelegated if only the namenode can compute the result."""
         txn = WriteBuffer(self)
         if request.kill_privileges:
             kill_privileges(txn, request.ino)
@@ -321,7 +325,7 @@ class GivenKeys:
         base = attr.size if request.append else 0
         written = content.written(attr, [(base + piece.offset, len(piece.data)) for piece in request.pieces], now_ns)
         if written is None:
-            raise NotGiven
+            raise NotDelegated
         if request.mtime_ns is not None:
             written = replace(written, mtime_ns=request.mtime_ns, ctime_ns=request.mtime_ns)
         records.put_attr(txn, written)
@@ -329,7 +333,7 @@ class GivenKeys:
         return written
 
     def _apply(self, writes: Writes) -> None:
-        """What an operation has written that ran on this."""
+        """Store the keys that an operation has written."""
         for key, value in writes.items():
             if key[:1] == keys.INODES:
                 ino = keys.inode_of(key)
@@ -360,39 +364,39 @@ class GivenKeys:
             return None
         if key[:2] in (keys.RECOPIED, keys.IMMUTABLES):
             return None  # they are only looked for to be removed with their inode
-        raise NotGiven
+        raise NotDelegated
 
     def scan(self, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
         if start[:1] == keys.XATTRS:
             return iter(())  # they are only looked for to be removed with their inode
         if start == keys.DETACHED:
-            return iter(())  # the namenode looks when it is told
+            return iter(())  # the namenode checks these during the flush
         if start[:1] != keys.DENTRIES:
-            raise NotGiven
+            raise NotDelegated
         directory = keys.parent_of(start)
         found = ((keys.dentry(directory, name), value) for name, value in sorted(self._entries(directory).items()))
         return iter([one for one in found if start <= one[0] < end])
 
     def _entries(self, directory: InodeId) -> dict[bytes, bytes]:
-        """All of them. Raises NotGiven."""
+        """Return all entries of a directory. Raises NotDelegated unless its listing is complete."""
         if directory in self._missing:
-            raise NotGiven
+            raise NotDelegated
         return self._some_entries(directory)
 
     def _some_entries(self, directory: InodeId) -> dict[bytes, bytes]:
-        """Raises NotGiven."""
+        """Return the cached entries of a directory. Raises NotDelegated unless it is delegated."""
         if (names := self._names.get(directory)) is None:
-            raise NotGiven
+            raise NotDelegated
         return names
 
     def _dentry(self, directory: InodeId, name: bytes) -> bytes | None:
-        """Raises NotGiven."""
+        """Raises NotDelegated."""
         names = self._names.get(directory)
         if names is None or (directory in self._missing and self.is_unknown(directory, name)):
-            raise NotGiven
+            raise NotDelegated
         return names.get(name)
 
     def _inode(self, ino: InodeId) -> bytes:
         if (value := self._attrs.get(ino)) is None:
-            raise NotGiven
+            raise NotDelegated
         return value

@@ -20,7 +20,7 @@ T = TypeVar("T")
 
 
 class LostFound:
-    """`mount`: its name. `displaced`: directories of programs, which are not used as parts of a path."""
+    """`mount` is the mount's name. `displaced` holds programs' directories, which are not used as path components."""
 
     def __init__(self, request: Call, mount: str, displaced: Container[InodeId] = ()) -> None:
         self._request = request
@@ -71,7 +71,7 @@ class LostFound:
         for name in numbered(last):
             if await look(self._request, wire.Lookup(here, name)) is None:
                 return await put((here, name)), os.fsdecode(stored + b"/" + name)
-        raise Exists("no name is left in /lost+found")
+        raise Exists("no unused name is left in /lost+found; remove old entries there")
 
     async def _folder(self, parent: InodeId, wanted: bytes) -> tuple[InodeId, bytes]:
         """Find or create a directory. The files may have been private, so another user's directory is not used."""
@@ -82,7 +82,7 @@ class LostFound:
                 return await self._create(new), name
             if found.is_dir and found.uid in (0, os.geteuid()) and found.ino not in self._displaced:
                 return found.ino, name
-        raise Exists("no name is left in /lost+found")
+        raise Exists("no unused name is left in /lost+found; remove old entries there")
 
     async def _create(self, request: wire.Create) -> InodeId:
         answer = await self._request(request)

@@ -1,9 +1,7 @@
-"""Completes in the mount what programs do in directories that are this mount's alone, and tells the namenode after.
+"""Metadata write-back: applies operations in delegated directories locally, and flushes them to the namenode later.
 
-The namenode gives such a directory, with all that is in it, to a mount that changes it again and again. Then the rules
-of the namespace run here, on what was given (writeback/delegated_keys.py), and the answer is the one that
-the namenode would give.
-What they need to know and was not given is asked for as ever, once the namenode knows all that was done before it.
+The namespace rules run here on the delegated state (delegated_keys.py), so a result is the one that the namenode would
+return. An operation that needs other state goes to the namenode, after the queued operations that it depends on.
 """
 
 from __future__ import annotations
@@ -21,55 +19,55 @@ from dfslib.model import Attr, InodeId
 from dfslib.runtime.clocks import Clock
 from dfslib.runtime.tasks import Tasks
 from dfslib.vfs.session.client import Call, SessionClient
-from dfslib.vfs.writeback.delegated_keys import GivenKeys, NotGiven
-from dfslib.vfs.writeback.delegations import OwnDirectories
-from dfslib.vfs.writeback.operation_queue import UNTOLD_MAX, UntoldSteps
-from dfslib.vfs.writeback.small_files import OwnContents
-from dfslib.vfs.writeback.unclaimed_opens import LooseOpens
+from dfslib.vfs.writeback.delegated_keys import DelegatedKeys, NotDelegated
+from dfslib.vfs.writeback.delegations import HeldDelegations
+from dfslib.vfs.writeback.operation_queue import UNFLUSHED_MAX, OperationQueue
+from dfslib.vfs.writeback.small_files import SmallFiles
+from dfslib.vfs.writeback.unclaimed_opens import UnclaimedOpens
 from dfslib.wire import session as wire
 from dfslib.wire.answers import attrs_in
 from dfslib.wire.open_modes import OpenMode
 
 log = logging.getLogger("dfs.delegation")
 
-_OF_MORE: Final = (wire.Lookup, wire.ReadDirectory, wire.Rmdir, wire.Rename)
-"""Tell of more inodes than they name, or depend on what is in them."""
-_OF_FILES: Final = (
+_WIDE: Final = (wire.Lookup, wire.ReadDirectory, wire.Rmdir, wire.Rename)
+"""Requests that return or depend on more inodes than they name."""
+_FILE_CHANGES: Final = (
     wire.SetAttr, wire.Write, wire.Commit, wire.Punch, wire.CopyRange, wire.SetXattr, wire.RemoveXattr,
 )  # fmt: skip
-"""Change what they name."""
-_CHANGES: Final = (*_OF_FILES, wire.Create, wire.Link, wire.Unlink)
-"""Wait for all changes before them, as those of `_OF_MORE` do anyway."""
-_FREE: Final = (wire.GaveBack, wire.Forget, wire.Abandon, wire.GetSpace)
-"""Ask for nothing that was done here."""
-_Naming = wire.Create | wire.Link | wire.Unlink | wire.Rmdir | wire.Rename
+"""Requests that change the inodes that they name."""
+_CHANGES: Final = (*_FILE_CHANGES, wire.Create, wire.Link, wire.Unlink)
+"""Requests that wait for all earlier changes to be flushed, as those in `_WIDE` do anyway."""
+_INDEPENDENT: Final = (wire.GaveBack, wire.Forget, wire.Abandon, wire.GetSpace)
+"""Requests that depend on no queued operation."""
+_NameChange = wire.Create | wire.Link | wire.Unlink | wire.Rmdir | wire.Rename
 
 
-class Completing:
+class MetadataWriteback:
     def __init__(
         self,
         session: SessionClient,
         clock: Clock,
         tasks: Tasks,
-        loose: LooseOpens,
+        unclaimed: UnclaimedOpens,
         forget: Callable[[InodeId], object],
         path_to: Callable[[InodeId], str],
         mount: str,
     ) -> None:
         self._session = session
         self._clock = clock
-        self._loose = loose
-        self._given = GivenKeys(UNTOLD_MAX)
-        self._contents = OwnContents()
-        self._steps = UntoldSteps(session, tasks, path_to, mount)
-        self._directories = OwnDirectories(session, clock, tasks, self._given, self._steps, forget)
+        self._unclaimed = unclaimed
+        self._keys = DelegatedKeys(UNFLUSHED_MAX)
+        self._contents = SmallFiles()
+        self._steps = OperationQueue(session, tasks, path_to, mount)
+        self._directories = HeldDelegations(session, clock, tasks, self._keys, self._steps, forget)
         self.completed = 0
-        """Changes that the namenode was told of afterwards."""
-        self.give_back: Final = self._directories.give_back
+        """The number of operations applied locally."""
+        self.return_delegations: Final = self._directories.return_delegations
         self.others_changed: Final = self._directories.others_changed
         self.downgrade_idle: Final = self._directories.downgrade_idle
         self.connected: Final = self._directories.connected
-        self._completers: dict[type, Callable[[Any], wire.Result]] = {
+        self._handlers: dict[type, Callable[[Any], wire.Result]] = {
             wire.Lookup: self._look,
             wire.ReadDirectory: self._list,
             wire.GetAttr: self._get_attributes,
@@ -78,312 +76,331 @@ class Completing:
             wire.Write: self._write_bytes,
             wire.Link: self._link,
             wire.Create: self._create,
-            wire.Unlink: self._take_name,
-            wire.Rmdir: self._take_name,
-            wire.Rename: self._take_name,
+            wire.Unlink: self._remove_or_rename,
+            wire.Rmdir: self._remove_or_rename,
+            wire.Rename: self._remove_or_rename,
         }
-        """Each raises NotGiven where it is for the namenode."""
+        """The local implementation of each operation. It raises NotDelegated if the namenode must decide."""
 
-    # What the session's calls pass through.
+    # Operations that go to the namenode.
 
     async def call(self, operation: wire.Operation, ask: Call, limit_s: float | None) -> wire.Result:
-        """See session.Completing."""
+        """See `session.client.Writeback`."""
         losses = self._steps.losses
-        if isinstance(operation, _Naming) and not self._session.has_leave and self._given.has_names(operation.parent):
+        if (
+            isinstance(operation, _NameChange)
+            and not self._session.has_lease
+            and self._keys.has_names(operation.parent)
+        ):
             await ask(wire.Forget([]))  # any answer renews the lease, and this one waits for no disk
             if (answer := self.at_once(operation)) is not None:
                 return answer
-        if isinstance(operation, _Naming):
+        if isinstance(operation, _NameChange):
             self._directories.expect(operation)
             self._directories.resume(self._leases_for(operation))
-        if isinstance(operation, wire.Forget):  # what is this mount's, and still there, is known here
+        if isinstance(operation, wire.Forget):  # inodes that are cached under a delegation stay subscribed
             operation = wire.Forget(self._directories.forgotten(operation.inodes))
         if isinstance(operation, wire.NoteAccess):
             return await self._note_access(operation, ask, limit_s)
-        if isinstance(operation, _FREE):
+        if isinstance(operation, _INDEPENDENT):
             return await ask(operation)
-        if isinstance(operation, wire.Lookup) and self._given.is_unknown(operation.parent, operation.name):
-            return await self._find_out(operation, ask, limit_s)
-        if isinstance(operation, wire.ReadDirectory) and (entries := await self._list_beside(operation, ask)):
+        if isinstance(operation, wire.Lookup) and self._keys.is_unknown(operation.parent, operation.name):
+            return await self._look_up_unknown(operation, ask, limit_s)
+        if isinstance(operation, wire.ReadDirectory) and (entries := await self._list_without_flush(operation, ask)):
             return entries
-        if isinstance(operation, _Naming) and await self._prepare(operation, ask, limit_s):
+        if isinstance(operation, _NameChange) and await self._prepare(operation, ask, limit_s):
             self._require_no_loss(operation, losses)
             if (answer := self.at_once(operation)) is not None:
                 return answer
         if self._directories.asking or self._steps:
-            await self._until_heard(operation, limit_s)
+            await self._flush_before(operation, limit_s)
         self._require_no_loss(operation, losses)
-        if (answer := self.at_once(operation)) is not None:  # there was no room, or no leave
+        if (answer := self.at_once(operation)) is not None:  # the queue was full, or the lease had expired
             return answer
-        if isinstance(operation, _Naming):
+        if isinstance(operation, _NameChange):
             return await self._change(operation, ask, limit_s)
-        files = wire.named_in(operation) if isinstance(operation, _OF_FILES) else []
+        files = wire.named_in(operation) if isinstance(operation, _FILE_CHANGES) else []
         with self._directories.being_written(files):
-            if files and self._steps:  # meanwhile more may have been done to them
-                await self._until_heard(operation, limit_s)
+            if files and self._steps:  # more may have been queued for them meanwhile
+                await self._flush_before(operation, limit_s)
             mark = self._steps.mark()
             with self._disowning_in_doubt(files):
                 answer = await ask(operation)
         if isinstance(operation, wire.Write | wire.Commit):
-            self._steps.may_write = True  # there was room
+            self._steps.may_write = True  # the cluster has free space
         for attr in attrs_in(answer):
-            self._given.learn_version(attr)
+            self._keys.learn_version(attr)
         if isinstance(answer, wire.Attributes) and self._steps.have_touched(answer.attr.ino, mark):
-            with self._loose.holding(operation.ino) if isinstance(operation, wire.Open) else nullcontext():
-                return replace(answer, attr=await self._now(answer.attr, ask, limit_s), extents=None)
+            with self._unclaimed.holding(operation.ino) if isinstance(operation, wire.Open) else nullcontext():
+                return replace(answer, attr=await self._current_attr(answer.attr, ask, limit_s), extents=None)
         if isinstance(answer, wire.Attributes):
             if self._directories.is_quiet(answer.attr.ino):
-                self._given.learn(answer.attr)
-            else:  # which of the answers is the later one is not known
-                self._given.forget(answer.attr.ino)
+                self._keys.learn(answer.attr)
+            else:  # the order of the replies is unknown
+                self._keys.forget(answer.attr.ino)
         if isinstance(operation, wire.SetXattr | wire.RemoveXattr):
-            self._given.forget(operation.ino)  # its time of change is another one
+            self._keys.forget(operation.ino)  # its ctime has changed
         return answer
 
     @contextmanager
     def _disowning_in_doubt(self, files: Sequence[InodeId]) -> Iterator[None]:
-        """A change whose program is killed, or whose answer is late, may be done all the same: later steps would name a
-        version that is none any more, and be refused."""
+        """Stop treating the files as private if the outcome of a change is unknown.
+
+        A cancelled or timed-out change may still be applied. Later operations would then name an outdated version and
+        be rejected.
+        """
         try:
             yield
         except BaseException as error:
             if not isinstance(error, DfsError) or error.retryable:
                 for ino in files:
-                    self._given.disown(ino)
-                    self._given.forget(ino)
+                    self._keys.disown(ino)
+                    self._keys.forget(ino)
             raise
 
     def _require_no_loss(self, operation: wire.Operation, losses: int) -> None:
-        """Raises InputOutput where it may destroy something, and a step was lost since `losses` was counted."""
+        """Raise InputOutput if the operation may destroy data and a change was lost since `losses` was read."""
         if self._steps.losses != losses and _may_destroy(operation):
-            raise InputOutput("something that was done before is lost, and may have been a copy of this")
+            raise InputOutput("an earlier change was lost, and may have been a copy of this file; see the mount's log")
 
-    def _leases_for(self, operation: _Naming) -> list[InodeId]:
-        """Return the directories that must be held to complete it here: the parents, and any that it moves or removes.
-        If the namenode has to move one instead, the mount must first return every lease below the parents."""
+    def _leases_for(self, operation: _NameChange) -> list[InodeId]:
+        """Return the directories that must be held to apply it locally: the parents, and any that it moves or removes.
+
+        If the namenode has to move one instead, the mount must first return every lease below the parents.
+        """
         directories = _directories(operation)
-        if isinstance(operation, wire.Rmdir | wire.Rename) and all(map(self._given.has_names, directories)):
-            with suppress(NotGiven):
-                named = [self._given.find(*name) for name in _names(operation)]
-                directories += [ino for ino in named if ino is not None and self._given.has_names(ino)]
+        if isinstance(operation, wire.Rmdir | wire.Rename) and all(map(self._keys.has_names, directories)):
+            with suppress(NotDelegated):
+                named = [self._keys.find(*name) for name in _names(operation)]
+                directories += [ino for ino in named if ino is not None and self._keys.has_names(ino)]
         return directories
 
-    async def _prepare(self, operation: _Naming, ask: Call, limit_s: float | None) -> bool:
-        """Get what it takes to complete it here, as far as that is to be had. Whether anything was waited for."""
-        has_waited = await self._until_given(self._leases_for(operation), limit_s)
-        unknown = [one for one in _names(operation) if self._given.is_unknown(*one)]
+    async def _prepare(self, operation: _NameChange, ask: Call, limit_s: float | None) -> bool:
+        """Try to get the delegations and names needed to apply it locally. Return whether anything was waited for."""
+        has_waited = await self._until_delegated(self._leases_for(operation), limit_s)
+        unknown = [one for one in _names(operation) if self._keys.is_unknown(*one)]
         for parent, name in unknown:
             with suppress(NotFound):
-                await self._find_out(wire.Lookup(parent, name), ask, limit_s)
+                await self._look_up_unknown(wire.Lookup(parent, name), ask, limit_s)
         return has_waited or bool(unknown)
 
-    async def _list_beside(self, operation: wire.ReadDirectory, ask: Call) -> wire.Result | None:
-        """List a directory without waiting for the untold steps. None where they touch it or one of its entries: then
-        it is to be listed behind them."""
+    async def _list_without_flush(self, operation: wire.ReadDirectory, ask: Call) -> wire.Result | None:
+        """List a directory without flushing first.
+
+        Return None if a queued operation touches it or one of its entries. It must then be listed after a flush.
+        """
         mark = self._steps.mark() - len(self._steps)
-        if not self._steps or self._given.has_names(operation.ino) or self._steps.have_touched(operation.ino, mark):
+        if not self._steps or self._keys.has_names(operation.ino) or self._steps.have_touched(operation.ino, mark):
             return None
         answer = await ask(operation)
         assert isinstance(answer, wire.Entries)
-        told = (operation.ino, *(entry.attr.ino for entry in answer.entries))
-        return None if any(self._steps.have_touched(ino, mark) for ino in told) else answer
+        listed = (operation.ino, *(entry.attr.ino for entry in answer.entries))
+        return None if any(self._steps.have_touched(ino, mark) for ino in listed) else answer
 
-    async def _find_out(self, operation: wire.Lookup, ask: Call, limit_s: float | None) -> wire.Result:
-        """Where a name leads to which this mount has done nothing, in a directory of its own."""
+    async def _look_up_unknown(self, operation: wire.Lookup, ask: Call, limit_s: float | None) -> wire.Result:
+        """Look up an uncached name of a delegated directory at the namenode, and cache the result."""
         doubts, mark = self._directories.doubts, self._steps.mark()
         is_quiet = self._directories.is_quiet(operation.parent)
 
-        def found_out(attr: Attr | None) -> None:
+        def remember(attr: Attr | None) -> None:
             is_sure = is_quiet and doubts == self._directories.doubts
-            if is_sure and self._given.is_unknown(operation.parent, operation.name):
-                self._given.find_out(operation.parent, operation.name, attr)
+            if is_sure and self._keys.is_unknown(operation.parent, operation.name):
+                self._keys.learn_name(operation.parent, operation.name, attr)
                 self._directories.keep_small()
 
         try:
             answer = await ask(operation)
         except NotFound:
-            found_out(None)
+            remember(None)
             raise
         assert isinstance(answer, wire.Attributes)
-        found_out(answer.attr)
+        remember(answer.attr)
         if self._steps.have_touched(answer.attr.ino, mark):  # it has another name, too
-            return wire.Attributes(await self._now(answer.attr, ask, limit_s))
+            return wire.Attributes(await self._current_attr(answer.attr, ask, limit_s))
         return answer
 
     async def _note_access(self, operation: wire.NoteAccess, ask: Call, limit_s: float | None) -> wire.Result:
         async with self._within(limit_s):
-            await self._steps.told([ino for ino, _ in operation.times])
+            await self._steps.until_flushed([ino for ino, _ in operation.times])
         answer = await ask(operation)
         for ino, atime_ns in operation.times:
-            self._given.accessed(ino, atime_ns)
+            self._keys.accessed(ino, atime_ns)
         return answer
 
-    async def _now(self, attr: Attr, ask: Call, limit_s: float | None) -> Attr:
-        """Attributes of something to which this mount has done more since they were asked for, or just before."""
-        if self._given.has_names(attr.ino):  # of a directory all is known here
-            with suppress(NotGiven):
-                return self._given.attr(attr.ino)
-        self._given.forget(attr.ino)
+    async def _current_attr(self, attr: Attr, ask: Call, limit_s: float | None) -> Attr:
+        """Return the current attributes of an inode that was changed locally during or just before a request."""
+        if self._keys.has_names(attr.ino):  # a delegated directory is current here
+            with suppress(NotDelegated):
+                return self._keys.attr(attr.ino)
+        self._keys.forget(attr.ino)
         async with self._within(limit_s):
-            await self._steps.told([attr.ino])
+            await self._steps.until_flushed([attr.ino])
         with suppress(NotFound):
             answer = await ask(wire.GetAttr(attr.ino))
             assert isinstance(answer, wire.Attributes)
             return answer.attr
         return attr
 
-    async def _until_heard(self, operation: wire.Operation, limit_s: float | None) -> None:
-        """Return when the namenode knows what was done to what the request is about; before a change, all that was
-        done. Raises Unavailable, and for names NoSpace."""
+    async def _flush_before(self, operation: wire.Operation, limit_s: float | None) -> None:
+        """Flush the operations that the request depends on; before a change, all earlier changes.
+
+        Raises Unavailable, and NoSpace for a name change.
+        """
         named = wire.named_in(operation)
         async with self._within(limit_s):
-            await self._until_given(named, None)
-            needs_room = isinstance(operation, _Naming)  # what was written waits, since its program may have closed it
-            await self._steps.told(None if isinstance(operation, _OF_MORE) else named, needs_room=needs_room)
-            if isinstance(operation, _CHANGES):  # else it could outlive what was done before it
-                with suppress(NoSpace):  # it may make room
-                    await self._steps.changes_told()
+            await self._until_delegated(named, None)
+            # writes keep waiting, since their program may have closed the file
+            fail_if_full = isinstance(operation, _NameChange)
+            await self._steps.until_flushed(None if isinstance(operation, _WIDE) else named, fail_if_full=fail_if_full)
+            if isinstance(operation, _CHANGES):  # otherwise it could survive a crash that loses earlier changes
+                with suppress(NoSpace):  # the change may free space
+                    await self._steps.until_changes_flushed()
 
-    async def _until_given(self, directories: Sequence[InodeId], limit_s: float | None) -> bool:
-        """Wait until those that are being asked for are given or refused. Whether there were any. Raises
-        Unavailable."""
+    async def _until_delegated(self, directories: Sequence[InodeId], limit_s: float | None) -> bool:
+        """Wait for the lease requests in flight for these directories. Return whether there were any.
+
+        Raises Unavailable after `limit_s`.
+        """
         if asking := [task for ino in directories if (task := self._directories.asking.get(ino)) is not None]:
             async with self._within(limit_s):
                 await asyncio.wait(asking)
         return bool(asking)
 
-    async def _change(self, operation: _Naming, ask: Call, limit_s: float | None) -> wire.Result:
-        """Names, by the namenode. Meanwhile nothing is completed in their directories."""
-        if isinstance(operation, wire.Link) and self._given.is_own(operation.ino):  # others see it by that name
-            self._given.disown(operation.ino)
+    async def _change(self, operation: _NameChange, ask: Call, limit_s: float | None) -> wire.Result:
+        """Send a name change to the namenode. Nothing is applied locally in its directories meanwhile."""
+        if isinstance(operation, wire.Link) and self._keys.is_private(operation.ino):  # the new name exposes it
+            self._keys.disown(operation.ino)
         directories = _directories(operation)
         moves = isinstance(operation, wire.Rmdir | wire.Rename)
         is_known = False
         try:
             with self._directories.being_changed(directories, moves=moves):
-                if self._steps:  # meanwhile more may have been done there
-                    await self._until_heard(operation, limit_s)
+                if self._steps:  # more may have been queued there meanwhile
+                    await self._flush_before(operation, limit_s)
                 if moves:
                     async with self._within(limit_s):
                         await self._directories.free_below(directories)
                 answer = await ask(operation)
-                is_known = self._repeat(operation, answer)
+                is_known = self._mirror(operation, answer)
         except DfsError as error:
             is_known = not error.retryable  # it has changed nothing
             raise
         finally:
-            given = [one for one in directories if self._given.has_names(one)]
+            given = [one for one in directories if self._keys.has_names(one)]
             if given and not is_known:
-                self._directories.let_go(given)
+                self._directories.release(given)
         for one in directories:
             self._directories.want(one)
         if isinstance(answer, wire.Attributes) and answer.created and answer.attr.is_dir:
             self._directories.will_change(answer.attr.ino)
         return answer
 
-    def _repeat(self, operation: _Naming, answer: wire.Result) -> bool:
-        """Do here what the namenode has done to names that are this mount's. False where that cannot be."""
-        directories = [one for one in _directories(operation) if self._given.has_names(one)]
+    def _mirror(self, operation: _NameChange, answer: wire.Result) -> bool:
+        """Mirror a name change made by the namenode in the delegated state. Return False if that is impossible."""
+        directories = [one for one in _directories(operation) if self._keys.has_names(one)]
         if not directories:
             return True
         if isinstance(operation, wire.Create):
             assert isinstance(answer, wire.Attributes)
             if not answer.created:
                 return True
-            self._given.enter(operation.parent, operation.name, answer.attr)
+            self._keys.enter(operation.parent, operation.name, answer.attr)
             after, is_known = answer.directories, True
         elif isinstance(operation, wire.Unlink | wire.Rmdir):
             assert isinstance(answer, wire.Done)
-            is_known = self._given.is_unknown(operation.parent, operation.name)
-            is_known |= self._given.remove(operation.parent, operation.name)
+            is_known = self._keys.is_unknown(operation.parent, operation.name)
+            is_known |= self._keys.remove(operation.parent, operation.name)
             after = answer.directories
         else:
             return False
         for attr in after:
-            self._given.learn(attr)
+            self._keys.learn(attr)
         return is_known and {attr.ino for attr in after} >= set(directories)
 
-    # What is completed here.
+    # Operations that are applied locally.
 
-    async def told(self, ino: InodeId | None = None, limit_s: float | None = None) -> None:
-        """Return when the namenode knows all that was done up to now, or it is lost. Of an inode that is to be synced
-        raises why that is; what was only opened or closed matters then to nobody. Raises Unavailable after the time."""
+    async def until_flushed(self, ino: InodeId | None = None, limit_s: float | None = None) -> None:
+        """Wait until all queued operations are flushed or lost. Raises Unavailable after `limit_s`.
+
+        With `ino`, for an fsync, do not wait for opens and closes, and raise the error if a change of that inode was
+        lost.
+        """
         if self._steps:  # most fsyncs find none, and need no timer
             async with self._within(limit_s):
-                await (self._steps.told() if ino is None else self._steps.changes_told())
+                await (self._steps.until_flushed() if ino is None else self._steps.until_changes_flushed())
         if ino is not None:
             self._steps.raise_lost(ino)
 
     async def flush(self, limit_s: float) -> bool:
-        """Whether the namenode knows within the time of all that was changed up to now, or it is lost."""
+        """Return whether all changes made so far are flushed or lost within `limit_s`."""
         with suppress(TimeoutError, NoSpace):
             async with asyncio.timeout(limit_s):
-                await self._steps.changes_told()
+                await self._steps.until_changes_flushed()
                 return True
         return False
 
     @property
     def lost(self) -> int:
-        """How many files have lost something that no program has been told of."""
+        """The number of files with a lost change that no program has learned of."""
         return self._steps.lost
 
     @property
     def losses(self) -> int:
-        """How many steps were lost, of all time."""
+        """The total number of lost operations."""
         return self._steps.losses
 
     @property
-    def untold_opens(self) -> Mapping[InodeId, int]:
-        """How much more often files are open than the namenode knows; below 0: less often."""
+    def unflushed_opens(self) -> Mapping[InodeId, int]:
+        """The net number of unflushed opens of each file. It is negative if closes prevail."""
         return self._steps.opens
 
-    def untold_files(self) -> set[InodeId]:
-        """Those that were made here, and that the namenode may not have."""
+    def unflushed_files(self) -> set[InodeId]:
+        """Return the inodes whose creation is not flushed yet."""
         return self._steps.made()
 
     async def keep_removed(self, call: Call) -> None:
-        """Have a namenode that does not know what is open keep files without a name for the steps that it has still to
-        be told, or told again."""
+        """During a recovery, open the files that queued operations unlink, so that the namenode keeps them for the
+        flush.
+        """
         for ino in self._steps.removed():
-            with suppress(DfsError):  # what removes it was not done yet, nor what made it; or it is a directory
+            with suppress(DfsError):  # its creation is not flushed yet, or it is a directory
                 await call(wire.Open(ino))
                 self._close(wire.Close(ino))
 
     async def close(self, limit_s: float) -> int:
-        """How many steps the namenode could not be told of in time, and how many files have lost something that no
-        program has been told of."""
+        """Flush for up to `limit_s`. Return the number of unflushed operations plus files with unreported losses."""
         with suppress(TimeoutError):
             async with asyncio.timeout(limit_s):
-                await self._steps.told()
+                await self._steps.until_flushed()
         return len(self._steps) + self._steps.lost
 
     def at_once(self, operation: wire.Operation) -> wire.Result | None:
-        """See session.Completing."""
+        """See `session.client.Writeback`."""
         if isinstance(operation, wire.Close):
             return self._close(operation)
-        complete = self._completers.get(type(operation))
-        if complete is None or not self._session.has_leave or not self._steps.has_room:
+        complete = self._handlers.get(type(operation))
+        if complete is None or not self._session.has_lease or not self._steps.has_capacity:
             return None
         try:
             return complete(operation)
-        except NotGiven:
+        except NotDelegated:
             return None
 
     def is_missing(self, parent: InodeId, name: bytes) -> bool:
-        """See session.Completing."""
-        return self._given.lacks(parent, name) and self._directories.is_quiet(parent) and self._session.has_leave
+        """See `session.client.Writeback`."""
+        return self._keys.lacks(parent, name) and self._directories.is_quiet(parent) and self._session.has_lease
 
     def lacks(self, parent: InodeId, name: bytes) -> bool:
-        """Whether the directory is this mount's, and it would have to ask where the name leads."""
-        return self._given.is_unknown(parent, name) and self._directories.is_quiet(parent)
+        """Return whether the directory is delegated but the name would need a lookup at the namenode."""
+        return self._keys.is_unknown(parent, name) and self._directories.is_quiet(parent)
 
     def learn(self, parent: InodeId, name: bytes, attr: Attr) -> None:
-        """Take a name that it `lacks` from a listing. Nobody may have changed the name since."""
-        self._given.find_out(parent, name, attr)
+        """Cache a name that it `lacks` from a listing. The name must not have changed since."""
+        self._keys.learn_name(parent, name, attr)
         self._directories.keep_small()
 
     def _close(self, request: wire.Close) -> wire.Result | None:
-        """Behind what was done to the file."""
+        """Queue a close after the file's other operations. Return None if the queue is empty."""
         if not self._steps:
             return None
         self._steps.add(wire.Step(request, self._clock.wall_ns(), request.ino))
@@ -391,38 +408,38 @@ class Completing:
 
     def _look(self, request: wire.Lookup) -> wire.Result:
         self._directories.require_quiet([request.parent])
-        if (ino := self._given.find(request.parent, request.name)) is None:
+        if (ino := self._keys.find(request.parent, request.name)) is None:
             raise NotFound
-        return wire.Attributes(self._given.attr(ino))
+        return wire.Attributes(self._keys.attr(ino))
 
     def _list(self, request: wire.ReadDirectory) -> wire.Result:
         self._directories.require_quiet([request.ino])
-        return wire.Entries(*self._given.list(request.ino, request.after, request.limit))
+        return wire.Entries(*self._keys.list(request.ino, request.after, request.limit))
 
     def _get_attributes(self, request: wire.GetAttr) -> wire.Result:
-        return wire.Attributes(self._given.attr(request.ino))
+        return wire.Attributes(self._keys.attr(request.ino))
 
     def _set_attributes(self, request: wire.SetAttr) -> wire.Result:
         self._directories.require_quiet([request.ino])
         if request.size is not None:
-            raise NotGiven
-        self._given.require_changeable(request.ino)
+            raise NotDelegated
+        self._keys.require_changeable(request.ino)
         done = self._run(request, request.ino, self._clock.wall_ns())
         assert done is not None
         return wire.Attributes(done)
 
     def _write_bytes(self, request: wire.Write) -> wire.Result:
-        """They are told with the names."""
+        """Queue a small write, whose bytes are flushed with the metadata."""
         self._directories.require_quiet([request.ino])
-        self._given.require_changeable(request.ino)
+        self._keys.require_changeable(request.ino)
         if (
             not self._steps.may_write
             or not 0 < request.size <= wire.STEP_BYTES_MAX
             or request.generation or request.repeats or request.version
         ):  # fmt: skip
-            raise NotGiven
-        before, now_ns = self._given.attr(request.ino), self._clock.wall_ns()
-        attr = self._given.write(request, now_ns)
+            raise NotDelegated
+        before, now_ns = self._keys.attr(request.ino), self._clock.wall_ns()
+        attr = self._keys.write(request, now_ns)
         overwrites = not request.append and request.pieces[0].offset < before.size
         replaced = attr.ino if overwrites else wire.NOTHING
         step = wire.Step(replace(request, version=before.version), now_ns, attr.ino, replaced, named=attr.nlink > 0)
@@ -433,132 +450,132 @@ class Completing:
         return wire.Attributes(attr, offset=offset, synced=True)
 
     def is_asking_for(self, directory: InodeId) -> bool:
-        """Whether the namenode is still to answer if it is this mount's."""
+        """Return whether a lease request or downgrade is in flight for the directory."""
         return directory in self._directories.asking
 
-    def is_own(self, ino: InodeId) -> bool:
-        """Whether nobody else has seen it, nor sees it before this mount has told all that was done to it."""
-        return self._given.is_own(ino) and self._session.has_leave
+    def is_private(self, ino: InodeId) -> bool:
+        """Return whether no other client has seen the inode, or can see it before its operations are flushed."""
+        return self._keys.is_private(ino) and self._session.has_lease
 
     def find(self, ino: InodeId) -> wire.Attributes | None:
-        """A file that nobody else has seen, with what it has; None where that is not known here."""
-        if not self.is_own(ino):
+        """Return a private file's attributes and content, or None if they are not cached."""
+        if not self.is_private(ino):
             return None
-        with suppress(NotGiven):
-            attr = self._given.attr(ino)
+        with suppress(NotDelegated):
+            attr = self._keys.attr(ino)
             if (content := self._contents.find(attr)) is not None:
                 return wire.Attributes(attr, extents=content.extents, deferred=content.deferred)
         return None
 
     def _open(self, request: wire.Open) -> wire.Result:
-        """Without what it consists of, where that is not known here: who reads it asks for that."""
+        """Open a private file. The reply has no layout unless the content is cached; a read then requests it."""
         self._directories.require_quiet([request.ino])
-        if not self.is_own(request.ino):
-            raise NotGiven
+        if not self.is_private(request.ino):
+            raise NotDelegated
         if request.open_mode is not OpenMode.READ:  # others must not open it in a conflicting mode meanwhile
-            self._given.require_changeable(request.ino)
-        found = self.find(request.ino) or wire.Attributes(self._given.attr(request.ino))
-        self._note(request, request.ino, self._clock.wall_ns())
+            self._keys.require_changeable(request.ino)
+        found = self.find(request.ino) or wire.Attributes(self._keys.attr(request.ino))
+        self._enqueue(request, request.ino, self._clock.wall_ns())
         return found
 
     def _link(self, request: wire.Link) -> wire.Result:
         self._directories.require_quiet([request.parent])
-        self._given.require_exclusive([request.parent])
-        self._given.require_changeable(request.ino)
+        self._keys.require_exclusive([request.parent])
+        self._keys.require_changeable(request.ino)
         attr = self._run(request, request.ino, self._now_ns([request.parent]))
         assert attr is not None
-        return wire.Attributes(attr, directories=[self._given.attr(request.parent)])
+        return wire.Attributes(attr, directories=[self._keys.attr(request.parent)])
 
     def _now_ns(self, directories: Sequence[InodeId]) -> int:
-        """Not before they were changed last."""
+        """Return the current time, but not earlier than the directories' last change."""
         now_ns = self._clock.wall_ns()
         for one in directories:
-            now_ns = max(now_ns, self._given.attr(one).mtime_ns)
+            now_ns = max(now_ns, self._keys.attr(one).mtime_ns)
         return now_ns
 
-    def _take_name(self, request: wire.Unlink | wire.Rmdir | wire.Rename) -> wire.Result:
+    def _remove_or_rename(self, request: wire.Unlink | wire.Rmdir | wire.Rename) -> wire.Result:
         directories = _directories(request)
         self._directories.require_quiet(directories)
-        self._given.require_exclusive(directories)
-        if (ino := self._given.find(request.parent, request.name)) is None:
+        self._keys.require_exclusive(directories)
+        if (ino := self._keys.find(request.parent, request.name)) is None:
             raise NotFound
-        replaced = self._given.find(request.new_parent, request.new_name) if isinstance(request, wire.Rename) else None
+        replaced = self._keys.find(request.new_parent, request.new_name) if isinstance(request, wire.Rename) else None
         removed: InodeId | None = ino
         if isinstance(request, wire.Rename):
             removed = None if request.exchange or replaced == ino else replaced
-            self._given.require_movable(ino)
+            self._keys.require_movable(ino)
             if replaced is not None:
-                self._given.require_movable(replaced)
+                self._keys.require_movable(replaced)
         elif isinstance(request, wire.Rmdir):
-            self._given.require_movable(ino)
+            self._keys.require_movable(ino)
         version = 0
         if removed is not None:
-            self._directories.require_quiet([removed])  # a write on its way gives it a version that is not known yet
-            version = self._given.version(removed)
+            self._directories.require_quiet([removed])  # a write in flight gives it a version that is not known yet
+            version = self._keys.version(removed)
         self._run(request, ino, self._now_ns(directories), replaced or wire.NOTHING, version)
         if removed is not None:
-            self._given.lost_name(removed)
-        return wire.Done(list(map(self._given.attr, directories)))
+            self._keys.lost_name(removed)
+        return wire.Done(list(map(self._keys.attr, directories)))
 
     def _create(self, request: wire.Create) -> wire.Result:
         self._directories.require_quiet([request.parent])
-        self._given.require_exclusive([request.parent])
-        if self._given.find(request.parent, request.name) is not None and not request.exclusive:
-            raise NotGiven  # what it consists of is to be told
-        attr = self._run(request, self._given.next_number(), self._now_ns([request.parent]))
+        self._keys.require_exclusive([request.parent])
+        if self._keys.find(request.parent, request.name) is not None and not request.exclusive:
+            raise NotDelegated  # the reply needs the existing file's layout
+        attr = self._run(request, self._keys.next_number(), self._now_ns([request.parent]))
         assert attr is not None
-        self._given.made(request.parent, attr)
-        after = [self._given.attr(request.parent)]
+        self._keys.made(request.parent, attr)
+        after = [self._keys.attr(request.parent)]
         self._directories.keep_numbers()
         return wire.Attributes(attr, created=True, extents=[] if request.open else None, directories=after)
 
     def _run(
-        self, request: _Naming | wire.SetAttr, ino: InodeId, now_ns: int, replaced: InodeId = wire.NOTHING,
+        self, request: _NameChange | wire.SetAttr, ino: InodeId, now_ns: int, replaced: InodeId = wire.NOTHING,
         version: int = 0,
     ) -> Attr | None:  # fmt: skip
-        attr = self._given.run(request, ino, now_ns)
-        if isinstance(request, _Naming):
+        attr = self._keys.run(request, ino, now_ns)
+        if isinstance(request, _NameChange):
             self._directories.expect(request)
-        self._note(request, ino, now_ns, replaced, version)
+        self._enqueue(request, ino, now_ns, replaced, version)
         return attr
 
-    def _note(
-        self, request: _Naming | wire.SetAttr | wire.Open, ino: InodeId, now_ns: int,
+    def _enqueue(
+        self, request: _NameChange | wire.SetAttr | wire.Open, ino: InodeId, now_ns: int,
         replaced: InodeId = wire.NOTHING, version: int = 0,
     ) -> None:  # fmt: skip
         self._steps.add(wire.Step(request, now_ns, ino, replaced, version))
         self.completed += 1
 
     def disconnected(self) -> None:
-        """Nothing more is completed locally. The leases are returned after reconnecting, behind the steps."""
+        """Stop applying operations locally. The leases are returned after the reconnect and a flush."""
         self._steps.note_paths()
         self._directories.disconnected()
         self._contents.clear()
 
     @asynccontextmanager
     async def _within(self, limit_s: float | None) -> AsyncIterator[None]:
-        """Raises Unavailable after the time."""
+        """Raise Unavailable if the block takes longer than `limit_s`."""
         try:
             async with self._session.deadlines.within(limit_s):
                 yield
         except TimeoutError:
-            raise Unavailable(f"the namenode has not heard for {limit_s:g} s what was done before") from None
+            raise Unavailable(f"cannot flush earlier changes to the namenode within {limit_s:g} s") from None
 
 
 def _may_destroy(operation: wire.Operation) -> bool:
-    """Whether a file's bytes may be gone by it."""
+    """Return whether the operation may destroy a file's content."""
     is_cut = isinstance(operation, wire.SetAttr) and operation.size is not None
     return is_cut or isinstance(operation, wire.Unlink | wire.Rename)
 
 
-def _directories(operation: _Naming) -> list[InodeId]:
-    """Those whose names it changes."""
+def _directories(operation: _NameChange) -> list[InodeId]:
+    """Return the directories whose names the operation changes."""
     if isinstance(operation, wire.Rename) and operation.new_parent != operation.parent:
         return [operation.parent, operation.new_parent]
     return [operation.parent]
 
 
-def _names(operation: _Naming) -> list[tuple[InodeId, bytes]]:
-    """Those that it changes."""
+def _names(operation: _NameChange) -> list[tuple[InodeId, bytes]]:
+    """Return the names that the operation changes."""
     names = [(operation.parent, operation.name)]
     return [*names, (operation.new_parent, operation.new_name)] if isinstance(operation, wire.Rename) else names

@@ -1,4 +1,4 @@
-"""What this mount has done itself and is still to tell the namenode: in its order, many steps at a time."""
+"""The queue of operations that were applied locally. It flushes them to the namenode in order, in batches."""
 
 from __future__ import annotations
 
@@ -19,23 +19,23 @@ from dfslib.wire import session as wire
 
 log = logging.getLogger("dfs.delegation")
 
-UNTOLD_MAX: Final = 1024
-"""Behind so many programs wait."""
-_UNTOLD_BYTES_MAX: Final = 8 << 20
-_TOLD_BYTES_MAX: Final = 1 << 20
-"""At a time."""
-_REST_S: Final = 0.05
-"""For so long steps are collected, unless somebody waits for them."""
+UNFLUSHED_MAX: Final = 1024
+"""Programs wait when this many operations are queued."""
+_QUEUED_BYTES_MAX: Final = 8 << 20
+_BATCH_BYTES_MAX: Final = 1 << 20
+"""The limit of file content in one batch."""
+_COLLECT_S: Final = 0.05
+"""How long operations are collected before a flush, unless a caller waits for them."""
 _RETRY_FIRST_S: Final = 0.05
-_RETRY_MOST_S: Final = 5.0
-_RETRIES_UNFORESEEN: Final = 12
-"""For errors of which nobody knows whether they pass: half a minute."""
-_LAST_MAX: Final = 8 * UNTOLD_MAX
-"""More inodes than untold steps can touch."""
+_RETRY_MAX_S: Final = 5.0
+_UNEXPECTED_RETRIES: Final = 12
+"""The retry limit for errors that may or may not be transient. It lasts about half a minute."""
+_LAST_MAX: Final = 8 * UNFLUSHED_MAX
+"""More inodes than a full queue can touch."""
 
 
-class UntoldSteps:
-    """Implements `replay.Channel`. `mount`: its name."""
+class OperationQueue:
+    """The unflushed operations, as `wire.Step`. Implements `replay.Channel`. `mount` is the mount's name."""
 
     def __init__(self, session: SessionClient, tasks: Tasks, path_to: Callable[[InodeId], str], mount: str) -> None:
         self._mount = mount
@@ -43,91 +43,91 @@ class UntoldSteps:
         self._tasks = tasks
         self._path_to = path_to
         self._lost: OrderedDict[InodeId, DfsError] = OrderedDict()
-        """Why something that was done to these is not so, until somebody is told."""
+        """The error of each inode that has lost a change, until it is reported to a program."""
         self._steps: deque[wire.Step] = deque()
         self._bytes = 0
-        """That files are given by them."""
+        """The bytes of file content in the queue."""
         self._opened: Counter[InodeId] = Counter()
         self._count = 0
-        """Of all that there ever were."""
+        """The number of steps ever queued, which is also the sequence number of the last one."""
         self._last_change = 0
-        """The last one that did more than open or close."""
+        """The last step other than an open or close."""
         self._last: OrderedDict[InodeId, int] = OrderedDict()
-        """The last one that touched an inode."""
+        """The last step that touched each inode."""
         self._floor = 0
-        """Of those up to this one nothing is known any more."""
+        """Steps up to this one are no longer recorded in `_last`."""
         self._waited_for = 0
-        """The last one of which somebody waits until it is told."""
+        """The last step whose flush a caller is waiting for."""
         self._urged = asyncio.Event()
-        self._telling: asyncio.Task[None] | None = None
-        self._told: asyncio.Event = asyncio.Event()
+        self._flusher: asyncio.Task[None] | None = None
+        self._progress: asyncio.Event = asyncio.Event()
         self._delay: DfsError | None = None
-        """Why the namenode does not take them at the moment."""
+        """Why the namenode does not accept the steps at the moment."""
         self._refusals = 0
-        """How often that was so."""
+        """How many flushes have been delayed."""
         self._is_replaying = False
         """The namenode has refused some of them. Nothing counts as flushed until the replay is over."""
         self._paths: dict[InodeId, str] = {}
         """Where the steps took place, noted when the connection ended: the mount forgets its names then."""
         self._written: dict[InodeId, Attr] = {}
-        """The files that they write."""
-        self._unmade: dict[InodeId, DfsError] = {}
-        """Why these are not what later steps of the replay take them for."""
+        """The attributes of the files that the steps write."""
+        self._broken: dict[InodeId, DfsError] = {}
+        """Inodes that are not in the state that later steps of the replay expect, with the cause."""
         self._loss: DfsError | None = None
-        """Why the last step was lost that the replay could not even store elsewhere."""
-        self._made_behind: set[InodeId] = set()
-        """By those behind that loss."""
-        self._unforeseen = 0
-        """Errors since all went well."""
+        """The error of the last step that the replay could not even store elsewhere."""
+        self._created_after_loss: set[InodeId] = set()
+        """The inodes created by steps after that loss."""
+        self._unexpected = 0
+        """Unexpected errors since the last successful flush."""
         self.losses = 0
-        """Steps that have conflicted or were lost, of all time."""
+        """The total number of steps that have conflicted or were lost."""
         self.may_write = False
-        """Whether steps may have bytes with them."""
+        """Whether steps may carry file content."""
 
     def __len__(self) -> int:
         return len(self._steps)
 
     @property
-    def has_room(self) -> bool:
-        """Whether more is to be completed: not behind what the namenode does not take."""
-        return self._delay is None and len(self._steps) < UNTOLD_MAX and self._bytes < _UNTOLD_BYTES_MAX
+    def has_capacity(self) -> bool:
+        """Whether another step may be queued: the queue is not full, and the namenode accepts flushes."""
+        return self._delay is None and len(self._steps) < UNFLUSHED_MAX and self._bytes < _QUEUED_BYTES_MAX
 
     @property
     def opens(self) -> Mapping[InodeId, int]:
-        """How much more often files are open behind them than before."""
+        """The net number of opens of each file among the steps."""
         return self._opened
 
     def made(self) -> set[InodeId]:
-        """What is not there before them."""
+        """Return the inodes that the steps create."""
         return {one.ino for one in self._steps if isinstance(one.operation, wire.Create)}
 
     def removed(self) -> set[InodeId]:
-        """What they may leave without a name."""
+        """Return the inodes that the steps may leave without a name."""
         return {_destroyed(one) for one in self._steps if not isinstance(one.operation, wire.Write)} - {wire.NOTHING}
 
     def raise_lost(self, ino: InodeId) -> None:
-        """Raises why something that was done to it is lost, once."""
+        """Raise the error of a lost change of the inode, once."""
         if (error := self._lost.pop(ino, None)) is not None:
-            self._tasks.spawn(self.tell_lost(), "tell errors")
+            self._tasks.spawn(self.report_lost(), "report losses")
             raise error.again()
 
     @property
     def lost(self) -> int:
-        """Files with errors that nobody has been told of."""
+        """The number of files with unreported errors."""
         return len(self._lost)
 
-    async def tell_lost(self) -> None:
-        """How many there are."""
-        with suppress(DfsError):  # it is for operators to see
+    async def report_lost(self) -> None:
+        """Send the number of files with unreported errors to the namenode."""
+        with suppress(DfsError):  # the number is only informational
             await self._session.ask(wire.Follow([], lost=self.lost))
 
     def mark(self) -> int:
-        """To be taken before the namenode is asked for something."""
+        """Return the sequence number to take before a request, for `have_touched`."""
         return self._count
 
     def have_touched(self, ino: InodeId, mark: int) -> bool:
-        """Whether something may have been done to it since, or the namenode did not know it then."""
-        return self._floor > mark or self._last.get(ino, 0) > min(mark, self._count_told)
+        """Return whether a step after `mark`, or an unflushed one, may have touched the inode."""
+        return self._floor > mark or self._last.get(ino, 0) > min(mark, self._count_flushed)
 
     def note_paths(self) -> None:
         """Remember where the steps took place, for a replay."""
@@ -151,52 +151,57 @@ class UntoldSteps:
             self._last.move_to_end(ino)
         while len(self._last) > _LAST_MAX:
             self._floor = self._last.popitem(last=False)[1]
-        if self._telling is None:
-            self._telling = self._tasks.spawn(self._tell(), "tell steps")
-        elif self._are_enough:
+        if self._flusher is None:
+            self._flusher = self._tasks.spawn(self._flush(), "flush operations")
+        elif self._has_full_batch:
             self._urged.set()
 
-    async def told(self, inodes: Iterable[InodeId] | None = None, *, needs_room: bool = False) -> None:
-        """Return when the namenode knows what was done to these up to now, or it is lost; None: of all. `needs_room`:
-        raise NoSpace where its disk is full, instead of waiting for that."""
+    async def until_flushed(self, inodes: Iterable[InodeId] | None = None, *, fail_if_full: bool = False) -> None:
+        """Wait until the queued steps on these inodes, or all if None, are flushed or lost.
+
+        With `fail_if_full`, raise NoSpace instead of waiting if the namenode's disk is full.
+        """
         last = self._count
         if inodes is not None:
             last = max((self._last.get(ino, 0) for ino in inodes), default=0)
-        await self._until(last, needs_room=needs_room)
+        await self._until(last, fail_if_full=fail_if_full)
 
-    async def changes_told(self) -> None:
-        """As `told`, of all but what is open: that matters to nobody when this mount has ended. Raises NoSpace."""
-        await self._until(self._last_change, needs_room=True)
+    async def until_changes_flushed(self) -> None:
+        """Wait until all changes are flushed or lost. Raises NoSpace.
 
-    async def _until(self, last: int, *, needs_room: bool) -> None:
+        Trailing opens and closes are not waited for: they do not matter once the mount has ended.
+        """
+        await self._until(self._last_change, fail_if_full=True)
+
+    async def _until(self, last: int, *, fail_if_full: bool) -> None:
         refusals = self._refusals
-        if self._count_told < last:
+        if self._count_flushed < last:
             self._waited_for = max(self._waited_for, last)
             self._urged.set()
-        while self._count_told < last or self._is_replaying:
-            if needs_room and self._refusals > refusals and isinstance(self._delay, NoSpace):
+        while self._count_flushed < last or self._is_replaying:
+            if fail_if_full and self._refusals > refusals and isinstance(self._delay, NoSpace):
                 raise self._delay.again()
-            await self._told.wait()
+            await self._progress.wait()
 
     @property
-    def _count_told(self) -> int:
+    def _count_flushed(self) -> int:
         return self._count - len(self._steps)
 
     @property
     def _is_urgent(self) -> bool:
-        return self._waited_for > self._count_told or self._are_enough
+        return self._waited_for > self._count_flushed or self._has_full_batch
 
     @property
-    def _are_enough(self) -> bool:
-        """To be told at a time."""
-        return len(self._steps) >= wire.STEPS_MAX or self._bytes >= _TOLD_BYTES_MAX
+    def _has_full_batch(self) -> bool:
+        """Whether a full batch is queued."""
+        return len(self._steps) >= wire.STEPS_MAX or self._bytes >= _BATCH_BYTES_MAX
 
-    async def _tell(self) -> None:
+    async def _flush(self) -> None:
         try:
             while self._steps:
                 if not self._is_urgent:
-                    await self._rest(_REST_S)
-                some = self._first()
+                    await self._pause(_COLLECT_S)
+                some = self._next_batch()
                 try:
                     await self.follow(some)
                 except DfsError as error:
@@ -205,87 +210,88 @@ class UntoldSteps:
                 else:
                     for _ in some:
                         self._remove_first()
-                self._unforeseen = 0
-                self._look_again()
+                self._unexpected = 0
+                self._wake_waiters()
             self._paths.clear()
         finally:
-            self._telling = None
+            self._flusher = None
 
     async def _replay(self) -> None:
         """Apply all steps one by one. What the mount has cached is wrong before that, and again after it, since the
         namenode does not notify a mount of its own changes."""
         self._is_replaying = True
         self.note_paths()
-        self._session.begin_anew()
+        self._session.force_reconnect()
         replay = Replay(self, self._mount, self._paths, self._written, self._note_error)
         try:
             for left in reversed(range(len(self._steps))):
                 step = self._steps[0]
                 try:
-                    if (error := self._unmade_by(step)) is not None:
+                    if (error := self._skip_reason(step)) is not None:
                         raise error.again()
                     await replay.apply(step)
                 except DfsError as error:
                     self._lose(step, error)
                 if not left:  # callers wait only while there are steps
                     await replay.finish()
-                    await self.tell_lost()
+                    await self.report_lost()
                 self._remove_first()
         finally:
-            self._unmade.clear()
+            self._broken.clear()
             self._loss, self._is_replaying = None, False
-        self._session.begin_anew()
+        self._session.force_reconnect()
 
-    async def _rest(self, most_s: float) -> None:
-        """Until somebody else waits."""
+    async def _pause(self, limit_s: float) -> None:
+        """Sleep for up to `limit_s`, or until a flush becomes urgent."""
         self._urged.clear()
         with suppress(TimeoutError):
-            async with asyncio.timeout(most_s):
+            async with asyncio.timeout(limit_s):
                 await self._urged.wait()
 
-    def _look_again(self) -> None:
-        """Whoever waits."""
-        self._told.set()
-        self._told = asyncio.Event()
+    def _wake_waiters(self) -> None:
+        """Wake the callers that wait for a flush."""
+        self._progress.set()
+        self._progress = asyncio.Event()
 
-    def _unmade_by(self, step: wire.Step) -> DfsError | None:
-        """Why it must not be done. A file without its bytes takes no other one's name, and nothing from before a loss
-        is destroyed behind it: what is lost may have been its copy."""
+    def _skip_reason(self, step: wire.Step) -> DfsError | None:
+        """Return the error for which a step must be skipped after a loss, or None.
+
+        A file that lost its content must not replace another. A file from before the loss must not be destroyed,
+        because the lost file may have been its copy.
+        """
         if self._loss is None:
             return None
-        if (destroyed := _destroyed(step)) != wire.NOTHING and destroyed not in self._made_behind:
+        if (destroyed := _destroyed(step)) != wire.NOTHING and destroyed not in self._created_after_loss:
             return self._loss
-        return next((self._unmade[ino] for ino in _touched(step) if ino in self._unmade), None)
+        return next((self._broken[ino] for ino in _touched(step) if ino in self._broken), None)
 
     def _lose(self, step: wire.Step, error: DfsError) -> None:
-        """The others are told without it, and without what builds on it."""
+        """Drop a step. The replay continues without it and without the steps that depend on it."""
         operation = step.operation
         kind = type(operation).__name__
-        log.error(
-            event("what was done is lost", step=kind, **paths_of(step, self._paths), inode=step.ino, reason=error)
-        )
-        if self._unmade_by(step) is None:  # it does not follow from another loss
+        log.error(event("change lost", step=kind, **paths_of(step, self._paths), inode=step.ino, reason=error))
+        if self._skip_reason(step) is None:  # it does not follow from another loss
             self._loss = error
-            self._made_behind = self.made()
+            self._created_after_loss = self.made()
         if isinstance(operation, wire.Create | wire.Write | wire.SetAttr):
-            self._unmade[step.ino] = error
+            self._broken[step.ino] = error
         self._note_error(step, error)
 
     def _note_error(self, step: wire.Step, error: DfsError) -> None:
-        """The next fsync of what the step touches fails."""
+        """Make the next fsync fail on each inode that the step touches."""
         self.losses += 1
         for ino in _touched(step):
             self._lost[ino] = error
         while len(self._lost) > _LAST_MAX:
             self._lost.popitem(last=False)
 
-    def _first(self) -> list[wire.Step]:
-        """As many as are told at a time."""
+    def _next_batch(self) -> list[wire.Step]:
+        """Return the next batch."""
         some: list[wire.Step] = []
         size = 0
         for step in self._steps:
             size += _size_of(step)
-            if len(some) == wire.STEPS_MAX or (some and size > _TOLD_BYTES_MAX):
+            if len(some) == wire.STEPS_MAX or (some and size > _BATCH_BYTES_MAX):
                 break
             some.append(step)
         return some
@@ -294,7 +300,7 @@ class UntoldSteps:
         done = self._steps.popleft()
         self._bytes -= _size_of(done)
         self._count_opens(done.ino, -done.opens)
-        if done.ino in self._written and self._last.get(done.ino, 0) <= self._count_told:
+        if done.ino in self._written and self._last.get(done.ino, 0) <= self._count_flushed:
             del self._written[done.ino]
 
     def _count_opens(self, ino: InodeId, more: int) -> None:
@@ -304,18 +310,18 @@ class UntoldSteps:
                 del self._opened[ino]
 
     async def follow(self, steps: list[wire.Step]) -> None:
-        """Have the namenode apply all of these, once. Raises why it applies none."""
-        answer = await self._insist(
+        """Make the namenode apply all of these steps exactly once. If this raises, it has applied none."""
+        answer = await self._send_with_retries(
             lambda repeats: wire.Follow(steps, repeats, len(self._steps) - len(steps), self.lost)
         )
         assert isinstance(answer, wire.Followed)
         self.may_write = answer.has_room
 
     async def request(self, operation: wire.Operation) -> wire.Result:
-        return await self._insist(lambda _: operation)
+        return await self._send_with_retries(lambda _: operation)
 
-    async def _insist(self, make: Callable[[list[str]], wire.Operation]) -> wire.Result:
-        """Send a request until it is answered or refused for good. `make` is given its attempts in lost sessions."""
+    async def _send_with_retries(self, make: Callable[[list[str]], wire.Operation]) -> wire.Result:
+        """Send a request until it succeeds or fails permanently. `make` receives its attempts in lost sessions."""
         repeats: list[str] = []
         delay_s = _RETRY_FIRST_S
         while True:
@@ -324,25 +330,25 @@ class UntoldSteps:
             except SessionLost as error:
                 repeats.append(error.request)
             except DfsError as error:
-                self._unforeseen += isinstance(error, InputOutput)
-                may_pass = isinstance(error, InputOutput) and self._unforeseen <= _RETRIES_UNFORESEEN
-                # what programs have closed waits for a namenode whose disk is full
-                if not (error.retryable or isinstance(error, NoSpace) or may_pass):
+                self._unexpected += isinstance(error, InputOutput)
+                may_retry = isinstance(error, InputOutput) and self._unexpected <= _UNEXPECTED_RETRIES
+                # Programs have already closed these files, so wait for space on the namenode's disk.
+                if not (error.retryable or isinstance(error, NoSpace) or may_retry):
                     self._delay = None
                     raise
                 self._delay = error
                 self._refusals += 1
-                self._look_again()
-                log.warning(event("steps are told later", steps=len(self._steps), reason=error, again_in_s=delay_s))
-                await (asyncio.sleep if may_pass else self._rest)(delay_s)  # who waits uses up no attempts
-                delay_s = min(_RETRY_MOST_S, delay_s * 2)
+                self._wake_waiters()
+                log.warning(event("flush delayed", changes=len(self._steps), reason=error, again_in_s=delay_s))
+                await (asyncio.sleep if may_retry else self._pause)(delay_s)  # waiters must not use up the attempts
+                delay_s = min(_RETRY_MAX_S, delay_s * 2)
             else:
                 self._delay = None
                 return answer
 
 
 def _touched(step: wire.Step) -> tuple[InodeId, ...]:
-    """What it changes."""
+    """Return the inodes that the step changes."""
     operation = step.operation
     if isinstance(operation, wire.Rename):
         return step.ino, operation.parent, operation.new_parent
@@ -354,12 +360,12 @@ def _touched(step: wire.Step) -> tuple[InodeId, ...]:
 
 
 def _destroyed(step: wire.Step) -> InodeId:
-    """The file whose bytes may be gone behind it, or NOTHING."""
+    """Return the file whose content the step may destroy, or NOTHING."""
     if isinstance(step.operation, wire.Rename) and step.operation.exchange:
         return wire.NOTHING
     return step.ino if isinstance(step.operation, wire.Unlink) else step.replaced
 
 
 def _size_of(step: wire.Step) -> int:
-    """Bytes that it gives a file."""
+    """Return the bytes of file content in the step."""
     return step.operation.size if isinstance(step.operation, wire.Write) else 0

@@ -39,14 +39,14 @@ _Naming = wire.Create | wire.Link | wire.Unlink | wire.Rmdir | wire.Rename
 
 
 class Channel(Protocol):
-    """To the namenode. Both calls outlast outages and lost sessions, and raise only what will not pass."""
+    """Requests to the namenode. Both calls retry through outages and lost sessions, and raise only permanent errors."""
 
     async def follow(self, steps: list[wire.Step]) -> None: ...
     async def request(self, operation: wire.Operation) -> wire.Result: ...
 
 
 class _Displaced(NamedTuple):
-    """`place`: in /lost+found, and `stored`, the same as a path. `step`: which was refused with `error`."""
+    """A step that was rejected with `error`, and its name (`place`) and path (`stored`) in /lost+found."""
 
     place: Name
     stored: str
@@ -55,8 +55,11 @@ class _Displaced(NamedTuple):
 
 
 class Replay:
-    """One replay. `mount`: its name. `paths`: of the inodes in `located`, as the mount knew them. `written`: attributes
-    of the files that the steps write. `conflict` is called for each step that is not applied as its program saw it."""
+    """One replay.
+
+    `mount` is the mount's name. `paths` holds the cached paths of the inodes in `located`, and `written` the attributes
+    of the files that the steps write. `conflict` is called for each step that is not applied as its program saw it.
+    """
 
     def __init__(
         self, channel: Channel, mount: str, paths: Mapping[InodeId, str], written: Mapping[InodeId, Attr],
@@ -69,7 +72,7 @@ class Replay:
         self._displaced: dict[Name, _Displaced] = {}
         """By the name that programs saw."""
         self._copies: dict[InodeId, InodeId] = {}
-        """The files in /lost+found that take the writes to these."""
+        """For each conflicting file, the file in /lost+found that receives its writes."""
         self._made: set[InodeId] = set()
         self._lost_found = LostFound(channel.request, mount, self._made)
 
@@ -195,7 +198,7 @@ class Replay:
     # -------------------------------------------------------------------------------------------------- merging
 
     async def _merge(self, place: Name, name: Name) -> bool:
-        """Move what is at `place` to `name`, entry by entry if both are directories. Whether nothing is left."""
+        """Move `place` to `name`, entry by entry if both are directories. Return whether nothing is left over."""
         if (top := await self._find(place)) is None:
             return False
         is_complete = True
@@ -244,7 +247,7 @@ class Replay:
 
 
 def located(step: wire.Step) -> Iterable[InodeId]:
-    """The inodes whose paths say where a step took place."""
+    """Return the inodes whose paths locate the step."""
     operation = step.operation
     if isinstance(operation, wire.Rename):
         return operation.parent, operation.new_parent
@@ -252,7 +255,7 @@ def located(step: wire.Step) -> Iterable[InodeId]:
 
 
 def paths_of(step: wire.Step, paths: Mapping[InodeId, str]) -> dict[str, str]:
-    """For the log. `paths`: of the inodes in `located`."""
+    """Return the step's paths as log fields. `paths` must cover the inodes in `located`."""
     operation = step.operation
     if isinstance(operation, wire.Rename):
         return {"path": _joined(paths, _name(operation)), "to": _joined(paths, _new_name(operation))}

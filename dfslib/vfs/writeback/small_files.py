@@ -1,4 +1,4 @@
-"""What small files have that this mount has written and nobody else has seen: who opens one reads it from here."""
+"""Caches the content of small files that only this mount has seen, so that reading them needs no flush."""
 
 from __future__ import annotations
 
@@ -9,30 +9,30 @@ from typing import Final, NamedTuple
 from dfslib.model import Attr, BlockId, Extent, InodeId
 from dfslib.wire.session import Content, Piece
 
-_LONGEST: Final = 16 << 10
+_FILE_BYTES_MAX: Final = 16 << 10
 _BYTES_MAX: Final = 16 << 20
-_HERE: Final = BlockId(0)
-"""Stands for the block that the namenode is going to put the bytes into."""
+_PLACEHOLDER: Final = BlockId(0)
+"""A placeholder for the block in which the namenode will store the bytes."""
 
 
 class _Known(NamedTuple):
-    """`version`: of the file that has these bytes."""
+    """The content of one version of a file."""
 
     version: int
     data: bytes
 
 
-class OwnContents:
+class SmallFiles:
     def __init__(self) -> None:
         self._files: OrderedDict[InodeId, _Known] = OrderedDict()
-        """What was written first goes first."""
+        """Oldest first."""
         self._bytes = 0
 
     def written(self, before: Attr, base: int, pieces: Sequence[Piece], after: Attr) -> None:
-        """Pieces, whose offsets count from `base`, have made of a file what it is now."""
+        """Apply a write whose piece offsets are relative to `base`. `before` and `after` are the file's attributes."""
         data = b"" if not before.size else self._find(before)
         self._drop(before.ino)
-        if data is None or after.size > _LONGEST:
+        if data is None or after.size > _FILE_BYTES_MAX:
             return
         new = bytearray(data.ljust(after.size, b"\0"))
         for piece in pieces:
@@ -43,12 +43,12 @@ class OwnContents:
             self._drop(next(iter(self._files)))
 
     def find(self, attr: Attr) -> Content | None:
-        """Of a file that is like this; None where it is not known."""
+        """Return the content of this version of the file, or None if it is not cached."""
         if not attr.size:
             return Content([], {}, {})
         if (data := self._find(attr)) is None:
             return None
-        return Content([Extent(0, len(data), _HERE, 0)], {}, {_HERE: data})
+        return Content([Extent(0, len(data), _PLACEHOLDER, 0)], {}, {_PLACEHOLDER: data})
 
     def _find(self, attr: Attr) -> bytes | None:
         known = self._files.get(attr.ino)

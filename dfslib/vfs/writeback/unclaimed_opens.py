@@ -1,7 +1,7 @@
-"""Opens that the namenode has done, and that no program has: not yet, or never, and then they are being closed.
+"""Counts opens that the namenode has granted but that no handle owns: not yet, or because they are being closed.
 
-A namenode that has been restarted is told of them as of all others. Else a program would get a file that is not kept
-for it, or their closes would end other programs' opens.
+They are reclaimed after a namenode restart like all other opens. Otherwise a program could get a file that the namenode
+does not keep for it, or their closes could end other programs' opens.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from dfslib.wire import session as wire
 log = logging.getLogger("dfs.open_files")
 
 
-class LooseOpens:
+class UnclaimedOpens:
     def __init__(self, session: SessionClient, tasks: Tasks) -> None:
         self._session = session
         self._tasks = tasks
@@ -30,7 +30,7 @@ class LooseOpens:
 
     @contextmanager
     def holding(self, ino: InodeId) -> Iterator[None]:
-        """For each wait between the answer to an open and its use. The open is closed where the block raises."""
+        """Count an open during a wait between its reply and its use. It is closed if the block raises."""
         self.counts[ino] += 1
         try:
             yield
@@ -41,12 +41,12 @@ class LooseOpens:
             self._remove(ino)
 
     def close(self, ino: InodeId) -> None:
-        """The namenode has just answered an open that nobody needs."""
+        """Close an open that the namenode has just granted and that is not needed."""
         self.counts[ino] += 1
         self._tasks.spawn(self._close(ino), "close unused")
 
     async def _close(self, ino: InodeId) -> None:
-        await tell_close(self._session, ino)
+        await send_close(self._session, ino)
         self._remove(ino)
 
     def _remove(self, ino: InodeId) -> None:
@@ -55,8 +55,8 @@ class LooseOpens:
             del self.counts[ino]
 
 
-async def tell_close(session: SessionClient, ino: InodeId) -> None:
-    """End one of the namenode's opens, however long that takes."""
+async def send_close(session: SessionClient, ino: InodeId) -> None:
+    """Close one of the namenode's opens, without a time limit."""
     try:
         await session.call(wire.Close(ino), patient=True)
     except DfsError as error:

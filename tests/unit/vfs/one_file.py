@@ -71,7 +71,7 @@ class OneFile:
     async def until_settled(self, ino: InodeId) -> None:
         """No program is killed."""
 
-    def is_own(self, ino: InodeId) -> bool:
+    def is_private(self, ino: InodeId) -> bool:
         return False
 
     def at_once(self, operation: Any) -> None:
@@ -131,7 +131,7 @@ class OneFile:
     def near(self) -> list[NodeId]:
         return []
 
-    def suspects(self) -> list[NodeId]:
+    def recently_failed(self) -> list[NodeId]:
         return []
 
     async def put(self, grant: wire.Grant, pieces: Sequence[Buffer], *, sync: bool) -> GrantedBody:

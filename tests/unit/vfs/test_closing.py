@@ -11,12 +11,12 @@ from dfslib.runtime.clocks import Clock
 from dfslib.runtime.tasks import Tasks
 from dfslib.vfs.cache.invalidations import Invalidations
 from dfslib.vfs.cache.kernel import KernelCache
-from dfslib.vfs.cache.read_leases import Leaves
-from dfslib.vfs.cache.tree import KnownTree
+from dfslib.vfs.cache.read_leases import ReadLeases
+from dfslib.vfs.cache.tree import TreeCache
 from dfslib.vfs.data.budget import Budget
 from dfslib.vfs.data.open_files import OpenFiles
 from dfslib.vfs.data.parts import Parts
-from dfslib.vfs.data.writer import Outlets
+from dfslib.vfs.data.writer import WriterContext
 from dfslib.vfs.filesystem import Caller, Handle
 from dfslib.wire import session as wire
 from tests.deadline import DEADLINE_S
@@ -29,7 +29,7 @@ PROGRAM = Caller(0, 0, 1)
 class FakeSession:
     """Answers when it may; counts how often the file is open."""
 
-    gives_leave = False
+    grants_leases = False
 
     def __init__(self) -> None:
         self.may_write = asyncio.Event()
@@ -67,14 +67,14 @@ def open_files(session: Any, tasks: Tasks) -> OpenFiles:
     invalidations = Invalidations()
     kernel = KernelCache(tasks, clock.monotonic_s)
     reader: Any = Reader()
-    tree = KnownTree(10, lambda _: None)
-    leaves = Leaves(session, tree, kernel.names)
-    files = OpenFiles(session, reader, Parts(), invalidations, tree, leaves, kernel, tasks, clock)
+    tree = TreeCache(10, lambda _: None)
+    leases = ReadLeases(session, tree, kernel.names)
+    files = OpenFiles(session, reader, Parts(), invalidations, tree, leases, kernel, tasks, clock)
     budget = Budget(1 << 20, 60, files.seal, lambda used: None)
     datanodes: Any = None
-    committed, off = files.states.committed, files.states.content_is_off
+    committed, off = files.states.committed, files.states.invalidate_pages
     files.use(
-        Outlets(
+        WriterContext(
             session,
             datanodes,
             budget,

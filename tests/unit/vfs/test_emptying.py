@@ -8,7 +8,7 @@ from dfslib.errors import NotFound
 from dfslib.model import ROOT, InodeId
 from dfslib.mount.vfs import VFS
 from dfslib.namenode.sessions import delegated, delegations
-from dfslib.vfs.writeback import operation_queue as untold_steps
+from dfslib.vfs.writeback import operation_queue
 from tests.deadline import DEADLINE_S
 from tests.unit.vfs.in_process import InProcess
 from tests.unit.vfs.test_read_leases import PROGRAM, counted, with_mounts
@@ -23,7 +23,7 @@ async def fill(vfs: VFS, directories: int, files: int) -> None:
         await vfs.symlink(PROGRAM, directory, b"link", b"0")
         for name in range(files):
             await make(vfs, directory, b"%d" % name, b"x")
-    await vfs._completing.give_back(vfs._completing._given.directories)
+    await vfs._writeback.return_delegations(vfs._writeback._keys.directories)
 
 
 async def entries(vfs: VFS, directory: InodeId) -> dict[bytes, tuple[InodeId, int]]:
@@ -54,11 +54,11 @@ def test_the_namenode_is_asked_for_few_of_the_names(
     async def run(namenode: InProcess, one: VFS, other: VFS) -> None:
         await fill(other, directories, files)
         monkeypatch.setattr(delegated, "_NAMES_MAX", names_max)
-        monkeypatch.setattr(untold_steps, "_REST_S", DEADLINE_S)
+        monkeypatch.setattr(operation_queue, "_COLLECT_S", DEADLINE_S)
         asked = counted(one)
         await remove_tree(one, ROOT, b"top")
         assert sum(asked[kind] for kind in ("Lookup", "Unlink", "Rmdir", "Follow")) < 25, asked
-        assert one._completing._given.size < 5
+        assert one._writeback._keys.size < 5
         with pytest.raises(NotFound):
             await other.lookup(PROGRAM, ROOT, b"top")
 
@@ -68,9 +68,9 @@ def test_the_namenode_is_asked_for_few_of_the_names(
 def test_a_listing_shows_what_was_done_and_is_not_told(monkeypatch: pytest.MonkeyPatch) -> None:
     async def run(namenode: InProcess, one: VFS) -> None:
         directory = await own_directory(one)
-        monkeypatch.setattr(untold_steps, "_REST_S", DEADLINE_S)
+        monkeypatch.setattr(operation_queue, "_COLLECT_S", DEADLINE_S)
         await one.mkdir(PROGRAM, directory, b"below", 0o755)
-        assert one._completing._steps
+        assert one._writeback._steps
         assert await entries(one, ROOT) == {b"d": (directory, 3)}
 
     with_mounts(1, run, completes=True)
@@ -84,13 +84,13 @@ def test_a_listing_shows_that_a_file_has_lost_its_other_name_to_a_rename(monkeyp
         directory = await own_directory(one)
         ino = await make(one, directory, b"old", b"")
         await one.link(PROGRAM, ino, shared, b"link")
-        await one._completing.give_back([shared, directory])
-        while not one._completing._given.has_names(directory):  # again, with all that is in it
+        await one._writeback.return_delegations([shared, directory])
+        while not one._writeback._keys.has_names(directory):  # again, with all that is in it
             await make(one, directory, b"new", b"")
-        monkeypatch.setattr(untold_steps, "_REST_S", DEADLINE_S)
-        await one._completing.told()
+        monkeypatch.setattr(operation_queue, "_COLLECT_S", DEADLINE_S)
+        await one._writeback.until_flushed()
         await one.rename(PROGRAM, directory, b"new", directory, b"old", 0)
-        assert one._completing._steps
+        assert one._writeback._steps
         assert await entries(one, shared) == {b"link": (ino, 1)}
 
     with_mounts(1, run, completes=True)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from dfslib.model import ROOT, Attr, FileType, InodeId
-from dfslib.vfs.cache.dentries import Name, Names
+from dfslib.vfs.cache.dentries import Dentries, Name
 from dfslib.vfs.filesystem import Caller, Handle
 from dfslib.vfs.ops.estale_retries import OPEN_S, Found, Retries
 
@@ -105,36 +105,36 @@ def test_a_name_that_is_missing_again_and_again_ends_the_way(retries: Retries, m
 @pytest.mark.parametrize("changed", [NAME, (ROOT, b"link")])
 def test_a_name_that_was_asked_for_is_not_suspect_however_late_the_answer(changed: Name) -> None:
     now_s = 0.0
-    names = Names(lambda: now_s, is_directory)
+    names = Dentries(lambda: now_s, is_directory)
     for name in (NAME, (ROOT, b"link")):
         names.learn(*name, Y)
     names.dropped(names.changed(*changed))
     now_s = 10.0
-    assert names.are_suspect(Y, since_s=0, asked={Y: NAME}) == (changed != NAME)
+    assert names.may_be_stale(Y, since_s=0, asked={Y: NAME}) == (changed != NAME)
 
 
 @pytest.mark.parametrize("changed", [NAME, (ROOT, b"d"), (ROOT, b"link")])
 def test_a_name_that_was_asked_for_is_not_suspect_and_any_other_is(clock: Clock, changed: Name) -> None:
-    names = Names(clock, is_directory)
+    names = Dentries(clock, is_directory)
     names.learn(ROOT, b"d", D)
     names.learn(ROOT, b"link", Y)
     names.learn(*NAME, Y)
     names.changed(*changed)
-    assert names.are_suspect(Y)
-    assert names.are_suspect(Y, asked={Y: NAME}) == (changed != NAME)
+    assert names.may_be_stale(Y)
+    assert names.may_be_stale(Y, asked={Y: NAME}) == (changed != NAME)
 
 
 def test_a_directory_above_a_name_that_was_asked_for_is_suspect_when_both_have_changed(clock: Clock) -> None:
-    names = Names(clock, is_directory)
+    names = Dentries(clock, is_directory)
     names.learn(ROOT, b"d", D)
     names.learn(*NAME, Y)
     names.changed(*NAME)
     names.changed(ROOT, b"d")
-    assert names.are_suspect(Y, asked={Y: NAME})
+    assert names.may_be_stale(Y, asked={Y: NAME})
 
 
 def test_a_file_that_was_asked_for_may_be_moving_by_another_name(clock: Clock) -> None:
-    names = Names(clock, is_directory)
+    names = Dentries(clock, is_directory)
     names.learn(*NAME, Y)
     with names.moving([NAME], [Y]):
         assert not names.is_moving(Y, {Y: NAME})
@@ -159,7 +159,7 @@ def test_what_is_kept_open_is_given_up_once(retries: Retries, released: list[Han
 
 
 def test_what_a_changed_name_led_to_is_suspect_and_all_below(clock: Clock) -> None:
-    names = Names(clock, is_directory)
+    names = Dentries(clock, is_directory)
     names.learn(ROOT, b"d", D)
     names.learn(D, b"x", X)
     names.learn(ROOT, b"y", Y)
@@ -168,40 +168,40 @@ def test_what_a_changed_name_led_to_is_suspect_and_all_below(clock: Clock) -> No
     assert drop.led_to == D
     names.learn(ROOT, b"e", D)
     clock.now_s += 1000  # as long as the kernel has not dropped it
-    assert [names.are_suspect(ino) for ino in (D, X, Y, ROOT)] == [True, True, False, False]
+    assert [names.may_be_stale(ino) for ino in (D, X, Y, ROOT)] == [True, True, False, False]
     names.dropped(drop)
-    assert names.are_suspect(X)
+    assert names.may_be_stale(X)
     clock.now_s += 1000
-    assert not names.are_suspect(X)
+    assert not names.may_be_stale(X)
 
 
 def test_there_is_one_way_to_what_others_have_made_and_two_to_what_they_have_moved(clock: Clock) -> None:
-    names = Names(clock, is_directory)
+    names = Dentries(clock, is_directory)
     names.learn(ROOT, b"d", D)
     names.learn(D, b"e", E)
     names.changed(ROOT, b"d")
     way = [((D, b"e"), E), ((ROOT, b"d"), D)]
-    assert names.ways_to(E) == [way]
+    assert names.walks_to(E) == [way]
     names.learn(ROOT, b"d", D)
-    assert names.ways_to(E) == [way]
+    assert names.walks_to(E) == [way]
     assert not names.leads_to(E, names.find)
     names.changed(ROOT, b"d")
     names.learn(ROOT, b"moved", D)
-    assert sorted(names.ways_to(E)) == [way, [way[0], ((ROOT, b"moved"), D)]]
+    assert sorted(names.walks_to(E)) == [way, [way[0], ((ROOT, b"moved"), D)]]
     names.learn(E, b"ring", D)
-    assert names.ways_to(E) == []
+    assert names.walks_to(E) == []
 
 
 def test_a_name_that_the_kernel_never_had_makes_nothing_suspect(clock: Clock) -> None:
-    names = Names(clock, is_directory)
+    names = Dentries(clock, is_directory)
     names.learn(ROOT, b"x", X)
     assert names.changed(ROOT, b"new") is None
-    assert not names.are_suspect(X)
+    assert not names.may_be_stale(X)
 
 
 def test_an_evicted_name_is_suspect_if_it_changes_before_the_kernel_has_expired_it(clock, monkeypatch):
     monkeypatch.setattr("dfslib.vfs.cache.dentries._KEPT", 2)
-    names = Names(clock, is_directory)
+    names = Dentries(clock, is_directory)
     names.learn(ROOT, b"x", X)
     names.learn(ROOT, b"y", Y)
     names.learn(ROOT, b"d", D)
@@ -209,50 +209,50 @@ def test_an_evicted_name_is_suspect_if_it_changes_before_the_kernel_has_expired_
         assert evicted == [(ROOT, b"x")]
         clock.now_s += 30
         names.changed(ROOT, b"x")
-    assert names.are_suspect(X)
-    assert not names.are_suspect(Y)
+    assert names.may_be_stale(X)
+    assert not names.may_be_stale(Y)
 
 
 def test_of_names_that_are_too_many_those_of_directories_stay(clock: Clock, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("dfslib.vfs.cache.dentries._KEPT", 1)
-    names = Names(clock, is_directory)
+    names = Dentries(clock, is_directory)
     names.learn(ROOT, b"d", D)
     names.learn(D, b"e", E)
     names.learn(E, b"x", X)
     with names.evicting(lambda ino: False):
         assert not names.of(X)
     names.changed(ROOT, b"made by others")
-    assert not names.are_suspect(E)
+    assert not names.may_be_stale(E)
     names.changed(ROOT, b"d")
-    assert names.ways_to(E) == [[((D, b"e"), E), ((ROOT, b"d"), D)]]
+    assert names.walks_to(E) == [[((D, b"e"), E), ((ROOT, b"d"), D)]]
 
 
 def test_what_has_lost_its_name_here_is_suspect_when_its_directory_is(
     clock: Clock, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("dfslib.vfs.cache.dentries._KEPT", 1)
-    names = Names(clock, is_directory)
+    names = Dentries(clock, is_directory)
     names.learn(ROOT, b"d", D)
     names.learn(D, b"x", X)
-    assert not names.are_suspect(X)
+    assert not names.may_be_stale(X)
     names.changed(ROOT, b"d")
-    assert names.are_suspect(X)
+    assert names.may_be_stale(X)
 
 
 def test_a_way_leads_through_a_name_just_forgotten_and_later_ends_below_it(clock: Clock) -> None:
-    names = Names(clock, is_directory)
+    names = Dentries(clock, is_directory)
     names.learn(ROOT, b"d", D)
     names.learn(D, b"e", E)
     with names.forgetting_below(ROOT):
         pass
-    assert names.ways_to(E) == [[((D, b"e"), E), ((ROOT, b"d"), D)]]
+    assert names.walks_to(E) == [[((D, b"e"), E), ((ROOT, b"d"), D)]]
     clock.now_s += 60
-    assert names.ways_to(E) == [[((D, b"e"), E)]]
-    assert names.ways_to(D) == [[]]
+    assert names.walks_to(E) == [[((D, b"e"), E)]]
+    assert names.walks_to(D) == [[]]
 
 
 def test_the_way_to_a_directory_is_kept_however_many_names_are_in_it() -> None:
-    names = Names(lambda: 0.0, is_directory)
+    names = Dentries(lambda: 0.0, is_directory)
     names.learn(ROOT, b"d", D)
     for number in range(100, 70_000):
         names.learn(D, b"%d" % number, InodeId(number))
@@ -263,12 +263,12 @@ def test_the_way_to_a_directory_is_kept_however_many_names_are_in_it() -> None:
 
 @pytest.mark.parametrize("others", [0, 10_000])
 def test_a_suspicion_that_has_ended_counts_for_calls_from_before(clock: Clock, others: int) -> None:
-    names = Names(clock, is_directory)
+    names = Dentries(clock, is_directory)
     came_s = clock.now_s
     for ino in (X, *range(100, 100 + others)):
         names.learn(ROOT, b"name", InodeId(ino))
         names.dropped(names.changed(ROOT, b"name"))
     clock.now_s += 30
-    assert not names.are_suspect(X, since_s=came_s + 2)
-    assert names.are_suspect(X, since_s=came_s)
-    assert names.are_suspect(Y, since_s=came_s) == bool(others), "of so many it is not known which they were"
+    assert not names.may_be_stale(X, since_s=came_s + 2)
+    assert names.may_be_stale(X, since_s=came_s)
+    assert names.may_be_stale(Y, since_s=came_s) == bool(others), "of so many it is not known which they were"

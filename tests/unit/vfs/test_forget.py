@@ -33,7 +33,7 @@ def test_changes_in_the_top_directory_are_told_also_when_the_kernel_alone_has_na
         try:
             await one.lookup(PROGRAM, ROOT, b"x")
             one._tree.forget()  # as when it is full, or the leave for its last name is taken back
-            await one._forgetting.tell()
+            await one._forgets.flush()
             assert one._names.find(ROOT, b"x") == ino
             await other.unlink(PROGRAM, ROOT, b"x")
             await one.getattr(PROGRAM, ROOT, None)  # answered behind what is pushed
@@ -51,7 +51,7 @@ async def forget(vfs: VFS, ino: InodeId) -> None:
     """That happens also while a program uses it: with fusepy the kernel is taken to know nothing."""
     vfs._tree.forget()
     vfs.forget(ino)
-    await vfs._forgetting.tell()
+    await vfs._forgets.flush()
 
 
 def forgotten_before_the_answer(vfs: VFS, ino: InodeId) -> AbstractContextManager[object]:
@@ -84,7 +84,7 @@ async def listed(vfs: VFS, directory: InodeId) -> list[bytes]:
     [
         pytest.param(b"x", listed, id="listing"),
         pytest.param(b"x", lambda vfs, directory: vfs.lookup(PROGRAM, directory, b"x"), id="lookup"),
-        pytest.param(b"x", lambda vfs, directory: vfs._lookups.files_behind(directory, b"", 16), id="read ahead"),
+        pytest.param(b"x", lambda vfs, directory: vfs._lookups.files_after(directory, b"", 16), id="read ahead"),
         pytest.param(b"y", lambda vfs, directory: vfs.mkdir(PROGRAM, directory, b"y", 0o755), id="mkdir"),
     ],
 )
@@ -159,7 +159,7 @@ def test_a_rename_does_not_know_what_it_has_moved_out_of_a_directory_that_was_fo
 
         async def do_late(operation: wire.Operation, **options: Any) -> wire.Result:
             if isinstance(operation, wire.Rename):
-                await one._forgetting.tell()  # the rename itself has taken the directory's last name from the tree
+                await one._forgets.flush()  # the rename itself has taken the directory's last name from the tree
                 await other.rename(PROGRAM, directory, b"new", directory, b"x", 0)
             return await call(operation, **options)
 
@@ -195,7 +195,7 @@ def test_a_file_that_was_opened_without_asking_is_forgotten_only_when_it_is_clos
         mark = one._invalidations.now()
         await one.release(handle)
         await until(lambda: not one._files.is_open(ino))
-        await one._forgetting.tell()
+        await one._forgets.flush()
         assert one._invalidations.was_any_forgotten([ino], mark)
 
     with_mounts(2, run)
@@ -203,22 +203,22 @@ def test_a_file_that_was_opened_without_asking_is_forgotten_only_when_it_is_clos
 
 def test_a_directory_is_not_forgotten_while_the_mount_asks_for_it() -> None:
     async def run(namenode: InProcess, one: VFS, other: VFS) -> None:
-        other._session.completing = other._files.completing = None
+        other._session.writeback = other._files.writeback = None
         directory = (await other.mkdir(PROGRAM, ROOT, b"d", 0o755)).ino
         await one.lookup(PROGRAM, ROOT, b"d")
-        ask, own = one._session.ask, one._completing._directories
+        ask, own = one._session.ask, one._writeback._directories
 
         async def answer_late(operation: wire.Operation, **options: Any) -> wire.Result:
             answer = await ask(operation, **options)
             if isinstance(operation, wire.Delegate):
                 one._tree.changed(directory)
-                await one._forgetting.tell()
+                await one._forgets.flush()
             return answer
 
         with patch.object(one._session, "ask", answer_late):
             own.will_change(directory)
             await asyncio.gather(*own.asking.values())
-        assert one._completing._given.has_names(directory)
+        assert one._writeback._keys.has_names(directory)
         await one.getattr(PROGRAM, directory, None)
         await other.setattr(PROGRAM, directory, AttrUpdate(mode=0o700), None)
         await ask(wire.Forget([]))  # answered behind what is pushed

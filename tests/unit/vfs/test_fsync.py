@@ -18,7 +18,7 @@ def test_what_is_on_disk_is_not_asked_for_again() -> None:
         directory = await own_directory(one)
         data = os.urandom(40_000)
         ino = await make(one, directory, b"f", data)
-        await one._completing.told()
+        await one._writeback.until_flushed()
         asked = counted(one)
         opened = await one.open(PROGRAM, ino, os.O_RDWR)
         await one.fsync(opened.handle, data_only=False)

@@ -69,7 +69,7 @@ def test_an_old_kernel_keeps_evicted_names_so_they_are_still_tracked():
         assert await cache.forget_directory(InodeId(5)), "nothing is cached below it"
         assert not kernel.dropped
         assert cache.names.changed(*OLDEST) is not None
-        assert cache.names.are_suspect(InodeId(FILES[0]))
+        assert cache.names.may_be_stale(InodeId(FILES[0]))
 
     with_too_many_names(kernel, test)
 

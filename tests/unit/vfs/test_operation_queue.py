@@ -13,7 +13,7 @@ from dfslib.model import ROOT
 from dfslib.mount.vfs import VFS
 from dfslib.namenode.metadata.engine import Undecided
 from dfslib.namenode.sessions.session import Session
-from dfslib.vfs.writeback import operation_queue as untold_steps
+from dfslib.vfs.writeback import operation_queue
 from dfslib.wire import session as wire
 from tests.deadline import DEADLINE_S, until
 from tests.unit.vfs.in_process import InProcess
@@ -44,8 +44,8 @@ def session_of(namenode: InProcess, name: str) -> Session:
 def test_conflicts_are_counted_until_programs_have_been_notified(monkeypatch: pytest.MonkeyPatch) -> None:
     async def run(namenode: InProcess, one: VFS, other: VFS) -> None:
         directory = await own_directory(one)
-        await one._completing.told()
-        monkeypatch.setattr(untold_steps, "_REST_S", DEADLINE_S)
+        await one._writeback.until_flushed()
+        monkeypatch.setattr(operation_queue, "_COLLECT_S", DEADLINE_S)
         mine = await make(one, directory, b"new", b"mine")
         await namenode.evict(0)
         await other.mkdir(PROGRAM, directory, b"new", 0o755)
@@ -57,19 +57,19 @@ def test_conflicts_are_counted_until_programs_have_been_notified(monkeypatch: py
         await until(lambda: session_of(namenode, "m0").lost == 2)
         for ino in (mine, directory):
             with pytest.raises(DfsError):
-                await one._completing.told(ino)
+                await one._writeback.until_flushed(ino)
         await until(lambda: namenode.sessions.delegations.lost == 0)
 
     with_mounts(2, run, completes=True)
 
 
 def test_a_file_stays_if_its_copy_cannot_be_stored_anywhere(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(untold_steps, "_RETRIES_UNFORESEEN", 0)
+    monkeypatch.setattr(operation_queue, "_UNEXPECTED_RETRIES", 0)
 
     async def run(namenode: InProcess, one: VFS) -> None:
         directory = await own_directory(one)
         await make(one, directory, b"old", b"only")
-        await one._completing.told()
+        await one._writeback.until_flushed()
         ask = one._session.ask
 
         async def fail_writes(operation: wire.Operation, *, patient: bool = False) -> wire.Result:
@@ -78,7 +78,7 @@ def test_a_file_stays_if_its_copy_cannot_be_stored_anywhere(monkeypatch: pytest.
             return await ask(operation, patient=patient)
 
         monkeypatch.setattr(one._session, "ask", fail_writes)
-        monkeypatch.setattr(untold_steps, "_REST_S", DEADLINE_S)
+        monkeypatch.setattr(operation_queue, "_COLLECT_S", DEADLINE_S)
         await make(one, directory, b"copy", b"only")
         await one.unlink(PROGRAM, directory, b"old")
         with pytest.raises(InputOutput):
@@ -89,11 +89,11 @@ def test_a_file_stays_if_its_copy_cannot_be_stored_anywhere(monkeypatch: pytest.
 
 
 def test_those_who_wait_do_not_use_up_the_patience_with_an_error(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(untold_steps, "_RETRY_FIRST_S", 2.0)
+    monkeypatch.setattr(operation_queue, "_RETRY_FIRST_S", 2.0)
 
     async def run(namenode: InProcess, one: VFS) -> None:
         directory = await own_directory(one)
-        await one._completing.told()
+        await one._writeback.until_flushed()
 
         async def fail(*_: object, **__: object) -> None:
             raise InputOutput("this passes")
@@ -103,7 +103,7 @@ def test_those_who_wait_do_not_use_up_the_patience_with_an_error(monkeypatch: py
             failing.setattr(one._session, "ask", fail)
             ino = await make(one, directory, b"file", b"kept")
             for _ in range(200):
-                waiting.append(asyncio.create_task(one._completing.told(ino)))
+                waiting.append(asyncio.create_task(one._writeback.until_flushed(ino)))
                 await asyncio.sleep(0)
         await asyncio.gather(*waiting)
         assert namenode.content(ino) == b"kept"
@@ -116,7 +116,7 @@ def test_what_a_failing_disk_may_have_is_done_once(completes: bool, monkeypatch:
     async def run(namenode: InProcess, one: VFS) -> None:
         ino = await make(one, await own_directory(one) if completes else ROOT, b"log", b"a")
         opened = await one.open(PROGRAM, ino, os.O_WRONLY | os.O_APPEND)
-        await one._completing.told()
+        await one._writeback.until_flushed()
         transact = namenode.engine.transact
 
         async def commit_and_fail(*arguments: Any) -> Any:
@@ -137,7 +137,7 @@ def test_what_a_failing_disk_may_have_is_done_once(completes: bool, monkeypatch:
 def test_a_full_disk_is_told_and_what_was_done_before_waits_for_room(monkeypatch: pytest.MonkeyPatch) -> None:
     async def run(namenode: InProcess, one: VFS) -> None:
         directory = await own_directory(one)
-        await one._completing.told()
+        await one._writeback.until_flushed()
 
         async def refuse(*_: object) -> None:
             raise NoSpace("the namenode's disk is full")
@@ -145,11 +145,11 @@ def test_a_full_disk_is_told_and_what_was_done_before_waits_for_room(monkeypatch
         with monkeypatch.context() as full:
             full.setattr(namenode.engine, "transact", refuse)
             ino = await make(one, directory, b"before", b"kept")
-            await until(lambda: not one._completing._steps.has_room)
-            for change in (one.mkdir(PROGRAM, directory, b"new", 0o755), one._completing.told(ino)):
+            await until(lambda: not one._writeback._steps.has_capacity)
+            for change in (one.mkdir(PROGRAM, directory, b"new", 0o755), one._writeback.until_flushed(ino)):
                 with pytest.raises(NoSpace):
                     await change
-        await one._completing.told(ino)
+        await one._writeback.until_flushed(ino)
         assert namenode.content(ino) == b"kept"
         await one.mkdir(PROGRAM, directory, b"new", 0o755)
 
@@ -159,13 +159,13 @@ def test_a_full_disk_is_told_and_what_was_done_before_waits_for_room(monkeypatch
 def test_with_some_steps_the_mount_says_how_many_are_behind_them(monkeypatch: pytest.MonkeyPatch) -> None:
     async def run(namenode: InProcess, one: VFS) -> None:
         directory = await own_directory(one)
-        await one._completing.told()
-        monkeypatch.setattr(untold_steps, "_REST_S", DEADLINE_S)
+        await one._writeback.until_flushed()
+        monkeypatch.setattr(operation_queue, "_COLLECT_S", DEADLINE_S)
         for number in range(25):
             await one.mkdir(PROGRAM, directory, b"%d" % number, 0o755)
         monkeypatch.setattr(wire, "STEPS_MAX", 10)
         told = asked(one, wire.Follow, monkeypatch)
-        await one._completing.told()
+        await one._writeback.until_flushed()
         assert len(told) > 2
         for number, follow in enumerate(told):
             assert follow.untold == sum(len(later.steps) for later in told[number + 1 :])

@@ -195,7 +195,7 @@ def test_who_asks_while_a_change_is_under_way_that_did_not_wait_for_it_gets_no_l
         change = Change(None)
         assert await attempt(namenode, ino, change, silent=True) is None
         await other.listxattr(PROGRAM, ROOT)
-        assert other._session.has_leave
+        assert other._session.has_lease
         assert other.find_open(PROGRAM, ino, os.O_RDONLY) is None
         namenode.sessions.read_leases.over(change)
 
@@ -208,18 +208,18 @@ def test_of_several_mounts_that_change_a_file_one_always_can() -> None:
         for vfs in mounts:
             await vfs.lookup(PROGRAM, ROOT, b"f")
             await vfs.release(await find(vfs, ino))
-        sessions, leaves = namenode.sessions.all(), namenode.sessions.read_leases
+        sessions, leases = namenode.sessions.all(), namenode.sessions.read_leases
         first, second = Change(sessions[0]), Change(sessions[1])
         held = await attempt(namenode, ino, first)
         assert held is not None
         assert held.holders.keys() == {sessions[1].id, sessions[2].id}
-        await leaves.recall(held, first)
+        await leases.recall(held, first)
         held = await attempt(namenode, ino, second)
         assert held is not None
         assert held.holders.keys() == {sessions[0].id}
         assert await attempt(namenode, ino, first) is None
-        leaves.over(first)
-        leaves.over(second)
+        leases.over(first)
+        leases.over(second)
 
     with_mounts(3, run)
 
@@ -269,7 +269,7 @@ def test_what_a_mount_had_opened_when_it_hung_stays_until_it_can_say_so() -> Non
         while ino in namenode.sessions:  # noqa: ASYNC110 - from the first opens
             await asyncio.sleep(0.01)
         handle = await find(other, ino)
-        other._files.untold.tell = lambda inodes=(): asyncio.sleep(0)  # type: ignore[method-assign]
+        other._files.unreported.report = lambda inodes=(): asyncio.sleep(0)  # type: ignore[method-assign]
         with deaf(other):
             await one.unlink(PROGRAM, ROOT, b"f")
             assert ino in namenode.sessions

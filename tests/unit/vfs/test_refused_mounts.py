@@ -82,7 +82,7 @@ def test_one_that_is_refused_in_use_waits_for_another_token(caplog: pytest.LogCa
     caplog.set_level(logging.INFO)
     asyncio.run(run())
     assert caplog.text.count("does not accept the given token") == 1
-    assert "lets this mount in again" in caplog.text
+    assert "token accepted again" in caplog.text
     assert "secret" not in caplog.text
 
 

@@ -29,7 +29,7 @@ def test_a_name_is_known_when_the_kernel_asks_again_and_not_when_others_have_cha
                 assert other.find_name(PROGRAM, ROOT, b"f") is None
                 told = await other.lookup(PROGRAM, ROOT, b"f")
                 other.forget(attr.ino)
-                await other._forgetting.tell()
+                await other._forgets.flush()
                 assert other.find_name(PROGRAM, ROOT, b"f") == told
                 assert other.find_attr(attr.ino) == told
                 await one.rename(PROGRAM, ROOT, b"f", ROOT, b"g", 0)

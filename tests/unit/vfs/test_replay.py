@@ -11,8 +11,7 @@ from dfslib.model import ROOT
 from dfslib.namenode.namespace import records
 from dfslib.namenode.namespace.unlink import detach, free_orphans
 from dfslib.vfs.filesystem import Caller
-from dfslib.vfs.writeback import delegations as own_directories
-from dfslib.vfs.writeback import operation_queue as untold_steps
+from dfslib.vfs.writeback import delegations, operation_queue
 from tests.cluster.vfs_and_directory import OWNER
 from tests.deadline import DEADLINE_S
 from tests.unit.vfs.test_read_leases import PROGRAM, with_mounts
@@ -89,17 +88,17 @@ async def empty_own_directory(vfs):
 @pytest.fixture
 def evicted(monkeypatch):
     """Runs `flushed` and `unflushed` on a mount, evicts it, and calls `then` with its shell and another mount's."""
-    monkeypatch.setattr(own_directories, "_IDLE_S", DEADLINE_S)
+    monkeypatch.setattr(delegations, "_IDLE_S", DEADLINE_S)
 
     def start(flushed: str, unflushed: str, then: Callable[..., Awaitable[None]]) -> None:
         async def run(namenode, one, other):
             top = await empty_own_directory(one)
             mine = Shell(one, top)
             await mine.run(flushed)
-            await one._completing.told()
-            monkeypatch.setattr(untold_steps, "_REST_S", DEADLINE_S)
+            await one._writeback.until_flushed()
+            monkeypatch.setattr(operation_queue, "_COLLECT_S", DEADLINE_S)
             await mine.run(unflushed)
-            assert len(one._completing._steps) >= len(unflushed.split(";")), "the changes were flushed"
+            assert len(one._writeback._steps) >= len(unflushed.split(";")), "the changes were flushed"
             await namenode.evict(0)
             await then(namenode, mine, Shell(other, top))
 
@@ -109,10 +108,10 @@ def evicted(monkeypatch):
 
 
 async def come_back(namenode):
-    await namenode.mounts[1]._completing.told()
+    await namenode.mounts[1]._writeback.until_flushed()
     await namenode.engine.transact(lambda txn: free_orphans(txn, 100, ()))
     namenode.doors[0].is_open = True
-    await namenode.mounts[0]._completing.told()
+    await namenode.mounts[0]._writeback.until_flushed()
 
 
 CASES = {
@@ -164,7 +163,7 @@ def test_replay(evicted, case):
         expected = {f"/own/{path}": text for path, text in in_place.items()}
         expected |= {f"{KEPT}/{path}": text for path, text in stored.items()}
         assert tree(namenode) == expected
-        assert bool(mine.vfs._completing.lost) == (bool(stored) or case in SKIPPED)
+        assert bool(mine.vfs._writeback.lost) == (bool(stored) or case in SKIPPED)
 
     evicted(flushed, unflushed, then)
 
@@ -181,8 +180,8 @@ def test_nothing_goes_into_a_tree_that_is_about_to_be_reaped(evicted):
 def test_a_stored_file_keeps_its_owner_and_the_log_has_both_paths(monkeypatch, caplog):
     async def run(namenode, one, other):
         top = await empty_own_directory(one)
-        await one._completing.told()
-        monkeypatch.setattr(untold_steps, "_REST_S", DEADLINE_S)
+        await one._writeback.until_flushed()
+        monkeypatch.setattr(operation_queue, "_COLLECT_S", DEADLINE_S)
         await one.mknod(Caller(1234, 99, 1), top, b"a", 0o640, 0)
         await namenode.evict(0)
         await make(other, top, b"a", b"theirs")
@@ -191,7 +190,7 @@ def test_a_stored_file_keeps_its_owner_and_the_log_has_both_paths(monkeypatch, c
         assert (attr.uid, attr.gid, attr.mode) == (1234, 99, 0o640)
         assert f"path=/own/a stored={KEPT}/a " in caplog.text
         with pytest.raises(DfsError):
-            await one._completing.told(attr.ino)
+            await one._writeback.until_flushed(attr.ino)
 
     with_mounts(2, run, completes=True)
 

@@ -316,7 +316,7 @@ def test_closing_at_any_step_of_a_reconnect_releases_the_connection(steps: int) 
                 session = SessionClient(url, "test", Listener(), DEADLINE_S, CHANCE, CLOCK.monotonic_s)
                 await session.start()
                 await session.call(look(0))
-                session.begin_anew()
+                session.force_reconnect()
                 for _ in range(steps):
                     await asyncio.sleep(0)
                 await session.close()

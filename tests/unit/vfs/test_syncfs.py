@@ -12,8 +12,7 @@ from dfslib.mount.fuse.protocol import Op
 from dfslib.mount.fuse.requests import KernelRequest, Owners, Requests
 from dfslib.mount.vfs import VFS
 from dfslib.vfs.data import writer
-from dfslib.vfs.ops import syncfs as syncing
-from dfslib.vfs.writeback import operation_queue as untold_steps
+from dfslib.vfs.writeback import operation_queue
 from tests.deadline import DEADLINE_S, until
 from tests.unit.vfs.in_process import InProcess
 from tests.unit.vfs.test_read_leases import PROGRAM, counted, with_mounts
@@ -38,7 +37,7 @@ def test_files_that_are_open_and_those_that_are_closed_come_to_disks(monkeypatch
     async def run(namenode: InProcess, one: VFS) -> None:
         directory = await own_directory(one)
         await copy(one, b"closed")
-        monkeypatch.setattr(untold_steps, "_REST_S", DEADLINE_S)
+        monkeypatch.setattr(operation_queue, "_COLLECT_S", DEADLINE_S)
         attr, opened = await one.create(PROGRAM, directory, b"open", 0o644, os.O_WRONLY | os.O_CREAT)
         await one.write(PROGRAM, opened.handle, 0, b"written", append=False)
         asked = counted(one)
@@ -56,8 +55,8 @@ def test_disks_are_waited_for_as_by_fsync_and_nothing_is_lost_where_they_are_lat
     async def run(namenode: InProcess, one: VFS) -> None:
         await copy(one, b"closed")
         asked = counted(one)
-        with monkeypatch.context() as patch, pytest.raises(Unavailable, match="disks do not answer"):
-            patch.setattr(writer, "_SYNC_PATIENCE", 0)
+        with monkeypatch.context() as patch, pytest.raises(Unavailable, match="waiting for the datanodes to sync"):
+            patch.setattr(writer, "_SYNC_TIMEOUTS", 0)
             await syncfs(one)
         with monkeypatch.context() as patch:
             patch.setattr(one._session, "timeout_s", 0)  # any disk takes longer than the namenode may be away
@@ -71,7 +70,7 @@ def test_a_loss_is_told_once(monkeypatch: pytest.MonkeyPatch) -> None:
     async def run(namenode: InProcess, one: VFS, other: VFS) -> None:
         directory = await own_directory(one)
         await syncfs(one)
-        monkeypatch.setattr(untold_steps, "_REST_S", DEADLINE_S)
+        monkeypatch.setattr(operation_queue, "_COLLECT_S", DEADLINE_S)
         await one.mkdir(PROGRAM, directory, b"new", 0o755)
         await namenode.evict(0)
         await other.mknod(PROGRAM, directory, b"new", 0o644, 0)
@@ -99,7 +98,7 @@ def test_bytes_that_were_lost_before_the_call_are_told_of_once(monkeypatch: pyte
 
 
 def test_not_all_files_are_remembered_until_somebody_syncs(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(syncing, "_UNSYNCED_MAX", 16)
+    monkeypatch.setattr("dfslib.vfs.ops.syncfs._UNSYNCED_MAX", 16)
 
     async def run(namenode: InProcess, one: VFS) -> None:
         asked = counted(one)

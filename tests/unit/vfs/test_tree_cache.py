@@ -6,7 +6,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from dfslib.model import ROOT, Attr, FileType, InodeId
-from dfslib.vfs.cache.tree import KnownTree
+from dfslib.vfs.cache.tree import TreeCache
 
 FILE = Attr(InodeId(5), FileType.FILE, 0o644, size=7)
 STEPS = st.lists(
@@ -20,7 +20,7 @@ STEPS = st.lists(
 
 def test_what_has_changed_is_not_known() -> None:
     dropped: list[InodeId] = []
-    tree = KnownTree(10, dropped.append)
+    tree = TreeCache(10, dropped.append)
     tree.learn(FILE)
     tree.enter(ROOT, b"f", FILE.ino)
     assert (tree.find(ROOT, b"f"), tree.attr(FILE.ino)) == (FILE.ino, FILE)
@@ -33,14 +33,14 @@ def test_what_has_changed_is_not_known() -> None:
 
 
 def test_of_files_with_several_names_nothing_is_kept() -> None:
-    tree = KnownTree(10, lambda _: None)
+    tree = TreeCache(10, lambda _: None)
     tree.learn(FILE)
     tree.learn(Attr(FILE.ino, FileType.FILE, 0o644, nlink=2))
     assert tree.attr(FILE.ino) is None
 
 
 def test_names_that_were_asked_for_while_this_mount_changed_some_are_not_kept() -> None:
-    tree = KnownTree(10, lambda _: None)
+    tree = TreeCache(10, lambda _: None)
     before = tree.mark()
     with tree.changing:
         during = tree.mark()
@@ -57,7 +57,7 @@ def test_it_has_its_bound_and_tells_of_each_inode_that_it_does_not_know_any_more
     limit: int, steps: list[tuple[str, int, bytes]]
 ) -> None:
     known: set[InodeId] = set()
-    tree = KnownTree(limit, known.discard)
+    tree = TreeCache(limit, known.discard)
     for what, number, name in steps:
         ino = InodeId(number)
         match what:

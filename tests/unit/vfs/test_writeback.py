@@ -18,10 +18,8 @@ from dfslib.mount.vfs import VFS
 from dfslib.namenode.namespace import records
 from dfslib.namenode.sessions import delegated, delegations
 from dfslib.vfs.filesystem import AttrUpdate
-from dfslib.vfs.writeback import delegated_keys as given_keys
-from dfslib.vfs.writeback import delegations as own_directories
-from dfslib.vfs.writeback import operation_queue as untold_steps
-from dfslib.vfs.writeback.delegated_keys import NotGiven
+from dfslib.vfs.writeback import delegated_keys, operation_queue
+from dfslib.vfs.writeback.delegated_keys import NotDelegated
 from tests.cluster.vfs_and_directory import OWNER
 from tests.stale import again_where_stale
 from tests.unit.vfs.in_process import InProcess
@@ -51,7 +49,7 @@ async def make(vfs: VFS, directory: InodeId, name: bytes, data: bytes) -> InodeI
 async def own_directory(vfs: VFS, name: bytes = b"d") -> InodeId:
     """One that the namenode has given to the mount."""
     directory = (await vfs.mkdir(PROGRAM, ROOT, name, 0o755)).ino
-    given, number = vfs._completing._given, 0
+    given, number = vfs._writeback._keys, 0
     while not (given.has_names(directory) and given.numbers_left):
         await make(vfs, directory, b"first%d" % number, b"")
         number += 1
@@ -61,7 +59,7 @@ async def own_directory(vfs: VFS, name: bytes = b"d") -> InodeId:
 def test_files_are_made_without_asking() -> None:
     async def run(namenode: InProcess, one: VFS, other: VFS) -> None:
         directory = await own_directory(one)
-        await one._completing.told()
+        await one._writeback.until_flushed()
         asked = counted(one)
         for number in range(50):
             ino = await make(one, directory, b"%d" % number, b"")
@@ -78,14 +76,14 @@ def test_files_are_made_without_asking() -> None:
 def test_a_large_directory_is_given_without_its_names(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(delegated, "_NAMES_MAX", 3)
     monkeypatch.setattr(delegations, "_COOLDOWN_S", 0.0)
-    monkeypatch.setattr(own_directories, "_REFUSED_S", 0.0)
+    monkeypatch.setattr("dfslib.vfs.writeback.delegations._REFUSED_S", 0.0)
 
     async def run(namenode: InProcess, one: VFS, other: VFS) -> None:
         directory = (await other.mkdir(PROGRAM, ROOT, b"d", 0o755)).ino
         for number in range(10):
             await make(other, directory, b"old%d" % number, b"old")
         await make(one, directory, b"first", b"")
-        while not one._completing._given.has_names(directory):
+        while not one._writeback._keys.has_names(directory):
             await make(one, directory, b"first", b"")
             await one.unlink(PROGRAM, directory, b"first")
         asked = counted(one)
@@ -108,15 +106,15 @@ def test_a_large_directory_is_given_without_its_names(monkeypatch: pytest.Monkey
 def test_names_that_were_removed_from_a_large_directory_stay_away(monkeypatch: pytest.MonkeyPatch) -> None:
     """Also where more are missing than are remembered, and the namenode has not been told."""
     monkeypatch.setattr(delegated, "_NAMES_MAX", 0)
-    monkeypatch.setattr(given_keys, "_MISSING_MAX", 2)
-    monkeypatch.setattr(untold_steps, "_REST_S", 3600.0)
+    monkeypatch.setattr(delegated_keys, "_MISSING_MAX", 2)
+    monkeypatch.setattr(operation_queue, "_COLLECT_S", 3600.0)
 
     async def run(namenode: InProcess, one: VFS) -> None:
         directory = await own_directory(one)
         names = [b"%d" % number for number in range(10)]
         for name in names:
             await make(one, directory, name, b"")
-        await one._completing.told()
+        await one._writeback.until_flushed()
         for name in names:
             await one.unlink(PROGRAM, directory, name)
         for name in names:
@@ -166,10 +164,10 @@ def test_what_was_done_survives_a_lost_session() -> None:
     async def run(namenode: InProcess, one: VFS, other: VFS) -> None:
         directory = await own_directory(one)
         await namenode.cut(0)
-        doing = [await make(one, directory, b"%d" % number, b"kept") for number in range(3) if one._session.has_leave]
+        doing = [await make(one, directory, b"%d" % number, b"kept") for number in range(3) if one._session.has_lease]
         await namenode.give_up(0)
         namenode.doors[0].is_open = True
-        await one._completing.told()
+        await one._writeback.until_flushed()
         for number in range(len(doing)):
             assert await read(other, (await other.lookup(PROGRAM, directory, b"%d" % number)).ino) == b"kept"
 
@@ -192,11 +190,11 @@ def test_a_mount_that_is_cut_off_holds_others_up_until_its_session_ends() -> Non
 
 def compare(namenode: InProcess, vfs: VFS) -> None:
     """What a mount has made of the metadata, and what the namenode has."""
-    given = vfs._completing._given
+    given = vfs._writeback._keys
     assert given._parents.keys() == given._names.keys()
-    for ino in given._own | given._names.keys():
+    for ino in given._private | given._names.keys():
         attr = namenode.engine.read(partial(records.find_attr, ino=ino))
-        with suppress(NotGiven):
+        with suppress(NotDelegated):
             if attr is None:  # it was open when it was removed
                 assert given.attr(ino).nlink == 0
                 continue
@@ -356,8 +354,8 @@ def test_mounts_are_as_one_local_disk(seed: int, count: int, monkeypatch: pytest
     """Directories are given at once, and at once again; in every other trial names are told only of those with one."""
     monkeypatch.setattr(delegated, "_NAMES_MAX", 1 if seed % 2 else 1024)
     monkeypatch.setattr(delegations, "_COOLDOWN_S", 0.0)
-    monkeypatch.setattr(own_directories, "_REFUSED_S", 0.0)
-    monkeypatch.setattr(own_directories, "_CHANGES", 1)
+    monkeypatch.setattr("dfslib.vfs.writeback.delegations._REFUSED_S", 0.0)
+    monkeypatch.setattr("dfslib.vfs.writeback.delegations._CHANGES", 1)
 
     async def run(namenode: InProcess, *mounts: VFS) -> None:
         programs = Programs(list(mounts), random.Random(seed))
@@ -365,9 +363,9 @@ def test_mounts_are_as_one_local_disk(seed: int, count: int, monkeypatch: pytest
             await programs.step()
             if number % 20 == 0:
                 for vfs in mounts:
-                    while vfs._completing._steps:
-                        await vfs._completing.told()
+                    while vfs._writeback._steps:
+                        await vfs._writeback.until_flushed()
                     compare(namenode, vfs)
-        assert any(vfs._completing.completed for vfs in mounts)
+        assert any(vfs._writeback.completed for vfs in mounts)
 
     with_mounts(count, run, completes=True)

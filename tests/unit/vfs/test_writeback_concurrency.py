@@ -18,8 +18,7 @@ from dfslib.namenode.operations.once import expire
 from dfslib.namenode.sessions import delegated, delegations
 from dfslib.runtime.system import CLOCK
 from dfslib.vfs.filesystem import AttrUpdate
-from dfslib.vfs.writeback import delegations as own_directories
-from dfslib.vfs.writeback import operation_queue as untold_steps
+from dfslib.vfs.writeback import operation_queue
 from dfslib.wire import session as wire
 from dfslib.wire.session import FromNamenode
 from tests.cluster.vfs_and_directory import OWNER
@@ -49,7 +48,7 @@ def losing_answers(vfs: VFS) -> Iterator[None]:
 async def own_again(vfs: VFS, directory: InodeId) -> None:
     """One that was the mount's until the connection ended."""
     number = 0
-    while not vfs._completing._given.has_names(directory):
+    while not vfs._writeback._keys.has_names(directory):
         number += 1
         try:
             await make(vfs, directory, b"again%d" % number, b"")
@@ -63,9 +62,9 @@ def test_directories_made_after_a_restart_are_the_mounts_own_at_the_namenode_too
         await namenode.restart()
         await own_again(one, directory)
         made = (await one.mkdir(PROGRAM, directory, b"made", 0o755)).ino
-        await one._completing.told()
+        await one._writeback.until_flushed()
         delegations = namenode.sessions.delegations
-        assert delegations.has(session_of(namenode, "m0"), made) == one._completing._given.has_names(made)
+        assert delegations.has(session_of(namenode, "m0"), made) == one._writeback._keys.has_names(made)
 
     with_mounts(1, run, completes=True)
 
@@ -78,7 +77,7 @@ def test_a_name_that_was_missing_when_the_directory_was_listed_here_is_found_onc
         opened = await one.opendir(PROGRAM, directory)
         await one.readdir(PROGRAM, opened.handle, 0)
         assert one.is_missing(PROGRAM, directory, b"new")
-        await one._completing.told()
+        await one._writeback.until_flushed()
         monkeypatch.setattr(one, "invalidated", lambda push: None)  # this comes when it comes
         await make(other, directory, b"new", b"")
         assert not one.is_missing(PROGRAM, directory, b"new")
@@ -96,7 +95,7 @@ def test_who_closes_a_small_file_is_told_that_there_is_no_space(monkeypatch: pyt
         monkeypatch.setattr(namenode._deferral, "allows_write_back", False)
         monkeypatch.setattr(namenode._deferral, "admit", refuse)
         await one.mkdir(PROGRAM, directory, b"made", 0o755)
-        await one._completing.told()
+        await one._writeback.until_flushed()
         with pytest.raises(NoSpace):
             await make(one, directory, b"file", b"x")
 
@@ -125,7 +124,7 @@ def test_a_file_is_cut_and_written_by_two_programs_at_once() -> None:
 
         for _ in range(10):
             await asyncio.gather(one.setattr(PROGRAM, ino, AttrUpdate(size=5), None), write())
-            await one._completing.told(ino)
+            await one._writeback.until_flushed(ino)
         await one.release(opened.handle)
         assert await read(one, ino) == b"xome "
 
@@ -133,57 +132,57 @@ def test_a_file_is_cut_and_written_by_two_programs_at_once() -> None:
 
 
 def test_a_name_is_made_once_by_programs_of_which_one_waits_for_room(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(untold_steps, "UNTOLD_MAX", 8)
+    monkeypatch.setattr(operation_queue, "UNFLUSHED_MAX", 8)
 
     async def run(namenode: InProcess, one: VFS) -> None:
         directory = await own_directory(one)
         await until(lambda: not one._files._files)  # they are closed
-        await one._completing.told()
+        await one._writeback.until_flushed()
         monkeypatch.setattr(wire, "STEPS_MAX", 2)
-        steps = one._completing._steps
-        while steps.has_room:
+        steps = one._writeback._steps
+        while steps.has_capacity:
             await one.mkdir(PROGRAM, directory, b"%d" % len(steps), 0o755)
         first = asyncio.create_task(one.mkdir(PROGRAM, directory, b"lock", 0o755))
-        while not steps.has_room:  # noqa: ASYNC110 - at the first moment at which there is some
+        while not steps.has_capacity:  # noqa: ASYNC110 - at the first moment at which there is some
             await asyncio.sleep(0)
         second = one.mkdir(PROGRAM, directory, b"lock", 0o755)
         made = await asyncio.gather(first, second, return_exceptions=True)
         assert sum(isinstance(one, Exists) for one in made) == 1
-        await one._completing.told(directory)
+        await one._writeback.until_flushed(directory)
 
     with_mounts(1, run, completes=True)
 
 
 def test_a_mount_whose_clock_is_hours_ahead_loses_nothing() -> None:
     async def run(namenode: InProcess, one: VFS) -> None:
-        completing = one._completing
-        completing._clock = CLOCK._replace(wall_ns=lambda: CLOCK.wall_ns() + 5 * 3600 * 10**9)
+        writeback = one._writeback
+        writeback._clock = CLOCK._replace(wall_ns=lambda: CLOCK.wall_ns() + 5 * 3600 * 10**9)
         ino = await make(one, await own_directory(one), b"file", b"")
         for data in (b"first", b"second"):
             opened = await one.open(PROGRAM, ino, os.O_WRONLY)
             await one.write(PROGRAM, opened.handle, 0, data, append=False)
             await one.flush(opened.handle, OWNER)
             await one.release(opened.handle)
-        await completing.told(ino)
+        await writeback.until_flushed(ino)
         assert namenode.content(ino) == b"second"
 
     with_mounts(1, run, completes=True)
 
 
-@pytest.mark.parametrize("is_told", [True, False])
-def test_what_was_done_to_a_removed_file_is_told_to_a_restarted_namenode(*, is_told: bool) -> None:
+@pytest.mark.parametrize("is_reported", [True, False])
+def test_what_was_done_to_a_removed_file_is_told_to_a_restarted_namenode(*, is_reported: bool) -> None:
     """`is_told`: the namenode has answered before it ends that the file is removed."""
 
     async def run(namenode: InProcess, one: VFS) -> None:
         directory = await own_directory(one)
-        await one._completing.told()
-        hears = nullcontext() if is_told else losing_answers(one)
+        await one._writeback.until_flushed()
+        hears = nullcontext() if is_reported else losing_answers(one)
         with hears:
             _, opened = await one.create(PROGRAM, directory, b"temporary", 0o644, os.O_RDWR | os.O_CREAT)
             await one.unlink(PROGRAM, directory, b"temporary")
             await until(lambda: namenode.engine.read(lambda txn: any(records.scan_state(txn, keys.ORPHANS))))
-            if is_told:
-                await one._completing.told()
+            if is_reported:
+                await one._writeback.until_flushed()
             await one.write(PROGRAM, opened.handle, 0, b"x", append=False)
             await one.flush(opened.handle, OWNER)
             await one.release(opened.handle)
@@ -192,7 +191,7 @@ def test_what_was_done_to_a_removed_file_is_told_to_a_restarted_namenode(*, is_t
         while namenode.sessions._waiting_for_old:  # noqa: ASYNC110 - files are freed from the first moment on
             await asyncio.sleep(0)
         await namenode.engine.transact(lambda txn: free_orphans(txn, 100, namenode.sessions))
-        await one._completing.told(kept)
+        await one._writeback.until_flushed(kept)
         assert namenode.content(kept) == b"kept"
 
     with_mounts(1, run, completes=True)
@@ -203,7 +202,7 @@ def test_what_was_written_to_a_file_that_went_with_the_session_costs_nothing_els
         directory = await own_directory(one)
         _, opened = await one.create(PROGRAM, directory, b"temporary", 0o644, os.O_RDWR | os.O_CREAT)
         await one.unlink(PROGRAM, directory, b"temporary")
-        await one._completing.told()
+        await one._writeback.until_flushed()
         await one.write(PROGRAM, opened.handle, 0, b"x", append=False)
         await one.flush(opened.handle, OWNER)
         await one.release(opened.handle)
@@ -212,7 +211,7 @@ def test_what_was_written_to_a_file_that_went_with_the_session_costs_nothing_els
         await namenode.give_up(0)
         await namenode.engine.transact(lambda txn: free_orphans(txn, 100, namenode.sessions))
         namenode.doors[0].is_open = True
-        await one._completing.told(kept)
+        await one._writeback.until_flushed(kept)
         assert namenode.content(kept) == b"kept"
 
     with_mounts(1, run, completes=True)
@@ -221,9 +220,9 @@ def test_what_was_written_to_a_file_that_went_with_the_session_costs_nothing_els
 def test_nothing_is_completed_from_the_moment_on_at_which_something_is_lost() -> None:
     async def run(namenode: InProcess, one: VFS) -> None:
         directory = await own_directory(one)
-        await one._completing.told()
+        await one._writeback.until_flushed()
         assert one._session.at_once(wire.GetAttr(directory)) is not None
-        one._session.begin_anew()
+        one._session.force_reconnect()
         assert one._session.at_once(wire.GetAttr(directory)) is None
 
     with_mounts(1, run, completes=True)
@@ -233,7 +232,7 @@ def test_who_waits_for_a_namenode_that_is_away_is_told_so_in_time() -> None:
     async def run(namenode: InProcess, one: VFS) -> None:
         directory = await own_directory(one)
         await one.mkdir(PROGRAM, ROOT, b"other", 0o755)
-        await one._completing.told()
+        await one._writeback.until_flushed()
         opened = await one.opendir(PROGRAM, directory)
         one._options = one._options._replace(timeout_s=0.2)
         one._session.timeout_s = 0.2
@@ -246,7 +245,7 @@ def test_who_waits_for_a_namenode_that_is_away_is_told_so_in_time() -> None:
         with pytest.raises(Unavailable):
             await one._session.call(wire.NoteAccess([(directory, 1)]))
         namenode.doors[0].is_open = True
-        await one._completing.told(directory)
+        await one._writeback.until_flushed(directory)
 
     with_mounts(1, run, completes=True)
 
@@ -259,10 +258,10 @@ def test_all_directories_are_given_back_once_for_each_connection(monkeypatch: py
         given_back = asked(one, wire.GaveBack, monkeypatch)
         await make(one, directory, b"file", b"x")
         await namenode.restart()
-        await until(lambda: one._completing._directories._connections == 1 and one._session._socket is not None)
+        await until(lambda: one._writeback._directories._connections == 1 and one._session._socket is not None)
         for _ in range(3):
             one.nodes_changed([])
-        await until(lambda: one._completing._directories._is_settled)
+        await until(lambda: one._writeback._directories._is_settled)
         await own_again(one, directory)
         assert len(given_back) == 1
 
@@ -272,7 +271,7 @@ def test_all_directories_are_given_back_once_for_each_connection(monkeypatch: py
 def test_what_was_done_longer_ago_than_requests_are_remembered_is_not_done_again() -> None:
     async def run(namenode: InProcess, one: VFS) -> None:
         directory = await own_directory(one)
-        await one._completing.told()
+        await one._writeback.until_flushed()
         with losing_answers(one):
             ino = await make(one, directory, b"first", b"x")
             await until(lambda: namenode.engine.read(lambda txn: records.find_attr(txn, ino)) is not None)
@@ -281,8 +280,8 @@ def test_what_was_done_longer_ago_than_requests_are_remembered_is_not_done_again
             await namenode.give_up(0)
             await namenode.engine.transact(lambda txn: expire(txn, 1000, 1 << 62))
         namenode.doors[0].is_open = True
-        await one._completing.told(ino)
-        await one._completing.told(later)
+        await one._writeback.until_flushed(ino)
+        await one._writeback.until_flushed(later)
         assert namenode.content(later) == b"later"
 
     with_mounts(1, run, completes=True)
@@ -290,8 +289,8 @@ def test_what_was_done_longer_ago_than_requests_are_remembered_is_not_done_again
 
 def test_no_more_is_known_of_a_large_directory_than_there_is_room_for(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(delegated, "_NAMES_MAX", 3)
-    monkeypatch.setattr(own_directories, "_KNOWN_MAX", 20)
-    monkeypatch.setattr(own_directories, "_REFUSED_S", 0.0)
+    monkeypatch.setattr("dfslib.vfs.writeback.delegations._KNOWN_MAX", 20)
+    monkeypatch.setattr("dfslib.vfs.writeback.delegations._REFUSED_S", 0.0)
     monkeypatch.setattr(delegations, "_COOLDOWN_S", 0.0)
 
     async def run(namenode: InProcess, one: VFS, other: VFS) -> None:
@@ -302,7 +301,7 @@ def test_no_more_is_known_of_a_large_directory_than_there_is_room_for(monkeypatc
         await own_again(one, directory)
         for number in range(50):
             await one.lookup(PROGRAM, directory, b"%d" % number)
-            assert one._completing._given.size <= 21
+            assert one._writeback._keys.size <= 21
 
     with_mounts(2, run, completes=True)
 
@@ -311,7 +310,7 @@ def test_no_more_is_known_of_a_large_directory_than_there_is_room_for(monkeypatc
 def test_what_was_closed_waits_for_a_namenode_that_cannot_write(error: type[DfsError]) -> None:
     async def run(namenode: InProcess, one: VFS) -> None:
         directory = await own_directory(one)
-        await one._completing.told()
+        await one._writeback.until_flushed()
         refused = 0
 
         async def refuse(*_: object) -> None:
@@ -324,8 +323,8 @@ def test_what_was_closed_waits_for_a_namenode_that_cannot_write(error: type[DfsE
             ino = await make(one, directory, b"file", b"kept")
             await until(lambda: refused > 1)
             assert one._session.at_once(wire.GetAttr(directory)) is None
-        await one._completing.told()  # a refusal that is on its way would be an fsync's answer
-        await one._completing.told(ino)
+        await one._writeback.until_flushed()  # a refusal that is on its way would be an fsync's answer
+        await one._writeback.until_flushed(ino)
         assert namenode.content(ino) == b"kept"
 
     with_mounts(1, run, completes=True)
@@ -334,12 +333,12 @@ def test_what_was_closed_waits_for_a_namenode_that_cannot_write(error: type[DfsE
 def test_the_end_of_a_mount_tells_what_was_lost() -> None:
     async def run(namenode: InProcess, one: VFS, other: VFS) -> None:
         directory = await own_directory(one)
-        await one._completing.told()
+        await one._writeback.until_flushed()
         await one.mkdir(PROGRAM, directory, b"new", 0o755)
         await namenode.evict(0)
         await make(other, directory, b"new", b"theirs")
         namenode.doors[0].is_open = True
-        assert await one._completing.close(DEADLINE_S) == 2  # what it has made, and where
+        assert await one._writeback.close(DEADLINE_S) == 2  # what it has made, and where
 
     with_mounts(2, run, completes=True)
 
@@ -348,13 +347,13 @@ def test_the_namenode_need_not_tell_of_what_the_kernel_forgot_while_it_was_the_m
     async def run(namenode: InProcess, one: VFS, other: VFS) -> None:
         directory = await own_directory(one)
         ino = await make(one, directory, b"file", b"x")
-        await one._completing.told()
+        await one._writeback.until_flushed()
         one._tree.forget()
-        one._forgetting.remembers_no_more(ino)
-        await one._forgetting.tell()
+        one._forgets.add(ino)
+        await one._forgets.flush()
         assert ino in session_of(namenode, "m0").inodes
         await other.lookup(PROGRAM, directory, b"file")
-        await one._forgetting.tell()
+        await one._forgets.flush()
         assert ino not in session_of(namenode, "m0").inodes
 
     with_mounts(2, run, completes=True)

@@ -14,8 +14,7 @@ from dfslib.mount.vfs import VFS
 from dfslib.namenode.namespace.unlink import free_orphans
 from dfslib.namenode.sessions import delegated, delegations
 from dfslib.vfs.filesystem import AttrUpdate, Handle
-from dfslib.vfs.writeback import delegations as own_directories
-from dfslib.vfs.writeback import operation_queue as untold_steps
+from dfslib.vfs.writeback import operation_queue
 from tests.cluster.vfs_and_directory import OWNER
 from tests.stale import again_where_stale
 from tests.unit.vfs.in_process import InProcess
@@ -100,15 +99,15 @@ class ProgramsBeside(InterruptedPrograms):
 @pytest.fixture(autouse=True)
 def directories_are_given_at_once(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(delegations, "_COOLDOWN_S", 0.0)
-    monkeypatch.setattr(own_directories, "_REFUSED_S", 0.0)
-    monkeypatch.setattr(own_directories, "_CHANGES", 1)
+    monkeypatch.setattr("dfslib.vfs.writeback.delegations._REFUSED_S", 0.0)
+    monkeypatch.setattr("dfslib.vfs.writeback.delegations._CHANGES", 1)
 
 
 async def check(namenode: InProcess, done: list[list[str]]) -> None:
     for vfs in namenode.mounts:
-        while vfs._completing._steps:
-            await vfs._completing.told()
-        assert not vfs._completing._steps.lost, [one[-30:] for one in done]
+        while vfs._writeback._steps:
+            await vfs._writeback.until_flushed()
+        assert not vfs._writeback._steps.lost, [one[-30:] for one in done]
         compare(namenode, vfs)
 
 
@@ -131,7 +130,7 @@ def test_mounts_are_as_one_local_disk_through_breaks(seed: int, count: int, monk
 @pytest.mark.parametrize("count", [1, 2])
 def test_programs_are_not_in_each_others_way(seed: int, count: int, monkeypatch: pytest.MonkeyPatch) -> None:
     """Many things at once; in every other trial they wait for room."""
-    monkeypatch.setattr(untold_steps, "UNTOLD_MAX", 12 if seed % 2 else 1024)
+    monkeypatch.setattr(operation_queue, "UNFLUSHED_MAX", 12 if seed % 2 else 1024)
 
     async def run(namenode: InProcess, *mounts: VFS) -> None:
         groups = []

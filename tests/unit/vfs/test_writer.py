@@ -31,14 +31,14 @@ from dfslib.runtime.clocks import Clock
 from dfslib.runtime.tasks import Tasks
 from dfslib.vfs.cache.invalidations import Invalidations
 from dfslib.vfs.cache.kernel import KernelCache
-from dfslib.vfs.cache.read_leases import Leaves
-from dfslib.vfs.cache.tree import KnownTree
+from dfslib.vfs.cache.read_leases import ReadLeases
+from dfslib.vfs.cache.tree import TreeCache
 from dfslib.vfs.data import delivery, writer
 from dfslib.vfs.data.budget import Budget
 from dfslib.vfs.data.open_files import OpenFiles
 from dfslib.vfs.data.parts import Parts
 from dfslib.vfs.data.reader import Reader
-from dfslib.vfs.data.writer import Outlets
+from dfslib.vfs.data.writer import WriterContext
 from dfslib.vfs.filesystem import KERNEL_PID, Caller, Handle
 from dfslib.wire import session as wire
 from tests.deadline import until
@@ -72,16 +72,16 @@ class Opened:
         invalidations = Invalidations()
         kernel = KernelCache(self.tasks, time.monotonic)
         session: Any = place
-        tree = KnownTree(10, lambda _: None)
-        leaves = Leaves(session, tree, kernel.names)
+        tree = TreeCache(10, lambda _: None)
+        leases = ReadLeases(session, tree, kernel.names)
         self.files = OpenFiles(
-            session, cast(Reader, None), Parts(), invalidations, tree, leaves, kernel, self.tasks, clock
+            session, cast(Reader, None), Parts(), invalidations, tree, leases, kernel, self.tasks, clock
         )
         self.budget = Budget(budget_bytes, 60.0, self.files.seal, lambda _: None)
         datanodes: Any = place
-        committed, off = self.files.states.committed, self.files.states.content_is_off
+        committed, off = self.files.states.committed, self.files.states.invalidate_pages
         self.files.use(
-            Outlets(
+            WriterContext(
                 session,
                 datanodes,
                 self.budget,
@@ -119,7 +119,7 @@ class Opened:
         """Whether what is written there now is refused, for what was lost before it."""
         handle, now_s = self.files.get(self.handles[number]), time.monotonic()
         try:
-            handle.check_behind_loss(None if self.appends[number] else offset, self.size, now_s)
+            handle.check_write_after_loss(None if self.appends[number] else offset, self.size, now_s)
         except DfsError:
             return True
         return False
