@@ -298,8 +298,8 @@ class DatabaseLog:
         number, found_in = newest.commit.number, newest.found_in
         if (state.epoch, state.url) == (found_in.epoch, found_in.url) or state.number < number:
             return
-        logged = {one.number: one for one in await self._read(max(number - 2, 0), number)}
         self._newest = newest._replace(found_in=state)
+        logged = {one.number: one for one in await self._read(max(number - 2, 0), number)}
         has_same_past = number == 1 or (number - 1 in logged and _chain_of(logged[number - 1]) == newest.before)
         if has_same_past and logged.get(number, newest.commit) != newest.commit:
             await self._replica.quarantine(f"the database has lost commit {number}, and a new leader has replaced it")
