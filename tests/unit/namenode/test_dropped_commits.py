@@ -1,13 +1,13 @@
 """A commit that was in flight at a crash shares its number with the first commit of the next timeline."""
 
-from dfslib.namenode.metadata.history import Lineage, Run, was_dropped
+from dfslib.namenode.metadata.history import Lineage, Timeline, was_dropped
 from dfslib.namenode.recovery.startup.comparison import _is_archived
 from dfslib.namenode.store.checkpoint_format import Header
 from dfslib.wire.positions import Position
 
 OLD, NEW = b"o" * 8, b"n" * 8
 HEAD = Lineage(NEW, 8, b"new chain", b"", 0)
-ARCHIVED = Header("journal", "id", 0, 5, 8, 0, head=HEAD, runs=(Run(OLD, 1, b""), Run(NEW, 8, b"seventh")))
+ARCHIVED = Header("journal", "id", 0, 5, 8, 0, head=HEAD, runs=(Timeline(OLD, 1, b""), Timeline(NEW, 8, b"seventh")))
 
 
 def test_only_the_commit_after_the_end_of_a_timeline_was_dropped():
