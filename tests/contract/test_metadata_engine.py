@@ -590,3 +590,37 @@ def test_short_and_other_transactions_form_one_sequence(tmp_path: Path, seed: in
     assert [record.head.number for record in cursor.read()] == list(range(1, engine.history.head.number + 1))
     with closing(LmdbEngine(tmp_path, SYSTEM)) as again:
         assert (again.history, again.read(getting(b"n"))) == (engine.history, b"%d" % len(values))
+
+
+@pytest.mark.parametrize("work", ["large values", "large scan", "own writes"])
+def test_a_short_transaction_that_does_much_work_with_few_keys_leaves_the_event_loop(
+    lmdb: LmdbEngine, work: str
+) -> None:
+    """One value may be the thousands of extents of a chunk, and a batch may rewrite it at each step."""
+
+    def run(txn: Txn) -> threading.Thread:
+        if work == "large scan":
+            list(txn.scan(b"chunk", b"chunl"))
+        for number in range({"large values": 8, "own writes": 100}.get(work, 0)):
+            txn.put(b"own", txn.get(b"own" if work == "own writes" and number else b"chunk %d" % number))
+        return threading.current_thread()
+
+    async def thread() -> threading.Thread:
+        for number in range(8):
+            await lmdb.transact(putting(b"chunk %d" % number, bytes(100_000)))
+        return await lmdb.transact(Short(run))
+
+    assert asyncio.run(thread()) is not threading.current_thread()
+
+
+def test_a_commit_on_the_event_loop_takes_no_further_transaction_once_it_is_large(lmdb: LmdbEngine) -> None:
+    def write(txn: Txn) -> int:
+        txn.put(b"large", bytes(2 << 20))
+        return txn.number
+
+    async def numbers() -> list[int]:
+        for key in (b"first", b"second"):  # the second starts a memtable
+            await lmdb.transact(putting(key))
+        return await asyncio.gather(*(lmdb.transact(Short(write)) for _ in range(8)))
+
+    assert len(set(asyncio.run(numbers()))) > 1

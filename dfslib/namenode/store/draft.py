@@ -13,35 +13,39 @@ from dfslib.namenode.store.read_cache import CachedTxn
 from dfslib.namenode.store.write_buffer import WriteBuffer
 
 T = TypeVar("T")
+V = TypeVar("V", bytes, bytes | None)
 
 _MANY_KEYS: Final = 1000
 """A restore writes larger batches, each into an empty key range: one scan then replaces a lookup for each key."""
+_READ_BYTES: Final = 1024
+"""So much of a value counts as one more read: the extents of one chunk can take milliseconds to process."""
 
 
 class TooLong(BaseException):
     """A transaction has used up its reads. It is no Exception, so that the transaction cannot catch it."""
 
 
-class _Limited:
-    """A `ReadTxn` that raises TooLong after a number of keys."""
+class _LimitedBuffer(WriteBuffer):
+    """Raises TooLong after a number of reads, including those of its own writes."""
 
-    def __init__(self, base: ReadTxn, keys: int) -> None:
-        self.number: Final = base.number
-        self._base = base
-        self._left = keys
+    def __init__(self, base: ReadTxn, reads_max: int) -> None:
+        super().__init__(base)
+        self._left_bytes = reads_max * _READ_BYTES
 
     def get(self, key: bytes) -> bytes | None:
-        self._left -= 1
-        if self._left < 0:
-            raise TooLong
-        return self._base.get(key)
+        return self._counted(self._writes[key] if key in self._writes else self._base.get(key))
+
+    def before(self, key: bytes) -> bytes | None:
+        return self._counted(self._base.get(key))
 
     def scan(self, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
-        for item in self._base.scan(start, end):
-            self._left -= 1
-            if self._left < 0:
-                raise TooLong
-            yield item
+        return ((key, self._counted(value)) for key, value in super().scan(start, end))
+
+    def _counted(self, value: V) -> V:
+        self._left_bytes -= _READ_BYTES + len(value or b"")
+        if self._left_bytes < 0:
+            raise TooLong
+        return value
 
 
 class Draft:
@@ -71,7 +75,7 @@ class Draft:
 
     def run(self, fn: Callable[[Txn], T], by: object, reads_max: int | None = None) -> T:
         """Add a transaction and return its result. If it raises, also TooLong, nothing of it is added."""
-        buffer = WriteBuffer(self._txn if reads_max is None else _Limited(self._txn, reads_max))
+        buffer = WriteBuffer(self._txn) if reads_max is None else _LimitedBuffer(self._txn, reads_max)
         result = fn(buffer)
         writes, known = buffer.writes, self._writes
         stored = self._store.get
