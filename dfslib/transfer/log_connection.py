@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
+from typing import Final
 
 import aiohttp
 
@@ -13,6 +14,9 @@ from dfslib.runtime.reusable_timeout import ReusableTimeout
 from dfslib.transfer.peer_session import PeerSession, why_no_answer
 from dfslib.wire import routes
 from dfslib.wire.log import Batch, encode
+
+_CLOSE_TIMEOUT: Final = aiohttp.ClientWSTimeout(ws_close=0.1)
+"""A datanode that hangs never confirms the close, and clients wait meanwhile for it to be replaced."""
 
 
 class LogConnection:
@@ -39,7 +43,7 @@ async def open_log(session: PeerSession, url: str, timeout_s: float) -> AsyncIte
     """Connect to the standby log of the datanode at `url`. Raises Unavailable."""
     try:
         async with asyncio.timeout(timeout_s):
-            socket = await session.ws_connect(url.rstrip("/") + routes.LOG)
+            socket = await session.ws_connect(url.rstrip("/") + routes.LOG, timeout=_CLOSE_TIMEOUT)
     except TimeoutError:
         raise Unavailable(f"no connection within {timeout_s:g} s") from None
     except (aiohttp.ClientError, OSError) as error:

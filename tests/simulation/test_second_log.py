@@ -30,7 +30,7 @@ from dfslib.namenode.recovery.startup.verifier import Verifier
 from dfslib.transfer.log_connection import LogConnection
 from dfslib.transfer.metadata_files import get_log, list_files, put_file
 from dfslib.wire.frames import read_frames
-from dfslib.wire.log import MESSAGE_MAX
+from dfslib.wire.log import MESSAGE_MAX, Batch
 from tests.simulation.cluster import Mount, Server
 from tests.simulation.kernel import caller
 from tests.simulation.scenario import scenario
@@ -109,6 +109,43 @@ async def test_another_datanode_takes_over_from_one_that_hangs(scene: Scene) -> 
     await scene.until(scene.all_alive, "the metadata is restored")
     await require_all(scene, files)
     assert (await scene.call("HEAD", "/fs/made")).status == 200
+
+
+async def require_made_soon(scene: Scene, name: str) -> None:
+    """Allow one second for the silent datanode and one for its replacement."""
+    async with asyncio.timeout(2.5):
+        await make(scene, name)
+
+
+@scenario(DFS_CHECKPOINT_EVERY="3600")
+async def test_a_standby_that_hangs_with_a_full_socket_is_replaced_as_quickly(scene: Scene) -> None:
+    await sleep(5)
+    send_bytes, is_full = aiohttp.ClientWebSocketResponse.send_bytes, [True]
+
+    async def send_or_block(socket: aiohttp.ClientWebSocketResponse, data: bytes) -> None:
+        await (sleep(3600) if b"made" in data and is_full and is_full.pop() else send_bytes(socket, data))
+
+    scene.cluster.cut_off(await followed(scene))
+    with patch.object(aiohttp.ClientWebSocketResponse, "send_bytes", send_or_block):
+        await require_made_soon(scene, "made")
+    assert not is_full
+
+
+@scenario(DFS_CHECKPOINT_EVERY="3600")
+async def test_a_slow_datanode_that_is_catching_up_does_not_hold_changes(scene: Scene) -> None:
+    await sleep(5)
+    send = LogConnection.send
+
+    async def send_to_a_slow_disk(connection: LogConnection, batch: Batch, timeout_s: float) -> None:
+        await sleep(min(8, timeout_s))
+        if timeout_s < 8:
+            raise Unavailable("no answer")
+        await send(connection, batch, timeout_s)
+
+    with patch.object(LogConnection, "send", send_to_a_slow_disk):
+        for number in range(30):
+            await require_made_soon(scene, f"d{number}")
+            await sleep(1)
 
 
 @scenario(2, DFS_CHECKPOINT_EVERY="3600", DFS_LOG_COPIES="1")

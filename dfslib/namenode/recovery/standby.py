@@ -32,7 +32,7 @@ log = logging.getLogger("dfs.checkpoint")
 _TIMEOUT_S: Final = 1.0
 """How long clients wait for the standby's answer, for a replacement, and for the first datanode after a start."""
 _CATCH_UP_S: Final = 30.0
-"""The timeout for a datanode that is not the standby yet."""
+"""The timeout for a datanode that is catching up, as long as no answer depends on it."""
 _CHECK_EVERY_S: Final = 1.0
 _FIRST_CHECKPOINT_S: Final = 20.0
 """Changes wait this long for a checkpoint that closes a gap. Clients give up on a request after 30 s."""
@@ -195,9 +195,9 @@ class Standby:
         with closing(self._open_stream(self._chance.randbytes(4).hex(), wake)) as stream:
             async with open_log(self._session, node.url, _TIMEOUT_S) as connection:
                 while self.node is None:
-                    await self._catch_up(connection, stream)
+                    await self._catch_up(connection, stream, _CATCH_UP_S)
                     self._is_awaited = True  # for later commits; the next line sends those answered so far
-                    await self._catch_up(connection, stream)
+                    await self._catch_up(connection, stream, _TIMEOUT_S)
                     self._promote(node)
                 checked_s = self._monotonic()
                 while True:
@@ -209,14 +209,14 @@ class Standby:
                     if is_idle:
                         await connection.send(Batch(stream.epoch, []), _TIMEOUT_S)
 
-    async def _catch_up(self, connection: LogConnection, stream: StandbyStream) -> None:
+    async def _catch_up(self, connection: LogConnection, stream: StandbyStream, timeout_s: float) -> None:
         """Return once the datanode has every commit that was durable here when the last batch was taken."""
         is_last = False
         while not is_last:
             batch = stream.next_batch()
             is_last = stream.is_current
             if batch is not None:
-                await connection.send(batch, _CATCH_UP_S)
+                await connection.send(batch, timeout_s)
             self._confirm(stream.position)
 
     async def _send_next(self, connection: LogConnection, stream: StandbyStream) -> bool:
