@@ -296,7 +296,7 @@ class Feed:
     def _failed(self, error: Exception) -> None:
         self._failed_s = self._monotonic_s()
         if not self._stopping:
-            log.error(event("events cannot be store", reason=repr(error), again_in_s=_RETRY_S), exc_info=error)
+            log.error(event("events cannot be stored", reason=repr(error), again_in_s=_RETRY_S), exc_info=error)
 
     def _start_over(self) -> EventStore:
         self._discard()

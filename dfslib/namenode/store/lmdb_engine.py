@@ -50,7 +50,7 @@ _GROUP_BYTES: Final = 8 << 20
 _SHORT_GROUP_BYTES: Final = 1 << 20
 """The same on the event loop, which also hashes and encodes the commit."""
 _SHORT_READS: Final = 300
-"""Keys that a transaction may read on the event loop; a large value counts as several. Creating a file reads about 20."""
+"""Keys that a transaction may read on the event loop. A large value counts as several; a create reads about 20."""
 
 
 class Leader(NamedTuple):
