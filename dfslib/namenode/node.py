@@ -72,7 +72,7 @@ class NameNode:
         ports: Ports = SYSTEM,
         leadership: Leadership | None = None,
     ) -> None:
-        """`leadership` describes the group that this namenode leads. It is None for a single namenode."""
+        """Create a namenode. `leadership` describes the group that it leads, and is None for a single namenode."""
         self._settings = settings
         self._credentials = credentials
         self._ports = ports
@@ -246,7 +246,7 @@ async def _open(
                 raise RestartProcess(str(error)) from error
             if context.may_answer():
                 raise
-            raise RestartProcess(f"another namenode may lead the group: {error}") from error
+            raise RestartProcess(f"the leader lease was lost while loading the metadata: {error}") from error
         store.crashes.arm()
         shipper.begin()
         durability.backups.begin()

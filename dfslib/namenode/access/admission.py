@@ -35,7 +35,10 @@ _READING: Final = frozenset({"GET", "HEAD"})
 
 
 class Authenticator:
-    """Identifies the sender of a request. `setup` is None in a namenode that is not the leader."""
+    """Identifies the sender of each HTTP request, and checks that it may use the route.
+
+    `setup` checks the setup code, and is None in a namenode that is not the leader.
+    """
 
     def __init__(self, policy: Policy, clients: Clients, cluster: Cluster, setup: SetupCode | None) -> None:
         self._policy = policy
@@ -90,7 +93,9 @@ class Authenticator:
             return False
 
     def vouches(self, request: web.Request) -> bool:
-        """Whether a server that requests a key counts as approved: it uses the join port or an admin's credentials."""
+        """Return whether a server's request for a key needs no separate approval, because it came by the join port or
+        with an admin's credentials.
+        """
         if self._policy.is_on_join_port(request):
             return True
         try:
@@ -99,7 +104,10 @@ class Authenticator:
             return False
 
     def _identify(self, request: web.Request) -> Principal:
-        """Until the metadata is open no token can be created, so the setup code itself stands in for one."""
+        """Return the principal that the request's credentials prove. Raises NoToken.
+
+        No token can be created until the metadata is open, so until then the setup code is accepted as a token.
+        """
         shown = shown_token(request)
         if self._cluster.state is not State.OPEN and self._setup is not None and read_setup_code(shown):
             self._setup.require(shown, request.remote or "")
@@ -156,7 +164,7 @@ def admission(
 
 
 def not_open(state: State) -> Unavailable:
-    """Return the error for a client that may not know why the metadata is not open."""
+    """Return a "metadata not open" error without details, for a client that is not allowed to see the reason."""
     return Unavailable(f"the namenode is {state}: see its log, or run `dfs status` with a token or `--code CODE`")
 
 
@@ -185,7 +193,10 @@ def client_of(request: web.Request) -> Principal | None:
 
 
 def payer_of(request: web.Request) -> str:
-    """Return the key under which a request is rate-limited (limits.py). It is empty for admins, who have no limits."""
+    """Return the key under which a request is rate-limited: its token's id, or else its address (limits.py).
+
+    The key is empty for admins, who have no limits.
+    """
     who = principal_of(request)
     return "" if _is_admin(who) else who.token or rate_limit_key(request.remote or "")
 

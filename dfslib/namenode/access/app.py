@@ -114,7 +114,7 @@ class TokenRoutes:
                 if old.expires_s is not None and old.expires_s < created_s - _KEEP_EXPIRED_S:
                     delete_token(txn, old.id)
             if len(known) >= _TOKENS_MAX:
-                raise InvalidArgument(f"there are {_TOKENS_MAX} tokens: revoke some first")
+                raise InvalidArgument(f"the cluster has reached its limit of {_TOKENS_MAX} tokens: revoke some first")
             _require_directory(txn, path, now_ns)
             while True:
                 text = new_token(self._chance.randbytes(TOKEN_BYTES))
@@ -181,7 +181,10 @@ class TokenRoutes:
         return answer_with_cookies(request, shown)
 
     def _can_check(self, shown: bytes) -> bool:
-        """Whether a namenode that is not open yet knows the token. It may be in metadata still to be restored."""
+        """Return whether a token can be validated although the metadata is not open yet.
+
+        That needs the token's record in the local store. An unknown token may be in metadata still to be restored.
+        """
         is_readable = self._cluster.state is State.WAITING
         return is_readable and self._clients.record_of(shown.decode("ascii", "replace")) is not None
 
@@ -198,7 +201,7 @@ def _is_for(token: TokenRecord, path: tuple[bytes, ...]) -> bool:
 
 
 def answer_login(request: web.Request, clients: Clients, namenode: str) -> web.Response:
-    """Answer `GET /login`. `namenode`: as in LoginBody."""
+    """Answer `GET /login` with a description of the client's token. `namenode` is passed on to LoginBody."""
     return answer_json(_describe(shown_token(request), clients, namenode), headers={"Cache-Control": "no-store"})
 
 

@@ -32,7 +32,7 @@ _CREATES: Final = {FileType.DIRECTORY: "mkdir", FileType.SYMLINK: "symlink"}
 
 
 class ChangeAudit:
-    """The `Audit` of operations/service.py."""
+    """Writes an audit log line for each change that a client makes. Implements `Audit` (operations/service.py)."""
 
     def __init__(self) -> None:
         self._names = KnownNames()
@@ -58,14 +58,17 @@ class ChangeAudit:
     def _wrapped(self, txn: ReadTxn, operation: Operation, actor: _Fields, lines: list[Event]) -> Operation:
         if isinstance(operation, _NOT_LOGGED):
             return operation
-        if isinstance(operation, Follow):  # a path is right only at the time of its step
+        if isinstance(operation, Follow):  # a path is valid only at the time of its operation in the batch
             steps = [one._replace(operation=self._wrapped(txn, one.operation, actor, lines)) for one in operation.steps]
             return replace(operation, steps=steps)
         return _Recorded(operation, txn, self._names, actor, lines)
 
 
 class _Recorded(Operation, frozen=True):
-    """Runs `operation` and adds its line to `lines`. `unrestricted`: the transaction without the user's view."""
+    """Wraps `operation` so that running it also appends an audit log line to `lines`.
+
+    `unrestricted` is the same transaction without permission checks, used to find paths.
+    """
 
     operation: Operation
     unrestricted: ReadTxn

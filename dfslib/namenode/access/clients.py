@@ -36,7 +36,7 @@ _READ_ONLY: Final = "the token is read-only"
 
 
 class Clients:
-    """Checks client tokens, for the HTTP middleware and as the `Gate` of operations/service.py."""
+    """Validates client tokens and enforces their rights, for the HTTP middleware and for operations/service.py."""
 
     def __init__(
         self,
@@ -47,8 +47,10 @@ class Clients:
         demanded: bool | None,
         has_secret: bool = False,
     ) -> None:
-        """`demanded`: whether clients need a token; None means once the first token exists. `has_secret`: the root key
-        is the cluster secret.
+        """Set up token checking.
+
+        `demanded` says whether clients need a token; with None they need one once the first token exists. `has_secret`
+        says whether the root key is the cluster secret.
         """
         self.are_closed: Final = demanded or has_secret
         """Whether the settings alone, without the metadata, show that unknown clients must be refused."""
@@ -62,7 +64,7 @@ class Clients:
         return self._engine.read(self._needs_token)
 
     def opened(self) -> None:
-        """Log it if clients need no token. Called when the metadata is opened."""
+        """Log a notice if clients need no token. Called when the metadata is opened."""
         if not self.needs_token():
             reason = "it listens on loopback and no token exists" if self._demanded is None else "DFS_AUTH=open"
             log.info(event("clients need no token", reason=reason))
@@ -121,11 +123,11 @@ class Clients:
             raise NoToken(f"this token has expired; {HOW}")
 
     def check(self, who: Principal) -> None:
-        """Run `require_valid` on the current metadata."""
+        """Raise NoToken if `who` lacks a required token, or if its token is now revoked or expired."""
         self._engine.read(lambda txn: self.require_valid(txn, who))
 
     def is_valid(self, who: Principal) -> bool:
-        """Return whether `who` passes `check`."""
+        """Return whether `who` has a valid token or needs none."""
         try:
             self.check(who)
         except NoToken:
@@ -133,7 +135,10 @@ class Clients:
         return True
 
     def visible_names(self, who: Principal, names: Sequence[Name], asked: Container[Name]) -> Sequence[Name]:
-        """Filter changed names down to those that `who` may be notified of. `asked` are the names it has looked up."""
+        """Return those changed directory entries of which the client `who` may be notified.
+
+        `asked` are the entries that the client has looked up.
+        """
         return self._engine.read(lambda txn: filter_visible(txn, who, names, asked)) if who.is_bound else names
 
     def authorise(self, txn: ReadTxn, what: Operation | Query[object], context: Context) -> None:

@@ -18,7 +18,8 @@ from dfslib.wire.conditions import Conditions, Selected, validators
 def holding(
     target: RequestPath, conditions: Conditions, who: Principal
 ) -> Callable[[ReadTxn], AbstractContextManager[None]]:
-    """Return the precondition check for `Context.holding`. It sees only what `who` may see.
+    """Return a context manager factory that enforces HTTP preconditions around an operation (`Context.holding`). The
+    check sees only the files that `who` may see.
 
     The operation runs first, so that its own errors take precedence (section 13.2.1). Then ConditionFailed is raised
     unless the conditions held before the operation.

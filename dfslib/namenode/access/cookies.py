@@ -33,7 +33,10 @@ def token_in_cookie(request: web.Request) -> str:
 
 
 def page_path(request: web.Request) -> str:
-    """Return the page's path in the browser, which has a prefix behind some proxies. Raises InvalidArgument."""
+    """Return the URL path of the web page as the browser sees it, from the login request's parameter `page`.
+
+    Behind some proxies the path has a prefix. Raises InvalidArgument.
+    """
     params = Params(request.rel_url.raw_query_string, allowed("POST", routes.LOGIN))
     page = (params.raw("page") or b"/").decode("ascii", "replace")
     if not _PAGE.fullmatch(page):
@@ -57,13 +60,16 @@ def answer_with_cookies(request: web.Request, token: str) -> web.Response:
 
 
 async def log_out(request: web.Request) -> web.Response:
-    """`POST /logout`. It needs no metadata, so it works during an outage."""
+    """Handle `POST /logout` by clearing the login cookies. It needs no metadata, so it works during an outage."""
     return answer_with_cookies(request, "")
 
 
 @web.middleware
 async def redirect_to_cookie(request: web.Request, handler: Handler) -> web.StreamResponse:
-    """Redirect a browser from a route that needs a token but gets no cookie to its alias, which does."""
+    """Middleware: redirect a browser that was refused for lack of a token to the route's alias below `/login`.
+
+    The browser sends its login cookie to the alias, but not to the route itself.
+    """
     try:
         return await handler(request)
     except NoToken:

@@ -15,7 +15,7 @@ class Credentials:
     """The credentials shared by the whole process. `secret` is the cluster secret, or None if none is set."""
 
     def __init__(self, settings: Mapping[str, Any], secret_file: str = "") -> None:
-        """Raises ConfigError."""
+        """Load the TLS files and the cluster secret that `settings` name. Raises ConfigError."""
         self.tls: Final = ClientTls(TlsFiles.of(settings))
         secrets: tuple[bytes, ...] | None = settings["DFS_SECRET_FILE"]
         self.secret: Final = root_of(*secrets) if secrets is not None else None

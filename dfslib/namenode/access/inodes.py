@@ -56,7 +56,7 @@ def require_learned(txn: ReadTxn, what: Operation | Query[object], who: Principa
 
 
 def filter_visible(txn: ReadTxn, who: Principal, names: Sequence[Name], asked: Container[Name]) -> list[Name]:
-    """Filter changed names down to those that `who` may be notified of.
+    """Return those changed directory entries of which the client `who` may be notified.
 
     In a directory that it may search but not list, these are only the names that it has looked up (`asked`).
     """

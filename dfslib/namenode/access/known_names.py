@@ -14,17 +14,18 @@ from dfslib.namenode.metadata.engine import ReadTxn
 from dfslib.namenode.namespace import records
 
 _NAMES_MAX: Final = 1 << 17
-"""Per generation; about 300 bytes each."""
+"""The most names in each of the cache's two generations; about 300 bytes each."""
 _PRELOAD_MAX: Final = 1 << 16
 """Entries read once, for mounts that saw their files before this process started. Commits wait meanwhile."""
 _DEPTH_MAX: Final = 256
-"""Renames can nest directories without limit."""
+"""The most components in a logged path. Renames can nest directories without limit."""
 
 
 class KnownNames:
-    """`learn` may be called from any thread, `path` only from the one that commits.
+    """A bounded cache from inode numbers to the directory entries under which they were last seen.
 
-    Two generations bound the memory without a lock: a race can only drop older names early.
+    `learn` may be called from any thread, `path` only from the one that commits. Two generations bound the memory
+    without a lock: a race can only drop older names early.
     """
 
     def __init__(self) -> None:

@@ -41,8 +41,10 @@ class Limits:
     def __init__(
         self, requests: int, data: int, sessions: int, monotonic: Callable[[], float], refused: Callable[[str], None]
     ) -> None:
-        """`requests` and `data` (bytes) are limits per second, `sessions` a limit on concurrent mounts; 0 means
-        unlimited. `refused` is called with the limit's name on each refusal.
+        """Set up the per-client limits.
+
+        `requests` and `data` (bytes) are limits per second, `sessions` a limit on concurrent mounts; 0 means unlimited.
+        `refused` is called with the limit's name on each refusal.
         """
         self._requests = Rate(requests, monotonic)
         self._bytes = Rate(data, monotonic)

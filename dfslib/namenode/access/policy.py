@@ -30,13 +30,15 @@ class Policy(NamedTuple):
     is_public: bool
     """Whether the namenode listens on anything but loopback."""
     needs_token: bool | None
-    """For clients. None: once the first token exists."""
+    """Whether clients need a token. With None, they need one once the first token exists."""
     needs_approval: bool | None
-    """For new servers without the secret. None: once the first token exists."""
+    """Whether new servers without the secret need approval. With None, they need it once the first token exists."""
     join_host: str | None
     join_port: int | None
     has_secret: bool
-    """If so, the join port admits no server by itself: the operator has asked for more than trust in a network."""
+    """Whether a cluster secret is set. If so, reaching the join port is not enough to admit a server: the operator has
+    asked for more than trust in a network.
+    """
 
     @classmethod
     def of(cls, settings: Mapping[str, Any]) -> Policy:

@@ -55,7 +55,9 @@ class ReclaimTokens:
         return _lock_receipt(self._root.first, request, _GRANT.pack(*grant))
 
     def lock_grant(self, claim: SetLock) -> LockGrant | None:
-        """Return the grant that a claim's receipt proves, or None if it is not valid or covers other bytes."""
+        """Return the lock grant that the reclaim token in `claim` proves, or None if the token is invalid or covers
+        other bytes.
+        """
         packed = claim.receipt[: _GRANT.size]
         if not any(hmac.compare_digest(claim.receipt, _lock_receipt(key, claim, packed)) for key in self._root.keys):
             return None

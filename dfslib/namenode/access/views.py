@@ -103,7 +103,7 @@ class WriteView(ReadView):
         return super().get(key)
 
     def scan(self, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
-        """Scan without checks: the results of an operation's scans never reach the client."""
+        """Scan a key range without permission checks. The results of an operation's scans never reach the client."""
         return self._txn.scan(start, end)
 
     def _require_content(self, ino: InodeId) -> None:
@@ -115,7 +115,7 @@ class WriteView(ReadView):
         return self._txn.writes
 
     def end_step(self) -> None:
-        self._renamed.clear()  # a name that one step has changed permits nothing in the next
+        self._renamed.clear()  # a name changed by one operation of a batch grants no permission to the next
         self._txn.end_step()
 
     def before(self, key: bytes) -> bytes | None:

@@ -16,7 +16,9 @@ from dfslib.model import REPLICATION_ALL
 
 _STEP_MAX: Final = 1 / 6
 _STEP_MIN: Final = 1 / 24
-"""Fractions of what is left. A step ends early when a disk fills, but not so early that many disks make many steps."""
+"""Bounds on one simulation step, as fractions of the remaining free space. A step ends early when a disk fills, but not
+so early that many disks make many steps.
+"""
 _REST: Final = 1 / 50
 """When this fraction of the result is left, it is added in one step."""
 _BISECTIONS: Final = 6
@@ -24,8 +26,11 @@ _BISECTIONS: Final = 6
 
 
 class Space(NamedTuple):
-    """A live datanode. `free` is in bytes and excludes its reserve. Datanodes with the same `pool` share a file system:
-    a byte stored on one is missing on all."""
+    """The failure domain and free space of a live datanode.
+
+    `free` is in bytes and excludes the datanode's reserve. Datanodes with the same `pool` share a file system, so a
+    byte stored on one reduces the free space of all.
+    """
 
     domain: str
     pool: Hashable
@@ -52,9 +57,10 @@ def storable(disks: Sequence[Space], replicas: int, required: int) -> int:
 def _shares(disks: Sequence[Space], replicas: int) -> list[float]:
     """Return the probability that each disk gets a replica of the next block.
 
-    Rendezvous hashing is a race of exponential clocks, one for each disk, that run as fast as it is free. The first of
-    each domain wins a replica; if there are too few domains, the earliest of the others get the rest. The race is
-    approximated by stopping it at the time when `replicas` winners are expected.
+    Weighted rendezvous hashing is modelled as a race: each disk finishes after an exponentially distributed time, at a
+    rate equal to its free space. The first disk of each failure domain wins a replica; if there are too few domains,
+    the earliest of the others get the rest. The race is approximated by stopping it at the time when `replicas` winners
+    are expected.
     """
     if replicas == REPLICATION_ALL or replicas >= len(disks):
         return [1.0] * len(disks)

@@ -49,7 +49,7 @@ class Compaction:
         mover: Mover,
         urls: Callable[[Sequence[NodeId]], list[str]],
     ) -> None:
-        """`urls` returns the URLs of the readable datanodes among those given."""
+        """Set up compaction. `urls` maps a list of datanodes to the URLs of those that are readable."""
         self._session = session
         self._engine = engine
         self._writer = writer
@@ -107,8 +107,9 @@ class Compaction:
         return _Batch(chosen, nodes, copies or 0)
 
     def _choose_tails(self, chunks: list[bytes], txn: ReadTxn) -> _Batch:
-        """Pop chunks from the end of `chunks`, at least one, while their tails have the same replication factor and fit
-        in one batch.
+        """Return the next batch of fragmented file ends to merge, and remove their chunks from the end of `chunks`.
+
+        At least one chunk is removed. All files in a batch have the same replication factor.
         """
         chosen: list[UsedPiece] = []
         copies, space = 0, _BATCH_BYTES

@@ -22,7 +22,7 @@ from dfslib.wire.reads import BlockRange
 log = logging.getLogger("dfs.blocks")
 
 Ask = Callable[[str, bytes, Sequence[BlockRange]], Awaitable[list[str] | None]]
-"""transfer.proofs.ask_for_proofs, bound to a session."""
+"""Requests proofs of blocks from a datanode: transfer.proofs.ask_for_proofs, bound to a session."""
 
 
 class BlockConfirmer:
@@ -35,8 +35,10 @@ class BlockConfirmer:
         *,
         on_doubt: Callable[[NodeId], None],
     ) -> None:
-        """`required` maps a replication factor to the replicas that a write needs. `on_doubt` is called for each
-        datanode whose proof fails.
+        """Set up the check that datanodes hold a new block.
+
+        `required` maps a replication factor to the replicas that a write needs. `on_doubt` is called for each datanode
+        whose proof fails.
         """
         self._ask = ask
         self._url = url

@@ -50,7 +50,10 @@ class _Batch(NamedTuple):
 
 
 class _Plan(NamedTuple):
-    """The batches to move. `unused` are deferred blocks that were overwritten or removed before they could be moved."""
+    """A plan for moving deferred bytes from the metadata to datanodes, with one batch per new block.
+
+    `unused` are deferred blocks that were overwritten or removed before they could be moved.
+    """
 
     batches: list[_Batch]
     unused: list[BlockId]
@@ -58,7 +61,11 @@ class _Plan(NamedTuple):
 
 
 class _Counted(NamedTuple):
-    """A count of the deferred bytes, with the totals of settled and of moved bytes when the count started."""
+    """The result of counting the deferred bytes in the metadata.
+
+    `settled` and `moved` are the running totals of bytes submitted and of bytes moved to datanodes when the count
+    started.
+    """
 
     size_bytes: int
     settled: int
@@ -66,9 +73,10 @@ class _Counted(NamedTuple):
 
 
 class Admission:
-    """Permission to defer one write. Submit and await the write's transaction inside this context.
+    """Permission to store one small write in the metadata instead of on datanodes.
 
-    `may_stay` is called in the transaction with the target file, and returns whether the bytes may be deferred.
+    Submit and await the write's transaction inside this context. `may_stay` is called in the transaction with the
+    target file, and returns whether the bytes may be deferred.
     """
 
     def __init__(self, settle: Callable[[], None], may_stay: Callable[[Attr], bool]) -> None:
@@ -92,8 +100,10 @@ class Deferral:
         *,
         keeps_without_datanodes: bool = False,
     ) -> None:
-        """With `keeps_without_datanodes`, files of up to DEFERRED_MAX bytes stay in the metadata while the cluster has
-        no datanodes. Use it only if the metadata itself is replicated.
+        """Set up deferred writes.
+
+        With `keeps_without_datanodes`, files of up to DEFERRED_MAX bytes stay in the metadata while the cluster has no
+        datanodes. Use it only if the metadata itself is replicated.
         """
         self._engine = engine
         self._writer = writer
@@ -132,7 +142,8 @@ class Deferral:
         return Admission(partial(self._settle, size), partial(self._take, ino, path, self.is_metadata_only))
 
     def admit_acknowledged(self, size: int) -> Admission:
-        """Admit bytes unconditionally, because a mount has already acknowledged them to its programs.
+        """Allow `size` bytes to be deferred regardless of limits, because a mount has already acknowledged them to its
+        programs.
 
         `allows_write_back` is what stops mounts from acknowledging more.
         """
@@ -166,7 +177,7 @@ class Deferral:
         return self._bytes if self.is_metadata_only else None
 
     def _take(self, ino: InodeId, path: bytes, is_metadata_only: bool, attr: Attr) -> bool:
-        """Implement `Admission.may_stay`, and remember the file's path.
+        """Return whether a write to the file `attr` may be deferred, and remember its path (`Admission.may_stay`).
 
         `flushed` waits for writes admitted for its inode, but not for those whose path has resolved to that inode
         since. Such writes must not be deferred.
@@ -254,10 +265,10 @@ class Deferral:
         return max(0, self._bytes - moved - self._in_transit)
 
     async def _count(self) -> None:
-        """Recount the deferred bytes.
+        """Recount the bytes that are deferred in the metadata.
 
-        Transactions run in submission order, so the count sees everything settled before it, and later writes are added
-        to its result. Concurrent counts therefore never lose bytes that they have not seen.
+        Transactions run in submission order, so the count sees every write submitted before it, and later writes are
+        added to its result. Concurrent counts therefore never lose bytes that they have not seen.
         """
         settled, moved = self._settled, self._moved
         found = _Counted(await self._engine.transact(_count_bytes), settled, moved)

@@ -46,7 +46,9 @@ class GarbageCollector:
         is_held: Callable[[], bool] = lambda: False,
         assess: Callable[[], Reclaimable] = Reclaimable,
     ) -> None:
-        """`delay_s` is how long an unused block is kept for readers that were redirected to it. Files in `is_open` are
+        """Set up the garbage collector.
+
+        `delay_s` is how long an unused block is kept for readers that were redirected to it. Files in `is_open` are
         kept even after they are unlinked. No block is deleted while `is_held` returns True. `assess` says which blocks
         are kept longer than the delay, and which may go earlier.
         """

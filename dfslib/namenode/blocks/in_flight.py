@@ -19,7 +19,10 @@ built before it received the block.
 
 
 class InFlight:
-    """Counts the writers of each block; small files share a block. `monotonic` returns seconds."""
+    """The blocks that are being written but are not in the metadata yet, with the number of writers of each.
+
+    A block can have several writers because small files share blocks. `monotonic` returns seconds.
+    """
 
     def __init__(self, monotonic: Callable[[], float]) -> None:
         self._monotonic = monotonic
@@ -44,10 +47,10 @@ class InFlight:
         self._writers[block] += 1
 
     def release(self, block: BlockId, *, used: bool) -> bool:
-        """Release one writer's hold. `used` says that its transaction was committed.
+        """Record that one writer is done with a block. `used` says that the writer's transaction was committed.
 
-        Return True if this was the last writer and some writer did not use the block, or does not know. The block then
-        stays in flight until the caller has checked the metadata and called `settled`.
+        Return True if this was the last writer and some writer did not commit the block, or does not know. The block
+        then stays in flight until the caller has checked the metadata and called `settled`.
         """
         if not used:
             self._in_doubt.add(block)
@@ -61,7 +64,7 @@ class InFlight:
         return False
 
     def settled(self, block: BlockId, *, used: bool) -> None:
-        """End a block's flight after a check of the metadata. `used` says whether it was found there."""
+        """Stop tracking a block whose commit was uncertain. `used` says whether the caller found it in the metadata."""
         self._in_doubt.discard(block)
         if used:
             self._note_landed(block)

@@ -51,7 +51,7 @@ _start = attrgetter("start")
 
 
 class Writer(Protocol):
-    """The part of BlockWriter that writes blocks from memory."""
+    """The interface for writing a block from memory to datanodes. BlockWriter implements it."""
 
     @property
     def has_datanodes(self) -> bool: ...

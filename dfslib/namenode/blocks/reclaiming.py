@@ -1,4 +1,4 @@
-"""When an unused block may be deleted before `DFS_GARBAGE_DELAY` has passed.
+"""Decides when an unused block may be deleted before `DFS_GARBAGE_DELAY` has passed.
 
 The delay protects two things by waiting: downloads that began before the block became unused, and a restore from a
 metadata archive that still refers to it. While space is short, both are checked instead.
@@ -20,8 +20,11 @@ _SHORT_FOR_S: Final = 300.0
 
 
 class Reclaimable(NamedTuple):
-    """Downloads need the blocks in `needed`. If `is_urgent`, other blocks may go at once that were unused by
-    `unused_by_s` on the monotonic clock, and by the commit `archived`."""
+    """Says which unused blocks the garbage collector must keep, and which it may delete early.
+
+    The blocks in `needed` are being downloaded and must stay. If `is_urgent`, any other block may be deleted at once if
+    it became unused by the monotonic time `unused_by_s` and by the commit number `archived`.
+    """
 
     needed: frozenset[int] = frozenset()
     is_urgent: bool = False
@@ -31,12 +34,12 @@ class Reclaimable(NamedTuple):
 
 class ReclaimPolicy:
     def __init__(self, registry: Registry, archived: Callable[[], int | None], monotonic: Callable[[], float]) -> None:
-        """`archived` returns the number of the last commit that is archived on a datanode."""
+        """Set up the policy. `archived` returns the number of the last commit that is archived on a datanode."""
         self._registry = registry
         self._archived = archived
         self._monotonic = monotonic
         self.is_urgent = False
-        """The result of the last `assess`. For any thread."""
+        """Whether the last `assess` found that unused blocks should be deleted early. Any thread may read it."""
 
     def assess(self) -> Reclaimable:
         now_s = self._monotonic()

@@ -37,22 +37,24 @@ _COUNTED_MAX: Final = 100_000
 _POLL_S: Final = 1.0
 """How often a waiting fsync rechecks, since nothing notifies it when a datanode joins or leaves."""
 _COPY_AFTER_S: Final = 3.0
-"""Most disks have synced by then. After that, copying a block costs less than waiting."""
+"""How long an fsync waits before it has the block copied to another datanode. Most disks have synced by then, and after
+that copying costs less than waiting.
+"""
 _COPIED_MAX: Final = 1000
 """The most blocks that one fsync has copied at a time."""
 _ROUND_S: Final = 10.0
 """The longest wait per round, so that a slow datanode does not delay the next sync of the others."""
 _AWAY_TIMEOUT_S: Final = 60.0
-"""Time for a datanode to restart, or for its blocks to be copied elsewhere."""
+"""How long an fsync waits for an absent datanode: enough for it to restart, or for its blocks to be copied."""
 _SYNC_MAX_S: Final = 100.0
 """The longest wait for busy disks. It is below a mount's timeout, so that the mount gets the real error."""
 
 
 class _SyncState:
-    """What one datanode still has to sync.
+    """Tracks the files whose blocks one datanode has not synced to disk yet, and its sync requests.
 
-    `before_join`: it may have unsynced blocks of unknown files. `begun` counts the syncs started, `done` is the number
-    of the last successful one, and `failure` is the error if the latest one failed.
+    If `before_join` is set, the datanode may also have unsynced blocks of unknown files. `begun` counts the syncs
+    started, `done` is the number of the last successful one, and `failure` is the error if the latest one failed.
     """
 
     def __init__(self) -> None:
@@ -89,7 +91,10 @@ class _SyncState:
 
 
 class _Short(NamedTuple):
-    """The blocks on too few disks, each with the number that it needs. `lost` is a block that no datanode has."""
+    """The blocks of a file that are synced on too few disks, each with the number of disks that it needs.
+
+    `lost` is a block that no datanode has, if there is one.
+    """
 
     blocks: dict[BlockId, int]
     lost: BlockId | None
@@ -108,7 +113,9 @@ class Unsynced:
         lacks: Callable[[NodeId, BlockId], Awaitable[None]],
         away_timeout_s: float = _AWAY_TIMEOUT_S,
     ) -> None:
-        """`required` returns the replicas that a write needs at most. `copy_urgently` is called with blocks and their
+        """Set up the tracking of unsynced blocks.
+
+        `required` returns the replicas that a write needs at most. `copy_urgently` is called with blocks and their
         required replicas, and with the datanodes whose replicas do not count for now. `lacks` records that a datanode
         has no replica of a block. `away_timeout_s` is how long an fsync waits for absent datanodes.
         """
@@ -297,7 +304,7 @@ class Unsynced:
     async def _request(self, node: NodeId, doubted: set[BlockId]) -> None:
         datanode = self._registry.get(node)
         if datanode is None:
-            raise Unavailable(f"datanode {node} is gone")
+            raise Unavailable(f"cannot sync datanode {node}: it was removed from the cluster")
         await sync_datanode(self._session, datanode.url)
         for block in sorted(doubted):
             await self._settle(node, datanode.url, block)

@@ -20,7 +20,7 @@ _ANY_SIZE: Final = 1
 
 
 def _size_max(size: int | None) -> int:
-    """A stream of unknown size may fill its block."""
+    """Return the most bytes that a streamed block can take: `size`, or a whole block if the size is unknown."""
     return size or BLOCK_SIZE
 
 

@@ -31,7 +31,7 @@ _GONE: Final = (NodeState.SUSPECT, NodeState.DEAD)
 
 
 class BlockWriter:
-    """Writes new blocks. Each one is held in flight until the caller releases it."""
+    """Writes new blocks to datanodes. Until the caller releases a block, it is "in flight" and safe from deletion."""
 
     def __init__(
         self,
@@ -51,8 +51,10 @@ class BlockWriter:
         writing: Callable[[NodeId, BlockId], str] = lambda node, block: "",
         tls: ClientTls | None = None,
     ) -> None:
-        """`on_short` is called when a block is accepted with fewer replicas than planned, and `on_doubt` when a
-        datanode may have lost a block in flight. `writing` returns the access token for writing a block to a datanode.
+        """Set up the block writer.
+
+        `on_short` is called when a block is accepted with fewer replicas than planned, and `on_doubt` when a datanode
+        may have lost a block in flight. `writing` returns the access token for writing a block to a datanode.
         """
         self._session = session
         self._registry = registry
@@ -108,7 +110,7 @@ class BlockWriter:
             await asyncio.sleep(_POLL_S)
 
     def writable_bytes(self, pending_bytes: int) -> int | None:
-        """Return the bytes that can still be written with the required replicas, less the pending `pending_bytes`.
+        """Return the bytes that can still be written with the required replicas, minus `pending_bytes`.
 
         Return None if too few datanodes are alive.
         """
@@ -165,7 +167,8 @@ class BlockWriter:
 
     @contextmanager
     def committing(self, blocks: Collection[BlockId]) -> Iterator[None]:
-        """Wrap the commit of granted blocks. Drains wait for them from now on, unless the commit fails.
+        """Return a context manager for committing blocks that a mount has written. From now on, draining one of their
+        datanodes waits for these blocks, unless the commit fails.
 
         Raises BlockGone if one of their datanodes is drained or forgotten: it may have been declared safe to remove.
         """
@@ -232,9 +235,9 @@ class BlockWriter:
             self._tasks.spawn(self._discarding.discard([block], nodes), f"discard-{block:x}")
 
     def joined(self, node: NodeId) -> None:
-        """Recheck a rejoined datanode's blocks in flight.
+        """Schedule another block report from a datanode that has rejoined while blocks were being written to it.
 
-        Its block report will skip them, even a pack that some of its files have already committed.
+        Its first report skips uncommitted blocks, even a shared block that some of its files have already committed.
         """
         self.recheck_holders(
             block for block, sent_to in self._sent_to.items() if node in sent_to and block not in self._granted
@@ -357,8 +360,9 @@ class BlockWriter:
         return targets
 
     def accept(self, result: FanOutResult, copies: int) -> BlockRef:
-        """Record a write's failures, and return the block. Raises NotEnoughDatanodes or NoSpace if it has too few
-        replicas.
+        """Return the reference of a written block if enough datanodes stored it, and record those that failed.
+
+        Raises NotEnoughDatanodes or NoSpace if it has too few replicas.
         """
         self._writable.stream_ended(result.block)
         for node, error in result.failures.items():

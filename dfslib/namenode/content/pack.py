@@ -69,9 +69,10 @@ class Packer:
         self._running: set[_Kind] = set()
 
     async def store(self, data: bytes, origin: Origin, copies: int, *, sync: bool = True) -> Packed:
-        """Write a small body, and hold its block in flight until the caller releases it.
+        """Write a small request body as part of a shared block, and return its location.
 
-        For `sync`, see BlockWriter.write. Raises NotEnoughDatanodes or NoSpace.
+        The block stays in flight until the caller releases it. Without `sync` it is only in the datanodes' memory.
+        Raises NotEnoughDatanodes or NoSpace.
         """
         (packed,) = self._enqueue([(data, origin)], _Kind(copies, sync))
         try:
@@ -82,7 +83,10 @@ class Packer:
 
     @asynccontextmanager
     async def holding(self, bodies: Sequence[tuple[bytes, Origin]], copies: int) -> AsyncIterator[HeldBodies]:
-        """Write many small bodies, and hold their blocks in flight while the caller commits them. Raises as `store`."""
+        """Write many small bodies into shared blocks, and hold these in flight while the caller commits them.
+
+        Raises NotEnoughDatanodes or NoSpace.
+        """
         futures = self._enqueue(bodies, _Kind(copies, sync=True))
         held = HeldBodies([])
         try:

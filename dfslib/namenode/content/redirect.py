@@ -15,7 +15,9 @@ from dfslib.namenode.metadata.engine import ReadTxn
 from dfslib.namenode.namespace import records
 
 _CHUNKS_EXAMINED: Final = 4
-"""A datanode with a large file's first blocks probably has the rest, and any datanode can fetch missing ones."""
+"""How many of a file's first chunks are examined to choose a datanode. One with a large file's first blocks probably
+has the rest, and any datanode can fetch missing ones.
+"""
 _EXTENTS_EXAMINED: Final = 256
 """Bounds the time that a fragmented file blocks the event loop."""
 _READERS_AT_HOME: Final = 4
@@ -49,7 +51,9 @@ class Readers:
     def __init__(
         self, is_open: Container[InodeId], keep_s: Callable[[], float], monotonic: Callable[[], float]
     ) -> None:
-        """`is_open` contains the files that mounts have open. `keep_s` returns how long a redirected client may take to
+        """Set up the tracking of files in use.
+
+        `is_open` contains the files that mounts have open. `keep_s` returns how long a redirected client may take to
         reach the datanode.
         """
         self._is_open = is_open

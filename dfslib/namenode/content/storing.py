@@ -43,8 +43,10 @@ class BodyStore:
         deferral: Deferral,
         is_log_enough: Callable[[], bool],
     ) -> None:
-        """`is_log_enough` returns whether commits reach a second machine before they are acknowledged, or the operator
-        has waived that.
+        """Set up the storing of request bodies.
+
+        `is_log_enough` returns whether commits reach a second machine before they are acknowledged, or the operator has
+        waived that.
         """
         self._service = service
         self._writer = writer
@@ -91,7 +93,10 @@ class BodyStore:
         operation: Callable[[ReceivedBody], Operation],
         home: NodeId | None = None,
     ) -> Stored:
-        """Like `store`, but never defer. The caller must have awaited `BlockWriter.wait_for_datanodes`."""
+        """Store a body on datanodes, however small it is, and run the operation that commits it to a file.
+
+        The arguments are those of `store`. The caller must have awaited `BlockWriter.wait_for_datanodes`.
+        """
         self._require_datanodes()
         async with self._receiver.receive(body, size, origin, copies, home) as content:
             outcome = await self._service.run(operation(content), context)

@@ -27,7 +27,7 @@ _ID: Final = re.compile(rb"(\d{1,18})-([0-9a-f]{32})")
 
 
 def digest_of(secret: str, target: RequestPath) -> bytes:
-    """Return what is stored in place of an upload's secret. It binds the upload to its path."""
+    """Return the hash of an upload's secret and path, which the metadata stores instead of the secret."""
     return hashlib.sha256(secret.encode() + target.raw).digest()
 
 
@@ -36,7 +36,7 @@ def format_id(ino: InodeId, secret: str) -> str:
 
 
 def parse_id(text: bytes, target: RequestPath) -> Upload:
-    """Raises InvalidArgument."""
+    """Parse the id of an upload to `target`. Raises InvalidArgument if it is malformed."""
     found = _ID.fullmatch(text)
     if found is None:
         raise InvalidArgument("parameter 'upload' must be the id that op=upload returned", target.text)
@@ -44,10 +44,13 @@ def parse_id(text: bytes, target: RequestPath) -> Upload:
 
 
 class Uploads:
-    """Tracks when each upload was last used, by the monotonic clock: a new leader gives all of them the full time."""
+    """Expires unfinished uploads that have been idle for too long.
+
+    The times of last use are monotonic and kept in memory, so a new leader gives every upload the full timeout.
+    """
 
     def __init__(self, engine: MetadataEngine, monotonic_s: Callable[[], float], new_secret: Callable[[], str]) -> None:
-        """`new_secret` returns 32 random hexadecimal digits."""
+        """Set up the expiry of uploads. `new_secret` returns 32 random hexadecimal digits."""
         self._engine = engine
         self._monotonic_s = monotonic_s
         self.new_secret: Final = new_secret

@@ -36,7 +36,10 @@ READING: Final = aiohttp.ClientTimeout(connect=TUNNEL_WAIT_S, sock_connect=2, so
 
 
 class Route(NamedTuple):
-    """How to reach an exporter. With `is_tunnel` it makes the connections; otherwise `url` is an address it chose."""
+    """The HTTP session and URL by which the namenode reaches an exporter.
+
+    With `is_tunnel`, the exporter opens the connections. Otherwise `url` is an address that the exporter chose.
+    """
 
     session: PeerSession
     url: str
@@ -44,7 +47,10 @@ class Route(NamedTuple):
 
 
 class ExportedFiles:
-    """Implements `ExportClient`, and issues the URLs by which clients read exported files."""
+    """Forwards requests for exported files to their exporters, and issues the URLs by which clients read these files.
+
+    Implements `ExportClient`.
+    """
 
     def __init__(
         self,
@@ -55,7 +61,7 @@ class ExportedFiles:
         trust: Trust,
         monotonic: Callable[[], float],
     ) -> None:
-        """`tunnels` is the session for relayed exporters."""
+        """Set up the client. `session` is for exporters that are reached directly, and `tunnels` for relayed ones."""
         self._engine = engine
         self._session = session
         self._tunnels = tunnels
@@ -103,12 +109,12 @@ class ExportedFiles:
         return exporter.public_url + self._trust.export(place.exporter, directory, who.numbers, writes=who.may_write)
 
     def location(self, place: ExportPath, who: Principal) -> str:
-        """Return a signed URL for reading the file. A bare path refers to the namenode."""
+        """Return a signed URL for reading an exported file. A URL without a host refers to the namenode."""
         exporter = self._require(place)
         return exporter.public_url + self._trust.exported(place.exporter, place.export, place.path, who.numbers)
 
     def archive(self, place: ExportPath, who: Principal) -> str:
-        """Return a signed URL for downloading a directory as a tar archive, like `location`."""
+        """Return a signed URL for an exported directory's tar archive. A URL without a host refers to the namenode."""
         below = place._replace(names=[*(name for name in place.names if name), b""] if place.names else [])
         return f"{self.location(below, who)}&{routes.ARCHIVE}=tar"
 

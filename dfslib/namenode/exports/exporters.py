@@ -38,7 +38,7 @@ class Exporters:
     """The exporters seen since this process started. Modify only on the event loop."""
 
     def __init__(self, silent_s: float) -> None:
-        """An exporter is offline after `silent_s` without a heartbeat."""
+        """Create an empty registry, in which an exporter counts as offline after `silent_s` without a heartbeat."""
         self._silent_s = silent_s
         self._known: dict[NodeId, Exporter] = {}
 

@@ -163,7 +163,7 @@ class _Connector(aiohttp.BaseConnector):
         self._socket_to = connect
 
     async def _create_connection(self, req: aiohttp.ClientRequest, *_: object, **__: object) -> ResponseHandler:
-        """The method that aiohttp's reference documents for subclasses, despite its underscore."""
+        """Open a connection through a tunnel. Despite its underscore, aiohttp documents this method for subclasses."""
         loop = asyncio.get_running_loop()
         made = await self._socket_to(f"http://{req.url.host}")
         return (await loop.create_connection(lambda: ResponseHandler(loop), sock=made))[1]

@@ -16,7 +16,10 @@ _KEPT: Final = 180
 
 
 class Activity:
-    """Samples the growth of per-process counters. A counter that has shrunk is taken to have restarted at 0."""
+    """Keeps a recent history of requests answered and of bytes stored and sent, by sampling counters.
+
+    The counters are per process, so one that has shrunk is taken to have restarted at 0.
+    """
 
     def __init__(self, registry: Registry, requests: Callable[[], int]) -> None:
         self._registry = registry

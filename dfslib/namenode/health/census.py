@@ -1,10 +1,10 @@
 """Counts the blocks that cannot be read, lack replicas or lack failure domains now.
 
 Repair waits for DFS_DEAD_AFTER before it gives up on a datanode. The census does not: a replica counts only while its
-datanode is reachable. It reads the indexes of namespace/holders.py: the holdings of each unreachable datanode, and the
-unsettled and misplaced blocks. All other blocks have their replicas, so a healthy cluster has nothing to read.
+datanode is reachable. It reads the indexes of namespace/holders.py: the blocks of each unreachable datanode, the repair
+queue and the misplaced blocks. All other blocks have their replicas, so a healthy cluster has nothing to read.
 
-A pass goes through these ranges in turns, a few milliseconds at a time, so that a large range does not delay what a
+A pass goes through these key ranges in turns, a few milliseconds at a time, so that a large range does not delay what a
 small one would show. It starts over if a datanode comes or goes. After other changes another pass follows.
 """
 
@@ -34,8 +34,11 @@ _SHARE: Final = 10
 
 
 class Reach(NamedTuple):
-    """The datanodes that are `known`, those that are `readable`, and those `expected` to hold every block of a file
-    with replication `all`. `domains` groups the last by failure domain."""
+    """A snapshot of which datanodes are known to the cluster, and which of them can be read now.
+
+    `expected` are those that should hold every block of a file with replication `all`, and `domains` groups these by
+    failure domain.
+    """
 
     known: frozenset[NodeId]
     readable: frozenset[NodeId]
@@ -60,8 +63,11 @@ class Reach(NamedTuple):
 
 
 class _Pass:
-    """One count. A block is counted in the holdings of its unreachable holder with the lowest number, or else among the
-    unsettled or misplaced blocks. Without indexes all blocks are read."""
+    """One incremental scan that counts the unavailable, under-replicated and misplaced blocks.
+
+    Each block is counted once: under its unreachable holder with the lowest number, or else in the repair queue or the
+    misplaced list. Without indexes all blocks are read.
+    """
 
     def __init__(self, txn: ReadTxn, reach: Reach, replication: int, *, is_indexed: bool) -> None:
         self._reach = reach
@@ -71,7 +77,7 @@ class _Pass:
         ranges: list[tuple[bytes, int | None]] = [(keys.holdings(number), number) for number in sorted(away)]
         ranges = [(keys.UNSETTLED, None), (keys.MISPLACED, None), *ranges] if is_indexed else [(keys.BLOCKS, None)]
         self._ranges = deque((prefix, number, prefix) for prefix, number in ranges)
-        """Each range's prefix, the datanode whose holdings it is, and the next key."""
+        """For each key range still to scan: its prefix, the datanode whose blocks it lists, and the next key."""
         self._unavailable = self._lost = self._misplaced = 0
         self._short: Counter[tuple[int, int]] = Counter()
         self.spent_s = 0.0
@@ -127,7 +133,7 @@ class Census:
         monotonic: Callable[[], float],
         repair_progress: Callable[[], Hashable],
     ) -> None:
-        """`repair_progress` returns another value whenever repair has found or fixed something."""
+        """Set up the block census. The result of `repair_progress` changes whenever repair finds or fixes something."""
         self._engine = engine
         self._registry = registry
         self._replication = replication
@@ -138,14 +144,16 @@ class Census:
         self._pass: _Pass | None = None
         """The running pass, if any."""
         self._last: BlockCounts | None = None
-        """The result of the last pass with this reach."""
+        """The result of the last pass with the current set of reachable datanodes."""
         self._began_at: tuple[Hashable, int] = (None, 0)
         """Repair's progress and the last commit when the last pass began."""
         self._next_s = float("-inf")
 
     def counts(self) -> BlockCounts:
-        """Return the counts for the datanodes that are reachable at this moment. Takes one step if a pass is due, which
-        completes it in a small or healthy cluster."""
+        """Return the numbers of unavailable, under-replicated and misplaced blocks, given the datanodes reachable now.
+
+        If a scan is due, this advances it by a few milliseconds, which completes it in a small or healthy cluster.
+        """
         self._step()
         found = self._pass.counts if self._pass is not None else None
         if self._last is None:
@@ -153,12 +161,12 @@ class Census:
         return found if found is not None and _severity(found) > _severity(self._last) else self._last
 
     async def run_once(self) -> None:
-        """Complete a pass, if one is due."""
+        """Run a scan of the blocks to its end, if one is due."""
         for took_s in iter(self._step, None):
             await asyncio.sleep(_REST * took_s)
 
     def _step(self) -> float | None:
-        """Return the time that the step took, or None if no more are needed."""
+        """Advance the scan by a few milliseconds. Return the time taken, or None if there is nothing more to do."""
         began_s = self._monotonic()
         reach = Reach.of(self._registry, began_s)
         is_indexed = self._engine.read(partial(self._can_use_indexes, reach))
@@ -180,8 +188,9 @@ class Census:
         return None
 
     def _is_due(self, now_at: tuple[Hashable, int], now_s: float) -> bool:
-        """Return whether to start a pass. While all is well, commits alone do not trigger one: repair notices those
-        that leave a block short.
+        """Return whether to start a new scan.
+
+        While all is well, commits alone do not trigger one: repair notices those that leave a block under-replicated.
         """
         if self._last is None or self._reach is None:
             return True
@@ -190,8 +199,11 @@ class Census:
         return has_changed and now_s >= self._next_s
 
     def _can_use_indexes(self, reach: Reach, txn: ReadTxn) -> bool:
-        """Return False until the survey has marked the blocks that are affected by a new default replication, by new
-        failure domains or, under `all`, by a new datanode."""
+        """Return whether the repair indexes are current, so that the census need not read all blocks.
+
+        They are not until repair/survey.py has queued the blocks that are affected by a new default replication, by new
+        failure domains or, under `all`, by a new datanode.
+        """
         index = holders.find_index(txn)
         if index is None or not index.is_kept or index.replication != self._replication:
             return False

@@ -44,7 +44,7 @@ class Space(NamedTuple):
 
 
 class Facts(NamedTuple):
-    """The defaults describe a cluster without problems."""
+    """The inputs from which the cluster's health is assessed. The defaults describe a cluster without problems."""
 
     cluster: ClusterBody
     """As `GET /cluster` reports it."""

@@ -39,7 +39,10 @@ class FollowerClocks:
         self.skews = [skew for skew in found if skew is not None]
 
     async def _read(self, session: aiohttp.ClientSession, url: str) -> Skew | None:
-        """Return the smallest skew that explains the answer, or None without one: the group reports absent members."""
+        """Return the clock skew of the namenode at `url`: the smallest that is consistent with its `Date` header.
+
+        Return None if it does not answer. Absent members are reported by the group, not here.
+        """
         sent_s = self._wall_ns() / 1e9
         try:
             async with session.get(url.rstrip("/") + routes.HEALTHZ, timeout=_TIMEOUT) as answer:

@@ -18,7 +18,10 @@ def state_metrics(health: ClusterHealthBody) -> list[GaugeMetricFamily]:
 
 
 def health_metrics(facts: Facts) -> list[GaugeMetricFamily]:
-    """The block counts are left out while the metadata is not open: they are unknown, not zero."""
+    """Return the Prometheus gauges for the cluster's health state, findings and block counts.
+
+    The block counts are left out while the metadata is not open: they are unknown, not zero.
+    """
     found = state_metrics(assess(facts))
     if facts.cluster.metadata.state != "open":
         return found

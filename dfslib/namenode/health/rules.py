@@ -18,7 +18,9 @@ from dfslib.wire.health import CRITICAL, DEGRADED, INFO, LEVELS, OK, ClusterHeal
 from dfslib.wire.messages import NodeBody
 
 SKEW_MAX_S: Final = 5.0
-"""Far more than NTP leaves or a message takes, and less than the time between an edit and the next build."""
+"""The largest clock skew that is not reported. It is far more than NTP leaves or a message takes, and less than the
+time between an edit and the next build.
+"""
 _LOW_SHARE: Final = 0.1
 _LOW_BYTES: Final = 1 << 30
 _NAMED_MAX: Final = 3
@@ -176,7 +178,7 @@ def _datanodes(facts: Facts) -> _Findings:
 
 
 def _layout(facts: Facts) -> _Findings:
-    """Limits that follow from the datanodes that the operator has set up, whether or not they run now."""
+    """Yield findings about too few datanodes or failure domains, counting datanodes whether or not they run now."""
     cluster = facts.cluster
     nodes = [node for node in cluster.nodes if node.id not in facts.drained]
     wanted = len(nodes) if cluster.replication == "all" else int(cluster.replication)
@@ -259,8 +261,10 @@ def _space(facts: Facts) -> _Findings:
 
 
 def _is_low(free: int, capacity: int, used: int = 0) -> bool:
-    """Whether DFS has used most of the space that it can get, or the disk is almost full of anything. A large disk that
-    is 90% full of other data is no problem."""
+    """Return whether a disk is low on space: DFS has used most of what it can get, or the disk is almost full.
+
+    A large disk that is 90% full of other data does not count as low.
+    """
     return free < _LOW_SHARE * (used + free) or free < min(_LOW_BYTES, _LOW_SHARE * capacity)
 
 
@@ -419,5 +423,5 @@ def _names(names: Sequence[str]) -> str:
 
 
 def _printable(name: str) -> str:
-    """Clients choose their names, which must not control an operator's terminal."""
+    """Replace the unprintable characters in a client's name, so that it cannot control an operator's terminal."""
     return "".join(letter if letter.isprintable() else "?" for letter in name)

@@ -57,9 +57,12 @@ class ClusterStatus:
         *,
         relies_on_own_disk: bool,
     ) -> None:
-        """`required` maps a replication factor to the replicas that a write needs. `needs_token` says whether clients
-        need a token, and `group` the status of the namenodes. For `metadata_only_bytes`, see Deferral; for
-        `relies_on_own_disk`, see NodeContext.
+        """Set up the status reports.
+
+        `required` maps a replication factor to the replicas that a write needs. `needs_token` returns whether clients
+        need a token, and `group` the status of the namenodes. `metadata_only_bytes` returns the file data kept in the
+        metadata for lack of datanodes, or None. `relies_on_own_disk` says that the operator accepts having the latest
+        commits on this disk only.
         """
         self._relies_on_own_disk = relies_on_own_disk
         self._metadata_only_bytes = metadata_only_bytes

@@ -60,7 +60,10 @@ class JoinHandler:
         now_ns: Callable[[], int],
         on_joined: Callable[[NodeId], None],
     ) -> None:
-        """`on_joined` is called when a datanode joins or rejoins, which invalidates what was known about it."""
+        """Set up the handling of joins.
+
+        `on_joined` is called when a datanode joins or rejoins, which invalidates what was known about it.
+        """
         self._engine = engine
         self._trust = trust
         self._acceptance = acceptance
@@ -83,8 +86,11 @@ class JoinHandler:
         return await self._acceptance.enrol(node, address, is_vouched=vouches())
 
     def check_version(self, peer: messages.Introduction, by: Signed | None) -> None:
-        """Refuse a datanode of another protocol version. As long as it keeps asking it does not count as dead, so its
-        blocks are not copied again during an upgrade. Only its own key can claim that, unless it never had one."""
+        """Raise VersionMismatch for a datanode that speaks another protocol version.
+
+        While it keeps retrying, the datanode does not count as dead, so its blocks are not copied again during an
+        upgrade. For that its requests must be signed with its own key, unless it never had one.
+        """
         try:
             require_protocol(Role.DATANODE, peer.protocol, peer.version)
         except VersionMismatch as error:
@@ -96,7 +102,10 @@ class JoinHandler:
             raise
 
     async def _admit(self, joiner: Joiner, by: Signed) -> None:
-        """Check the joiner's metadata position against ours. Raises NotOpen and the errors of `Recovery.admit`."""
+        """Check that a joining datanode has not seen newer metadata than this namenode has.
+
+        Raises NotOpen and the errors of `Recovery.admit`.
+        """
         cluster = self._recovery.cluster
         try:
             # An empty store must trust every datanode, because they have the only metadata.

@@ -57,8 +57,10 @@ class ReportHandler:
         on_lost: Callable[[NodeId, Sequence[int]], None],
         on_downloads: Callable[[Mapping[str, int]], None],
     ) -> None:
-        """`on_alive` is called when a datanode has completed a block report, and `on_lost` with the blocks that a
-        datanode has lost.
+        """Set up the handling of block reports and heartbeats.
+
+        `on_alive` is called when a datanode has completed a block report, and `on_lost` with the blocks that a datanode
+        has lost.
         """
         self._on_alive = on_alive
         self._on_lost = on_lost
@@ -100,10 +102,11 @@ class ReportHandler:
         return messages.ReportAnswer(unknown)
 
     async def _reconcile(self, node: NodeId, page: Page) -> list[int]:
-        """Commit the replica locations of one page, and return its unknown blocks.
+        """Commit the replica locations in one page of a block report, and return the blocks that the metadata lacks.
 
-        On a full disk the datanode serves reads anyway and reports again later. One that has lost blocks must wait:
-        repair would count those replicas, and might delete real ones as surplus.
+        If the namenode's disk is full, the datanode serves reads anyway and reports again later. But a datanode that
+        has lost blocks is refused with NoSpace: repair would count those replicas, and might delete real ones as
+        surplus.
         """
         is_indexed = self._survey.is_kept
         try:

@@ -64,9 +64,12 @@ class ClusterRoutes:
         on_lost: Callable[[NodeId, Sequence[int]], None],
         on_downloads: Callable[[Mapping[str, int]], None],
     ) -> None:
-        """`on_joined` is called when a datanode joins or rejoins, which invalidates what was known about it. `on_drain`
-        is called when a drain starts or is cancelled, before the response is sent. For `on_alive` and `on_lost`, see
-        `ReportHandler`; for `describe`, see `Monitor.cluster`.
+        """Set up the handlers of the `/cluster` routes.
+
+        `on_joined` is called when a datanode joins or rejoins, which invalidates what was known about it. `on_drain` is
+        called when a drain starts or is cancelled, before the response is sent. `on_alive` is called when a datanode
+        has completed a block report, and `on_lost` with the blocks that it has lost. `describe` returns the cluster's
+        status with its health.
         """
         self._on_drain = on_drain
         self._engine = engine

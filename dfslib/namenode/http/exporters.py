@@ -57,7 +57,10 @@ class ExporterRoutes:
         service: Service,
         delegations: Delegations,
     ) -> None:
-        """`probe_exporter` probes an exporter's address (reach.py)."""
+        """Set up the handling of exporters' heartbeats.
+
+        `probe_exporter` returns why an exporter cannot be reached at its address, or "" if it can (reach.py).
+        """
         self._engine = engine
         self._trust = trust
         self._acceptance = acceptance

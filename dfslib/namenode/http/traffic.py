@@ -39,7 +39,7 @@ class Traffic(Collector):
     def __init__(
         self, engine: MetadataReader, sessions: Sessions, is_open: Callable[[], bool], monotonic: Callable[[], float]
     ) -> None:
-        """`is_open` returns whether the metadata can be read."""
+        """Set up the traffic counters. `is_open` returns whether the metadata can be read."""
         self._engine = engine
         self._sessions = sessions
         self._is_open = is_open
@@ -67,7 +67,10 @@ class Traffic(Collector):
             tally.written_bytes += written_bytes
 
     def count_downloads(self, sent: Mapping[str, int]) -> None:
-        """Add a datanode's report. Its ids come from URLs, so one that is not known here gets no counters."""
+        """Add the bytes that a datanode has sent, by token id, to the traffic counters.
+
+        The ids come from URLs, so those that are not known here are all counted as other clients.
+        """
         for label, size_bytes in sent.items():
             is_known = not label or label in self._tokens
             self._of(label if is_known else routes.OTHER_CLIENTS).read_bytes += size_bytes

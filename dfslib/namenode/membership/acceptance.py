@@ -140,7 +140,9 @@ class Acceptance:
             raise self._wait(by.node, address)
 
     def is_doubted(self, by: Signed) -> bool:
-        """Return whether the sender may be a stranger, whose claim of newer metadata must not be believed."""
+        """Return whether a request's signer is a new or unapproved server, whose claim to have newer metadata is not
+        trusted.
+        """
         return self._trust.is_newcomer(by) or (self._needs_approval(by) and not by.is_approved)
 
     def _needs_approval(self, by: Signed) -> bool:
@@ -173,8 +175,8 @@ class Acceptance:
         return record
 
     async def note_key(self, by: Signed) -> None:
-        """Record that a member now signs with a key from a different root key, so that no other server can get a key
-        for its id.
+        """Record which root key a member's key is derived from, if that has changed, so that no other server can get a
+        key for the member's id.
         """
         known = self._registry.admitted(by.node, self._monotonic())
         if known is not None and known.record.root != by.root:

@@ -126,10 +126,10 @@ def _admit(record: AdmittedRecord, request: JoinRequest) -> AdmittedRecord:
 
 
 def _refuse(record: AdmittedRecord, request: JoinRequest) -> AdmittedRecord:
-    """Return `record` with the requesting copy marked as refused.
+    """Return the admission `record` with the requester added to its list of refused copies of the volume.
 
-    One incarnation identifies all later processes on that copy, and on copies made from it, for as long as they list it
-    as an ancestor. A newer incarnation is added before they would forget it.
+    One incarnation (process id) identifies all later processes on that copy, and on copies made from it, for as long as
+    they list it as an ancestor. A newer incarnation is added before they would forget it.
     """
     lately = {request.incarnation, *request.ancestors[-_ADDED_AFTER:]}
     if not lately.isdisjoint(record.refused):

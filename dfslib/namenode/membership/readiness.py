@@ -12,8 +12,10 @@ _REJOINED_S: Final = 10.0
 
 
 class Other(NamedTuple):
-    """A datanode other than the one being judged. `ready`: it has been declared ready since its process started.
-    `refused`: it speaks another protocol version.
+    """The state of one of the other datanodes, as input for deciding whether a restarted datanode is ready.
+
+    `ready` says that it has been declared ready since its process started, and `refused` that it speaks another
+    protocol version.
     """
 
     state: NodeState

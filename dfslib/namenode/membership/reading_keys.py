@@ -32,7 +32,7 @@ class ReadingKeys:
         return _key(self._root.first, self._generation.number)
 
     def opened(self, generation: GenerationRecord) -> None:
-        """Load the key generation from the metadata, when it is opened and after each revocation."""
+        """Load the generation number of the read key. Called when the metadata is opened and after each revocation."""
         self._generation = generation
         ends = [ended_ns / 1e9 + LONGEST_S for ended_ns in reversed(generation.ended_ns)]
         for back, until_s in enumerate(ends, 1):
@@ -70,7 +70,7 @@ class ReadingKeys:
         return self.used.name not in self._known.get(node, ())
 
     def settle(self, readable: Callable[[], Iterable[NodeId]]) -> None:
-        """Switch to the newest key if every readable datanode has it."""
+        """Start signing read tokens with the newest key, if every readable datanode has received it."""
         newest = self._newest
         if newest.name != self.used.name and all(newest.name in self._known.get(node, ()) for node in readable()):
             self._retire(self.used._replace(until_s=self._now_s() + LONGEST_S))

@@ -28,7 +28,7 @@ _SLOW_MAX_S: Final = 320.0
 _BEAT_S: Final = 1.0
 """The usual heartbeat interval. A longer gap counts as one interval."""
 _PROMPT_S: Final = 2.0
-"""Twice the heartbeat interval."""
+"""A heartbeat counts as recent for this long: twice the heartbeat interval."""
 _SETTLED_S: Final = 5.0
 """After sending heartbeats for this long, a datanode has finished or dropped any earlier write."""
 _REPORT_APART_S: Final = 15.0
@@ -40,7 +40,7 @@ second is sent only after the first is answered.
 """
 _RIVALS_MAX: Final = 16
 _COME_BACK_S: Final = 5.0
-"""Running datanodes have rejoined by then: they retry twice a second."""
+"""How long after a namenode's start all running datanodes have rejoined. They retry twice a second."""
 
 
 class NodeState(enum.StrEnum):
@@ -125,17 +125,20 @@ class Datanode:
 
     @property
     def pool(self) -> tuple[str, int]:
-        """Equal for datanodes that share free space. Folders with quotas share a file system, but not its size."""
+        """A value that is equal for datanodes that share their free space: the file system's id and its capacity.
+
+        The capacity is included because folders with quotas share a file system, but not its size.
+        """
         return self.filesystem or self.id, self.capacity
 
     @property
     def domain(self) -> str:
-        """Its failure domain."""
+        """The datanode's failure domain."""
         return self.assumed_domain or self.own_domain
 
     @property
     def own_domain(self) -> str:
-        """The domain that it reported last, or the host of its URL if it has never reported one."""
+        """The failure domain that the datanode reported last, or the host of its URL if it has never reported one."""
         return self.named_domain or self.host
 
     @property
@@ -145,12 +148,12 @@ class Datanode:
 
     @property
     def is_full(self) -> bool:
-        """Whether it has less than one block free, or less than 5% of a disk so small that a block is more."""
+        """Whether the datanode has less than one block free. On a very small disk the limit is 5% of its capacity."""
         return self.present and self.free <= min(BLOCK_SIZE - 1, self.capacity // 20)
 
     @property
     def has_ended(self) -> bool:
-        """Whether its process was seen to exit, and has sent nothing since."""
+        """Whether the datanode's process was seen to exit, and has sent nothing since."""
         return self.lost or self.leaving
 
     @property
@@ -161,7 +164,7 @@ class Datanode:
             return self.url
 
     def refusal_at(self, now_s: float) -> str:
-        """Why it is refused for its protocol version; empty if it is not, or has stopped asking."""
+        """Return why the datanode's protocol version is refused, or "" if it is not or has stopped trying to join."""
         return self.refusal if now_s - self.refused_s < _COME_BACK_S else ""
 
     def require_latest(self, number: int) -> None:
@@ -292,8 +295,9 @@ class Registry:
         return Admitted(record, node.incarnation, self._presence(node, now_s), node.url)
 
     def asked_for(self, request: JoinRequest, now_s: float) -> Admitted | None:
-        """Like `admitted`, for a join request. The admitted process counts as present only once it has sent heartbeats
-        after the requester's first attempt.
+        """Return the last admitted process of the datanode that `request` wants to join as, or None for an unknown id.
+
+        That process counts as still running only once it has sent heartbeats after the requester's first attempt.
         """
         known, node = self.admitted(request.node_id, now_s), self._nodes.get(NodeId(request.node_id))
         if known is None or node is None:

@@ -21,7 +21,7 @@ MESSAGE_MAX: Final = 4 << 20
 _WITHOUT_BODY: Final = frozenset({"GET", "HEAD"})
 
 _RECONNECT_S: Final = 1.0
-"""A node switches to the next namenode within a tenth of this time."""
+"""How long a node has to reconnect after its relay was lost. It switches namenodes within a tenth of this time."""
 
 
 class SignedRequest(NamedTuple):

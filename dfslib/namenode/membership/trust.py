@@ -72,8 +72,10 @@ class Trust:
         *,
         has_secret: bool,
     ) -> None:
-        """`has_secret`: the root key is the cluster secret, which the datanodes have too. `accepts` returns whether a
-        datanode's key with a given salt is still valid.
+        """Set up the authentication of datanodes and exporters.
+
+        `has_secret` says that the root key is the cluster secret, which the datanodes have too. `accepts` returns
+        whether a datanode's key with a given salt is still valid.
         """
         self.root: Final = root
         self.has_secret: Final = has_secret
@@ -167,7 +169,10 @@ class Trust:
         return answer_mac(by.key, by.signature, body)
 
     def readings_for(self, by: Signed, known: Sequence[str] = ()) -> list[ReadingKeyBody]:
-        """Return all read keys, encrypted for the signer, or none if `known` already names exactly these."""
+        """Return the keys that verify read tokens, encrypted for the datanode `by`.
+
+        The list is empty if `known`, the names of the keys that the datanode has, is already up to date.
+        """
         keys = self.readings.all
         if [key.name for key in keys] == list(known):
             return []
@@ -183,7 +188,10 @@ class Trust:
         return list(known) != [key.name for key in self.readings.all] or self.key_for(by) is not None
 
     def key_for(self, by: Signed) -> OwnKeyBody | None:
-        """Return a key from the current root key for a datanode that has an older one and cannot derive it itself."""
+        """Return a replacement key for a datanode whose key is derived from an older root key, encrypted for it.
+
+        Return None if its key is current, or if it derives its key from the cluster secret itself.
+        """
         root, salt = self.root.first, by.signature.salt
         if by.root == root.name or salt == OF_SECRET:
             return None
@@ -203,7 +211,10 @@ class Trust:
     def headers_for_exporter(
         self, method: str, host: str | None, port: int | None, target: str, given: Mapping[str, str]
     ) -> dict[str, str]:
-        """Like `headers`, for an exporter. It never gets a datanode's credentials, whichever address it claims."""
+        """Return the authentication headers for a request to an exporter.
+
+        An exporter never gets a datanode's credentials, whichever address it claims.
+        """
         return self._signed(self._exporters.get((host, port)), method, target, given)
 
     def _signed(self, process: _Process | None, method: str, target: str, given: Mapping[str, str]) -> dict[str, str]:
@@ -251,7 +262,7 @@ class Trust:
         return access_tokens.sign_access_token(self.readings.used.key, what, self.now_s)
 
     def exported(self, exporter: NodeId, export: InodeId, path: bytes, user: bytes) -> str:
-        """Return the signed URL path of an exported file on its exporter. For `user`, see Principal.numbers."""
+        """Return the signed URL path of an exported file on its exporter. `user` is the client's uid and group ids."""
         shown = self._pass_of(exporter, access_tokens.of_exported(export, path, user))
         return routes.with_pass(routes.exported(export, path, user), shown)
 
@@ -268,11 +279,11 @@ class Trust:
         return routes.with_pass(routes.file(attr.ino, attr.version, name, path, attr.mtime_ns), shown)
 
     def tree(self, path: bytes, within: bytes) -> str:
-        """Return the signed URL path of a directory's tar archive. `within` is the client's Principal.bounds."""
+        """Return the signed URL path of a directory's tar archive. `within` encodes the client's scope and user."""
         shown = access_tokens.sign_access_token(self.readings.used.key, access_tokens.of_tree(path, within), self.now_s)
         return routes.with_pass(routes.tree(path, within), shown)
 
     def batch(self, within: bytes) -> str:
-        """Return the signed URL path for reading many files at once. `within` is the client's Principal.bounds."""
+        """Return the signed URL path for reading many files at once. `within` encodes the client's scope and user."""
         shown = access_tokens.sign_access_token(self.readings.used.key, access_tokens.of_batch(within), self.now_s)
         return routes.with_pass(routes.batch(within), shown)

@@ -231,7 +231,7 @@ def _account(txn: Txn, block: BlockId, record: BlockRecord, use: _Use) -> None:
 def _add_live(txn: Txn, block: BlockId, record: BlockRecord, change: int) -> BlockRecord:
     changed = replace(record, live=record.live + change)
     if changed.live < 0:
-        raise DamagedMetadata(f"block {block:016x} would have {changed.live} live bytes")
+        raise DamagedMetadata(f"the count of used bytes in block {block:016x} would become negative: {changed.live}")
     holders.change_block(txn, block, record, changed)
     if changed.live == 0:
         records.put_state(txn, keys.garbage(block))

@@ -129,9 +129,9 @@ def scan_numbers(txn: ReadTxn) -> Iterator[int]:
 
 
 def find_index(txn: ReadTxn) -> IndexRecord | None:
-    """Return the index record, or None if the indexes cannot be trusted.
+    """Return the state of the repair indexes, or None if the indexes cannot be trusted.
 
-    That is the case if they old_nodes never built, or if the last writer was a release that does not maintain them.
+    That is the case if they were never built, or if the last writer was a release that does not maintain them.
     """
     record = records.get_index(txn)
     head = lineage_of(txn)

@@ -404,7 +404,7 @@ def begin_cluster(txn: Txn, cluster_id: str, now_ns: int) -> None:
 
 
 def get_format(txn: ReadTxn) -> int:
-    """Return the format of the store; the first one if it has no cluster yet."""
+    """Return the store's format version, or FIRST_FORMAT if the store has no cluster record yet."""
     record = get_cluster(txn)
     return FIRST_FORMAT if record is None else record.format
 

@@ -63,7 +63,7 @@ def get_upload(txn: ReadTxn, upload: Upload) -> Attr:
 
 
 def end_upload(txn: Txn, ino: InodeId) -> None:
-    """Drop an upload. The garbage collector frees what is too much for this transaction."""
+    """Delete an unfinished upload. If it is too large to free in one transaction, the garbage collector finishes."""
     txn.delete(keys.upload(ino))
     if txn.get(keys.orphan(ino)) is not None:
         free_orphan(txn, ino)

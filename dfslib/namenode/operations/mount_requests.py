@@ -35,11 +35,11 @@ def operation_of(request: wire.Operation, ino: InodeId = wire.NOTHING) -> Operat
 
 
 class Step(NamedTuple):
-    """One operation of a write-back batch, with its preconditions.
+    """One operation of a mount's write-back batch, with its preconditions.
 
-    `found` lists the inode that each name must refer to (NOTHING if it must not exist), so that the step cannot remove,
-    move or replace another client's entry. `file` is the file that the step modifies; if that is gone, the step is
-    skipped, or fails if `named` is set. `version` is the mount's version of the file that loses the last name in
+    `found` lists the inode that each name must refer to (NOTHING if it must not exist), so that the operation cannot
+    remove, move or replace another client's entry. `file` is the file that it modifies; if that is gone, the operation
+    is skipped, or fails if `named` is set. `version` is the mount's version of the file that loses the last name in
     `found`, or 0.
     """
 
@@ -54,15 +54,15 @@ class Step(NamedTuple):
 class Follow(Operation, frozen=True):
     """Apply a mount's write-back batch in order. Raises Stale if it conflicts with another client's change.
 
-    Each step uses the time that the mount gave it, because the mount derived file versions from those times and later
-    steps depend on them.
+    Each operation uses the time that the mount gave it, because the mount derived file versions from those times and
+    later operations depend on them.
     """
 
     steps: Sequence[Step]
     new: Sequence[tuple[Named, InodeId]]
     """The entries that these steps create."""
     is_in_time: Callable[[InodeId], bool]
-    """Whether the mount still holds a directory's lease, so that nobody has gone on there without these steps."""
+    """Whether the mount still holds a directory's lease, so that no other client has used it without these changes."""
     inherited: Sequence[InodeId] = ()
     """New directories, whose leases go to the session `holder`."""
     holder: str = ""
@@ -87,7 +87,10 @@ class Follow(Operation, frozen=True):
         return Done(None)
 
     def _require_in_tree(self, txn: Txn, operation: Operation) -> None:
-        """Raise Stale if a late step creates an entry in a detached tree, where the reaper would delete it."""
+        """Raise Stale if a late write-back would create an entry in a directory that was removed recursively.
+
+        The garbage collector would delete the entry.
+        """
         place = operation.place if isinstance(operation, Create | Link) else None
         if isinstance(place, Named) and not self.is_in_time(place.parent) and not is_in_tree(txn, place.parent):
             raise Stale("another client has removed this directory meanwhile")
@@ -105,7 +108,10 @@ class Follow(Operation, frozen=True):
 
 
 def _file_exists(txn: Txn, step: Step) -> bool:
-    """Whether the file that a step changes exists. Raises Stale if others have removed a file that it writes."""
+    """Return whether the file that a write-back operation changes still exists.
+
+    Raises Stale instead if another client has removed a file that the operation writes.
+    """
     file = records.find_attr(txn, step.file)
     if step.named and (file is None or not file.nlink):
         raise Stale("another client has removed this file meanwhile")
@@ -131,7 +137,7 @@ def followed(
 
 
 def _new_names(steps: Sequence[wire.Step]) -> list[tuple[Named, InodeId]]:
-    """Return the entries that the steps create, including later renames of the new inodes."""
+    """Return the directory entries that a write-back batch creates, including later renames of the new inodes."""
     made = {step.ino for step in steps if isinstance(step.operation, wire.Create)}
     names: list[tuple[Named, InodeId]] = []
     for step in steps:

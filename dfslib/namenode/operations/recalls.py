@@ -14,10 +14,10 @@ Leased = InodeId | Name
 
 
 class Change:
-    """The lease state of one request, kept across all attempts of its transaction.
+    """Tracks one request's conflicts with the leases of mounts, across all attempts of its transaction.
 
-    `by` is `Context.by`. `noted` holds the files and entries it is known to change. `was_held` is set once a lease has
-    blocked it.
+    `by` identifies the caller (`Context.by`). `noted` holds the files and entries that the request is known to change.
+    `was_held` is set once a lease has blocked it.
     """
 
     def __init__(self, by: object) -> None:

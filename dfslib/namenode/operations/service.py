@@ -58,15 +58,18 @@ class Gate(Protocol):
 
 
 class Programs(Protocol):
-    """The files that run as programs on mounts. A mount is refused when it opens one for writing. Other clients open
-    nothing, so their transactions are checked."""
+    """Protects files that are running as programs on mounts from being overwritten.
+
+    A mount is refused when it opens such a file for writing. Other clients open nothing, so their transactions are
+    checked instead.
+    """
 
     def overwritten(self, txn: Txn) -> list[InodeId]:
-        """Return the possibly running files whose content the transaction has changed. Called in its thread."""
+        """Return the files that `txn` has overwritten and that may be running. Called in the transaction's thread."""
         ...
 
     async def require_stopped(self, inodes: Sequence[InodeId]) -> None:
-        """Find out whether they really run. Raises InUse."""
+        """Raise InUse if any of these files really is running as a program on a mount."""
         ...
 
 
@@ -74,15 +77,15 @@ class Audit(Protocol):
     """Logs the changes that clients make."""
 
     def observe(self, query: Query[object], answer: object) -> None:
-        """Learn the names that a mount has seen, because it changes files by number."""
+        """Remember the file names in a query's answer, so that changes by inode number can be logged with a path."""
         ...
 
     def observe_listing(self, directory: InodeId, entries: Sequence[Entry]) -> None:
-        """As `observe`, for a listing that was not read by a query."""
+        """Remember the file names in a directory listing, so that changes by inode number can be logged with a path."""
         ...
 
     def recording(self, txn: ReadTxn, operation: Operation, context: Context, lines: list[Event]) -> Operation:
-        """Return an equivalent operation that adds to `lines` what it changes."""
+        """Wrap `operation` so that running it also appends audit log lines for its changes to `lines`."""
         ...
 
     def write(self, lines: Sequence[Event], *, is_confirmed: bool) -> None:
@@ -113,7 +116,7 @@ class _AuditTrail:
 
 
 class _MayBeRunning(Exception):
-    """Undoes a transaction that has changed these files."""
+    """Rolls back a transaction that has overwritten files which may be running as programs on a mount."""
 
     def __init__(self, inodes: Sequence[InodeId]) -> None:
         super().__init__("the file may be running as a program")
@@ -156,7 +159,10 @@ class Service:
         trail = None if self.audit is None else _AuditTrail(self.audit)
 
         def authorise(txn: ReadTxn) -> None:
-            """Check rights, except for a session's retry: that was allowed before, and no other client has its id."""
+            """Check the client's rights, unless the request is a mount's retry of one that was already applied.
+
+            Such a request was allowed before, and no other client has its id.
+            """
             if gate is not None and (identity is None or find_remembered(txn, identity.id) is None):
                 gate.authorise(txn, operation, context)
 

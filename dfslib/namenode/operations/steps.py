@@ -69,12 +69,12 @@ class Steps:
         seen: ResolvedFile | None = None,
         wants_more: Callable[[T], bool] = lambda _: True,
     ) -> tuple[Attr, list[T]] | None:
-        """Read the extents in `span`, `limit` per step, and return the attributes and each step's result of `use`.
+        """Read a file's extents in the byte range `span`, in batches of `limit` that each use their own snapshot.
 
-        Return None if the file changed between steps; the caller retries with the next of LIMITS. `wants_more`
-        gets each step's result and returns whether to continue.
-
-        Raises NotFound, InvalidArgument if the inode is not a regular file, and Stale if it does not match `seen`.
+        Return the file's attributes and the result of `use` for each batch, or None if the file changed between
+        batches; the caller then retries with the next of LIMITS. `wants_more` gets each batch's result and returns
+        whether to continue. Raises NotFound, InvalidArgument if the inode is not a regular file, and Stale if it does
+        not match `seen`.
         """
 
         def read(txn: ReadTxn) -> tuple[Attr, T, int | None]:

@@ -102,7 +102,7 @@ class ApplyBatch(Operation, frozen=True):
             if change.action is Action.SET:
                 attr = tree.attr(change.path)
                 if attr.type is not change.type:
-                    raise Exists("the path has another file type now")
+                    raise Exists("cannot set attributes: the path was replaced by a file of another type")
             elif change.action is Action.WRITE:
                 attr = self._write(txn, _vacate(txn, tree.place(change.path), change, now_ns), index, now_ns)
             elif change.action is Action.COPY:
@@ -129,7 +129,10 @@ class ApplyBatch(Operation, frozen=True):
 
 
 def _vacate(txn: Txn, place: Named, change: Change, now_ns: int) -> Location:
-    """Remove what has the name, except a regular file that gets new content. Raises IsADirectory."""
+    """Remove the existing entry at `place` to make way for `change`, and return the location.
+
+    A regular file that only gets new content is kept. Raises IsADirectory.
+    """
     found = place.entry(txn)
     is_content = change.action in (Action.WRITE, Action.COPY)
     if found.attr is None or (is_content and found.attr.type is FileType.FILE):
@@ -141,7 +144,10 @@ def _vacate(txn: Txn, place: Named, change: Change, now_ns: int) -> Location:
 
 
 def _make(txn: Txn, tree: _Tree, change: Change, now_ns: int) -> Attr | None:
-    """Apply MAKE or LINK. Return the new inode, or None if there is none to set attributes on."""
+    """Create the inode or hard link that a MAKE or LINK change describes.
+
+    Return the new inode's attributes, or None for a hard link or a directory that already exists.
+    """
     place = tree.place(change.path)
     if change.action is Action.LINK:
         file = tree.attr(change.data)
@@ -229,7 +235,10 @@ class _Scanner:
         self._left: float = _SCAN_ENTRIES
 
     def page(self, directory: InodeId, after: bytes = b"") -> tuple[list[Listed], bool]:
-        """Return entries, and whether there are more. Raises AccessDenied, Exported."""
+        """Return a directory's entries after the name `after`, as far as the budget allows, and whether more follow.
+
+        Raises AccessDenied, Exported.
+        """
         require_entries(self._txn, directory)
         found: list[Listed] = []
         self._left -= 1

@@ -1,4 +1,4 @@
-"""The steps of an upload in parts. Each names the target's `place`, so a token's scope is checked at every step."""
+"""The operations of a multipart upload. Each includes the target path, so that each checks the token's scope."""
 
 from __future__ import annotations
 
@@ -18,7 +18,10 @@ from dfslib.namenode.operations.queries import FindWritable
 
 
 class BeginUpload(Operation, frozen=True):
-    """Create an upload for `place` without changing that file. If `replication` is None, the place's applies."""
+    """Start a multipart upload to the path `place`, without changing the file there.
+
+    If `replication` is None, the upload inherits it from that file or its directory.
+    """
 
     place: ByPath
     digest: bytes
@@ -32,7 +35,7 @@ class BeginUpload(Operation, frozen=True):
 
 
 class FoundUpload(NamedTuple):
-    """An upload's attributes. `home` is the first holder of its first block, if it has one."""
+    """The attributes of an unfinished upload. `home` is the first datanode that holds its first block, if any."""
 
     attr: Attr
     home: NodeId | None
@@ -68,9 +71,10 @@ class WritePart(Operation, frozen=True):
 
 
 class CommitUpload(Operation, frozen=True):
-    """Make an upload the content of `place`, as `Put` does, or `append` it.
+    """Finish a multipart upload: replace the content of the file at `place` with it, or `append` it to that file.
 
-    The client states the `size` and how much of it are `holes`, so that a missing part is never taken for a hole.
+    The client states the `size` and how many of those bytes are `holes`, so that a missing part is never taken for a
+    hole.
     """
 
     place: ByPath

@@ -35,7 +35,9 @@ from dfslib.wire.group import GroupBody
 
 _COMPACT_EVERY_S: Final = 2
 _TAILS_EVERY_S: Final = 60
-"""Append-only files that share blocks are all moved out of them in the same round."""
+"""How often the fragmented ends of files are merged. Append-only files that share blocks are all moved out of them in
+the same round.
+"""
 _REPAIR_EVERY_S: Final = 0.5
 _SURPLUS_EVERY_S: Final = 0.5
 _SURVEY_EVERY_S: Final = 1
@@ -44,8 +46,8 @@ _DEATHS_EVERY_S: Final = 1
 _DEFER_S: Final = 1
 """How often the deferred small writes of mounts are moved to datanodes, as one batch."""
 _SYNC_EVERY_S: Final = 0.5
-"""Counts towards the second within which a mount's writes become durable. Only datanodes with unsynced blocks are
-contacted.
+"""How often datanodes with unsynced blocks are asked to sync. This counts towards the second within which a mount's
+writes become durable.
 """
 
 
@@ -59,7 +61,7 @@ class Blocks:
         needs_token: Callable[[], bool],
         group: Callable[[], GroupBody],
     ) -> None:
-        """`needs_token` and `group` are only used to report the cluster's status."""
+        """Build the block layer. `needs_token` and `group` are only used to report the cluster's status."""
         engine, registry, session, trust = store.engine, peers.registry, peers.session, peers.trust
         recovery, chance, default = durability.recovery, context.ports.chance, context.replication
         wall_ns, monotonic_s = context.ports.clock

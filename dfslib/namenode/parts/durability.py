@@ -32,7 +32,7 @@ _EVENTS_EVERY_S: Final = 60
 
 class Durability:
     def __init__(self, context: NodeContext, store: Store, peers: Peers, on_open: Callable[[], None]) -> None:
-        """`on_open` is called once the metadata is open, just before it is served."""
+        """Build the parts that protect the metadata. `on_open` is called once it is open, just before it is served."""
         settings, folder, clock, shared = context.settings, context.folder, context.ports.clock, context.shared
         disk, executor = context.ports.disk, context.ports.executor
         engine, registry = store.engine, peers.registry

@@ -80,8 +80,11 @@ class Monitor:
             self._archived = (copied, now_s)
 
     def cluster(self, is_scoped: bool = False) -> ClusterBody:
-        """Return the cluster's status with its health. `is_scoped`: for a token that is limited to a path or a user.
-        Exports and mounts are then left out, also from the state."""
+        """Return the cluster's status, including its health.
+
+        Set `is_scoped` for a token that is limited to a path or a user. Exports and mounts are then left out, and do
+        not affect the health state.
+        """
         facts = self.facts()
         if is_scoped:
             servers = [skew for skew in facts.skews if skew.role != "mount"]
@@ -114,7 +117,7 @@ class Monitor:
         return (last - first) / (last_s - first_s) if last_s > first_s else 0.0
 
     def _metadata_space(self) -> Space | None:
-        """Return None if the disk does not answer."""
+        """Return the free and total space of the metadata's disk, or None if they cannot be read."""
         try:
             space = self._context.ports.disk.space(self._context.folder)
         except OSError:

@@ -16,7 +16,7 @@ from dfslib.transfer.peer_session import open_peer_session
 
 class Peers:
     def __init__(self, context: NodeContext, credentials: Credentials) -> None:
-        """Must be called in the event loop. Raises the errors of `open_root`."""
+        """Build the registries, keys and connections. Call this in the event loop. Raises the errors of `open_root`."""
         settings, clock, chance = context.settings, context.ports.clock, context.ports.chance
         self.has_secret: Final = credentials.secret is not None
         self.root: Final = open_root(context.folder, credentials.secret, chance, context.ports.disk)

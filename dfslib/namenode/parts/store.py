@@ -29,8 +29,10 @@ class Store:
         may_read: Callable[[], bool],
         when_copied: Callable[[int, Callable[[], object]], object],
     ) -> None:
-        """`cannot_commit` is called with the reason when the disk fails. `disk_watch` and `may_read` apply only in a
-        group. `when_copied` is passed to the engine.
+        """Build the metadata engine and its verifier.
+
+        `cannot_commit` is called with the reason when the disk fails. `disk_watch` and `may_read` apply only in a
+        group. `when_copied` gets a commit's number and a callback, and calls that once the standby log has the commit.
 
         Raises Unavailable if another namenode has locked the metadata, and InputOutput or OSError on disk errors.
         """

@@ -55,8 +55,11 @@ _LIMITED: Final = (
 
 
 class Balancer:
-    """`obstacle` returns why nothing may be moved now, or an empty string. `is_dropping` returns whether surplus
-    replicas are being dropped."""
+    """Moves replicas from fuller disks to emptier ones, one batch at a time.
+
+    `obstacle` returns why nothing may be moved now, or an empty string. `is_dropping` returns whether surplus replicas
+    are being dropped.
+    """
 
     def __init__(
         self,
@@ -88,7 +91,7 @@ class Balancer:
         self._moved_bytes = self._moved_blocks = 0
 
     def report(self) -> BalanceBody:
-        """Return the state, the plan and the progress."""
+        """Return the state of rebalancing, the bytes that each disk should gain or lose, and the progress so far."""
         members = self._repair.members()
         levels = Levels(members)
         state, reason = self._state(levels)

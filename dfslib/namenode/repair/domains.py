@@ -29,6 +29,9 @@ def only_shrinks(before: Groups, after: Groups) -> bool:
 
 
 def is_crowded(holders: Collection[NodeId], wanted: int, groups: Groups) -> bool:
-    """Return whether a block on `holders` is misplaced among `groups`."""
+    """Return whether a block on `holders` has its `wanted` replicas, but in fewer failure domains than it could.
+
+    `groups` lists the datanodes of each domain.
+    """
     domains = [nodes[0] for holder in holders for nodes in groups if holder in nodes]
     return is_misplaced(domains, wanted, [nodes[0] for nodes in groups])

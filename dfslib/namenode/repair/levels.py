@@ -26,7 +26,10 @@ _BISECTIONS: Final = 40
 
 @dataclass
 class Disk:
-    """`size` is the space available to blocks, used or free. Both are in bytes."""
+    """A file system and the datanodes on it.
+
+    `used` is the bytes that blocks take, and `size` the bytes available to blocks, whether used or free.
+    """
 
     nodes: list[NodeId]
     used: int
@@ -37,7 +40,10 @@ class Disk:
         return self.used / self.size
 
     def excess(self, floor: float) -> float:
-        """Return the bytes above the band that starts at `floor`; negative for bytes below it."""
+        """Return how many bytes the disk holds above the target range of fill levels, which starts at `floor`.
+
+        The result is negative for a disk below that range.
+        """
         return self.used - min(max(self.used, floor * self.size), (floor + TOLERANCE) * self.size)
 
 
@@ -60,9 +66,9 @@ def _filesystem(member: Member) -> str:
 
 
 class Levels:
-    """The levels of a cluster's disks, as they will be after the moves that `move` has returned.
+    """Plans rebalancing moves, and tracks how full each disk will be after the moves planned so far.
 
-    `floor` is the lower end of the band.
+    `floor` is the lower end of the band, the range of fill levels that all disks should reach.
     """
 
     def __init__(self, members: Mapping[NodeId, Member]) -> None:
@@ -86,9 +92,10 @@ class Levels:
         return round(disk.excess(self.floor))
 
     def route(self, excluded: Container[NodeId], *, is_strict: bool) -> tuple[NodeId, list[NodeId]] | None:
-        """Return the fullest source and its possible targets, emptiest first, or None if there is no such pair.
+        """Choose the fullest datanode to move replicas from, and its possible targets, emptiest first.
 
-        `excluded` are no sources. `is_strict` allows only moves from above the band to below it.
+        Return None if there is no such pair. Datanodes in `excluded` are not chosen as the source. `is_strict` allows
+        only moves from above the band of target fill levels to below it.
         """
         sources = [node for node in self._disk_of if node not in excluded]
         if not sources:

@@ -21,7 +21,11 @@ class Move(NamedTuple):
 
 
 class Moves:
-    """`sources`: the replica to drop for each block. `copying`: the moves whose target has not reported yet."""
+    """The rebalancing moves that are under way.
+
+    `sources` maps each block to the datanode that will drop its replica. `copying` holds the moves whose target has not
+    reported yet.
+    """
 
     def __init__(self) -> None:
         self.sources: Final[dict[BlockId, NodeId]] = {}

@@ -192,8 +192,11 @@ def keeps_domains(before: Collection[str], after: Collection[str], wanted: int) 
 
 
 def _surplus(state: BlockState, excess: int, members: Mapping[NodeId, Member]) -> list[Drop]:
-    """Choose the replicas to drop: the source of a move, then those that placement likes least. Enough replicas and
-    failure domains remain on live datanodes."""
+    """Choose up to `excess` surplus replicas of a block to drop.
+
+    The source of a rebalancing move goes first, then the holders that placement ranks lowest. Enough replicas and
+    failure domains remain on live datanodes.
+    """
     live = [
         Candidate(member.node, member.domain, member.free)
         for node in state.holders

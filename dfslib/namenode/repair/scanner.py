@@ -1,6 +1,6 @@
 """Scans for blocks with too few or too many replicas, and records the results in the metadata.
 
-With the indexes (namespace/holders.py), it scans only the blocks marked because their replicas or files have changed,
+With the indexes (namespace/holders.py), it scans only the blocks queued because their replicas or files have changed,
 and the blocks of datanodes that are dead, drained, leaving or forgotten. Until the indexes are complete, it scans all
 blocks after every change.
 
@@ -72,11 +72,11 @@ class ClusterView(NamedTuple):
 
 
 class Finding(NamedTuple):
-    """A proposed update for a block that has enough replicas, valid while its `record` and `mark` are unchanged.
+    """A proposed metadata update for a block that has enough replicas.
 
-    `nodes` are the holders to keep, and `dropped` the reachable holders that are surplus. `is_settled`: the block then
-    has exactly the `wanted` replicas. `shown` are the datanodes that proved they hold it, or None if no proof was
-    requested.
+    It is valid while the block's `record` and its repair queue entry, `mark`, are unchanged. `nodes` are the holders to
+    keep, and `dropped` the reachable holders that are surplus. `is_settled` says that the block then has exactly the
+    `wanted` replicas. `shown` are the datanodes that proved they hold it, or None if no proof was requested.
     """
 
     block: BlockId
@@ -109,7 +109,12 @@ class Scanner:
         is_indexed: Callable[[], bool],
         prove: Callable[[Finding], None],
     ) -> None:
-        """See `Repair` for the arguments."""
+        """Set up the scans.
+
+        `wanted` returns a block's replication factor. While `is_held` returns True, no replica is deleted. `is_indexed`
+        returns whether the block indexes are complete. `prove` takes a finding of surplus replicas, and drops them once
+        the others are verified.
+        """
         self._engine = engine
         self._wanted = wanted
         self._monotonic = monotonic
@@ -117,15 +122,15 @@ class Scanner:
         self._is_indexed = is_indexed
         self._prove = prove
         self._marked, self._held, self._urgent, self._all = Round(), Round(), Round(), Round()
-        """The rounds over marked blocks, over the blocks of datanodes that do not count, over the same blocks for those
-        with one replica left, and over all blocks.
+        """The rounds over the repair queue, over the blocks of datanodes whose replicas no longer count, over the same
+        blocks for those with one replica left, and over all blocks.
         """
         self._misplaced = Round()
         self._away: set[int] = set()
         """The index numbers of the datanodes whose blocks are being scanned."""
         self._whole: set[int] = set()
-        """Datanodes that do not count, but whose blocks all had enough replicas. They need no rescan: any change marks
-        a block, causes a scan of another datanode's blocks, or changes the set of suspect datanodes.
+        """Datanodes whose replicas no longer count, but whose blocks all had enough others. They need no rescan: any
+        change queues a block, causes a scan of another datanode's blocks, or changes the set of suspect datanodes.
         """
         self._may_be_whole: set[int] = set()
         """The running round's candidates for `_whole`. Cleared if the set of suspect datanodes changes."""
@@ -274,7 +279,7 @@ class Scanner:
                 if one is self._urgent:
                     skipped = len(view.alive.intersection(record.nodes)) > 1
                 elif one is self._held and mark is not None:
-                    # The round over marked blocks counts it, but its last run may predate the mark.
+                    # The round over the repair queue counts it, but may have last run before it was queued.
                     skipped = self._marked.is_stale = True
                 else:
                     skipped = one is self._held and self._was_visited(record, keys.owner(key))
@@ -306,7 +311,7 @@ class Scanner:
             dropped = surplus.get(state.block, set())
             removed = dropped.union(gone(state, view.members, view.known))
             nodes = tuple(node for node in record.nodes if node not in removed)
-            # A block that blocks a drain keeps its mark, because the round over that datanode's blocks skipped it.
+            # A block that holds up a drain stays queued, because the round over that datanode's blocks skipped it.
             is_safe = has_safe_copy(state, view.members)
             is_settled = is_misplaced = False
             if is_safe and index is not None and (missing := lacking(nodes, state.wanted, index.nodes)) <= 0:
@@ -331,10 +336,10 @@ class Scanner:
 
 
 def settle(findings: Sequence[Finding], alive: frozenset[NodeId], txn: Txn) -> list[Drop]:
-    """Apply findings: remove unneeded holders, and unmark the blocks that need nothing more. Return the replicas to
-    delete.
+    """Commit a scan's findings to the metadata, and return the surplus replicas to delete from datanodes.
 
-    A block that has changed since it was examined is skipped. It is marked, or the next round finds it.
+    Unneeded holders are removed, and blocks that need nothing more leave the repair queue. A block that has changed
+    since it was examined is skipped: it is in the queue, or the next round finds it.
     """
     drops: list[Drop] = []
     for finding in findings:

@@ -27,9 +27,10 @@ _REST: Final = 2
 
 
 class Selection:
-    """`wanted` returns a block's number of replicas. Blocks `in_flight` are still being written.
+    """Selects the replicas that rebalancing moves next.
 
-    Each source has a cursor that cycles through its blocks, so a batch does not rescan what earlier ones rejected.
+    `wanted` returns a block's number of replicas. Blocks `in_flight` are still being written. Each source has a cursor
+    that cycles through its blocks, so a batch does not rescan what earlier ones rejected.
     """
 
     def __init__(
@@ -48,12 +49,15 @@ class Selection:
         """Sources without movable blocks, for strict moves and for the others."""
 
     def retry(self) -> None:
-        """Search the sources again that had no movable blocks."""
+        """Forget which datanodes had no movable blocks, so that they are searched again."""
         for sources in self._exhausted.values():
             sources.clear()
 
     async def select(self, levels: Levels, avoided: set[NodeId], size_max: float, *, is_strict: bool) -> list[Move]:
-        """Return a batch of about `size_max` bytes that does not involve `avoided`. `is_strict`: see `Levels.route`."""
+        """Return rebalancing moves of about `size_max` bytes in total that involve none of the datanodes in `avoided`.
+
+        `is_strict` allows only moves from above the band of target fill levels to below it.
+        """
         moves: list[Move] = []
         size = 0
         excluded = avoided | self._exhausted[is_strict]

@@ -46,7 +46,11 @@ HasBlock = Callable[[str, BlockId, int, int], Awaitable[bool | None]]
 
 
 class Verdict(NamedTuple):
-    """The holders of a block that proved they have it (`shown`), that may drop it, and that are `doubted`."""
+    """The result of comparing the proofs that a block's holders have sent.
+
+    `shown` are the holders that proved they have the block, `dropped` those that may delete it, and `doubted` those
+    whose proof was absent or differed.
+    """
 
     shown: frozenset[NodeId]
     dropped: tuple[NodeId, ...]
@@ -80,7 +84,10 @@ class Surplus:
         *,
         on_bad: Callable[[NodeId, BlockId], Awaitable[None]],
     ) -> None:
-        """`urls` returns the URLs of the live datanodes. `on_bad` is called for each missing or corrupt replica."""
+        """Set up the dropping of surplus replicas.
+
+        `urls` returns the URLs of the live datanodes. `on_bad` is called for each missing or corrupt replica.
+        """
         self._engine = engine
         self._orders = orders
         self._urls = urls

@@ -1,8 +1,9 @@
 """Examines all blocks after a change that affects them all, and builds the block indexes if they are missing or stale.
 
 Such changes are a new `DFS_REPLICATION`, a new datanode (which lacks the blocks replicated to all), and a new grouping
-into failure domains. Any other change to a block's replicas marks that block directly (namespace/holders.py). The
-indexes are stale if a release without them wrote last. A survey resumes where it stopped after a restart.
+into failure domains. Any other change to a block's replicas queues that block for repair directly
+(namespace/holders.py). The indexes are stale if a release without them wrote last. A survey resumes where it stopped
+after a restart.
 """
 
 from __future__ import annotations
@@ -47,8 +48,10 @@ class Survey:
         on_marked: Callable[[], None],
         domains: Callable[[], Mapping[NodeId, str]] = dict,
     ) -> None:
-        """`replication` is the default replication factor. `on_marked` is called when blocks have been marked for
-        repair. `domains` returns the failure domain of each datanode that counts.
+        """Set up the survey of all blocks.
+
+        `replication` is the default replication factor. `on_marked` is called when blocks have been queued for repair.
+        `domains` returns the failure domain of each datanode that is neither dead nor drained.
         """
         self._domains = domains
         self._engine = engine
@@ -80,8 +83,11 @@ class Survey:
         return (index.replication, index.nodes) == (self._replication, _nodes(txn))
 
     def _aim(self, groups: Groups, txn: Txn) -> bool:
-        """Record the current cluster in the index, and restart the survey if the change can affect settled blocks.
-        Return whether blocks remain to be surveyed."""
+        """Store the current default replication, datanodes and failure domains in the index record.
+
+        Restart the survey if the change can affect blocks that were already checked. Return whether blocks remain to be
+        surveyed.
+        """
         index = records.get_index(txn)
         if index is None:
             return False
@@ -174,7 +180,10 @@ def _is_valid_index_key(txn: ReadTxn, key: bytes) -> bool:
 
 
 def _mark_recopied(txn: Txn) -> bool:
-    """Mark the next few blocks of a file whose replication has changed. Return False if there is no such file."""
+    """Queue for repair the next few blocks of a file whose replication has changed.
+
+    Return False if there is no such file.
+    """
     found = next(records.scan_state(txn, keys.RECOPIED), None)
     if found is None:
         return False

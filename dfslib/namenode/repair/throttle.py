@@ -7,7 +7,7 @@ from typing import Final
 _SHARE_MIN: Final = 1 / 8
 """The fraction of the limit that rebalancing always gets. A busy cluster needs its new disk too."""
 _WINDOW_S: Final = 2.0
-"""Datanodes report their traffic about once a second."""
+"""The period over which client traffic is measured. Datanodes report their traffic about once a second."""
 _BURST_S: Final = 1.0
 
 
@@ -46,5 +46,8 @@ class Throttle:
         self._own += size
 
     def idle(self) -> None:
-        """Record that no copy is running, so that failed ones do not hide the traffic of clients."""
+        """Record that no rebalancing copy is running, so that all further traffic counts as that of clients.
+
+        Otherwise the bytes expected from failed copies would hide some of it.
+        """
         self._own = 0

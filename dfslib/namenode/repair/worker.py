@@ -69,8 +69,10 @@ class Repair:
         prove: Callable[[Finding], None] = lambda finding: None,
         sent_to: Callable[[NodeId], int] = lambda node: 0,
     ) -> None:
-        """`wanted` returns a block's replication factor, or REPLICATION_ALL. While `is_held` returns True, no replica
-        is deleted, not even a surplus one. `is_indexed` returns whether the block indexes are complete. `prove` takes a
+        """Set up repair.
+
+        `wanted` returns a block's replication factor, or REPLICATION_ALL. While `is_held` returns True, no replica is
+        deleted, not even a surplus one. `is_indexed` returns whether the block indexes are complete. `prove` takes a
         finding of surplus replicas, and drops them once the others are verified. `sent_to` counts the blocks in flight
         to a datanode.
         """
@@ -88,7 +90,7 @@ class Repair:
         self._has_ordered = False
         """Whether copies were ordered since the last check for remaining work."""
         self._is_repairing = False
-        """The same, for copies of blocks with too few replicas."""
+        """Whether copies of under-replicated blocks were ordered since the last check for remaining work."""
         self._done = 0
         self.moves: Final = Moves()
 
@@ -208,7 +210,7 @@ class Repair:
         self._dispatch(self._monotonic())
 
     def _only_spreads(self) -> bool:
-        """Return whether no waiting or running copy is of a block with too few replicas."""
+        """Return whether every waiting or running copy only adds a failure domain to a block with enough replicas."""
         are_waiting = (copy.only_spreads for waiting in self._waiting.values() for copy in waiting)
         are_running = (order.only_spreads for running in self._running.values() for order in running.values())
         return all(are_waiting) and all(are_running)

@@ -224,7 +224,7 @@ class FileRoutes:
 
 
 def _client(request: web.Request) -> str:
-    """Return the parameter by which a datanode counts a download for this client."""
+    """Return the query parameter by which a datanode attributes a download to this client in the traffic counters."""
     label = principal_of(request).label
     return f"&{routes.COUNTED_FOR}={label}" if label else ""
 
@@ -249,7 +249,7 @@ def _not_modified(request: web.Request, target: RequestPath, attr: Attr) -> web.
 
 
 def _located(request: web.Request, location: str) -> LocationBody:
-    """Return `location` as an absolute URL. A bare path is on the namenode, under the client's name for it."""
+    """Return `location` as an absolute URL. A bare path gets the scheme and host by which the client reached us."""
     return LocationBody(f"{request.scheme}://{request.host}{location}" if location.startswith("/") else location)
 
 

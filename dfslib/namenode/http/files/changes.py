@@ -343,7 +343,7 @@ class ChangeRoutes:
         )
         sets_more = operation.replication is not None or operation.change != AttrChange() or operation.parents
         if operation.append and (operation.holes or sets_more):
-            raise InvalidArgument("append=true takes no holes, attributes or parents", target.text)
+            raise InvalidArgument("append=true cannot be combined with holes, parents or file attributes", target.text)
         return answer_change(await self._run(request, path, params, operation), target.raw)
 
     async def _abort_upload(self, request: web.Request, path: ClientPath, params: Params) -> web.StreamResponse:

@@ -33,7 +33,7 @@ _FOLLOWS_ONLY: Final = "dfs-client"
 
 class DeferredFiles:
     def __init__(self, engine: MetadataEngine, deferral: Deferral, new_boundary: Callable[[], str]) -> None:
-        """`new_boundary` returns an unpredictable boundary for multipart range responses."""
+        """Set up the handler. `new_boundary` returns an unpredictable boundary for multipart range responses."""
         self._engine = engine
         self._deferral = deferral
         self._new_boundary = new_boundary

@@ -159,7 +159,7 @@ class LocationRoutes:
         found: list[bytes] = []
         budget = _LONG_BYTES if asked.is_bounded else math.inf
         while some := asked.files[len(found) : len(found) + _BATCH_STEP]:
-            with suppress(Stale):  # its path is looked up again in the next step
+            with suppress(Stale):  # its path is looked up again in the next snapshot
                 for part in self._engine.read(partial(self._look_up, parts=some, who=who)):
                     if part.layout:
                         found.append(part.layout)
@@ -172,7 +172,7 @@ class LocationRoutes:
         return web.Response(body=b'{"layouts":[%b]}\n' % b",".join(found), content_type="application/json")
 
     def _look_up(self, txn: ReadTxn, parts: Sequence[messages.BatchPart], who: Principal) -> list[_FoundPart]:
-        """Look up the first of `parts`, and as many more as fit in one step."""
+        """Look up as many of a batch's files as a short time slice allows, but at least the first."""
         found = []
         until_s = self._monotonic() + _STEP_S
         resolver = CachingResolver(txn if who.user is None else ReadView(txn, who.user, by_number=False))
@@ -189,9 +189,10 @@ class LocationRoutes:
     async def _read_stored(
         self, ino: InodeId, seen: ResolvedFile | None, span: range, use: Callable[[list[Extent]], T]
     ) -> tuple[Attr, list[T]]:
-        """Return a file's attributes and each step's result of `use`, after moving any deferred bytes to datanodes.
+        """Read a file's extents in `span`, after moving any of its bytes that are still in the metadata to datanodes.
 
-        Raises the errors of Steps.read_layout.
+        Return the file's attributes and the result of `use` for each batch of extents. Raises the errors of
+        Steps.read_layout.
         """
 
         def use_if_stored(txn: ReadTxn, extents: list[Extent]) -> T | None:
@@ -207,13 +208,15 @@ class LocationRoutes:
                 stored = [part for part in parts if part is not None]
                 if len(stored) == len(parts):
                     return attr, stored
-        raise AssertionError("the last attempt reads in one step, and nothing is deferred inside `flushed`")
+        raise AssertionError(
+            "the last attempt to read a layout failed, although it uses one snapshot of a flushed file"
+        )
 
     async def locate(self, signed: SignedRequest) -> web.Response:
-        """Return the URLs of a block's reachable holders.
+        """Return the URLs of the reachable datanodes that hold a block.
 
-        Raises NotEnoughDatanodes if the reader should wait for one, because it takes an empty list to mean a lost
-        block.
+        Raises NotEnoughDatanodes if the reader should wait for a holder to return, because an empty list would tell it
+        that the block is lost.
         """
         text = signed.request.match_info["block"]
         try:

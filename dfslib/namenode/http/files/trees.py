@@ -119,7 +119,9 @@ class TreeRoutes:
         for change in changes:
             check_relative(change.path)
             if not change.path and change.action is not trees.Action.SET:
-                raise InvalidArgument("a batch can only set the attributes of its own directory")
+                raise InvalidArgument(
+                    "a change with an empty path refers to the batch's directory and can only set attributes"
+                )
             if change.action is trees.Action.LINK:
                 check_relative(change.data)
         return changes
@@ -158,5 +160,8 @@ def _permitted(change: trees.Change, user: User | None) -> trees.Change:
 
 
 def _makes_directory(change: trees.Change) -> bool:
-    """Such a change may be in several batches, and a later SET gives the directory its attributes."""
+    """Return whether a change creates a directory.
+
+    Such a change may be in several batches, and a later SET gives the directory its attributes.
+    """
     return change.action is trees.Action.MAKE and change.type is FileType.DIRECTORY

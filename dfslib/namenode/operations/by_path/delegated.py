@@ -1,4 +1,4 @@
-"""Recalls the delegated directories that a request by path depends on. Mounts keep all others."""
+"""Recalls the directories delegated to mounts that a request by path depends on. Other delegations stay in place."""
 
 from __future__ import annotations
 
@@ -82,7 +82,10 @@ def _collapsed(path: TreePath) -> TreePath:
 
 
 def _held(leases: DirectoryLeases, paths: Sequence[TreePath], is_deep: bool, txn: ReadTxn) -> list[InodeId]:
-    """Return the delegated directories along the paths and directly below their ends, at any depth if `is_deep`."""
+    """Return the directories delegated to mounts that lie along `paths` or directly below their last components.
+
+    With `is_deep`, those at any depth below are included.
+    """
     visited = _RecordingTxn(txn)
     for path in paths:
         with suppress(DfsError):  # the error depends only on the inodes visited so far
@@ -104,7 +107,10 @@ def _below(txn: ReadTxn, top: InodeId, leases: DirectoryLeases, is_deep: bool) -
 
 
 def _is_below(txn: ReadTxn, directory: InodeId, known: dict[InodeId, bool]) -> bool:
-    """Return the value in `known` of the directory's nearest ancestor, and cache it for every directory in between."""
+    """Return whether `directory` lies in the subtree being searched.
+
+    `known` caches the answers. The nearest ancestor in it decides, and every directory in between is added.
+    """
     visited = []
     while directory not in known:
         visited.append(directory)

@@ -61,10 +61,10 @@ class Paths:
     async def open(
         self, who: Principal, target: RequestPath, other: RequestPath | None = None, *, is_deep: bool = False
     ) -> ClientPath:
-        """Wait for mounts to flush, as `recall` does, and return the path for use during one request.
+        """Return a `ClientPath` for use during one request, after mounts have flushed their changes along the path.
 
-        `other` is the request's second path, such as the destination of a rename. Changes need `is_deep`, and so do
-        reads of whole trees. The path need not exist.
+        `other` is the request's second path, such as the destination of a rename. `is_deep` also waits for changes
+        anywhere below the paths; writes need it, and so do reads of whole trees. The path need not exist.
         """
         if self._leases:
             await self.recall([target.path] if other is None else [target.path, other.path], is_deep=is_deep)
@@ -118,7 +118,8 @@ class ClientPath:
     def _may_list(self, export: Attr) -> bool:
         """Return whether the client may list an export's top directory.
 
-        The exporter knows neither the tree's modes nor token scopes. A client that may not gets the tree's answer.
+        This is checked here because the exporter knows neither the tree's modes nor token scopes. If the client may
+        not, its request is answered from the metadata instead.
         """
         try:
             self.look(FindUsable(ByPath(self.target, followed)))
@@ -155,7 +156,7 @@ class ClientPath:
     async def dispatch(
         self, in_tree: Callable[[], Awaitable[T]], in_export: Callable[[ExportedEntry], Awaitable[T]]
     ) -> T:
-        """Return the result of `in_tree`, or of `in_export` if that finds the path to be inside an export.
+        """Call the handler `in_tree`. If that finds the path to be inside an export, call `in_export` instead.
 
         This serves changes with a body, which take different routes to datanodes and to exporters.
         """
