@@ -35,7 +35,11 @@ def make_app(
     origins: Origins,
     monotonic: Callable[[], float],
 ) -> web.Application:
-    """Build the application. It enters `services` at startup, propagating any error, and exits it at shutdown."""
+    """Build the datanode's HTTP application.
+
+    The application enters the `services` context manager at startup, and fails to start if that raises. It exits the
+    context manager at shutdown.
+    """
     app = web.Application(middlewares=[error_middleware(audit_refusals(monotonic)), guard(names, origins), admitted])
     app.on_response_prepare.append(origins.add_headers)
 
@@ -48,9 +52,9 @@ def make_app(
         if routes.READY in request.query and is_ready():
             return answer_json(messages.HealthBody("ok"))
         if not is_registered():
-            raise Unavailable("not registered with the namenode yet")
+            raise Unavailable("this datanode has not registered with the namenode yet")
         if routes.READY in request.query:
-            raise Unavailable("the cluster has not been fully replicated since this datanode started")
+            raise Unavailable("not ready yet: the cluster has not been fully replicated since this datanode started")
         return answer_json(messages.HealthBody("ok"))
 
     async def metrics(request: web.Request) -> web.Response:

@@ -44,12 +44,12 @@ class CommitQueue:
         self._thread.start()
 
     async def store(self, new: NewBlock, data: bytes) -> Stored:
-        """Store a small block. Raises the errors of `IncomingBlock`.
+        """Queue a small block for the next batch and wait until it is stored. Raises the errors of `IncomingBlock`.
 
-        If the caller is cancelled, so is its write intent, and the block is not published.
+        If the caller is cancelled, the write is cancelled too, and the block does not become visible.
         """
         if self._closed:
-            raise Unavailable("the datanode is stopping")
+            raise Unavailable("cannot store the block: the datanode is stopping")
         done: asyncio.Future[Stored] = self._loop.create_future()
         self._queue.put(_Waiting(new, data, done))
         return await done

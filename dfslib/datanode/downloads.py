@@ -32,7 +32,10 @@ class Downloads:
 
     @contextmanager
     def running(self, layout: VersionLayout | None) -> Iterator[None]:
-        """Mark the blocks of `layout` as needed during the body and for _LINGER_S afterwards."""
+        """Register a running download, so that the namenode does not delete the blocks in `layout`.
+
+        The blocks stay protected until _LINGER_S seconds after the `with` block ends.
+        """
         self._running[layout] += 1
         try:
             yield
@@ -54,7 +57,10 @@ class Downloads:
         return sorted(set(blocks))
 
     def meter(self, query: str) -> Callable[[int], None]:
-        """Return a function that counts bytes for the client that the namenode has named in this query string."""
+        """Return a function that adds a byte count to one client's download traffic.
+
+        `query` is the query string of the download URL, in which the namenode has identified the client.
+        """
         found = _CLIENT.search(query)
         return partial(self._count, found[1] if found else "")
 

@@ -31,7 +31,10 @@ _PIECES_PER_ITERATION: Final = 1024
 
 
 class BodyPiece(msgspec.Struct, frozen=True, gc=False):
-    """The range [start, end) of a block. If `block` is None, it stands for `text`, or else `end - start` zeros."""
+    """One piece of an HTTP response body: the byte range [start, end) of a block, literal bytes, or zeros.
+
+    If `block` is None, the piece is `text`, or `end - start` zeros if `text` is empty.
+    """
 
     block: BlockId | None
     start: int
@@ -54,9 +57,10 @@ async def collect(pieces: Iterator[BodyPiece]) -> list[BodyPiece]:
 
 
 def count_short_tail(pieces: Sequence[BodyPiece]) -> int:
-    """Return how many short trailing pieces a slow download should read in advance.
+    """Return how many short pieces at the end of a download should be read in advance.
 
-    The namenode merges these extents as the file grows, and only the next version's layout has their new location.
+    As a file grows, the namenode merges its short trailing extents into new blocks, which only the next version's
+    layout lists. A slow download could otherwise find the old blocks deleted.
     """
     lengths = takewhile(lambda length: length < SHORT_EXTENT_BYTES, map(len, reversed(pieces[-_SHORT_MAX:])))
     return sum(1 for _ in takewhile(lambda total: total <= TAIL_BYTES, accumulate(lengths)))
@@ -108,7 +112,9 @@ class Layouts:
         """Fetches in progress. Each future is True if the fetch returned or failed, and False if it was cancelled."""
 
     async def get(self, ino: InodeId, version: int, path: bytes = b"", mtime_ns: int | None = None) -> VersionLayout:
-        """Return the layout of this version, or of the current version if the file has changed since.
+        """Return a file's layout (its map from byte ranges to blocks), from the cache or from the namenode.
+
+        The layout is that of `version`, or of the current version if the file has changed since.
 
         A cached layout whose mtime differs from `mtime_ns` is fetched again. Raises Unavailable if the namenode does
         not respond. With the `path` that led to the file, raises Stale if the file is gone, or has changed and is no

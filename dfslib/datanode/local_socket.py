@@ -101,7 +101,7 @@ class LocalSocket:
         self._connections.pop(peer, None)
 
     def withdraw(self, block: BlockId) -> None:
-        """Notify the mounts to stop reading this block's file. Thread-safe."""
+        """Notify the connected mounts that they must stop reading this block's file directly. Thread-safe."""
         if self._connections:
             self._loop.call_soon_threadsafe(self._withdraw, block)
 
@@ -114,7 +114,10 @@ class LocalSocket:
             raise AccessDenied("reading blocks requires a valid access token from the namenode")
 
     async def store(self, request: local.Put, descriptor: int) -> GrantedBody:
-        """Store and relay a block whose data is in a memfd. Raises InvalidArgument and the errors of `relay_block`."""
+        """Store a block that a local mount has passed in a memfd, and forward it to the other target datanodes.
+
+        Raises InvalidArgument and the errors of `relay_block`.
+        """
         require_targets(request.grant)
         if not _is_memfd(descriptor):
             raise InvalidArgument("block data must be passed in a memfd")
@@ -123,13 +126,15 @@ class LocalSocket:
         return await relay_block(self.services, new, request.grant, _pieces(descriptor, request.size), request.size)
 
     def begin(self, request: local.Get | local.Suspect, is_wanted: Callable[[], bool]) -> asyncio.Future[int | None]:
-        """Start serving a mount's Get or Suspect request in a worker thread."""
+        """Start serving a mount's request to open a block (`Get`) or to verify one (`Suspect`) in a worker thread."""
         is_long = isinstance(request, local.Get) and request.plain
         pool = self._copies if is_long else self.services.pool
         return self._loop.run_in_executor(pool, self._do, request, is_wanted)
 
     def _do(self, request: local.Get | local.Suspect, is_wanted: Callable[[], bool]) -> int | None:
-        """Return the descriptor for a Get, or verify the block of a Suspect and return None. Blocks on disk I/O.
+        """Execute a mount's request. Blocks on disk I/O.
+
+        For `Get`, return a file descriptor for the block. For `Suspect`, verify the reported range and return None.
 
         Raises NotFound, InputOutput, NoSpace, InvalidArgument, or Unavailable if the mount has disconnected.
         """
@@ -151,7 +156,10 @@ class LocalSocket:
             raise InputOutput(f"cannot open the block for a local read: {error}") from error
 
     def _verify(self, suspect: local.Suspect) -> None:
-        """Verify a range that a mount suspects. A corrupt block is quarantined, which triggers its repair."""
+        """Verify a block range in which a mount found a checksum mismatch.
+
+        A corrupt block is quarantined, which triggers its repair.
+        """
         with contextlib.suppress(DfsError, BadBlock), self._store.opened(suspect.block) as opened:
             opened.check(suspect.start, min(suspect.end, opened.size))
 

@@ -14,15 +14,19 @@ log = logging.getLogger("dfs.datanode")
 
 
 class Location(NamedTuple):
-    """Datanodes with the same `domain` can fail together, and those with the same `filesystem` share free space.
-    Either is empty if it is unknown."""
+    """A datanode's failure domain and file system. Either field is empty if it is unknown.
+
+    Datanodes with the same `domain` can fail together, and those with the same `filesystem` share free space.
+    """
 
     domain: str = ""
     filesystem: str = ""
 
 
 def locate(root: Path, domain: str | None) -> Location:
-    """Return the location of the volume at `root`. `domain` is the operator's choice; the default is the machine.
+    """Return the failure domain and file system of the volume at `root`.
+
+    `domain` is the failure domain that the operator has configured. By default, each machine is its own domain.
 
     The machine is identified by the boot id of its kernel, which all its containers share and its clones do not. Host
     names and /etc/machine-id fail on both counts. The price is a new name after each reboot.

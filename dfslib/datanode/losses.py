@@ -9,7 +9,10 @@ from dfslib.runtime.executor import Executor
 
 
 class Losses:
-    """Unreported losses. Thread-safe. Each is numbered, as a block may be restored and lost again during a report."""
+    """The blocks that this datanode has lost and not yet reported to the namenode. Thread-safe.
+
+    Each loss has a sequence number, because a block may be restored and lost again while a report is in flight.
+    """
 
     def __init__(self, executor: Executor) -> None:
         self._lock = executor.lock()
@@ -22,12 +25,12 @@ class Losses:
             self._lost[block] = self._count
 
     def unreported(self) -> dict[BlockId, int]:
-        """Return the unreported blocks, each with the number of its latest loss."""
+        """Return the lost blocks that are not yet reported, each with the sequence number of its latest loss."""
         with self._lock:
             return dict(self._lost)
 
     def is_reported(self, block: BlockId) -> bool:
-        """Return False if the block has an unreported loss."""
+        """Return whether the namenode knows of every loss of this block. True if the block was never lost."""
         with self._lock:
             return block not in self._lost
 

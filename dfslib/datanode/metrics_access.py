@@ -20,11 +20,14 @@ class MetricsAccess:
         self._accepted = b""
 
     async def require(self, authorization: str) -> None:
-        """Check the value of an Authorization header, which may be empty. Raises NoToken, AccessDenied, Unavailable."""
+        """Check that an Authorization header, which may be empty, permits reading the metrics.
+
+        Raises NoToken, AccessDenied or Unavailable.
+        """
         if not self._is_public:
             return
         if not (authorization.isascii() and authorization.isprintable()):
-            raise NoToken("the Authorization header holds no token")
+            raise NoToken("cannot read the metrics: the Authorization header holds no token")
         digest = sha256(authorization.encode()).digest()
         try:
             await self._namenode.check_monitor(authorization)

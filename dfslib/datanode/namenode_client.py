@@ -86,7 +86,9 @@ class NamenodeClient:
         token: str | Path | None = None,
         wall_ns: Callable[[], int] = lambda: 0,
     ) -> None:
-        """`urls` is in the format of DFS_NAMENODE_URL. The caller owns `session`.
+        """Create a client for the namenodes at `urls`, which is in the format of DFS_NAMENODE_URL.
+
+        The caller must close `session`.
 
         `token`, or the file that holds it, is sent only with a request for a key, where an admin token counts as
         approval. The time from `wall_ns` is reported in heartbeats.
@@ -134,7 +136,7 @@ class NamenodeClient:
     async def _request_with_key(
         self, path: str, kind: type[T], request: JoinRequest | ExporterRequest
     ) -> tuple[T, Signed | None]:
-        """POST like `_request`, first enrolling for a key if this node has none."""
+        """Send a signed POST request to the namenode, first requesting a signing key if this node has none."""
         # after a full round, all may just be slow
         is_another_left = len(self._urls) > 1 and self._unanswered < len(self._urls)
         try:
@@ -151,7 +153,7 @@ class NamenodeClient:
             return await self._request("POST", path, kind, request)
 
     async def _enrol(self, node_id: str) -> None:
-        """Ask for a key and store it. Raises Unproven if the namenode gives none."""
+        """Request a signing key from the namenode and store it. Raises Unproven if the namenode refuses."""
         token = await asyncio.to_thread(token_of_file, self._token) if isinstance(self._token, Path) else self._token
         try:
             answer, _ = await self._request(
@@ -196,10 +198,10 @@ class NamenodeClient:
                 log.warning(event("cannot store the new key", reason=error))
 
     async def layout(self, ino: InodeId, version: int, path: bytes) -> LayoutBody:
-        """Fetch a file's current layout.
+        """Fetch a file's current layout (its map from byte ranges to blocks) from the namenode.
 
-        Raises NotFound if the file is gone. With a `path`, raises Stale instead, and also if the file has changed and
-        is no longer at that path.
+        Without `path`, raises NotFound if the file was deleted. With `path`, raises Stale if the file was deleted, or
+        if it has changed since `version` and is no longer at that path.
         """
         return await self._read("GET", routes.layout(ino, version, path), LayoutBody)
 
@@ -228,7 +230,7 @@ class NamenodeClient:
         return (await self._read("POST", routes.layouts(within), LayoutsBody, asked, _REPORT_TIMEOUT)).layouts
 
     async def layout_of(self, part: BatchPart, within: bytes) -> LayoutBody:
-        """Fetch the layout of one file by path, like `layouts`."""
+        """Fetch the layout of one file by its path. `within` encodes the restrictions of the client's token, if any."""
         match await self.layouts([part], within):
             case [LayoutBody() as body]:
                 return body
@@ -242,7 +244,10 @@ class NamenodeClient:
         body: msgspec.Struct | None = None,
         timeout: aiohttp.ClientTimeout = _TIMEOUT,
     ) -> T:
-        """Send a request for a client's download, trying each namenode in turn because that client may not retry."""
+        """Send a read-only request on behalf of a client's download, trying each namenode in turn.
+
+        The failover happens here because the downloading client may not retry.
+        """
         for _ in range(len(self._urls) - 1):
             with suppress(Unavailable):
                 return await self._call(method, path, kind, body, timeout)

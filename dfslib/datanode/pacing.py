@@ -19,7 +19,7 @@ class Pace:
         self._free_s = float("-inf")
 
     def delay_s(self, count: int) -> float:
-        """Account for `count` bytes and return how many seconds to wait before continuing."""
+        """Charge `count` bytes to the rate limit, and return how many seconds to wait before continuing."""
         now = self._monotonic()
         self._free_s = max(self._free_s, now - _BURST_S) + count / self.bytes_per_s
         return max(0.0, self._free_s - now)

@@ -14,7 +14,10 @@ from dfslib.security.access_tokens import ReadingKey
 
 
 class ReadingKeys:
-    """The accepted reading keys. One thread updates them; any thread may read them."""
+    """The keys that this datanode accepts for verifying read access tokens.
+
+    One thread updates them; any thread may read them.
+    """
 
     def __init__(self) -> None:
         self.names: list[str] = []
@@ -38,7 +41,9 @@ class ReadingKeys:
         """Verify an access token and return its expiry time. Raises AccessDenied, or Unavailable without any keys."""
         keys = [key for key in self._keys if not key.until_s or now_s < key.until_s]
         if not keys:
-            raise Unavailable("this datanode has not joined the cluster since it started")
+            raise Unavailable(
+                "cannot verify the access token: this datanode has not joined the cluster since it started"
+            )
         refused: list[AccessDenied] = []
         for key in keys:
             try:

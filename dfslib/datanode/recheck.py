@@ -42,7 +42,7 @@ class QuarantineRecheck:
         monotonic: Callable[[], float],
         on_restored: Callable[[], None],
     ) -> None:
-        """`monotonic` returns seconds. `on_restored` is called after a block is restored."""
+        """Create the rechecker. `monotonic` returns seconds. `on_restored` is called after a block is restored."""
         self._store = store
         self._pool = pool
         self._monotonic = monotonic
@@ -50,7 +50,7 @@ class QuarantineRecheck:
         self._schedules: dict[QuarantinedFile, _Schedule] = {}
 
     async def run_once(self) -> None:
-        """Recheck the files that are due, one at a time."""
+        """Verify the quarantined files whose next check is due, one at a time, and restore the intact ones."""
         now_s = self._monotonic()
         while self._store.quarantined:
             self._schedules[self._store.quarantined.popleft()] = _Schedule(now_s, now_s + RECHECK_EVERY_S)

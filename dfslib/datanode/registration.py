@@ -80,8 +80,10 @@ class Registration:
         traffic: Callable[[], tuple[int, int]] = lambda: (0, 0),
         on_registered: Callable[[], None] = lambda: None,
     ) -> None:
-        """`position` returns the newest metadata position stored on the volume, `monotonic` the time in seconds, and
-        `traffic` the bytes stored and sent since startup.
+        """Prepare the datanode's registration with the namenode; `run` starts it.
+
+        `position` returns the ID of the newest metadata commit stored on the volume, `monotonic` the time in seconds,
+        and `traffic` the bytes stored and sent since startup.
         """
         self._monotonic = monotonic
         self._chance = chance
@@ -146,12 +148,12 @@ class Registration:
                 await self._wait(str(error))
 
     async def leave(self) -> None:
-        """Notify the namenode that this datanode stops, and wait for the clients that it has already sent here."""
+        """Notify the namenode that this datanode is stopping, then wait briefly for clients already redirected here."""
         if await self._announce_leaving():
             await asyncio.sleep(_REDIRECT_GRACE_S)
 
     async def _announce_leaving(self) -> bool:
-        """Return whether the namenode has been notified."""
+        """Send a final heartbeat that announces the shutdown. Return whether the namenode received it."""
         if not self.registered:
             return False
         try:
@@ -279,7 +281,10 @@ class Registration:
             log.info(event("blocks deleted", count=count, left=len(self._to_delete)))
 
     def _delete_some(self) -> int:
-        """Delete pending blocks for up to _DELETE_S and return the count, so that a slow disk delays no heartbeat."""
+        """Delete blocks that the namenode has ordered deleted, and return how many.
+
+        Stop after _DELETE_S seconds, so that a slow disk does not delay the next heartbeat.
+        """
         count = 0
         deadline = self._monotonic() + _DELETE_S
         while self._to_delete and self._monotonic() < deadline:

@@ -34,7 +34,10 @@ _GATHER_BYTES: Final = 1 << 20
 
 
 class Outcomes(NamedTuple):
-    """The unreported results of replication orders. Each block maps to the sequence number of its result."""
+    """The blocks that were copied from peers or failed to copy, and are not yet reported to the namenode.
+
+    Each block maps to the sequence number of its result.
+    """
 
     copied: Mapping[BlockId, int]
     failed: Mapping[BlockId, int]
@@ -44,12 +47,15 @@ NO_OUTCOMES: Final = Outcomes({}, {})
 
 
 class Replication:
-    """Executes the orders queued by `order` while `running` is entered. Event loop only."""
+    """Copies blocks from peer datanodes as the namenode orders. Event loop only.
+
+    `order` queues the copies, and they run while the `running` context manager is active.
+    """
 
     def __init__(
         self, store: BlockStore, sync: VolumeSync, pool: ThreadPoolExecutor, peers: PeerSession, pace: Pace
     ) -> None:
-        """`pace` limits the rate of reads from peers."""
+        """Start with an empty queue. `pace` limits the rate of reads from peer datanodes."""
         self._store = store
         self._sync = sync
         self._pace = pace
@@ -140,7 +146,10 @@ class Replication:
             await self._fetch(order)
 
     async def _fetch(self, order: CopyOrder) -> None:
-        """Try each peer in turn until the data has the expected checksum. A peer may misreport its own checksum."""
+        """Download a block from each peer in turn, until the data has the checksum given in the order.
+
+        The checksum that a peer reports is not trusted, because it may be wrong.
+        """
         for turn in range(1, len(order.urls)):
             try:
                 return await self._fetch_from([*order.urls[turn - 1 :], *order.urls[: turn - 1]], order)

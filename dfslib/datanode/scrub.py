@@ -72,7 +72,7 @@ class ScrubTarget:
 
 
 class _Stopped(Exception):
-    """The datanode is stopping."""
+    """Raised in the scrubber's thread to interrupt a scrub when the datanode stops."""
 
 
 class Scrubber:
@@ -89,7 +89,10 @@ class Scrubber:
         *,
         on_finished: Callable[[], None] = lambda: None,
     ) -> None:
-        """`on_finished` is called in the scrubber's thread after each complete pass."""
+        """Create a scrubber that verifies the whole volume every `every_s` seconds.
+
+        `on_finished` is called in the scrubber's thread after each complete scrub.
+        """
         self._disk = disk
         self._executor = executor
         self._store: Final = volume.store
@@ -158,7 +161,7 @@ class Scrubber:
         return self._clock.wall_ns() / 1e9
 
     def _set_rate(self) -> None:
-        """Set the rate to the remaining bytes divided by the rest of the period, within the limits."""
+        """Set the scrub's read rate so that it finishes within its period, subject to the minimum and maximum rates."""
         usage = self._store.usage()
         left_bytes = (usage.used + usage.blocks * _FILE_COST) * (1 - self._cursor.directory / DIRECTORIES)
         left_s = max(1e-3, self._cursor.started_s + self._every_s - self._now())

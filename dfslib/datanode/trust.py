@@ -36,7 +36,10 @@ from dfslib.wire.messages import EnrolAnswer, HeartbeatAnswer, JoinAnswer
 
 
 class Signed(NamedTuple):
-    """The signature of a request to the namenode, the key that verifies the response, and that key's root."""
+    """The signature of a request to the namenode, and the key that verifies the response.
+
+    `root` is the name of the cluster root key from which `key` is derived.
+    """
 
     signature: Signature
     key: bytes
@@ -54,7 +57,10 @@ class Trust:
     def __init__(
         self, volume: Volume, ring: KeyRing, secret: Root | None, monotonic: Callable[[], float], chance: Random
     ) -> None:
-        """`secret` holds the root keys from DFS_SECRET_FILE, if set. `monotonic` returns seconds."""
+        """Set up authentication with the datanode keys in `ring`.
+
+        `secret` holds the cluster root keys from DFS_SECRET_FILE, if that is set. `monotonic` returns seconds.
+        """
         self._volume = volume
         self._ring = ring
         self._secret = secret
@@ -97,7 +103,10 @@ class Trust:
 
     @property
     def is_untrusted_namenode(self) -> bool:
-        """Whether the namenode lacks the cluster secret that this datanode and an earlier namenode shared."""
+        """Whether the current namenode must be rejected because it lacks the cluster secret.
+
+        That applies once an earlier namenode has proved that it shares this datanode's secret.
+        """
         return self._namenode is not None and not self._is_trusted(self._namenode[1])
 
     def _is_trusted(self, root: str) -> bool:
@@ -120,9 +129,10 @@ class Trust:
         return self._key_of(self._namenode[1])
 
     def _key_of(self, root: str) -> Key | None:
-        """Return the usable key for a root, or None.
+        """Return this datanode's signing key for the cluster root key named `root`, or None if it has no usable one.
 
-        An issued key precedes one derived from the secret: after an operator's approval, only the issued key is valid.
+        A key issued by the namenode takes precedence over one derived from the cluster secret: after an operator's
+        approval, only the issued key is valid.
         """
         keys = [self._ring.of(root) if self._is_trusted(root) else None]
         if self._secret is not None and (secret := self._secret.named(root)) is not None:
@@ -148,7 +158,10 @@ class Trust:
             raise Unavailable("the response is not signed by this datanode's namenode: check DFS_NAMENODE_URL")
 
     def refused(self, signed: Signed, body: bytes, text: str | None) -> None:
-        """Handle an authentication failure: stop using the key if the refusal is signed with it."""
+        """Handle the namenode's rejection of a signed request.
+
+        Stop using the request's key, but only if the rejection is itself signed with that key and so is authentic.
+        """
         if is_answer(signed.key, signed.signature, body, text or ""):
             self._refused_keys.add(signed.key)
 
@@ -165,7 +178,10 @@ class Trust:
             self._accept(answer.readings, signed)
 
     def set_root(self, name: str) -> None:
-        """Switch to the namenode's current root key if this datanode has a key for it. An empty name is ignored."""
+        """Sign future requests under the cluster root key `name`, if this datanode has a key derived from it.
+
+        An empty name is ignored.
+        """
         if name and self._namenode is not None and self._key_of(name) is not None:
             self._namenode = self._namenode[0], name
 
@@ -193,7 +209,7 @@ class Trust:
         self._secret.keys = tuple(keys)
 
     def set_namenode_time(self, time_s: float) -> None:
-        """Align token expiry with the namenode's clock. 0 means that it sent no time."""
+        """Record the namenode's current time, against which token expiry is checked. A `time_s` of 0 is ignored."""
         if time_s:
             self._ahead_s = time_s - self._monotonic()
 
@@ -254,7 +270,7 @@ class Trust:
         return self.is_issued_for(access_tokens.of_write(block), text) or self.has_key(text)
 
     def is_issued_for(self, what: access_tokens.Scope, text: str) -> bool:
-        """Return whether the namenode issued this token for `what` on this particular node."""
+        """Return whether `text` is an access token that the namenode issued for the scope `what` on this node."""
         return self._is_own(what, text, chain(self._keys(), self._retired_keys()))
 
     def has_key(self, text: str) -> bool:

@@ -31,7 +31,7 @@ class Appender:
     """Appends data to a new file. Not thread-safe. Methods raise OSError."""
 
     def __init__(self, fd: int, announced_bytes: int) -> None:
-        """`announced_bytes` is the expected total size, or 0 if unknown."""
+        """Prepare to append to the new file `fd`. `announced_bytes` is its expected total size, or 0 if unknown."""
         self._fd = fd
         self.size = 0
         """Bytes appended."""

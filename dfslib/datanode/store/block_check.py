@@ -32,7 +32,7 @@ class BlockCheck:
     """
 
     def __init__(self, block: BlockId, path: Path, buffer: mmap.mmap) -> None:
-        """Open the file and read its footer. Raises FileNotFoundError too."""
+        """Open a block file and read its footer. Raises FileNotFoundError, BadBlock or InputOutput."""
         self.block: Final = block
         self._buffer: Final = memoryview(buffer)
         self._fd = self._open(path)
@@ -69,7 +69,7 @@ class BlockCheck:
             return os.open(path, os.O_RDONLY | os.O_CLOEXEC | os.O_DIRECT)
         except OSError as error:
             if error.errno in MEDIA_ERRNOS:
-                raise BadBlock(f"the disk cannot open it: {error.strerror}") from error
+                raise BadBlock(f"the disk cannot open the block file: {error.strerror}") from error
             if error.errno != errno.EINVAL:
                 raise
         self._direct = False  # no O_DIRECT support, as on tmpfs
@@ -79,7 +79,7 @@ class BlockCheck:
         wanted = likely_ending(self._file_bytes)
         while True:
             if wanted > PIECE_BYTES:
-                raise BadBlock("the footer is larger than the maximum")
+                raise BadBlock("the block file's footer is larger than the maximum")
             ending = self._read(self._file_bytes - wanted, wanted)
             found = decode_footer(self.block, bytes(ending), self._file_bytes)
             if isinstance(found, Footer):
@@ -94,7 +94,7 @@ class BlockCheck:
         while done < skip + count:
             got = self._pread(self._buffer[done:end], position - skip + done)
             if not got:
-                raise BadBlock(f"the file is truncated at byte {position - skip + done}")
+                raise BadBlock(f"the block file is truncated at byte {position - skip + done}")
             done += got
         if not self._direct:
             os.posix_fadvise(self._fd, position - skip, end, os.POSIX_FADV_DONTNEED)
@@ -106,7 +106,9 @@ class BlockCheck:
                 return os.preadv(self._fd, [view], position)
             except OSError as error:
                 if error.errno in MEDIA_ERRNOS:
-                    raise BadBlock(f"the disk cannot read it at {position}: {error.strerror}") from error
+                    raise BadBlock(
+                        f"the disk cannot read the block file at byte {position}: {error.strerror}"
+                    ) from error
                 if error.errno != errno.EINVAL or not self._direct:
                     raise InputOutput(f"block {format_block(self.block)} cannot be read: {error}") from error
                 # The disk needs another alignment, or the file system rejects direct reads: use buffered reads.

@@ -36,7 +36,7 @@ class BlockIndex:
         self.used_bytes = 0
 
     def fill(self, number: int, found: Iterable[tuple[BlockId, int]]) -> None:
-        """Load the (block, file size) pairs of directory `number`, which must be empty in the index."""
+        """Add the (block, file size) pairs found in block directory `number`, which must have no index entries yet."""
         ordered = sorted(found)
         self._ids[number] = array("Q", (block for block, _ in ordered))
         self._sizes[number] = array("I", (min(size, _SIZE_MAX) for _, size in ordered))

@@ -54,7 +54,7 @@ class Usage:
 
 
 class Finding(enum.Enum):
-    """A discrepancy between the expected and the actual state of a block."""
+    """A problem that the store has found with a block, such as a corrupt, missing or unexpected file."""
 
     BAD = "bad"
     """The block is corrupt and was quarantined."""
@@ -216,9 +216,9 @@ class BlockStore:
 
     @contextmanager
     def pinned(self, blocks: set[BlockId]) -> Iterator[None]:
-        """Defer deletion of these blocks until exit, whether or not they are stored here.
+        """Protect these blocks from deletion inside a `with` block, whether or not they are stored here.
 
-        This waits for disk I/O only at exit, and only if a deferred deletion is due.
+        A deletion requested meanwhile is deferred until exit. That deletion is the only disk I/O that this does.
         """
         with self._tables:
             self._pins.update(blocks)
@@ -241,7 +241,7 @@ class BlockStore:
             self._delete(block, only_pending=True)
 
     def _close_oldest(self) -> None:
-        """Shrink the open-file cache to its limit. The caller holds `_tables`."""
+        """Close the oldest cached block files until the cache is within its limit. The caller holds `_tables`."""
         for block in list(self._open):
             if len(self._open) <= _OPEN_MAX:
                 break
@@ -411,10 +411,10 @@ class BlockStore:
     # Creating (called by block_writer)
 
     def require_space(self, size: int) -> None:
-        """Raise NoSpace unless `size` more bytes leave the reserve untouched."""
+        """Raise NoSpace unless `size` more bytes fit on the disk without using the reserved space."""
         free = self._free(self.disk.space(self._root))
         if free <= 0 or free < size:
-            raise NoSpace(f"the datanode has {max(0, free)} bytes left for blocks")
+            raise NoSpace(f"not enough disk space: the datanode has {max(0, free)} bytes left for blocks")
 
     def require_metadata_space(self, size: int) -> None:
         """Raise NoSpace unless `size` bytes of metadata archive fit.
@@ -427,7 +427,10 @@ class BlockStore:
 
     @contextmanager
     def writing(self, block: BlockId) -> Iterator[WriteIntent]:
-        """Register a write for the duration of the body, so that a deletion can cancel it. So does an exception."""
+        """Register a block write for the duration of a `with` block, and yield its `WriteIntent`.
+
+        The write is cancelled if the block is deleted meanwhile, or if the `with` block raises an exception.
+        """
         intent = WriteIntent(block)
         with self._tables:
             self._intents.setdefault(block, set()).add(intent)
@@ -445,7 +448,9 @@ class BlockStore:
     def publish(
         self, block: BlockId, temporary: Path, size: int, intent: WriteIntent | None = None, *, over_unsynced: bool
     ) -> int | None:
-        """Rename a complete temporary file of `size` bytes into place. Return the change number for `confirm`.
+        """Make a block visible by renaming its complete temporary file of `size` bytes to its final name.
+
+        Return a sequence number for the directory change, which `confirm` needs to make the rename durable.
 
         Return None if the block already exists. With `over_unsynced`, an existing file that is not known to be durable
         is replaced instead. Raises Unavailable if the intent was cancelled.
@@ -475,9 +480,10 @@ class BlockStore:
         return change
 
     def confirm(self, block: BlockId, inode: int, change: int, *, was_here: bool) -> None:
-        """Sync the directory entry of a published block whose file is already synced.
+        """Make a new block durable by syncing its directory. The block's file must already be synced and renamed.
 
-        On failure, raise OSError and remove the block, unless `was_here` says that it replaced an unsynced replica.
+        `change` is the number that `publish` returned. On failure, raise OSError and remove the block, unless
+        `was_here` says that it replaced an unsynced replica.
         """
         try:
             with self.unsynced.syncing():
@@ -568,9 +574,9 @@ class BlockStore:
         return 0 if space.f_flag & os.ST_RDONLY else space.f_bavail * space.f_frsize - self._reserved
 
     def start_listing(self) -> Listing:
-        """Start a sorted listing of all blocks that are not awaiting deletion.
+        """Start a sorted, paged listing of all blocks that are not awaiting deletion.
 
-        Blocks published before `end_listing` appear in its later pages too.
+        Blocks that are stored between this call and `end_listing` also appear in the pages read afterwards.
         """
         listing = Listing()
         with self._tables:

@@ -112,7 +112,7 @@ class IncomingBlock:
             self._file.append(pieces)
 
     def finish(self) -> Stored:
-        """Make the block durable under its name."""
+        """Complete the write: append the footer and rename the file into place, with syncs if they were requested."""
         with self._lock, self._aborting():
             self.seal()
             self.sync()
@@ -162,7 +162,10 @@ class IncomingBlock:
         return Stored(block, self._footer.size, self._footer.crc32c, created=not same)
 
     def confirm(self) -> None:
-        """Sync the directory entry if the write must be durable and made a new one. See `BlockStore.confirm`."""
+        """Make the block's new directory entry durable.
+
+        Does nothing if the write did not request a sync, or if the block already existed.
+        """
         if self._new.sync and self._change is not None:
             self._store.confirm(self._new.block, self._inode, self._change, was_here=self._was_here)
 

@@ -36,10 +36,12 @@ class _Starts(msgspec.Struct, frozen=True):
 
 
 class Incarnation(NamedTuple):
-    """One process in a volume's history.
+    """The identity of one datanode process among all those that have used a volume. It is used to detect cloned
+    volumes.
 
-    `starts` is its sequence number and `ancestors` names its predecessors. The last `ended` of them have certainly
-    exited, because they held the same lock. `name` is empty if it could not be recorded on the volume.
+    `name` is a random ID, or empty if it could not be recorded on the volume. `starts` is the process's sequence
+    number, and `ancestors` lists the names of the earlier processes. The last `ended` of those have certainly exited,
+    because they held the same lock.
     """
 
     name: str
@@ -52,7 +54,9 @@ NONE: Final = Incarnation("", 0, [])
 
 
 def begin(root: Path, chance: Random, disk: Disk, place: str = "") -> Incarnation:
-    """Create an incarnation and record it durably. Call once per process, before joining the namenode.
+    """Give this process a random ID (its incarnation) and durably append it to the volume's start history.
+
+    Call once per process, before joining the namenode.
 
     Return NONE if the volume is not writable: an unrecorded incarnation would make the next start look like a clone.
     """

@@ -23,7 +23,7 @@ class KeyRing:
     """The datanode's keys, at most one per root key. Not thread-safe."""
 
     def __init__(self, root: Path, disk: Disk) -> None:
-        """`root` is the volume's folder. Raises OSError."""
+        """Load the keys stored in the volume directory `root`. Raises OSError."""
         self._disk = disk
         self._path = root / NAME
         self._file = _read(self._path)
@@ -38,7 +38,7 @@ class KeyRing:
         return self._file.has_met_secret
 
     def of(self, root: str) -> Key | None:
-        """Return the key derived from the root key with this name, or None."""
+        """Return the stored datanode key that was derived from the cluster root key named `root`, or None."""
         return next((key for key in self.keys if key.root == root), None)
 
     def add(self, key: Key) -> None:

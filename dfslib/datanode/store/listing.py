@@ -7,9 +7,9 @@ from array import array
 
 
 class Listing:
-    """Pages of block IDs.
+    """A sorted listing of a volume's block IDs that is read page by page.
 
-    `found` is the sorted snapshot, at 8 bytes per block. `recent` holds the blocks published since.
+    `found` is the snapshot taken at the start, at 8 bytes per block. `recent` holds the blocks stored since.
     """
 
     def __init__(self) -> None:
@@ -17,7 +17,10 @@ class Listing:
         self.recent: set[int] = set()
 
     def page(self, after: int, limit: int) -> tuple[list[int], bool]:
-        """Return the next `limit` IDs above `after`, plus recent ones in that range, and whether the listing ends."""
+        """Return the next page of block IDs above `after`, and whether it is the last page.
+
+        A page has up to `limit` IDs from the snapshot, plus the blocks in the same ID range that were stored since.
+        """
         first = bisect.bisect_right(self.found, after)
         ids = self.found[first : first + limit].tolist()
         last = first + limit >= len(self.found)

@@ -81,7 +81,9 @@ class MetadataFiles:
         *,
         on_bad: Callable[[str], None] = lambda name: None,
     ) -> None:
-        """`require_space` raises NoSpace unless that many more bytes fit. `on_bad` is called with the name of each
+        """Open the metadata archive of the volume at `root`.
+
+        `require_space(size)` raises NoSpace unless `size` more bytes fit. `on_bad` is called with the name of each
         quarantined file, in the thread that found the damage.
         """
         self.require_space: Final = require_space
@@ -118,7 +120,7 @@ class MetadataFiles:
 
     @contextmanager
     def opened(self, name: str) -> Iterator[OpenMetadataFile]:
-        """Open a file like `open`, and close it on exit."""
+        """Open a metadata archive file for the duration of a `with` block. Raises the errors of `open`."""
         opened = self.open(name)
         try:
             yield opened
@@ -180,7 +182,7 @@ class MetadataFiles:
                 yield
             except OSError as error:
                 if error.errno in MEDIA_ERRNOS:
-                    raise _Damaged(f"the disk cannot read it: {error.strerror}") from error
+                    raise _Damaged(f"the disk cannot read the file: {error.strerror}") from error
                 raise InputOutput(f"cannot read the metadata archive file: {error}", name) from error
         except _Damaged as error:
             self._to_quarantine(name, os.fstat(fd).st_ino, str(error))
@@ -229,13 +231,13 @@ class OpenMetadataFile:
         while position < self.described.size:
             with self._lock, self._files.quarantining(self.described.name, self._fd):
                 if self._fd < 0:
-                    raise InputOutput("the file was closed during the read", self.described.name)
+                    raise InputOutput("the metadata archive file was closed during the read", self.described.name)
                 wanted = min(PIECE_BYTES, self.described.size - position)
                 piece = _read_exactly(self._fd, position, wanted)
                 position += wanted
                 total = crc32c(piece, total)
                 if position == self.described.size and total != self.described.crc32c:
-                    raise _Damaged("its checksum does not match")
+                    raise _Damaged("the file's checksum does not match")
             yield piece
 
     def drop_cache(self) -> None:
@@ -260,7 +262,10 @@ class MetadataWriter:
     def __init__(
         self, files: MetadataFiles, name: str, expected_crc32c: int, announced_bytes: int = 0, position: str = ""
     ) -> None:
-        """`position` is the last commit that the file covers (wire/positions.py), or "" if unknown."""
+        """Start writing the metadata archive file `name`.
+
+        `position` identifies the last metadata commit that the file covers (wire/positions.py), or is "" if unknown.
+        """
         check_name(name)
         self._files = files
         self._name = name
@@ -337,16 +342,16 @@ def _encode_trailer(described: MetadataFile) -> bytes:
 def _read_trailer(name: str, fd: int) -> MetadataFile:
     size = os.fstat(fd).st_size - _TRAILER_BYTES
     if size < 0:
-        raise _Damaged("it is shorter than its trailer")
+        raise _Damaged("the file is shorter than its trailer")
     ending = _read_exactly(fd, size, _TRAILER_BYTES)
     body = ending[: _TRAILER.size]
     magic, version, recorded_size, checksum = _TRAILER.unpack(body)
     if magic != _MAGIC or _SUM.unpack(ending[_TRAILER.size :]) != (crc32c(body),):
-        raise _Damaged("its trailer is missing or corrupt")
+        raise _Damaged("the file's trailer is missing or corrupt")
     if version != _VERSION:
-        raise _Damaged(f"unknown format version {version}")
+        raise _Damaged(f"the file has the unknown format version {version}")
     if recorded_size != size:
-        raise _Damaged(f"it has {size} bytes instead of {recorded_size}")
+        raise _Damaged(f"the file has {size} bytes instead of {recorded_size}")
     return MetadataFile(name, size, checksum)
 
 
@@ -355,7 +360,7 @@ def _read_exactly(fd: int, position: int, count: int) -> bytes:
     while count:
         part = os.pread(fd, count, position)
         if not part:
-            raise _Damaged(f"it is truncated at byte {position}")
+            raise _Damaged(f"the file is truncated at byte {position}")
         parts.append(part)
         position += len(part)
         count -= len(part)

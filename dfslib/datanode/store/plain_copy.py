@@ -27,7 +27,7 @@ _FREE_BYTES: Final = 4 << 30
 
 
 def bytes_left_to_blocks(capacity: int) -> int:
-    """Return how much of a disk of `capacity` bytes must stay free after making a plain copy."""
+    """Return the bytes that must stay free on a disk of `capacity` bytes after making a FUSE passthrough copy."""
     return min(capacity // _FREE_PART, _FREE_BYTES)
 
 
@@ -87,7 +87,7 @@ def _fill(copy: int, opened: OpenBlock, start: int) -> None:
     while position < opened.size:
         count = copy_file_range(opened.file.fileno(), copy, opened.size - position, position, start + position)
         if not count:
-            raise BadBlock(f"the file is truncated at byte {position}")
+            raise BadBlock(f"the block file is truncated at byte {position}")
         position += count
     start_writeback(copy, start, opened.size)  # shortens the final fsync, which delays shutdown
 

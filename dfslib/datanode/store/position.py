@@ -24,10 +24,15 @@ _PREFIX: Final = "position-"
 
 
 class PositionMarker:
-    """The marker file that records the position. Thread-safe; methods raise OSError."""
+    """An empty file whose name records the newest metadata commit archived on this volume.
+
+    Thread-safe; methods raise OSError.
+    """
 
     def __init__(self, root: Path, archive: Path, disk: Disk, executor: Executor) -> None:
-        """`archive` is the directory of the metadata archive."""
+        """Find the newest marker file in `root` and delete outdated ones. `archive` is the metadata archive's
+        directory.
+        """
         self._root = root
         self._disk = disk
         self._lock = executor.lock()
@@ -44,11 +49,11 @@ class PositionMarker:
 
     @property
     def value(self) -> str:
-        """The position, or "" if none is recorded."""
+        """The position (ID) of the newest metadata commit archived on this volume, or "" if none is recorded."""
         return self._name.removeprefix(_PREFIX)
 
     def record(self, position: str) -> None:
-        """Durably record that an archive file up to `position` was stored. "" makes the position unknown."""
+        """Durably record that the archive covers the metadata commits up to `position`. "" means unknown."""
         with self._lock:
             name = f"{_PREFIX}{position}" if position else ""
             if name and self._name >= name:

@@ -48,7 +48,10 @@ class _OpenFile:
 
 
 class StandbyLog:
-    """The standby log files of one volume. Thread-safe; methods block on disk I/O."""
+    """A datanode's copy of the namenode's latest metadata commits, as log files on one volume.
+
+    Thread-safe; methods block on disk I/O.
+    """
 
     def __init__(
         self, root: Path, require_space: Callable[[int], None], epoch: Callable[[], int], disk: Disk, executor: Executor

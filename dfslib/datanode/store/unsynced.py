@@ -52,7 +52,7 @@ class Unsynced:
         return self._confirmed is not None
 
     def blocks(self) -> set[BlockId]:
-        """Return the published and doubtful blocks that are not known to be durable."""
+        """Return the stored blocks that are not known to be durable: not synced yet, or affected by a failed sync."""
         with self._lock:
             return set(self._unsynced)
 
@@ -62,7 +62,7 @@ class Unsynced:
             return self._unsynced - self._doubtful
 
     def doubtful(self) -> set[BlockId]:
-        """Return the blocks that must be rewritten."""
+        """Return the blocks that a failed sync may have affected, and that must therefore be rewritten."""
         with self._lock:
             return set(self._doubtful)
 
@@ -79,12 +79,15 @@ class Unsynced:
                 self._confirmed.add(block)
 
     def synced(self, blocks: Iterable[BlockId]) -> None:
-        """Mark `blocks` durable after a volume sync, except those that became doubtful since it started."""
+        """Mark `blocks` durable after a volume sync, except those affected by another sync that failed meanwhile."""
         with self._lock:
             self._unsynced.difference_update(set(blocks) - self._doubtful)
 
     def checked(self) -> None:
-        """Record that the previous process's blocks are durable, except those marked doubtful."""
+        """Record that the blocks left by the previous process have been checked.
+
+        They count as durable from now on, except those that were marked for rewriting.
+        """
         with self._lock:
             self._confirmed = None
 
@@ -95,7 +98,10 @@ class Unsynced:
 
     @contextmanager
     def syncing(self) -> Iterator[None]:
-        """Wrap any sync on the volume. On failure all unsynced blocks become doubtful: any may be affected."""
+        """Return a context manager that must surround every sync on the volume.
+
+        If the sync fails, all unsynced blocks are marked for rewriting, because the error may concern any of them.
+        """
         try:
             yield
         except OSError as error:
@@ -114,9 +120,10 @@ class Unsynced:
 
     @contextmanager
     def losing(self, block: BlockId) -> Iterator[None]:
-        """Count an unsynced block as lost, even while its loss is not yet queued for the namenode.
+        """Return a context manager for removing a corrupt or missing block, which counts as lost if it was unsynced.
 
-        Enter before a sync could skip the block's file, and exit once the loss is queued.
+        This covers the time until the loss is queued for the namenode. Enter before a sync could skip the block's file,
+        and exit once the loss is queued.
         """
         with self._lock:
             if not self._is_synced(block):

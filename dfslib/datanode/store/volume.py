@@ -72,7 +72,7 @@ class Volume:
     def __init__(
         self, root: Path, pinned: Path, held: ExitStack, identity: Identity, chance: Random, disk: Disk
     ) -> None:
-        """`held` owns the descriptors of the directory and the lock file."""
+        """Wrap an opened and locked volume; use `open` to get one. `held` owns the directory and lock descriptors."""
         self.root = root
         self.pinned = pinned
         self._folder = pinned.stat()
@@ -139,7 +139,7 @@ class Volume:
 
     @property
     def epoch(self) -> int:
-        """The highest epoch of the cluster that this volume was bound to."""
+        """The highest cluster epoch (the number of metadata restores) that this volume has recorded."""
         return self._identity.epoch
 
     def require_present(self) -> None:
@@ -160,9 +160,9 @@ class Volume:
         )
 
     def incarnation(self, filesystem: str = "") -> Incarnation:
-        """Return this process's incarnation, creating it on the first call. Not thread-safe.
+        """Return this process's entry in the volume's start history, recording it on the first call. Not thread-safe.
 
-        `filesystem` identifies the volume's file system, as in `Location`.
+        `filesystem` identifies the file system that holds the volume (`Location.filesystem`).
         """
         if self._incarnation is None:
             place = f"{filesystem}:{self._folder.st_ino}" if filesystem else ""

@@ -53,7 +53,10 @@ _NAMED_WITHIN_NS: Final = 10 * 10**9
 
 
 class _Moment(NamedTuple):
-    """The sync state at one time. `published` is the number of blocks this process had published by then."""
+    """A snapshot of which blocks were unsynced at one time.
+
+    `published` is the number of blocks that this process had stored by then.
+    """
 
     wall_ns: int
     published: int
@@ -72,9 +75,9 @@ class VolumeSync:
         *,
         is_reported: Callable[[BlockId], bool] = lambda block: True,
     ) -> None:
-        """`root` is the volume's directory. `is_reported` returns False while a block's loss is unreported.
+        """Prepare to sync the volume in the directory `root`. Raises OSError.
 
-        Raises OSError.
+        `is_reported(block)` returns False while the loss of that block is not yet reported to the namenode.
         """
         self._store = store
         self._unsynced = store.unsynced
@@ -120,9 +123,10 @@ class VolumeSync:
             self._lock.release()
 
     def note_synced(self) -> None:
-        """Advance unsynced-since to the time of an earlier call, once that call's blocks are durable.
+        """Advance the timestamp in the `unsynced-since` file, before which all blocks are known to be durable.
 
-        Not thread-safe.
+        Each call notes the blocks that are unsynced now. Once all of those are durable, a later call writes the time at
+        which they were noted. Not thread-safe.
         """
         if not self._unsynced.is_new and all(map(self._unsynced.is_synced, self._next.unsynced)):
             if self._next.published != self._noted:
@@ -170,7 +174,7 @@ class VolumeSync:
         self._unsynced.checked()
 
     def _sync_blocks(self, blocks: set[BlockId]) -> None:
-        """Make these durable, and those that the previous process left unsynced. Raises OSError."""
+        """Make `blocks` durable, along with any blocks that the previous process left unsynced. Raises OSError."""
         if self._filesystem.is_effective:
             self._filesystem.sync()
             return

@@ -63,7 +63,7 @@ def _require_pass(trust: Trust, request: web.Request, path: str) -> None:
 
 
 def _scope(request: web.Request, path: str) -> access_tokens.Scope:
-    """Return the scope that a token must have for this read."""
+    """Return the scope (the resource) that an access token must cover to authorize this read request."""
     if path.startswith(routes.FILES):
         return access_tokens.of_file(request.match_info["ino"], request.match_info["version"])
     if "part" in request.match_info:
@@ -80,7 +80,7 @@ def _scope(request: web.Request, path: str) -> access_tokens.Scope:
 
 
 def _block(request: web.Request) -> BlockId:
-    """Return the block ID in the path, or -1, for which no token exists, if it is malformed."""
+    """Return the block ID in the request's path. A malformed ID yields -1, which no access token matches."""
     try:
         return parse_block(request.match_info["block"])
     except ValueError:

@@ -65,7 +65,10 @@ def _pieces(content: Representation, planned: Planned) -> Iterator[BodyPiece]:
 
 
 def _replan(content: Representation, planned: Planned) -> Replan | None:
-    """Return the callback that resumes a response if its blocks move. A multi-range one has none and is aborted."""
+    """Return the callback that finds the rest of a response again if its data moves to other blocks, or None.
+
+    A multi-range response has no callback, and is aborted in that case.
+    """
     first = planned.parts[0]
     if content.replan is None or len(planned.parts) > 1 or isinstance(first, bytes):
         return None

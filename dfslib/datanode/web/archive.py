@@ -45,7 +45,7 @@ class Member:
 
 class Archive:
     def __init__(self, services: Services, response: web.StreamResponse, query: str) -> None:
-        """`query` is the request's query string, which names the client for traffic accounting."""
+        """Start a tar archive on `response`. `query` is the query string, which names the client for accounting."""
         self._meter = services.downloads.meter(query)
         self._services = services
         self._response = response

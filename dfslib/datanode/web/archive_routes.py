@@ -35,7 +35,7 @@ _BATCH_BYTES_MAX: Final = 4 << 20
 
 
 def _tracked(handler: Handler) -> Handler:
-    """Track each call of a handler as a running download, so that the namenode deletes no block early."""
+    """Decorate a handler so that each request counts as a running download, whose blocks the namenode keeps."""
 
     async def tracked_handler(request: web.Request) -> web.StreamResponse:
         with request.app[SERVICES].downloads.running(None):

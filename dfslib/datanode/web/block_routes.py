@@ -68,7 +68,7 @@ async def sync_blocks(request: web.Request) -> web.Response:
     await asyncio.get_running_loop().run_in_executor(services.pool, services.sync.sync)
     if routes.HEADER_SIGNATURE in request.headers and not services.is_member():
         # The namenode may still take this process for the previous one, whose unsynced blocks a power cut has removed.
-        raise Unavailable("this datanode has restarted and has not reported its blocks yet")
+        raise Unavailable("cannot confirm the sync: this datanode has restarted and has not reported its blocks yet")
     return web.Response(status=204)
 
 
@@ -167,5 +167,5 @@ def _parse_local(query: str) -> bool:
 def _parse_flag(headers: Mapping[str, str], name: str, *, default: bool) -> bool:
     text = headers.get(name)
     if text not in (None, "true", "false"):
-        raise InvalidArgument(f"{name}: {text!r} is not true or false")
+        raise InvalidArgument(f"invalid header {name}: {text!r} is not true or false")
     return default if text is None else text == "true"

@@ -12,7 +12,7 @@ from dfslib.runtime.linux_calls import memfd_create
 
 
 class ExpiringFile:
-    """Switches to an empty file's descriptor at `until_s`.
+    """A file object for `loop.sendfile` that appears empty from the time `until_s` on, which ends the transfer.
 
     asyncio calls `fileno` once and passes the result to every `os.sendfile`, which calls `__index__` each time.
     """

@@ -96,7 +96,7 @@ def _replan(services: Services, layout: VersionLayout, start: int, end: int) -> 
 
 
 def _found_at(request: web.Request) -> bytes:
-    """Return the file's path from the query, or b"" if it is absent."""
+    """Return the path at which the namenode found the file, from the query string, or b"" if it is absent."""
     found = _FOUND_AT.search(request.rel_url.raw_query_string)
     try:
         return urlsafe_b64decode(found[1] + "==") if found else b""

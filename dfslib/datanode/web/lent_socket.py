@@ -12,7 +12,10 @@ _RECEIVE_BYTES: Final = 64 << 10
 
 
 class LentSocket:
-    """A transport's socket, used by a thread. Only `receive` blocks. Errors are left for the transport to detect."""
+    """Lets a worker thread send and receive directly on the socket of an asyncio transport.
+
+    Only `receive` blocks. Socket errors are ignored here; the transport detects them later.
+    """
 
     def __init__(self, fd: int, executor: Executor) -> None:
         self._fd = fd

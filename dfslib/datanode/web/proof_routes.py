@@ -17,7 +17,7 @@ from dfslib.wire.reads import BlockRange
 
 
 async def prove_blocks(request: web.Request) -> web.Response:
-    """Respond with a proof for each requested range. A corrupt block is quarantined, as in any other read."""
+    """Respond with a proof of possession for each requested block range. A corrupt block is quarantined."""
     services = request.app[SERVICES]
     wanted = parse_wanted(request.rel_url.raw_query_string)
     proofs = await asyncio.get_running_loop().run_in_executor(services.pool, _prove, services, wanted)
@@ -25,7 +25,10 @@ async def prove_blocks(request: web.Request) -> web.Response:
 
 
 def _prove(services: Services, wanted: Wanted) -> list[str]:
-    """Sync the blocks if needed and compute their proofs. Raises the errors of `VolumeSync.sync`."""
+    """Sync the requested blocks if needed, and compute a proof of possession for each range.
+
+    Raises the errors of `VolumeSync.sync`.
+    """
     store = services.store
     if not all(store.unsynced.is_synced(one.block) for one in wanted.ranges):
         services.sync.sync()  # a durable replica must not be deleted in favor of one that is only in memory

@@ -91,7 +91,10 @@ def read_together(store: BlockStore, wanted: Sequence[BlockRange]) -> list[bytes
 
 
 def _read_if_good(store: BlockStore, wanted: BlockRange) -> bytes | None:
-    """Read a range, or return None on any error. Corruption is not acted on: it may lie in an unrequested gap."""
+    """Read a block range, or return None on any error.
+
+    A corrupt block is not quarantined here, because the damage may lie in a gap between the requested ranges.
+    """
     try:
         opened = store.acquire(wanted.block)
     except (BadBlock, NotFound, InputOutput):

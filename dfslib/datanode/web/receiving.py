@@ -126,4 +126,4 @@ def parse_crc32c(text: str | None) -> int | None:
             raise ValueError
         return int(text, 16)
     except ValueError:
-        raise InvalidArgument(f"{routes.HEADER_CRC32C}: {text!r} is not 8 hexadecimal digits") from None
+        raise InvalidArgument(f"invalid header {routes.HEADER_CRC32C}: {text!r} is not 8 hexadecimal digits") from None

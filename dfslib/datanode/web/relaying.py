@@ -27,7 +27,7 @@ _STALL_TIMEOUT_S: Final = 10.0
 async def relay_block(
     services: Services, new: NewBlock, grant: Grant, pieces: AsyncIterator[bytes], length: int | None
 ) -> GrantedBody:
-    """Stream `pieces` to all targets of the grant, which may include this datanode.
+    """Stream a block to every datanode that its write grant lists, which may include this datanode.
 
     Raises NotEnoughDatanodes or NoSpace if too few stored the block, ChecksumMismatch, and the errors of `pieces`.
     """

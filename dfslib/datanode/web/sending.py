@@ -53,7 +53,7 @@ class Sender:
     """Reads and sends the pieces of one response. With `from_peers`, it may fetch them from other datanodes."""
 
     def __init__(self, services: Services, *, from_peers: bool, what: str) -> None:
-        """`what` names the block or file in the log."""
+        """Prepare to send one response. `what` names its block or file in log messages."""
         self._services = services
         self._store = services.store
         self._from_peers = from_peers
@@ -154,10 +154,13 @@ class Sender:
             log.error(event("response aborted", what=self._what, sent=stream.sent, reason=reason))  # noqa: TRY400
             self._services.metrics.aborted_answers.inc()
             stream.abort()
-            raise ConnectionAbortedError("response aborted") from final
+            raise ConnectionAbortedError(f"response aborted: {reason}") from final
 
     def start_check(self, window: BodyPiece) -> Future[OpenBlock | None] | None:
-        """Verify a window in a thread. The future has the acquired block, or None if it is missing or corrupt here."""
+        """Start verifying the checksums of a block range in a worker thread. Return None if the piece has no block.
+
+        The future's result is the open, pinned block, or None if the block is missing or corrupt on this datanode.
+        """
         if window.block is None:
             return None
         return self._services.pool.submit(self._check, window.block, window.start, window.end)
@@ -193,7 +196,7 @@ class Sender:
         await loop.run_in_executor(self._services.pool, self._store.quarantine, opened, error)
 
     def release_unused(self, checking: Future[OpenBlock | None]) -> None:
-        """Release the block that an abandoned check acquires, once the check ends."""
+        """Release the block that a verification from `start_check` pins, when its result is no longer needed."""
 
         def release(done: Future[OpenBlock | None]) -> None:
             if not done.cancelled() and done.exception() is None and (opened := done.result()) is not None:
@@ -206,7 +209,7 @@ class Sender:
 
 
 class _Stream:
-    """Sends the windows of one response, verifying one window ahead."""
+    """Sends one large response in chunks (windows), verifying the next chunk while the current one is sent."""
 
     def __init__(
         self, sender: Sender, request: web.Request, response: web.StreamResponse, meter: Callable[[int], None]
@@ -272,9 +275,10 @@ class _Stream:
         self._meter(len(data))
 
     async def _send_file(self, opened: OpenBlock, window: BodyPiece, expires_s: float) -> int:
-        """Send a local window, using sendfile until its verification expires at `expires_s`.
+        """Send a verified range of a local block, and return the number of bytes sent.
 
-        Return the bytes sent, which are fewer than the window if the block has become corrupt.
+        sendfile is used only until `expires_s`, when the verification becomes too old to trust. Fewer bytes than
+        requested are sent if the block has become corrupt.
         """
         transport = self._request.transport
         if transport is None or transport.is_closing():
@@ -309,7 +313,10 @@ def _require(opened: OpenBlock, end: int) -> None:
 
 
 def _take_window(rest: deque[BodyPiece]) -> BodyPiece | None:
-    """Pop the next window from `rest`. Windows end at multiples of _WINDOW_BYTES, so no slice is verified twice."""
+    """Remove the next chunk to send (a window) from the front of `rest`, and return it.
+
+    Windows end at multiples of _WINDOW_BYTES, so that no checksummed slice is verified twice.
+    """
     if not rest:
         return None
     piece = rest.popleft()
@@ -320,7 +327,7 @@ def _take_window(rest: deque[BodyPiece]) -> BodyPiece | None:
 
 
 def _with_rest_of_piece(window: BodyPiece, rest: deque[BodyPiece]) -> BodyPiece:
-    """Extend a window to the end of its piece, so that a peer serves it in one request."""
+    """Extend a chunk to the end of its block range, so that a peer datanode can serve it all in one request."""
     if window.block is not None and rest and (rest[0].block, rest[0].start) == (window.block, window.end):
         return BodyPiece(window.block, window.start, rest.popleft().end)
     return window

@@ -219,7 +219,7 @@ class ShortRequests(asyncio.Protocol):
         self._schedule_next()
 
     def _lend(self, services: Services, wanted: _Get) -> None:
-        """Serve a read in a worker thread."""
+        """Serve a block read that needs the disk in a worker thread."""
         assert self._transport is not None
         self._busy = True
         self._hold(True)
@@ -228,7 +228,7 @@ class ShortRequests(asyncio.Protocol):
         services.pool.submit(self._serve, services, self._socket if alone else None, wanted)
 
     def _serve(self, services: Services, socket: LentSocket | None, wanted: _Get) -> None:
-        """Serve a read, and those that follow without a pause. Runs in a worker thread.
+        """Serve a block read, and any further reads that arrive immediately after it. Runs in a worker thread.
 
         Responses are written directly to `socket` if it is given, and otherwise by the event loop.
         """
@@ -259,7 +259,11 @@ class ShortRequests(asyncio.Protocol):
             self._loop.call_soon_threadsafe(self._resume_after_thread, rest, received, failed)
 
     def _resume_after_thread(self, rest: bytes, received: bytes, failed: bool) -> None:
-        """Resume on the event loop after `_serve`: send `rest`, then process `received`, in aiohttp if `failed`."""
+        """Continue the connection on the event loop after the worker thread has finished.
+
+        Send `rest`, the unsent part of the response, then process the input in `received`. If the read `failed`, pass
+        the connection to aiohttp, which handles that request again.
+        """
         assert self._transport is not None
         if self._transport.is_closing():
             return

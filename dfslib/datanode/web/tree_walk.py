@@ -64,12 +64,12 @@ class TreeWalk:
                     if found.entry.type == "directory":
                         waiting.append(path)
         if (await self.first_page()).ino != first.ino:
-            raise Stale("the directory was moved")
+            raise Stale("the archive is incomplete because the directory was moved: download it again")
 
     async def _pages(
         self, directory: bytes, after: bytes, first: EntriesBody | None = None
     ) -> AsyncIterator[tuple[bytes, list[AttrBody]]]:
-        """Yield each page of a directory with the name that it follows."""
+        """Yield each page of a directory listing, together with the name after which the page starts."""
         with suppress(NotFound, NotADirectory):  # removed or replaced meanwhile
             page = first or await self._namenode.list_directory(directory or b"/", after, self._within)
             while page.entries:
@@ -105,7 +105,10 @@ class TreeWalk:
             return {}
 
     async def _as_it_is_now(self, directory: bytes, after: bytes, entry: AttrBody) -> Found | None:
-        """Return what the entry's name refers to now, or None if it is gone. `after` is a name that precedes it."""
+        """Return the current attributes and layout of a directory entry, or None if it has been deleted.
+
+        If the file was replaced, list the directory again starting from `after`, a name that sorts before the entry.
+        """
         name = _name(entry)
         for _ in range(_TRIES):
             if entry.type != "file":
