@@ -45,7 +45,11 @@ def make_app(
     origins: Origins,
     monotonic: Callable[[], float],
 ) -> web.Application:
-    """Build the application. It enters `services` at startup, propagating any error, and exits it at shutdown."""
+    """Build the exporter's HTTP application.
+
+    The application enters the `services` context manager at startup, and fails to start if that raises. It exits the
+    context manager at shutdown.
+    """
     app = web.Application(middlewares=[error_middleware(audit_refusals(monotonic)), guard(names, origins)])
     app.on_response_prepare.append(origins.add_headers)
 
@@ -58,7 +62,7 @@ def make_app(
         # identifies this process to the namenode
         who = {routes.HEADER_CHALLENGE: request.app[SERVICES].trust.challenge}
         if not is_offered():
-            return error_response(Unavailable("not registered with the namenode yet"), who)
+            return error_response(Unavailable("this exporter has not registered with the namenode yet"), who)
         return answer_json(messages.HealthBody("ok"), 200, who)
 
     app.cleanup_ctx.append(lifespan)
@@ -77,7 +81,7 @@ def make_app(
 
 
 async def ask(request: web.Request) -> web.StreamResponse:
-    """Execute the operation in the query, or open a WebSocket for many operations."""
+    """Handle `/exports/INO`: execute the file operation encoded in the query, or open a WebSocket if it has none."""
     services, ino = request.app[SERVICES], request.match_info["ino"]
     query = parse_query(request.rel_url.raw_query_string)
     user = query.get(routes.USER, b"")
@@ -146,13 +150,16 @@ async def put_file(request: web.Request) -> web.StreamResponse:
 def _require(
     request: web.Request, services: Services, what: access_tokens.Scope | None, query: dict[str, bytes]
 ) -> None:
-    """Raise AccessDenied unless `_may` allows the request."""
+    """Raise AccessDenied unless the namenode signed the request or issued its access token for the scope `what`."""
     if not _may(request, services, what, query):
         raise AccessDenied("the access token is missing, invalid or expired: request the path from the namenode again")
 
 
 def _may(request: web.Request, services: Services, what: access_tokens.Scope | None, query: dict[str, bytes]) -> bool:
-    """Return whether the namenode signed the request or issued a token for `what`. None accepts no token."""
+    """Return whether the namenode signed the request or issued its access token for the scope `what`.
+
+    If `what` is None, only a signature is accepted.
+    """
     trust, signature = services.trust, request.headers.get(routes.HEADER_SIGNATURE)
     if signature is not None:
         about = routes.signed_headers(request.headers)

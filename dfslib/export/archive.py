@@ -88,9 +88,9 @@ async def _send_file(
     user: User | None,
     about: tarfile.TarInfo,
 ) -> None:
-    """Send a file as a member, or nothing if it was removed.
+    """Write one file into the tar archive, or nothing if the file was removed.
 
-    Raises a DfsError if it cannot be opened, and ConnectionAbortedError if reading fails once its header is sent.
+    Raises a DfsError if it cannot be opened, and ConnectionAbortedError if reading fails after its header is sent.
     """
     try:
         file = await in_thread(pool, partial(folder.open, path, user))

@@ -29,7 +29,10 @@ def version_of(found: os.stat_result) -> int:
 
 
 def is_settled(found: os.stat_result, asked_ns: int) -> bool:
-    """Return whether any later change would alter the ctime. `asked_ns` is `Disk.time_ns` from before the stat."""
+    """Return whether a file's ctime is older than the current clock tick, so that any later change will alter it.
+
+    `asked_ns` is the value of `Disk.time_ns` from just before the stat.
+    """
     return found.st_ctime_ns < asked_ns
 
 

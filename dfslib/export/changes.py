@@ -98,7 +98,9 @@ class Changes:
 
     @contextmanager
     def place(self, path: bytes, user: User | None, within: int = 0) -> Iterator[tuple[int, bytes]]:
-        """Yield the open parent directory and the last name of `path` for a change, then sync the directory.
+        """Open the parent directory of `path` for modification, and yield its descriptor and the entry's name.
+
+        The directory is synced when the `with` block ends.
 
         Raises Stale if `within` is nonzero and is not the directory's inode number.
         """
@@ -273,7 +275,7 @@ class Changes:
             if attr.is_dir:
                 raise IsADirectory
             if attr.type is not FileType.FILE:
-                raise InvalidArgument("not a regular file")
+                raise InvalidArgument("cannot write: the path is not a regular file")
             _require_inode(attr, ino)
             is_owners = is_open and (user is None or user.uid == attr.uid)
             if not is_owners:
@@ -286,7 +288,10 @@ class Changes:
             os.close(file)
 
     def _open_as_owner(self, found: int) -> int:
-        """Open a file for writing. A non-root exporter must briefly widen a read-only mode. Raises OSError."""
+        """Reopen the O_PATH descriptor `found` for writing, even if the file is read-only. Raises OSError.
+
+        An exporter that is not root has to add write permission to the file's mode for a moment.
+        """
         with suppress(PermissionError):
             return os.open(_at(found), os.O_RDWR)
         with self._modes, _widened(found):

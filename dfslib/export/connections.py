@@ -44,7 +44,7 @@ class _Outbox:
     """Sends messages to one client. Small responses share a frame, preceded by all pending change notifications."""
 
     def __init__(self, socket: web.WebSocketResponse, watches: Watches, tasks: asyncio.TaskGroup) -> None:
-        """Stop using the object before `tasks` exits."""
+        """Create a WebSocket's outbox. It sends from the task group `tasks`, so do not use it after that exits."""
         self._socket = socket
         self._watches = watches
         self._tasks = tasks
@@ -145,7 +145,10 @@ async def serve_websocket(
 
 
 def _from_memory(services: Services, export: Export, ask: wire.Ask, user: User | None) -> wire.Said | None:
-    """Answer a request inline, or return None if it might block or its large response would delay others."""
+    """Answer a request on the event loop, from cached data.
+
+    Return None if that might block, or if the response is so large that it would delay other requests.
+    """
     if isinstance(ask.operation, wire.Read):
         return None
     try:

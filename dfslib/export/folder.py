@@ -143,7 +143,8 @@ class Folder:
     """An exported folder, open until `close`. Thread-safe. A `user` of None is root."""
 
     def __init__(self, path: bytes, disk: Disk, executor: Executor, *, notes_owners: bool = False) -> None:
-        """Open the folder. `notes_owners` enables the recorded owners of owners.py.
+        """Open the folder at `path`. With `notes_owners`, report the owners recorded in extended attributes
+        (owners.py).
 
         Raises OSError if it is not a directory, NotSupported if the system cannot confine paths to it, and
         InvalidArgument if it is inside a DFS mount.
@@ -295,7 +296,10 @@ class Folder:
 
     @contextmanager
     def _opened_from_memory(self, path: bytes, *, follow: bool) -> Iterator[tuple[int, Attr] | None]:
-        """Open an entry with O_PATH from the kernel's caches. Yield None for a miss, a symlink or a fresh change."""
+        """Open an entry with O_PATH without disk I/O, and yield its descriptor and attributes.
+
+        Yield None if the entry is not in the kernel's caches, is a symlink, or changed within the current clock tick.
+        """
         if not (self._is_present and self.is_local):
             yield None
             return
@@ -321,7 +325,7 @@ class Folder:
             if stat.S_ISDIR(kind):
                 raise IsADirectory
             if not stat.S_ISREG(kind):  # opening a device or FIFO has side effects
-                raise InvalidArgument("not a regular file")
+                raise InvalidArgument("cannot read: the path is not a regular file")
             return self._open(found, user)
 
     def _open(self, found: int, user: User | None) -> OpenFile:
@@ -447,7 +451,9 @@ class Folder:
             return self._owned(os.stat(name, dir_fd=directory, follow_symlinks=False), directory, name)
 
     def attr_of(self, descriptor: int, found: os.stat_result | None = None) -> Attr:
-        """Return an open file's attributes, without a symlink target and without waiting for its times to settle.
+        """Return an open file's attributes, without a symlink target.
+
+        This does not wait for the clock to pass the file's ctime, so the version may miss a change in the same tick.
 
         `found` is its fstat(2) result, if known. Raises OSError.
         """

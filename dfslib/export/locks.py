@@ -137,7 +137,7 @@ class _Client:
 
 
 class Clients:
-    """The clients that may hold locks. Event loop only."""
+    """Tracks the connected mounts and the file locks that each holds. Event loop only."""
 
     def __init__(self, executor: Executor) -> None:
         self._executor = executor
@@ -146,7 +146,9 @@ class Clients:
 
     @contextmanager
     def connected(self, name: str, *, holds: bool) -> Iterator[Locks]:
-        """Yield a client's locks, which last while it is connected and for KEPT_S afterwards.
+        """Register a client's connection for the duration of a `with` block, and yield the client's file locks.
+
+        The locks are released KEPT_S seconds after the client's last connection closes.
 
         Raises LockLost if the client claims to hold locks that are gone.
         """

@@ -20,10 +20,10 @@ _Work = (
 
 
 class Caller(NamedTuple):
-    """The client of an operation.
+    """The client that requested an export operation: its user, file locks and change notifications.
 
-    `locks` holds its locks, or is None if it cannot lock. `watch` is as `Watches.watch`, or None if the client gets no
-    change notifications.
+    `locks` is None if the client cannot lock files. `watch` subscribes it to a directory's changes (`Watches.watch`),
+    or is None if it gets no change notifications.
     """
 
     user: User | None

@@ -48,7 +48,10 @@ class FileReader:
         self._quick: defaultdict[Folder, QuickReads] = defaultdict(partial(QuickReads, monotonic_s, disk))
 
     def content_from_memory(self, folder: Folder, operation: wire.Open) -> wire.ExportContent | None:
-        """Call `Folder.content_from_memory`, and count a miss towards prefetching."""
+        """Return an entry's attributes and a small file's data from the kernel's caches, or None if that would block.
+
+        A cache miss is reported to the prefetcher.
+        """
         content = folder.content_from_memory(operation.path, min(operation.most, wire.SHORT_MAX), self._quick[folder])
         if content is None:
             self._prefetcher.missed(folder, operation.path)

@@ -58,7 +58,11 @@ class Registration:
         relay: Relay,
         call: Callable[[str, str], None],
     ) -> None:
-        """`folder_changed` is called when a folder was replaced or removed. `call` opens a tunnel (tunnels.py)."""
+        """Prepare the exporter's registration with the namenode; `run` starts it.
+
+        `folder_changed` is called when an exported folder was replaced or removed. `call` opens a reverse tunnel to the
+        namenode (tunnels.py).
+        """
         self._namenode = namenode
         self._identity = identity
         self._exports = exports
@@ -97,7 +101,7 @@ class Registration:
                 await asyncio.sleep(max(0.0, _BEAT_MIN_S - (self._monotonic() - began_s)))
 
     async def leave(self) -> None:
-        """Deregister, so that no more clients are sent here."""
+        """Deregister from the namenode, so that it sends no more clients to this exporter."""
         try:
             if self.offered.is_set():
                 await self._namenode.offer(await self._request(leaving=True))
@@ -126,7 +130,10 @@ class Registration:
         return bool(answer.tickets)
 
     def _warn_if_relayed(self, relayed: str) -> None:
-        """Warn when the namenode starts relaying: it is slower, and the owner may want to open a port."""
+        """Log a warning when the namenode starts relaying this exporter's traffic.
+
+        Relaying is slower than a direct connection, so the owner may want to open a port.
+        """
         if relayed and not self._is_relayed:
             log.warning(event("the namenode cannot reach this exporter", reason=relayed, action="relaying"))
         self._is_relayed = bool(relayed)

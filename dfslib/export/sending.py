@@ -83,7 +83,7 @@ async def _send(
 
 
 def _windows(planned: Planned) -> Iterator[ByteRange | bytes]:
-    """Split the response into windows, so that each range ends with a small one."""
+    """Split the response into the chunks (windows) that are sent one at a time. Each range ends with a small chunk."""
     for part in planned.parts:
         if isinstance(part, bytes):
             yield part

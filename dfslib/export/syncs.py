@@ -21,7 +21,10 @@ _LOCKS: Final = 256
 
 
 class FolderSyncs:
-    """Syncs the files of one folder and maintains its verifier. Thread-safe."""
+    """Syncs the files of one exported folder, and maintains its NFS-style write verifier. Thread-safe.
+
+    The verifier changes whenever unsynced writes may have been lost.
+    """
 
     def __init__(self, disk: Disk, executor: Executor) -> None:
         self._disk = disk
@@ -32,7 +35,7 @@ class FolderSyncs:
         self._locks = [executor.lock() for _ in range(_LOCKS)]
 
     def sync(self, file: int) -> None:
-        """Fsync a file, changing the verifier on failure. Raises OSError."""
+        """Fsync a file. On failure, raise OSError and change the write verifier, so that clients detect lost writes."""
         # Serialize per file, or this could succeed before a concurrent sync that got the error changes the verifier.
         with self._locks[os.fstat(file).st_ino % _LOCKS]:
             try:

@@ -24,10 +24,10 @@ log = logging.getLogger("dfs.export")
 
 
 class Tunnels:
-    """The exporter's open tunnels. Close this before `session`."""
+    """The reverse tunnels through which the namenode reaches this exporter. Close this object before `session`."""
 
     def __init__(self, session: PeerSession, protocol: Callable[[], asyncio.Protocol]) -> None:
-        """`protocol` creates the handler for one plain HTTP connection."""
+        """Start without tunnels. `protocol` creates the handler for the plain HTTP connection inside each tunnel."""
         self._session: Final = session
         self._protocol: Final = protocol
         self._tasks: Final = Tasks()

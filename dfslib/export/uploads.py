@@ -88,7 +88,7 @@ class _Upload:
     def __init__(
         self, folder: Folder, changes: Changes, path: bytes, user: User | None, part: str, uploads: Uploads
     ) -> None:
-        """`part` is a unique name for the temporary file, which is created at the first write."""
+        """Prepare an upload to `path`. `part` is a unique name for the temporary file, created at the first write."""
         self._uploads = uploads
         self._folder, self._changes, self._path, self._user = folder, changes, path, user
         self._part = f".{part}.dfs-part".encode()
@@ -127,7 +127,7 @@ class _Upload:
             if present.is_dir:
                 raise IsADirectory
             if present.type is not FileType.FILE:
-                raise InvalidArgument("not a regular file")
+                raise InvalidArgument("cannot upload: the target exists and is not a regular file")
             require(self._user, present, WRITE)
         conditions.require(_selected(present))
         if options.append and present is not None:

@@ -24,7 +24,10 @@ _COALESCE_S: Final = 0.05
 
 
 class Listener:
-    """One connection's pending changes. `notify` is called on the event loop when `Watches.take` has something."""
+    """The directory changes that are waiting to be sent to one client connection.
+
+    `notify` is called on the event loop when there are changes to collect with `Watches.take`.
+    """
 
     def __init__(self, notify: Callable[[], None]) -> None:
         self.notify = notify
