@@ -32,7 +32,7 @@ _STEPS: Final = (format_5.STEP,)
 
 
 def steps_from(format: int) -> list[Step]:
-    """Return the steps that metadata of this format needs, in order."""
+    """Return the migration steps that upgrade metadata from `format` to the current format, in order."""
     return [step for step in _STEPS if step.format > format]
 
 

@@ -8,7 +8,10 @@ from dfslib.migrations.step import Keys, Step
 
 
 def _add_checksums(txn: Keys) -> None:
-    """Add the key that makes the engine rewrite every value with a checksum, in this commit and on each namenode."""
+    """Set the flag key that makes the metadata engine rewrite every value with a checksum.
+
+    The rewrite happens in the same commit, on each namenode.
+    """
     txn.put(b"#checksums", b"")
 
 

@@ -7,13 +7,16 @@ from typing import NamedTuple, Protocol
 
 
 class Keys(Protocol):
-    """The part of a metadata transaction that steps use."""
+    """The methods of a metadata transaction that migration steps may use."""
 
     def put(self, key: bytes, value: bytes, /) -> None: ...
 
 
 class Step(NamedTuple):
-    """Converts metadata to `format`. `growth` is the free space that it needs, as a multiple of the store's size."""
+    """A migration that converts metadata to the format version `format`.
+
+    `growth` is the free space that it needs, as a multiple of the metadata store's size.
+    """
 
     format: int
     growth: float
