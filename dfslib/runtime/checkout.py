@@ -52,9 +52,9 @@ def command_of(module: str) -> list[str]:
 
 
 def import_only_ours(script: str) -> None:
-    """Import the modules in `OURS`, and no others, from the checkout, even if DFS is also installed.
+    """Configure imports so that only DFS's own modules (`OURS`) are loaded from the source checkout.
 
-    `script` is the path of the running script.
+    They take precedence over an installed copy of DFS. `script` is the path of the running script.
     """
     _remove_from_path(os.path.dirname(os.path.realpath(script)))
     _remove_from_path(FOLDER)

@@ -11,7 +11,10 @@ _VALID_S: Final = 600.0
 
 
 class ClockOffset:
-    """One peer's clock offset. A delayed message makes a clock look slow, so the smallest recent sample is used."""
+    """Estimates the offset between one peer's wall clock and ours from the timestamps in its messages.
+
+    Network delay makes the peer's clock look slow, so the recent sample closest to zero is used.
+    """
 
     def __init__(self) -> None:
         self._samples: deque[tuple[float, float]] = deque(maxlen=_SAMPLES)

@@ -17,7 +17,10 @@ class Clock(NamedTuple):
 
 
 class Clocks(NamedTuple):
-    """The two clocks of `Clock`, plus `stamps` for the age of records that outlive the process."""
+    """A wall clock, a monotonic clock, and a source of increasing timestamps.
+
+    `stamps` is for measuring the age of stored records, which outlive the process.
+    """
 
     wall_ns: Callable[[], int]
     monotonic_s: Callable[[], float]

@@ -31,7 +31,7 @@ _LOG_EVERY_S: Final = 60.0
 
 
 def descriptors() -> int:
-    """Raise the process's descriptor limit as far as wanted and allowed, and return it."""
+    """Raise the process's open file limit to _FILES_WANTED, as far as the hard limit allows. Return the new limit."""
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     wanted = _FILES_WANTED if hard == resource.RLIM_INFINITY else min(_FILES_WANTED, hard)
     if soft != resource.RLIM_INFINITY and soft < wanted:
@@ -106,7 +106,10 @@ class Connections:
 
     @contextmanager
     def counting(self, count: int) -> Iterator[None]:
-        """Reserve `count` extra descriptors during the block. Raises Unavailable if the limit is reached."""
+        """Count `count` extra descriptors against the connection limit for the duration of a `with` block.
+
+        Raises Unavailable if they do not fit even after closing idle connections.
+        """
         if not self._evict_idle(count):
             raise Unavailable("the server has too many connections: try again later")
         self._others += count

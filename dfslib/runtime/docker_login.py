@@ -152,7 +152,7 @@ def _variables(spec: Mapping[str, Any]) -> dict[str, str]:
 
 
 def _namenode_port(variables: Mapping[str, str]) -> str | None:
-    """Return the port inside the container if these variables are a namenode's."""
+    """Return a container's internal namenode port from its environment, or None if it does not run a namenode."""
     if variables.get("DFS_NODE_CLASS") not in _NAMENODE_CLASSES:
         return None
     return variables.get("DFS_PORT") or str(DEFAULT_PORT)
@@ -182,7 +182,7 @@ def _trusted_names(stack: Sequence[_Container]) -> set[str | None]:
 
 
 def _leads_to(url: str, addresses: set[_Address], names: set[str | None], published: Sequence[_Published]) -> bool:
-    """Return whether a connection to `url` can end nowhere but at one of the published ports."""
+    """Return whether a connection to `url` is certain to reach one of the namenode ports that Docker publishes."""
     host, port = place_of(url)
     assert port is not None
     if urlsplit(url).path.strip("/") or (host not in names and host not in {str(one) for one in addresses}):
@@ -200,7 +200,10 @@ def _listens(address: _Address, port: int) -> bool:
 
 
 def _create_token(engine: APIClient, namenodes: Sequence[_Container]) -> str:
-    """Try each namenode: on a database and without a secret, only the leader's key is accepted. Raises Unavailable."""
+    """Run `dfs token create` in each namenode container until one returns an admin token. Raises Unavailable.
+
+    All are tried because, with the log in a database and no cluster secret, only the leader can create a token.
+    """
     for namenode in namenodes:
         run = engine.exec_create(namenode.id, [*_CREATE, token_name()])["Id"]
         out, err = ((part or b"").decode(errors="replace").strip() for part in engine.exec_start(run, demux=True))

@@ -14,9 +14,10 @@ _Work = Coroutine[Any, Any, None]
 
 
 class _Spare(_Work):
-    """The coroutine of a task that is created before its work is known.
+    """A placeholder coroutine for a task that is created in advance, before the coroutine it will run is known.
 
-    The work sees this task as the current one, as `asyncio.timeout` requires, and is handed to it at its first wait.
+    The real coroutine starts outside the task but sees it as the current task, as `asyncio.timeout` requires. When the
+    coroutine first suspends, this placeholder takes it over.
     """
 
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:

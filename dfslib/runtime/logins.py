@@ -45,7 +45,10 @@ def config_folder(env: Mapping[str, str] = os.environ) -> Path:
 
 
 def file_of(url: str) -> Path:
-    """Return this user's file for a namenode. Scheme, host, port and path all count as its address."""
+    """Return the path of the file that stores this user's login for the namenode at `url`.
+
+    URLs that differ in scheme, host, port or path get different files.
+    """
     return _own_folder() / _file_name(url)
 
 
@@ -66,7 +69,10 @@ def _own_folder() -> Path:
 
 
 def find(url: str) -> Login | None:
-    """Return the login for a namenode. Under sudo, the newer of root's and the caller's. Raises OSError."""
+    """Return the stored login for a namenode, or None. Raises OSError.
+
+    Under sudo, return the newer of root's login and the invoking user's.
+    """
     found = [_read(file_of(url))]
     if (caller := _sudo_user()) is not None:
         for folder in (config_folder(), Path(caller.pw_dir, ".config", "dfs")):

@@ -58,9 +58,9 @@ def configure_logging(level: str, *, as_json: bool = False) -> None:
 
 
 def traceback_of(error: BaseException) -> BaseException | None:
-    """Return the `exc_info` for logging an error: the error if unexpected, None for a DfsError or OSError.
+    """Return the `exc_info` argument for logging an error: the error itself if it is unexpected, otherwise None.
 
-    The messages of those two explain them, so they need no traceback.
+    A DfsError or OSError needs no traceback, because its message explains it.
     """
     return None if isinstance(error, (DfsError, OSError)) else error
 

@@ -16,19 +16,25 @@ _PINNED: Final = re.compile(rf"{_DESCRIPTORS}[0-9]+")
 
 
 def pinned_path(fd: int, name: Path) -> Path:
-    """Return a path to the open directory `fd`, valid until that is closed; without /proc, its `name`."""
+    """Return a path under /proc that leads to the open directory `fd`, even after an unmount or rename.
+
+    The path is valid until `fd` is closed. If /proc is unavailable, return the directory's ordinary path, `name`.
+    """
     path = Path(f"{_DESCRIPTORS}{fd}")
     return path if path.is_dir() else name
 
 
 def with_real_names(text: str) -> str:
-    """Replace pinned paths in a message with the names that people know."""
+    """Replace the /proc paths from `pinned_path` in a message with the directories' ordinary paths."""
     return _PINNED.sub(_real_name, text) if _DESCRIPTORS in text else text
 
 
 @contextmanager
 def real_names_in_errors() -> Iterator[None]:
-    """Apply `with_real_names` to an error that leaves the block, while its directory is still open."""
+    """Rewrite an error raised in a `with` block to show ordinary directory paths instead of /proc paths.
+
+    The directory must still be open when the `with` block ends.
+    """
     try:
         yield
     except DfsError as error:

@@ -11,7 +11,10 @@ from dfslib.runtime.executor import Executor
 
 
 class Ports(NamedTuple):
-    """The clocks, randomness, disk and threads of a process. A component that needs one or two gets only those."""
+    """The clocks, random source, disk and thread factory of a process, bundled so that tests can replace them.
+
+    Pass a component only the ones it needs, if those are just one or two.
+    """
 
     clock: Clock
     lease_clock: Clock

@@ -58,7 +58,10 @@ class ServerSignals:
         signal.pthread_sigmask(signal.SIG_UNBLOCK, [signal.SIGHUP])
 
     def restart(self) -> None:
-        """Restart by executing the same command, which inherits pending signals. Return if a stop was requested."""
+        """Restart the process by executing its command line again. Pending signals carry over to the new program.
+
+        If SIGINT or SIGTERM has already been received, return without restarting.
+        """
         hold(signal.SIGHUP)
         for number in SIGNALS:
             signal.signal(number, signal.SIG_DFL)  # a remaining thread that does not block it must not swallow it

@@ -97,7 +97,9 @@ class Node(Protocol):
         ...
 
     async def successor(self) -> web.Application:
-        """Wait for the application that replaces the first one for all new connections, and return it.
+        """Wait until the node has a second application to replace its startup application, and return it.
+
+        The server uses the returned application for all new connections.
 
         This is called once. An exception ends the process, as in `run_while_serving`.
         """
@@ -108,14 +110,19 @@ class Node(Protocol):
         ...
 
     def serve_own_connections(self, protocol: Callable[[], asyncio.Protocol]) -> None:
-        """Receive a protocol factory that serves a socket the node has opened as if it had been accepted, without TLS.
+        """Give the node a protocol factory with which it can serve HTTP on connections that it has opened itself.
+
+        Such a connection is handled like an accepted one, but without TLS.
 
         This is called before the application starts.
         """
         ...
 
     async def before_stop(self) -> None:
-        """Direct clients elsewhere at SIGTERM, while the socket still accepts. This counts towards the stop timeout."""
+        """Redirect clients to other servers after SIGTERM, while this one still accepts connections.
+
+        The time that this takes counts towards the stop timeout.
+        """
         ...
 
     def rereads(self) -> Rereads:
@@ -188,7 +195,10 @@ async def serve_in_loop(
     stop: asyncio.Event,
     signals: ServerSignals | None = None,
 ) -> None:
-    """Serve a node like `serve`, in the running loop, until `stop` is set. Without `signals`, handle none."""
+    """Serve a node in the running event loop until `stop` is set. If `signals` is None, handle no signals.
+
+    The other arguments and the errors are those of `serve`.
+    """
     if signals is not None:
         await signals.at_stop(stop.set)
     app = node.app()

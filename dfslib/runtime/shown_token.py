@@ -73,8 +73,10 @@ class ShownToken:
         return self._known or ""
 
     def renew(self, refused: str) -> str:
-        """Return the token to try after the namenode has refused one; the same if there is no other. May block for
-        half a minute. Raises NoToken."""
+        """Return a new token to try after the namenode has rejected `refused`, or the same token if there is no other.
+
+        May block for half a minute. Raises NoToken.
+        """
         if self._stored is not None:
             self._known = self._stored.renew(refused)
         return self.read()
@@ -103,10 +105,10 @@ class ShownToken:
 
 
 class _StoredToken:
-    """The stored login for a list of addresses.
+    """The token that `dfs login` has stored for a list of namenode addresses.
 
-    It counts only if every address has the same one. So no token reaches an address that it was not stored for, and a
-    missing login shows at once and not at the first failover.
+    The token is used only if the same one is stored for every address. So it is never sent to an address that it was
+    not stored for, and a missing login is noticed at once and not at the first failover.
     """
 
     def __init__(self, urls: Sequence[str]) -> None:
@@ -198,7 +200,10 @@ def authorization(token: str) -> dict[str, str]:
 
 
 def _of_environment() -> tuple[TokenSource | None, str]:
-    """Return the source that the environment names, if any, and its description. Raises ValueError."""
+    """Return the token or token file that the environment specifies, if any, and a description of that source.
+
+    Raises ValueError.
+    """
     try:
         found = load(os.environ, "DFS_TOKEN", "DFS_TOKEN_FILE")
     except ConfigError as error:

@@ -17,12 +17,15 @@ SAMPLE_EVERY_S: Final = 1.0
 
 
 class Stamps:
-    """Issues stamps and measures their age. Thread-safe, because transactions and the event loop both use it."""
+    """Issues strictly increasing timestamps, and measures their age even if the wall clock jumps.
+
+    Thread-safe, because transactions and the event loop both use it.
+    """
 
     def __init__(
         self, wall_ns: Callable[[], int], monotonic_s: Callable[[], float], longest_s: float, executor: Executor
     ) -> None:
-        """Create a source of stamps. `longest_s` is the greatest age that `older_than` will be called with."""
+        """Create a timestamp source. `longest_s` is the greatest age that `older_than` will be called with."""
         self._wall_ns = wall_ns
         self._monotonic_s = monotonic_s
         self._longest_s = longest_s
@@ -32,20 +35,20 @@ class Stamps:
         """Pairs of a monotonic time and the highest stamp issued by then."""
 
     def advance_past(self, stamp: int) -> None:
-        """Make all future stamps greater than `stamp`, the highest one in the store."""
+        """Make all future timestamps greater than `stamp`, the highest one found in the metadata store."""
         with self._lock:
             self._last = max(self._last, stamp)
             self._samples.append((self._monotonic_s(), self._last))
 
     def now(self) -> int:
-        """Return a new stamp, greater than all earlier ones and close to the nanoseconds since the epoch."""
+        """Return a new timestamp, greater than all earlier ones and close to the Unix time in nanoseconds."""
         with self._lock:
             self._sample()
             self._last = max(self._last + 1, self._wall_ns())
             return self._last
 
     def older_than(self, age_s: float) -> int:
-        """Return the highest stamp known to be at least `age_s` old, or -1 if there is none."""
+        """Return the highest timestamp known to be at least `age_s` seconds old, or -1 if there is none."""
         with self._lock:
             self._sample()
             limit = self._monotonic_s() - age_s
@@ -57,7 +60,7 @@ class Stamps:
             return found
 
     def _sample(self) -> None:
-        """Record a sample if one is due, and drop old ones. The caller must hold the lock."""
+        """Record a reading of both clocks if one is due, and drop old readings. The caller must hold the lock."""
         now_s = self._monotonic_s()
         if now_s - self._samples[-1][0] < SAMPLE_EVERY_S:
             return

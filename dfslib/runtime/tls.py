@@ -94,7 +94,10 @@ class ClientTls:
 
     @classmethod
     def of_environment(cls, env: Mapping[str, str] = os.environ, *, is_of_server: bool = False) -> ClientTls:
-        """Create it from DFS_TLS_CA, and with `is_of_server` also DFS_TLS_CERT and DFS_TLS_KEY. Raises ValueError."""
+        """Create the client TLS context from environment variables. Raises ValueError if they are invalid.
+
+        DFS_TLS_CA gives the trusted CAs. With `is_of_server`, DFS_TLS_CERT and DFS_TLS_KEY give the client certificate.
+        """
         try:
             found = load(env, "DFS_TLS_CA", *(("DFS_TLS_CERT", "DFS_TLS_KEY") if is_of_server else ()))
             return cls(TlsFiles(found.get("DFS_TLS_CERT"), found.get("DFS_TLS_KEY"), found["DFS_TLS_CA"]))
@@ -171,7 +174,10 @@ def _describe_load_error(error: Exception) -> str:
 
 
 def why_no_tls(error: ssl.SSLError) -> str:
-    """Describe a TLS failure as the rest of a sentence that starts with the server's URL; "" if it may be transient."""
+    """Describe a permanent TLS failure, or return "" if the error may be transient.
+
+    The text continues a sentence that starts with the server's URL.
+    """
     if isinstance(error, ssl.SSLCertVerificationError):
         if error.verify_code == _EXPIRED:
             return "presents a certificate that has expired"

@@ -36,7 +36,7 @@ class WorkerThread:
         The function runs even if the future is cancelled.
         """
         if self._is_closed:
-            raise RuntimeError("the thread has ended")
+            raise RuntimeError("cannot run the call: the worker thread has been closed")
         if not self._has_begun:
             self._thread.start()
             self._has_begun = True
