@@ -46,7 +46,10 @@ class Attributes(msgspec.Struct, frozen=True, array_like=True, tag=2):
 
 
 class Content(msgspec.Struct, frozen=True, array_like=True):
-    """The layout of one small file in `Entries`. The fields are those of `Layout`."""
+    """The layout of one small file, sent with a directory listing (`Entries`).
+
+    It has the file's extents, the datanodes that hold each block, and the data of blocks not yet on a datanode.
+    """
 
     extents: list[Extent]
     holders: dict[BlockId, list[NodeId]]
@@ -133,9 +136,10 @@ class LockAnswer(msgspec.Struct, frozen=True, array_like=True, tag=8):
 
 
 class SpaceAnswer(msgspec.Struct, frozen=True, array_like=True, tag=9):
-    """Namenode to mount: capacity and free space in bytes, divided by the replication, and the number of files.
+    """Namenode to mount: the file system's capacity, free space and number of files.
 
-    `reserve` is the mount's space grant, as in `Nodes`.
+    Sizes are usable bytes: raw space divided by the replication factor. `reserve` is the number of bytes that the mount
+    may accept from programs before datanodes have stored them.
     """
 
     total: int
@@ -155,10 +159,10 @@ class Exporter(msgspec.Struct, frozen=True, array_like=True, tag=10):
 
 
 class Delegation(msgspec.Struct, frozen=True, array_like=True, tag=11):
-    """Namenode to mount: an exclusive lease on a directory, valid until `Recall`. `attr` is None if it is refused.
+    """Namenode to mount: grants an exclusive lease on a directory, valid until the namenode recalls it.
 
-    If `whole`, `entries` is the complete listing; otherwise it is empty and the mount looks names up. `has_room` is as
-    in `Followed`.
+    `attr` is None if the lease is refused. If `whole`, `entries` is the complete listing; otherwise it is empty and the
+    mount looks names up. If `has_room`, the mount may buffer writes instead of sending each one immediately.
     """
 
     attr: Attr | None
@@ -175,7 +179,7 @@ class Numbers(msgspec.Struct, frozen=True, array_like=True, tag=12):
 
 
 class Followed(msgspec.Struct, frozen=True, array_like=True, tag=13):
-    """Namenode to mount: a write-back batch was applied.
+    """Namenode to mount: a batch of buffered operations (`Follow`) was applied.
 
     If `has_room`, the mount may keep buffering writes; otherwise it must send each write before it completes.
     """

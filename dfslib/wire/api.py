@@ -31,7 +31,7 @@ class Parameter(NamedTuple):
 
 
 class Who(enum.Enum):
-    """The callers that an endpoint allows."""
+    """The access level of an HTTP endpoint: which callers may use it."""
 
     OPEN = "anyone"
     CLIENT = "clients with access to all or part of the tree"
@@ -45,7 +45,7 @@ class Who(enum.Enum):
 
 
 class Endpoint(NamedTuple):
-    """One method on one path.
+    """The description of one HTTP endpoint (a method and a path), for access control and the OpenAPI document.
 
     `about` is its summary. `answer` is the body or media type of a successful response, or None. `parameters` are keys
     of PARAMETERS. `op` distinguishes endpoints with the same path and method. `body` describes the request body, or is

@@ -27,9 +27,10 @@ class Headers(Protocol):
 
 
 class Selected(NamedTuple):
-    """The validators of the resource that a GET of the same URL would return.
+    """The ETag and modification time of a resource, against which a request's preconditions are evaluated.
 
-    `etag` includes its quotes, or is empty if there is none. `mtime_ns` is None if no timestamp reflects every change.
+    The resource is the one that a GET of the same URL would return. `etag` includes its quotes, or is empty if there is
+    none. `mtime_ns` is None if no timestamp reflects every change.
     """
 
     etag: str

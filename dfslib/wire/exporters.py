@@ -45,10 +45,11 @@ class FolderBody(Struct, frozen=True):
 
 
 class ExporterRequest(Struct, frozen=True):
-    """Exporter to namenode: the heartbeat, which lists its exports.
+    """Exporter to namenode: the heartbeat, which lists the folders that the exporter serves.
 
-    `paths` are the percent-encoded paths in the tree, and `folders` has one item for each. `leaving` means that the
-    exporter is stopping. The other fields are those of `JoinRequest`.
+    `paths` are their percent-encoded paths in the DFS tree, and `folders` has the mode and owner of each. `leaving`
+    means that the exporter is stopping. The other fields identify the exporter and give its addresses and version, like
+    those of a datanode's `JoinRequest`.
     """
 
     node_id: str

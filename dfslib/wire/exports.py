@@ -391,9 +391,10 @@ Result = Found | Entries | Data | Position | Xattrs | Space | Done | HeldLock | 
 
 
 class Ask(msgspec.Struct, frozen=True, array_like=True):
-    """Client to exporter: a numbered request.
+    """Client to exporter: a file operation, with a number that matches it to its reply.
 
-    `request` is an unguessable id for a change. A retry with the same id gets the same result and is not applied again.
+    For an operation that changes files, `request` is an unguessable id. A retry with the same id gets the same result
+    and is not applied again.
     """
 
     number: int
@@ -402,14 +403,14 @@ class Ask(msgspec.Struct, frozen=True, array_like=True):
 
 
 class ExportAnswer(msgspec.Struct, frozen=True, array_like=True, tag=1):
-    """Exporter to client: the result of the `Ask` with this number."""
+    """Exporter to client: the result of the request (`Ask`) with this number."""
 
     number: int
     result: Result
 
 
 class Failure(msgspec.Struct, frozen=True, array_like=True, tag=2):
-    """Exporter to client: the `Ask` with this number failed. `error` is a code from errors.py."""
+    """Exporter to client: the request (`Ask`) with this number failed. `error` is a code from errors.py."""
 
     number: int
     error: str

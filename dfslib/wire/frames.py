@@ -41,7 +41,7 @@ def read_frames(file: BinaryIO, payload_max: int) -> Iterator[bytes]:
 
 
 def one_bit_away(content: bytes, at: int) -> Iterator[bytes]:
-    """Yield the payloads whose valid frames differ in one bit from the bytes at offset `at`.
+    """Try to repair a single flipped bit in the frame at offset `at`, and yield each payload that then verifies.
 
     A match is weak evidence: one in 500 torn 1 MiB frames is one bit away from a frame that was never written.
     """

@@ -46,10 +46,10 @@ class WholeBlock(msgspec.Struct, frozen=True, array_like=True):
 
 
 class Get(msgspec.Struct, frozen=True, array_like=True, tag=1):
-    """Mount to datanode: request a descriptor for a block's file. `reading` is the access token, as over HTTP.
+    """Mount to datanode: request a file descriptor for a block's file. `reading` is the read access token.
 
-    If `plain` is not 0, it is the block's size, and the request is for a plain copy instead: a file with only the
-    block's data, followed by that of the blocks in `behind`.
+    If `plain` is not 0, it is the block's size, and the request is for a copy suitable for FUSE passthrough instead: a
+    file with only the block's data, followed by the data of the blocks in `behind`.
     """
 
     number: _Number
@@ -115,7 +115,9 @@ class Stored(msgspec.Struct, frozen=True, array_like=True, tag=4):
 
 
 class Withdrawn(msgspec.Struct, frozen=True, array_like=True, tag=5):
-    """Datanode to mount: the block's file is quarantined or gone, so stop handing it or a copy to programs.
+    """Datanode to mount: the block's file is quarantined or gone.
+
+    The mount must stop serving reads from that file, and from any passthrough copy of it.
 
     This may arrive before the reply to a `Get`.
     """

@@ -42,7 +42,7 @@ class Append(msgspec.Struct, frozen=True, array_like=True, tag="a"):
 
 
 class Keep(msgspec.Struct, frozen=True, array_like=True, tag="k"):
-    """Keep only these log files, and delete all others."""
+    """A standby log command: keep only the listed log files, and delete all others."""
 
     names: list[FileName]
 

@@ -6,12 +6,12 @@ import msgspec
 
 
 class MemberBody(msgspec.Struct, frozen=True):
-    """A datanode, or a machine that has applied to become one.
+    """The membership status of a datanode, or of a machine that has applied to become one.
 
-    `state` is one of those in NodeBody, `waiting`, `approved` (not joined yet) or `revoked`. `url` is only an address
-    if it has sent no URL. `root` names the root key from which its key is derived, or is empty. `since` is when it
-    first presented that key or entered this state, in seconds since the epoch. `asks` is set while it awaits approval.
-    `blocks` and `used` are what it stores.
+    `state` is a datanode state (NodeBody), `waiting`, `approved` (not joined yet) or `revoked`. `url` is just the
+    machine's network address if it has sent no URL. `root` names the cluster root key from which its key is derived, or
+    is empty. `since` is when it first presented that key or entered this state, in seconds since the epoch. `asks` is
+    true while it awaits approval. `blocks` and `used` are the number of blocks and bytes that it stores.
     """
 
     id: str

@@ -297,7 +297,7 @@ class EnrolAnswer(msgspec.Struct, frozen=True):
 
 
 class Introduction(msgspec.Struct, frozen=True):
-    """The fields that a datanode's or exporter's first request has in every protocol version (version.py)."""
+    """The node id and version fields, which a datanode's or exporter's first request has in every protocol version."""
 
     node_id: str
     protocol: VersionNumber
@@ -387,7 +387,7 @@ class HeartbeatRequest(msgspec.Struct, frozen=True):
     - `leaving`: the datanode is stopping.
     - `copied`, `failed`: blocks that it has durably copied as ordered, or could not copy.
     - `bad`: blocks that it found damaged. These three lists are repeated until a response arrives.
-    - `ready`: it has received a response with `whole`.
+    - `ready`: a heartbeat response has reported that no datanode is down and no repair is pending (`whole`).
     - `position`, `incarnation`: as in `JoinRequest`.
     - `stored_bytes`, `sent_bytes`: totals since its process started.
     - `readings`: the names of the read keys that it last received, in order.
@@ -639,7 +639,7 @@ def decode(data: bytes, kind: type[T]) -> T:
     try:
         return msgspec.json.decode(data, type=kind)
     except UNDECODABLE as error:
-        raise InvalidArgument(f"not a {kind.__name__}: {error}") from None
+        raise InvalidArgument(f"the message is not a {kind.__name__}: {error}") from None
 
 
 def encode_error(error: DfsError) -> bytes:

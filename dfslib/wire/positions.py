@@ -16,7 +16,7 @@ _FORM: Final = re.compile(r"(\d{6})-(\d{20})-([0-9a-f]{16})-([0-9a-f]{32})", re.
 
 
 class Position(NamedTuple):
-    """A metadata commit: its epoch, its number, its timeline id (`run`), and the hash chain up to it."""
+    """Identifies one metadata commit: its epoch, commit number, timeline id (`run`), and the hash of its history."""
 
     epoch: int
     number: int

@@ -25,7 +25,10 @@ _NONCE: Final = re.compile(rb"[0-9a-f]{%d}" % (2 * NONCE_BYTES))
 
 
 class ProofsBody(msgspec.Struct, frozen=True):
-    """Datanode to namenode: one proof per range, in order; empty if the range is missing or damaged."""
+    """Datanode to namenode: proofs that the datanode stores the requested block ranges, one per range, in order.
+
+    A proof is empty if its range is missing or damaged.
+    """
 
     proofs: list[Annotated[str, Meta(pattern=r"\A([0-9a-f]{32})?\Z")]]
 

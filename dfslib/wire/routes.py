@@ -207,19 +207,29 @@ def fs(path: bytes, route: str = FS) -> str:
 
 
 def tree(path: bytes, within: bytes = b"") -> str:
-    """Return a datanode's URL path for a directory's tar archive. `within` is the client's scope."""
+    """Return a datanode's URL path for downloading a directory as a tar archive.
+
+    `within` encodes the directory and user that the client's token is restricted to, if any.
+    """
     name = path.rpartition(b"/")[2] or b"files"
     bounds = f"&within={encode_path(within)}" if within else ""
     return f"{TREES}/{encode_name(name)}.tar?path={encode_path(path)}{bounds}"
 
 
 def batch(within: bytes = b"") -> str:
-    """Return a datanode's URL path for a batch download. `within` is the client's scope."""
+    """Return a datanode's URL path for downloading several files as one archive.
+
+    `within` encodes the directory and user that the client's token is restricted to, if any.
+    """
     return f"{BATCH}?within={encode_path(within)}" if within else BATCH
 
 
 def file(ino: InodeId, version: int, name: bytes, path: bytes = b"", mtime_ns: int | None = None) -> str:
-    """Return a datanode's URL path for a whole file. Clients save it under `name`; `path` goes into FOUND_AT."""
+    """Return a datanode's URL path for downloading a whole file.
+
+    `name` is the file name under which clients save it. `path` is where the file was found in the tree; it lets the
+    datanode check that a file that has changed since is still at that path.
+    """
     query = [f"{FOUND_AT}={urlsafe_b64encode(path).decode().rstrip('=')}"] if path else []
     query += [] if mtime_ns is None else [f"{MTIME_NS}={mtime_ns}"]
     return f"{FILES}/{ino}/{version}/{encode_name(name)}{'?' if query else ''}{'&'.join(query)}"
@@ -242,7 +252,10 @@ def exported(ino: InodeId, path: bytes, user: bytes = b"") -> str:
 
 
 def signed_headers(headers: Mapping[str, str]) -> str:
-    """Return the header values that a signature to a datanode covers. Through the checksum it covers the body too."""
+    """Return the header values that the signature of a request to a datanode covers, as one string.
+
+    They include the body's checksum, so the signature covers the body too.
+    """
     return " ".join(headers.get(name, "") for name in (HEADER_CRC32C, HEADER_POSITION))
 
 
@@ -261,19 +274,26 @@ def part(block_id: BlockId, start: int, end: int) -> str:
 
 
 def entries(path: bytes, within: bytes) -> str:
-    """Return the namenode's URL path at which datanodes list a directory. `within` is the client's scope."""
+    """Return the namenode's URL path at which datanodes list a directory.
+
+    `within` encodes the directory and user that the client's token is restricted to, if any.
+    """
     return f"{CLUSTER_ENTRIES}?path={encode_path(path)}" + (f"&within={encode_path(within)}" if within else "")
 
 
 def layouts(within: bytes) -> str:
-    """Return the namenode's URL path for the layouts of several files. `within` is the client's scope."""
+    """Return the namenode's URL path at which datanodes fetch the layouts of several files.
+
+    `within` encodes the directory and user that the client's token is restricted to, if any.
+    """
     return f"{CLUSTER_LAYOUTS}?within={encode_path(within)}" if within else CLUSTER_LAYOUTS
 
 
 def layout(ino: InodeId, version: int = 0, path: bytes = b"") -> str:
-    """Return the namenode's URL path for a file's layout. With `path`, the namenode checks that it still applies.
+    """Return the namenode's URL path for a file's layout (its map from byte ranges to blocks).
 
-    `version` is the version that was found at that path.
+    `path` is where the file was found, with `version`. If it is given and the file has changed since, the namenode
+    checks that the file is still at that path.
     """
     return f"{CLUSTER_LAYOUT}/{ino}" + (f"?version={version}&path={encode_path(path)}" if path else "")
 

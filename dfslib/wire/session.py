@@ -554,7 +554,7 @@ class Reserve(msgspec.Struct, frozen=True, array_like=True, tag=35):
 
 
 class Step(msgspec.Struct, frozen=True, array_like=True):
-    """An operation that the mount has already applied locally, as part of a `Follow` batch.
+    """One operation in a write-back batch (`Follow`), which the mount has already applied to its own cache.
 
     - `ino`: the inode that it created, removed, renamed or changed.
     - `replaced`: the inode that had the new name, or the file whose data is overwritten.
@@ -571,7 +571,7 @@ class Step(msgspec.Struct, frozen=True, array_like=True):
 
     @property
     def opens(self) -> int:
-        """The change in the inode's open count that this step causes."""
+        """The amount by which this operation changes the inode's open count."""
         if isinstance(self.operation, Close):
             return -self.operation.count
         return isinstance(self.operation, Open) or (isinstance(self.operation, Create) and self.operation.open)
@@ -582,10 +582,11 @@ _Count = Annotated[int, msgspec.Meta(ge=0, le=1 << 32)]
 
 
 class Follow(msgspec.Struct, frozen=True, array_like=True, tag=36):
-    """Mount to namenode: a write-back batch, applied in order and atomically. Returns `Followed`.
+    """Mount to namenode: flush a batch of buffered operations, to be applied in order and atomically.
 
-    `repeats` is as in `Commit`. For monitoring, `untold` counts the steps still unflushed after these, and `lost` the
-    files with errors that no program has been notified of. If only those counts have changed, `steps` is empty.
+    Returns `Followed`. `repeats` identifies earlier attempts of this request in lost sessions, so that it is applied
+    only once. For monitoring, `untold` counts the operations still unflushed after these, and `lost` the files with
+    errors that no program has been notified of. If only those counts have changed, `steps` is empty.
     """
 
     steps: Annotated[list[Step], msgspec.Meta(max_length=STEPS_MAX)]

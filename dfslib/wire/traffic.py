@@ -6,7 +6,7 @@ import msgspec
 
 
 class ClientTraffic(msgspec.Struct, frozen=True):
-    """The counters of a token or a mount. `token` is, for a mount, the id of its token."""
+    """The request and byte counters of one token or one mount. For a mount, `token` is the id of the token it uses."""
 
     id: str
     name: str
@@ -17,7 +17,10 @@ class ClientTraffic(msgspec.Struct, frozen=True):
 
 
 class TrafficBody(msgspec.Struct, frozen=True):
-    """Request and byte counters by token and by mount, for the last `uptime_s`. A token's include its mounts'."""
+    """Request and byte counters per token and per mount, for the last `uptime_s` seconds.
+
+    A token's counters include the traffic of the mounts that use it.
+    """
 
     uptime_s: float
     tokens: list[ClientTraffic]

@@ -23,9 +23,10 @@ BODY_BYTES_MAX: Final = 8 << 20
 
 
 class Action(enum.IntEnum):
-    """What a batch entry does to its path.
+    """The operation that one entry of a `/tree` batch performs on its path.
 
-    An action replaces any existing entry but a directory. The exceptions are SET, and MAKE of a directory.
+    An action replaces whatever exists at the path, unless that is a directory. SET, and MAKE of a directory, are
+    exceptions to this rule.
     """
 
     MAKE = 1
@@ -51,7 +52,7 @@ class Metadata(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
 
 class Change(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """One entry of a batch. `data` is the content, or the target of a symbolic or hard link."""
+    """One change in a `/tree` batch. `data` is the file's content, or the target of a symbolic or hard link."""
 
     action: Action
     path: bytes
@@ -76,10 +77,10 @@ class Listed(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
 
 class Scan(msgspec.Struct, frozen=True, array_like=True):
-    """Namenode to client: a page of the requested directory.
+    """Namenode to client: one page of a recursive directory listing.
 
-    After its last page, `following` has the complete listings of the next directories in depth-first order, as many as
-    fit.
+    `entries` belong to the requested directory. With that directory's last page, `following` has the complete listings
+    of the next directories in depth-first order, as many as fit.
     """
 
     entries: list[Listed]

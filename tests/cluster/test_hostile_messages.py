@@ -179,4 +179,4 @@ def test_no_number_that_is_no_block_comes_near_the_metadata(cluster: Cluster, pa
     assert stranger.enrol().status == 200
     answer = stranger.ask("POST", f"/cluster/{path}", msgspec.json.encode({"node_id": "e" * 32} | body))
     assert (answer.status, answer.error) == (400, "EINVAL")
-    assert messages.decode_error(answer.body, 400).message.startswith("not a ")
+    assert messages.decode_error(answer.body, 400).message.startswith("the message is not a ")
