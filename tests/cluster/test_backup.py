@@ -129,7 +129,7 @@ def test_all_metadata_is_lost_and_the_blocks_are_there(make_cluster: MakeCluster
         datanode.start()
     wait_until(lambda: "datanodes of cluster" in detail(cluster), "the datanodes have come")
     told = done(cluster, "restore", backup, "--yes")
-    assert "have no copy of them" in told
+    assert "have not archived them" in told
     assert "0 datanodes alive" not in told
     assert "restored to" in told
     cluster.wait_alive(2)
@@ -160,8 +160,8 @@ def test_datanodes_have_newer_copies(make_cluster: MakeCluster, cluster: Cluster
     lose_namenode(ours)
     ours.datanodes[1].kill()
     start_empty(ours)
-    wait_until(lambda: "names 2 datanodes" in detail(ours), "one has come")
-    assert "the connected datanodes are of" in refused(ours, "restore", foreign, "--yes")
+    wait_until(lambda: "lists 2 datanodes" in detail(ours), "one has come")
+    assert "the connected datanodes to cluster" in refused(ours, "restore", foreign, "--yes")
     with pytest.raises(OSError, match="archive reaches commit") as error:
         dfs.restore(file=backup)
     assert error.value.errno == errno.EINVAL
@@ -209,7 +209,7 @@ HARMS: dict[str, tuple[Callable[[bytes], bytes], str]] = {
     "longer": (lambda data: data + b"\0", "after its last frame"),
     "something else": (lambda _: bytes(5 << 20), "not a backup"),
     "of a later version": (of_a_newer_format, "format 99"),
-    "without a cluster": (without_a_cluster, "names no cluster"),
+    "without a cluster": (without_a_cluster, "has no cluster record"),
 }
 
 
@@ -227,7 +227,7 @@ def test_a_file_that_is_not_right_changes_nothing(make_cluster: MakeCluster, clu
             assert error.value.errno == errno.EINVAL, name
         assert "no datanode has connected yet" in detail(empty), name
     assert list((empty.folder / "namenode" / "backups").iterdir()) == []
-    assert "names no cluster" in refused(empty, "restore", bad, "--yes")
+    assert "has no cluster record" in refused(empty, "restore", bad, "--yes")
     dfs.restore(file=backup)
     assert (metadata(empty).state, dfs.exists("/kept")) == ("open", True)
 

@@ -16,7 +16,7 @@ from tests.cluster.stranger import Stranger
 from tests.cluster.test_node_standing import node
 from tests.cluster.test_strangers import JOIN
 
-DOUBT = "nobody has vouched for it"
+DOUBT = "not a verified datanode"
 
 
 def admin_of(cluster: Cluster) -> HttpNameNode:
@@ -65,7 +65,7 @@ def test_who_was_approved_is_believed_by_a_folder_from_before(make_cluster: Make
     assert approved.enrol().status == 200
     namenode.env["DFS_DB_PATH"] = str(tmp_path / "old")
     restart(cluster)
-    assert "restored elsewhere" in join(approved, cluster_id, epoch=1).json()["message"]
+    assert "restored on another namenode" in join(approved, cluster_id, epoch=1).json()["message"]
 
 
 def test_an_old_folder_is_replaced_by_what_approved_datanodes_have(make_cluster: MakeCluster, tmp_path: Path) -> None:

@@ -118,7 +118,7 @@ def test_a_folder_is_refused_under_another_number(group: Group) -> None:
     second.env["DFS_DB_PATH"] = third.env["DFS_DB_PATH"]
     second.start()
     wait_until(lambda: not second.running(), "it ends")
-    assert "this is the folder of namenode 3, and not of 2" in second.log.read_text()
+    assert "this folder belongs to namenode 3, not 2" in second.log.read_text()
 
 
 def test_clients_with_all_addresses_leave_a_namenode_that_hangs(group: Group) -> None:

@@ -205,7 +205,7 @@ def test_too_few_datanodes_are_waited_for_and_named(make_cluster: MakeCluster) -
     wait_until(lambda: states(cluster) == ["dead"] * 3, "DFS_DEAD_AFTER is over, and none has joined")
     state = metadata(cluster)  # a silence since the start is no death
     assert state.state == "waiting"
-    assert "served when 2 of its 3 datanodes have shown" in state.detail
+    assert "waiting for 2 of its 3 datanodes to confirm" in state.detail
     for datanode in cluster.datanodes[1:]:
         assert f"at {datanode.url}" in state.detail
     assert f"start {cluster.datanodes[0].url}" not in state.detail
@@ -424,7 +424,7 @@ def test_an_empty_namenode_does_not_take_over_with_one_of_three(make_cluster: Ma
     with second_namenode(cluster, "empty") as empty:
         empty.start()
         move(cluster.datanodes[2], f"{empty.url}/")
-        wait_until(lambda: "names 3 datanodes" in empty.log.read_text(), "it says whom it waits for")
+        wait_until(lambda: "lists 3 datanodes" in empty.log.read_text(), "it says whom it waits for")
         contents |= {"/meanwhile": b"meanwhile"}
         put(cluster, "/meanwhile", b"meanwhile")
         assert call(f"{empty.url}/", "PUT", "/fs/there", b"x").status == 503
@@ -448,7 +448,7 @@ def test_a_datanode_that_comes_late_opens_it(make_cluster: MakeCluster) -> None:
     wait_until(lambda: "no datanode has connected yet" in detail(cluster), "it waits for the first")
     assert "DFS_NEW_CLUSTER=true" in detail(cluster)
     cluster.datanodes[0].start()
-    wait_until(lambda: "names 3 datanodes" in detail(cluster), "it waits for one more")
+    wait_until(lambda: "lists 3 datanodes" in detail(cluster), "it waits for one more")
     cluster.datanodes[1].start()
     wait_open(cluster)
     require(cluster, contents)

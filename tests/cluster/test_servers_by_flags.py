@@ -72,7 +72,7 @@ def test_a_namenode_listens_where_its_group_asks_it_and_says_whom_it_waits_for(s
     command = [*DFS, "--url", f"127.0.0.3:{port}", "--timeout", str(DEADLINE_S), "namenode", "ls"]
     done = subprocess.run(command, env=ENVIRONMENT, capture_output=True, text=True)
     assert done.returncode == 1
-    assert f"the metadata is not open: the group has not begun: namenode 1 at 127.0.0.2:{other}" in done.stderr
+    assert f"the metadata is not open: the group has not formed yet: namenode 1 at 127.0.0.2:{other}" in done.stderr
 
 
 def test_a_server_that_can_tell_nobody_serves(tmp_path: Path) -> None:

@@ -35,7 +35,7 @@ from tests.stale import again_where_stale
 _HARMS: Final = 6
 _STEPS: Final = 300
 """The namenode ends within so many of its steps."""
-_ALONE: Final = "on the namenode's disk alone"
+_ALONE: Final = "only on the namenode's disk"
 
 
 async def _read_removed_files(scene: Scene, mount: Mount, chance: Random, is_over: asyncio.Event) -> None:

@@ -142,7 +142,7 @@ async def test_who_has_gone_on_alone_tells_the_way_out_while_it_waits_for_its_pe
         scene.kill(other)
     await sleep(8)
     answer = await scene.call("POST", "/cluster/open?force=true", server=member)
-    assert b"goes on alone" in answer.body, answer
+    assert b"restarting to continue alone" in answer.body, answer
     await sleep(20)
     assert (await scene.call("POST", "/fs/later?op=mkdir", server=member)).status == 201
     await scene.stop(member)

@@ -32,7 +32,7 @@ async def last_member(scene: Scene) -> tuple[Server, int]:
 async def test_it_goes_on_alone_where_only_its_log_has_the_metadata(scene: Scene) -> None:
     member, _ = await last_member(scene)
     answer = await scene.call("POST", "/cluster/open?force=true", server=member)
-    assert b"goes on alone" in answer.body, answer
+    assert b"restarting to continue alone" in answer.body, answer
     await sleep(20)
     assert (await scene.call("GET", "/fs/file", server=member)).body == b"content"
 
@@ -41,7 +41,7 @@ async def test_it_goes_on_alone_where_only_its_log_has_the_metadata(scene: Scene
 async def test_it_tells_an_operator_of_all_changes_that_its_log_has(scene: Scene) -> None:
     member, number = await last_member(scene)
     told = re.search(
-        rb"has all changes up to .*, number (\d+);", (await scene.call("GET", "/cluster", server=member)).body
+        rb"has all changes up to .* \(commit (\d+)\);", (await scene.call("GET", "/cluster", server=member)).body
     )
     assert told is not None
     assert int(told[1]) >= number
@@ -63,4 +63,4 @@ async def test_it_asks_for_a_token_that_only_its_log_has(scene: Scene) -> None:
     assert (await scene.call("POST", "/cluster/open?force=true", server=leader)).status == 401
     shown = f"Bearer {json.loads(made.body)['token']}"
     answer = await scene.call("POST", "/cluster/open?force=true", server=leader, Authorization=shown)
-    assert b"goes on alone" in answer.body, answer
+    assert b"restarting to continue alone" in answer.body, answer

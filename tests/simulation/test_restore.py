@@ -253,7 +253,7 @@ async def test_new_volumes_do_not_make_an_old_one_forgotten(scene: Scene) -> Non
     emptied.start()
     scene.restart_on()
     await sleep(30)
-    assert "names 2 datanodes" in (await metadata(scene)).detail, "it waits for the volume that is lost, too"
+    assert "lists 2 datanodes" in (await metadata(scene)).detail, "it waits for the volume that is lost, too"
     assert (await scene.call("POST", "/cluster/restore")).status == 200
     await begun_again(scene)
     assert await scene.read("/file") == b"content"
@@ -288,7 +288,7 @@ async def test_an_operator_names_the_datanode(scene: Scene) -> None:
     scene.kill(away)  # it is named by the newest copy, and so waited for
     scene.restart_on()
     await sleep(30)
-    assert "names 2 datanodes" in (await metadata(scene)).detail
+    assert "lists 2 datanodes" in (await metadata(scene)).detail
     assert (await scene.call("POST", "/cluster/restore?from=http://10.0.2.77:9")).error == "EINVAL"
     answer = await scene.call("POST", f"/cluster/restore?from=http://{here.process.ip}:8180")
     assert answer.status == 200, answer

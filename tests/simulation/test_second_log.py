@@ -482,7 +482,7 @@ async def test_a_change_waits_for_the_datanodes_of_a_namenode_that_has_just_open
 async def test_where_they_take_long_the_namenode_says_that_it_is_alone(scene: Scene) -> None:
     await make_right_after_a_restore(scene, datanodes_late_s=5)
     assert not await scene.all_alive()
-    assert [line for line in scene.world.warnings if "disk alone" in line]
+    assert [line for line in scene.world.warnings if "only on the namenode's disk" in line]
 
 
 @scenario()

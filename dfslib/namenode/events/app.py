@@ -109,12 +109,16 @@ class EventRoutes:
 
 
 class _Watcher:
-    """One connection. Methods that write raise TimeoutError if the client stops reading."""
+    """Sends events to one client of `GET /events`. Its writes raise TimeoutError if the client stops reading."""
 
     def __init__(
         self, feed: Feed, engine: MetadataEngine, answer: web.StreamResponse, prefix: bytes, bounds: Callable[[], bytes]
     ) -> None:
-        """`bounds` returns the token's directory, if it has one, and raises once the token is no longer accepted."""
+        """Stream the events below the path `prefix` to the response `answer`.
+
+        `bounds` returns the directory that the client's token is scoped to, if any, and raises once the token is
+        invalid.
+        """
         self._bounds = bounds
         self._feed = feed
         self._engine = engine

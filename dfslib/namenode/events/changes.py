@@ -33,7 +33,11 @@ class Commit(NamedTuple):
 
 
 def encode_changes(transactions: Sequence[Writes], was: Writes) -> bytes | None:
-    """See `Annotate` in log/tail.py. A commit that begins or ends a restore has no changes that events could show."""
+    """Encode the old and new values of the entries and inodes that a commit changed, for its log record.
+
+    `was` has the values from before the commit. Returns None for a commit that begins or ends a restore, because events
+    cannot describe it.
+    """
     if keys.RESTORING in was:
         return None
     now: dict[bytes, bytes | None] = {}
@@ -47,7 +51,7 @@ def encode_changes(transactions: Sequence[Writes], was: Writes) -> bytes | None:
 
 
 def decode_changes(record: Record) -> Commit:
-    """Raises Trimmed if the commit was logged without its changes."""
+    """Decode the entry and inode changes in a log record. Raises Trimmed if it was logged without them."""
     if record.changes is None:
         raise Trimmed(f"commit {record.head.number} was logged without its changes")
     return Commit(record.head.number, record.head.chain, record.head.time_ns, _decode(record.changes))

@@ -148,8 +148,10 @@ def _event(
 
 
 def _is_changed(before: Attr, after: Attr, entries: bool) -> bool:
-    """Return whether an inode has changed in more than its atime and what other events already report: its link count
-    or, with `entries`, the entries of a directory.
+    """Return whether an inode's change needs a `changed` event.
+
+    Changes of the atime do not. Nor do those that other events report: of the link count or, with `entries`, of a
+    directory's entries.
     """
     if entries:
         before = replace(before, mtime_ns=after.mtime_ns, ctime_ns=after.ctime_ns, nlink=after.nlink)

@@ -53,8 +53,10 @@ LAST: Final = (1 << 32) - 1
 
 
 class _About(msgspec.Struct, frozen=True, array_like=True):
-    """The store's state. Commits up to `done`, whose hash chain is `chain`, have become events. The events after
-    (`since_number`, `since_index`) are still stored, and take `size` bytes.
+    """The event store's bookkeeping record: how far it has processed the log, and which events it retains.
+
+    Commits up to `done`, whose hash chain is `chain`, have been turned into events. The events after (`since_number`,
+    `since_index`) are still stored, and take `size` bytes.
     """
 
     done: int
@@ -65,7 +67,7 @@ class _About(msgspec.Struct, frozen=True, array_like=True):
 
 
 class Page(NamedTuple):
-    """Consecutive events. There are no others between the last one and `until`."""
+    """A page of consecutive events. The next read continues from the position `until`."""
 
     events: list[tuple[EventCursor, Event]]
     until: EventCursor
@@ -77,7 +79,7 @@ _decode_about: Final = msgspec.msgpack.Decoder(_About).decode
 
 
 class _Index:
-    """See names.Index."""
+    """Stores the inode-to-name index (`names.Index`) in an LMDB transaction."""
 
     def __init__(self, txn: Any) -> None:
         self._txn = txn
@@ -93,7 +95,10 @@ class _Index:
 
 
 class EventStore:
-    """One thread writes, and any thread may read. Methods raise OSError or lmdb.Error if the disk fails."""
+    """The LMDB database of recent events and of the inode-to-name index from which their paths come.
+
+    One thread writes, and any thread may read. Methods raise OSError or lmdb.Error if the disk fails.
+    """
 
     def __init__(self, folder: Path, disk: Disk, executor: Executor) -> None:
         self._disk = disk
@@ -110,7 +115,7 @@ class EventStore:
 
     @property
     def done(self) -> int | None:
-        """The last commit that has become events, or None until the names are indexed."""
+        """The number of the last commit whose events are stored, or None until the name index is built."""
         return None if self._about is None else self._about.done
 
     @property
@@ -119,7 +124,10 @@ class EventStore:
         return b"" if self._about is None else self._about.chain
 
     def fill(self, names: Iterable[tuple[InodeId, tuple[InodeId, bytes]]], number: int, chain: bytes) -> None:
-        """Index the names that the tree has at this commit. If `names` raises, `done` stays None."""
+        """Build the name index from `names`, the tree's entries at commit `number`.
+
+        If `names` raises, `done` stays None.
+        """
         about = _About(number, number, LAST, 0, chain)
         with self._write() as txn:
             txn.drop(self._env.open_db(txn=txn), delete=False)  # what an interrupted attempt has left
@@ -158,7 +166,7 @@ class EventStore:
         return has_events
 
     def _write(self) -> Any:
-        """Begin a write transaction, in a map that is large enough."""
+        """Begin an LMDB write transaction, first growing the memory map if necessary."""
         if (growth := due_growth(self._env)) is not None:
             with self._lock:
                 grow(self._env, growth)

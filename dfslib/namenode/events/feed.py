@@ -36,7 +36,7 @@ log = logging.getLogger("dfs.events")
 FOLDER: Final = "events"
 """In the metadata folder."""
 _ROUND_BYTES: Final = 512 << 10
-"""Of commits in one transaction of the event store: about 20 ms of work."""
+"""The log bytes processed in one transaction of the event store: about 20 ms of work."""
 _RETRY_S: Final = 10.0
 """After a failure, such as a full disk, the names are not indexed again sooner than this."""
 _PAUSE_S: Final = 0.01
@@ -54,7 +54,7 @@ class Feed:
         disk: Disk,
         executor: Executor,
     ) -> None:
-        """`folder` belongs to this object."""
+        """Derive events from the commits in `tail`, and store them in `folder`, which nothing else may use."""
         self._engine = engine
         self._tail = tail
         self._folder = folder
@@ -103,7 +103,10 @@ class Feed:
         shutil.rmtree(self._folder, ignore_errors=True)
 
     def opened(self) -> None:
-        """Call this when the metadata is about to be served."""
+        """Resume the previous process's event feed, or discard it if the log does not continue it.
+
+        Call this when the metadata is about to be served.
+        """
         if not self._is_resuming:
             return
         self._is_resuming = False
@@ -121,7 +124,7 @@ class Feed:
         assert self._cursor is not None
         head = self._engine.history.head
         if store.done is None or store.done > head.number:
-            raise Trimmed("the index of names was not finished, or the metadata is older")
+            raise Trimmed("the stored events have an incomplete name index, or are newer than the metadata")
         following = self._cursor.read(0, after=store.done)
         if store.chain != (following[0].before if following else head.chain):
             raise Trimmed("the events belong to another history of the metadata")
@@ -164,7 +167,7 @@ class Feed:
 
     @contextlib.contextmanager
     def watching(self) -> Iterator[int]:
-        """Count a watcher. Yields the number of watchers."""
+        """Register a watcher for the duration of the block, and yield the current number of watchers."""
         self._watchers += 1
         try:
             yield self._watchers
@@ -173,11 +176,11 @@ class Feed:
             self._watched_s = self._monotonic_s()
 
     def now(self) -> EventCursor:
-        """Return the position after everything that is committed."""
+        """Return the event stream position just after the last commit."""
         return EventCursor(self._engine.history.head.number, LAST)
 
     async def begin(self) -> None:
-        """Make sure that every commit from now on becomes events. Raises Unavailable."""
+        """Start the event feed unless it is running, so that all later commits produce events. Raises Unavailable."""
         if self._is_running:
             return
         if self._starting is None or self._starting.done():
@@ -215,7 +218,7 @@ class Feed:
 
     @property
     def news(self) -> asyncio.Event:
-        """Is set when there are new events. Get it before reading them."""
+        """An event that is set when new events are stored. Get it before reading, so that no wakeup is missed."""
         return self._news
 
     # ---------------------------------------------------------------------------------------------- the thread
@@ -230,7 +233,11 @@ class Feed:
             self._cursor.close()
 
     def _start(self, store: EventStore, began: asyncio.Future[None] | None) -> None:
-        """With `began`, index the names first, and resolve it once the snapshot for that is taken."""
+        """Start the thread that turns commits into events.
+
+        If `began` is given, the thread first builds the name index, and resolves `began` once it has the snapshot for
+        it.
+        """
         assert self._cursor is not None
         self._loop = asyncio.get_running_loop()
         self._is_running = True

@@ -24,7 +24,7 @@ Place = tuple[InodeId, bytes]
 
 
 class Index(Protocol):
-    """The storage of the index: keys in byte order."""
+    """The ordered key-value storage that holds the inode-to-name index."""
 
     def put(self, key: bytes, value: bytes) -> object: ...
 
@@ -39,7 +39,7 @@ def key_of(ino: InodeId, place: Place) -> bytes:
 
 class Names:
     def __init__(self, index: Index, paths: dict[InodeId, bytes]) -> None:
-        """`paths` caches the paths of directories. It must be reused with the same index."""
+        """Resolve inodes to paths with `index`. `paths` caches directory paths, and belongs to that index."""
         self._index = index
         self._paths = paths
 

@@ -39,7 +39,7 @@ def position_of(place: EventCursor, history: History) -> Position:
 
 
 def parse_position(text: str) -> Position:
-    """Raises InvalidArgument."""
+    """Parse the text form of an event stream position. Raises InvalidArgument."""
     match = _FORM.fullmatch(text)
     if match is None:
         raise InvalidArgument(f"{text[:64]!r} is not an event position: use the id of an earlier event")

@@ -45,7 +45,7 @@ async def go_on_alone(directory: Directory, own: PeerBody, ports: Ports) -> Dire
     directory = directory.renewed(ports.chance)
     begin(directory.log, directory.id, [Peer(own.id, own.url, directory.id)], ports.disk)
     directory.lose([])
-    log.critical(event("this namenode goes on alone", given_up=",".join(str(one.id) for one in lost)))
+    log.critical(event("this namenode continues alone", given_up=",".join(str(one.id) for one in lost)))
     return directory
 
 
@@ -54,7 +54,7 @@ async def _begin_epoch(folder: Path, ports: Ports) -> None:
     try:
         cluster = engine.read(records.get_cluster)
         if cluster is None:
-            raise InputOutput("there is no metadata with which this namenode could go on alone", str(folder))
+            raise InputOutput("this namenode cannot continue alone: it has no metadata", str(folder))
         until_ns = engine.history.head.time_ns or ports.clock.wall_ns()
         await engine.transact(partial(begin_epoch, cluster.epoch + 1, until_ns))
     finally:

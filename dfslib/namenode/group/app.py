@@ -17,7 +17,7 @@ from dfslib.wire.params import Params
 
 class NamenodeRoutes:
     def __init__(self, members: Members | None) -> None:
-        """`members` is None for a single namenode."""
+        """Create the routes that manage `members`, which is None if the namenode is not in a group."""
         self._members = members
 
     def routes(self) -> list[web.RouteDef]:
@@ -66,5 +66,5 @@ def _named(request: web.Request, path: str) -> str:
 
 def _number(text: str) -> int:
     if not (text.isascii() and text.isdigit() and len(text) < 4):
-        raise InvalidArgument("a namenode is named by its number, as `dfs namenode ls` shows it", text)
+        raise InvalidArgument("invalid namenode id: use the number that `dfs namenode ls` shows", text)
     return int(text)

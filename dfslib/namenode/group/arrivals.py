@@ -28,7 +28,7 @@ _ARRIVAL: Final[ContextVar[_Arrival | None]] = ContextVar("arrival", default=Non
 
 @contextmanager
 def within_lease() -> Iterator[None]:
-    """Mark a single request whose arrival was within the lease."""
+    """Record, for the duration of the block, that the current request arrived while the leader lease was valid."""
     arrival = _Arrival(is_under_way=True)
     token = _ARRIVAL.set(arrival)
     try:
@@ -39,6 +39,6 @@ def within_lease() -> Iterator[None]:
 
 
 def came_within_lease() -> bool:
-    """Return whether the caller runs for a request marked by `within_lease`."""
+    """Return whether the current request arrived while the leader lease was valid, and is still in progress."""
     arrival = _ARRIVAL.get()
     return arrival is not None and arrival.is_under_way

@@ -34,7 +34,7 @@ _SECRETS: Final = re.compile(r"(?<=://).*@|\W\w*passw\w*=.*", re.DOTALL | re.IGN
 
 
 class DatabaseMembers:
-    """The `Members` of a database group: the leader, and the standbys that report to it."""
+    """The membership of a group whose log is in a database: the leader, and the standby namenodes that report to it."""
 
     quorum = 1
 
@@ -65,7 +65,7 @@ class DatabaseMembers:
         await self._log.resign()
 
     async def explain_no_leader(self) -> str:
-        return "the database of their log (DFS_LOG_URL) does not answer, or a namenode is about to take over"
+        return "the group's log database (DFS_LOG_URL) does not answer, or a namenode is about to take over"
 
     def commits_after(self, number: int) -> list[Commit]:
         return []
@@ -75,7 +75,7 @@ class DatabaseMembers:
 
 
 class ByDatabase:
-    """A `Group` (member.py)."""
+    """A namenode group whose shared log is stored in PostgreSQL or Redis. Implements `Group`."""
 
     has_log = False
     awaited = ""
@@ -84,7 +84,7 @@ class ByDatabase:
     _folder: Path
 
     def __init__(self, settings: Mapping[str, Any], ports: Ports) -> None:
-        """Raises ConfigError, also if the database's client package is not installed."""
+        """Validate the settings. Raises ConfigError if they are unsafe or the database's client package is missing."""
         policy = Policy.of(settings)
         knows_datanodes = settings["DFS_SECRET_FILE"] is not None or policy.join_port is not None
         if policy.needs_approval and not knows_datanodes and not settings["DFS_INSECURE"]:
@@ -148,9 +148,10 @@ def _hosts_in(url: str) -> list[str]:
 
 
 def _database_at(url: str) -> Database:
-    """Return the back end for a URL, or raise ConfigError.
+    """Return the database back end for a URL, or raise ConfigError.
 
-    The client packages quote what they cannot parse, so the error comes from parsing the URL without its secrets.
+    The client packages quote the URL in their errors. To keep passwords out of the message, a URL that fails is parsed
+    again without them.
     """
     with suppress(ValueError):
         return _by_scheme(url)
@@ -159,7 +160,8 @@ def _database_at(url: str) -> Database:
     except ValueError as error:
         raise ConfigError(f"DFS_LOG_URL cannot be used: {error}") from error
     raise ConfigError(
-        "DFS_LOG_URL has a wrong password, or a wrong option after it; in a password write %25 for %, %26 for &, "
+        "DFS_LOG_URL has a malformed password, or an invalid option after it. In a password write %25 for %, %26 "
+        "for &, "
         "%3D for =, %20 for a space"
     )
 

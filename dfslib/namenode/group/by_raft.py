@@ -39,7 +39,7 @@ _STRANDED_S: Final = 30.0
 
 
 class ByRaft:
-    """A `Group` (member.py)."""
+    """A namenode group whose members replicate the log with Raft. Implements `Group`."""
 
     has_log = True
     log: RaftLog
@@ -50,7 +50,7 @@ class ByRaft:
     _eviction: Eviction
 
     def __init__(self, settings: Mapping[str, Any], credentials: Credentials, ports: Ports) -> None:
-        """Raises ConfigError if the settings are inconsistent or unsafe."""
+        """Validate the group's settings. Raises ConfigError if they are inconsistent or unsafe."""
         peers, number = settings["DFS_PEERS"], settings["DFS_NODE_ID"]
         if number not in {peer.id for peer in peers}:
             raise ConfigError(
@@ -110,7 +110,8 @@ class ByRaft:
         self.log = RaftLog(self._directory.log, own, replica, keys, self._ports, self._tls.for_aiohttp)
         if known := [one.id for one in self.log.peers if one.folder == own.folder and one.id != own.id]:
             raise InvalidArgument(
-                f"this is the folder of namenode {known[0]}, and not of {own.id}: start each with its own (--id and "
+                f"this folder belongs to namenode {known[0]}, not {own.id}: start each namenode with its own folder "
+                "(--id and "
                 "--data-dir, or DFS_NODE_ID and DFS_DB_PATH)",
                 str(self._directory.path),
             )
@@ -120,7 +121,7 @@ class ByRaft:
         return self.log
 
     async def run(self) -> None:
-        """Add and invite expected members, and evict former ones."""
+        """Run the membership tasks: add and invite members that have not joined yet, and evict former ones."""
         root = "" if self._secret is not None else (self._directory.path / ROOT_FILE).read_text().strip()
         try:
             async with asyncio.TaskGroup() as tasks:

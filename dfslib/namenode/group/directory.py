@@ -64,7 +64,7 @@ class Directory(NamedTuple):
 
     @property
     def founders(self) -> list[PeerBody]:
-        """The founding members, if this directory was one of them. Raises InputOutput or OSError."""
+        """The group's founding members, if this namenode was one of them. Raises InputOutput or OSError."""
         return _read_peers(self.path / _FOUNDERS)
 
     def found(self, founders: Sequence[PeerBody]) -> None:
@@ -73,11 +73,13 @@ class Directory(NamedTuple):
 
     @property
     def lost(self) -> list[PeerBody]:
-        """The members that an unfinished `open --force` leaves behind (alone.py). Raises InputOutput or OSError."""
+        """The members that a pending `dfs namenode open --force` will drop from the group. Raises InputOutput or
+        OSError.
+        """
         return _read_peers(self.path / _ALONE)
 
     def lose(self, others: Sequence[PeerBody]) -> None:
-        """Set `lost` durably. Raises OSError."""
+        """Durably record the members that a pending `open --force` will drop from the group. Raises OSError."""
         _write_peers(self.path / _ALONE, others, self.disk)
 
     @property
@@ -86,7 +88,7 @@ class Directory(NamedTuple):
         return _read_peers(self.path / _GIVEN_UP)
 
     def give_up(self, others: Sequence[PeerBody]) -> None:
-        """Set `given_up` durably. Raises OSError."""
+        """Durably record the evicted members that have yet to be notified. Raises OSError."""
         _write_peers(self.path / _GIVEN_UP, others, self.disk)
 
     @property
@@ -95,7 +97,7 @@ class Directory(NamedTuple):
         return (self.path / _IS_GIVEN_UP).exists()
 
     def be_given_up(self) -> None:
-        """Set `is_given_up` durably. Raises OSError."""
+        """Durably record that this namenode has been evicted from its group. Raises OSError."""
         self.disk.replace_file(self.path / _IS_GIVEN_UP, b"")
 
     def is_member(self) -> bool:

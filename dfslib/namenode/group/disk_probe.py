@@ -34,7 +34,7 @@ class DiskProbe:
 
     @property
     def lacks_descriptors(self) -> bool:
-        """Whether this process stays at its own descriptor limit, as opposed to the system's."""
+        """Whether several probes in a row have hit the process's file descriptor limit (EMFILE, not ENFILE)."""
         return self._lacks >= _LACKS_MAX
 
     @property
@@ -44,7 +44,7 @@ class DiskProbe:
     @property
     def fault(self) -> str:
         """The problem that the last probe found, for operators, or an empty string."""
-        return f"a write has not ended for {HANGS_S:g} s" if self.hangs else self._error
+        return f"a write has been blocked for {HANGS_S:g} s" if self.hangs else self._error
 
     def renew(self) -> asyncio.Future[None]:
         """Start a probe, unless one is running or recent. Its future may never complete, and must not be cancelled."""

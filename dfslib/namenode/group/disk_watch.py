@@ -43,7 +43,7 @@ _ASK_S: Final = 2.0
 
 class DiskWatch:
     def __init__(self, folder: Path, handover: Handover, tls: ClientTls, ports: Ports) -> None:
-        """`folder` is the store's."""
+        """Watch the disk that holds `folder`, the folder of the metadata store."""
         self._folder = folder
         self._handover = handover
         self._tls = tls
@@ -56,14 +56,18 @@ class DiskWatch:
         self._is_over = False
 
     async def reported_free_bytes(self) -> int:
-        """Return the free bytes for a leader's query, capped at what it needs, since the route needs no token."""
+        """Return the free disk space to report to a leader that is looking for a successor.
+
+        The value is capped at what a successor needs, because the route requires no token.
+        """
         await asyncio.wait([self._probe.renew()], timeout=HANGS_S)
         return min(self._free_bytes(), _SHORT_BYTES + _MORE_BYTES)
 
     def decide(self, answer: Callable[[bool], object]) -> None:
-        """Decide what happens to a commit that found the disk full, and blocks all others.
+        """Decide whether the leader steps down after a commit has found the disk full.
 
-        `answer` is called within seconds, with whether this namenode has stepped down.
+        That commit blocks all others until `answer` is called, within seconds, with whether this namenode has stepped
+        down.
         """
         if self._is_over or self._stays or self._free_bytes() >= _SHORT_BYTES:
             answer(self._is_over)
@@ -96,12 +100,12 @@ class DiskWatch:
             await tasks.close()
 
     async def _restart(self, shared: SharedLog) -> NoReturn:
-        """Resign and restart, which frees the descriptors.
+        """Resign leadership and restart the process, to free its file descriptors.
 
-        The followers cannot be queried without a descriptor, but the log hands over on its open connections.
+        Choosing a successor would need new connections, so the log hands over leadership on those that are open.
         """
         reason = "the namenode has no file descriptors left"
-        log.error(event(reason, action="it starts again; raise `ulimit -n`"))
+        log.error(event(reason, action="restarting; raise `ulimit -n`"))
         async with self._handover.leaving():
             await shared.resign()
         raise RestartProcess(reason, is_graceful=not shared.may_answer)
@@ -148,10 +152,10 @@ class DiskWatch:
         """
         free = await self._ask_followers(members)
         if len(free) < members.quorum:
-            raise Unavailable("too few other namenodes answer and can write")
+            raise Unavailable("too few other namenodes are reachable and have a writable disk")
         better = [one for one, size in free.items() if size >= self._free_bytes() + _MORE_BYTES]
         if not better:
-            raise Unavailable("no other namenode has enough more free space")
+            raise Unavailable("no other namenode has significantly more free space")
         return max(better, key=lambda one: one.index or 0)
 
     async def _ask_followers(self, members: Members) -> dict[NamenodeBody, int]:

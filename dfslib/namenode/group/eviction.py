@@ -38,7 +38,7 @@ class Eviction:
         self._is_given_up = asyncio.Event()
 
     def handlers(self) -> Mapping[str, Handler]:
-        """Return the handlers by path."""
+        """Return the HTTP handler that receives eviction notices, keyed by its path."""
         return {routes.GROUP_PARTING: self._handle_eviction}
 
     async def _handle_eviction(self, request: web.Request) -> web.StreamResponse:
@@ -88,7 +88,7 @@ def require_not_evicted(directory: Directory) -> None:
     """Raise InputOutput if the directory was evicted."""
     if directory.is_given_up:
         raise InputOutput(
-            "another namenode has gone on without this one (dfs namenode open --force): to add it again, empty its "
-            "folder",
+            "this namenode was evicted from its group by `dfs namenode open --force` on another namenode: to add it "
+            "again, empty its folder",
             str(directory.path),
         )

@@ -72,7 +72,7 @@ class Forming:
         is_alone: bool,
         is_trusted: Callable[[web.Request], bool],
     ) -> None:
-        """`peers` lists all members, including this one. `keys` is None if there is no secret.
+        """Prepare to form a group of `peers`, which includes this namenode. `keys` is None if there is no secret.
 
         `accept` makes the directory a member durably, and raises OSError. With `is_alone`, this namenode founds a group
         of one unless another is already in a group. `is_trusted` says whether to accept an unsigned request.
@@ -89,17 +89,17 @@ class Forming:
         self._invited = asyncio.Event()
         self._joined = {directory.id}
         """The directories that have confirmed their membership."""
-        self._detail = "the namenodes of the group have not met yet"
+        self._detail = "the namenodes of the group have not contacted each other yet"
         """What this namenode is waiting for, for operators."""
         self.awaited = ""
-        """The same, once it has lasted a few seconds and no group exists that could answer instead."""
+        """`_detail`, once it has been unchanged for a few seconds and no group exists that could answer instead."""
 
     def handlers(self) -> Mapping[str, Handler]:
         """Return the POST handlers by path."""
         return {routes.GROUP_PRESENCE: self._handle_presence, routes.GROUP_INVITATION: self._handle_invitation}
 
     async def run(self) -> None:
-        """Return once this directory is a member. Raises OSError."""
+        """Found a group or wait for an invitation, and return once this namenode is a member. Raises OSError."""
         loop = asyncio.get_running_loop()
         before, warn_at_s = "", 0.0
         async with self._session() as session:
@@ -111,7 +111,7 @@ class Forming:
                     break
                 if (peers := self._decide(found)) is not None:
                     self._accept(InvitationBody(self._directory.id, peers))
-                    log.info(event("group begun", members=sum(bool(peer.folder) for peer in peers)))
+                    log.info(event("group formed", members=sum(bool(peer.folder) for peer in peers)))
                     break
                 if self._detail != before:
                     before, warn_at_s, self.awaited = self._detail, loop.time() + _WARN_AFTER_S, ""
@@ -125,9 +125,10 @@ class Forming:
         self.awaited = ""
 
     def _decide(self, found: Sequence[PresenceBody | str]) -> list[PeerBody] | None:
-        """Return the members of the group that this namenode should found now, or None.
+        """Return the members of the group that this namenode should found now, or None if it must wait.
 
-        Expected members have no folder. `found` holds each other namenode's presence, or the reason why it has none.
+        `found` holds each other namenode's status, or the reason why that is unavailable. Members that will be added
+        later are returned without a directory id.
         """
         own = next(peer for peer in self._peers if peer.id == self._own)
         alone = [PeerBody(own.id, own.url, self._directory.id), *(peer for peer in self._peers if peer is not own)]
@@ -138,15 +139,15 @@ class Forming:
         present = [one for one in found if isinstance(one, PresenceBody)]
         if _has_member(found) and state == "used":
             self._detail = (
-                "this directory has metadata of its own, and the others have a group's. If this namenode has continued "
-                "without them, stop them and start them with empty folders"
+                "this namenode has its own metadata, but the others already form a group. If this namenode has "
+                "continued without them, stop them and start them with empty folders"
             )
             return None
         if _has_member(found):
             self._detail = (
-                "the others are a group already, and this directory is not in it: "
-                f"`dfs namenode add {own.id}@{_place(own.url)}` adds it, after "
-                f"`dfs namenode remove {own.id}` if another directory had that id"
+                "the other namenodes already form a group without this one: add it with "
+                f"`dfs namenode add {own.id}@{_place(own.url)}`, after "
+                f"`dfs namenode remove {own.id}` if this id was used with another folder"
             )
             return None
         if away:
@@ -162,10 +163,10 @@ class Forming:
             )
             return None
         if used:
-            self._detail = f"namenode {used[0]} begins the group with its metadata"
+            self._detail = f"namenode {used[0]} is about to form the group from its metadata"
             return alone if used == [self._own] else None
         founder = min(one.id for one in self._peers)
-        self._detail = f"namenode {founder} begins the group"
+        self._detail = f"namenode {founder} is about to form the group"
         if self._own != founder:
             return None
         folders = {one.id: one.folder for one in present} | {self._own: self._directory.id}
@@ -174,7 +175,7 @@ class Forming:
     async def invite(self, members: Callable[[], Sequence[PeerBody]], root: str) -> None:
         """Keep inviting the members that have not joined, including those added later.
 
-        `root` is as in InvitationBody. Raises InputOutput or OSError.
+        `root` is the cluster key to send them, or empty with a secret. Raises InputOutput or OSError.
         """
         founders = self._directory.founders
         async with self._session() as session:
@@ -201,11 +202,14 @@ class Forming:
         self._joined.add(peer.folder)
 
     async def presence_of(self, peer: PeerBody) -> PresenceBody:
-        """Request a namenode's presence. Raises Unavailable if it does not answer, or the error that it returns."""
+        """Request a namenode's id, directory id and membership state.
+
+        Raises Unavailable if it does not answer, or the error that it returns.
+        """
         async with self._session() as session:
             return await self._request(session, peer, routes.GROUP_PRESENCE, self._mine(), PresenceBody)
 
-    # ------------------------------------------------------------------------------------------------ asking
+    # ---------------------------------------------------------------------------------------------- requests
 
     def _session(self) -> aiohttp.ClientSession:
         return aiohttp.ClientSession(
@@ -221,7 +225,7 @@ class Forming:
         except DfsError as error:
             return f"namenode {peer.id} at {_place(peer.url)}: {error}"
         if found.id != peer.id:
-            return f"namenode {peer.id} at {_place(peer.url)}: it says that it is namenode {found.id}"
+            return f"namenode {peer.id} at {_place(peer.url)}: it identifies itself as namenode {found.id}"
         return found
 
     async def _request(
@@ -242,11 +246,11 @@ class Forming:
         except (aiohttp.ClientError, TimeoutError, OSError) as error:
             raise Unavailable(why_no_answer(error)) from error
         if key is not None and not _matches(given, _proof(key, nonce, "answer", data)):
-            raise AccessDenied("it has a different secret (DFS_SECRET_FILE)")
+            raise AccessDenied("the other namenode has a different secret (DFS_SECRET_FILE)")
         try:
             return msgspec.json.decode(data, type=kind)
         except UNDECODABLE as error:
-            raise InvalidArgument(f"its answer cannot be read: {error}") from error
+            raise InvalidArgument(f"the other namenode's response cannot be decoded: {error}") from error
 
     # --------------------------------------------------------------------------------------------- answering
 
@@ -257,10 +261,10 @@ class Forming:
     async def _handle_invitation(self, request: web.Request) -> web.Response:
         signature, invitation = await self._read_request(request, InvitationBody)
         if invitation.folder != self._directory.id:
-            raise InvalidArgument("the invitation is for a different directory")
+            raise InvalidArgument("the invitation to the group is for a different data directory")
         state = self._directory.state
         if state == "used":
-            raise InvalidArgument("this namenode has metadata of its own: a member begins with an empty directory")
+            raise InvalidArgument("this namenode already has metadata: a new member must start with an empty folder")
         if state == "empty":
             self._accept(invitation)
             log.info(event("invited to a group", founders=len(invitation.founders)))
@@ -283,7 +287,7 @@ class Forming:
         try:
             return signature, msgspec.json.decode(body, type=kind)
         except UNDECODABLE as error:
-            raise InvalidArgument(f"the message cannot be read: {error}") from error
+            raise InvalidArgument(f"the other namenode's request cannot be decoded: {error}") from error
 
     def _answer(self, signature: _Signature | None) -> web.Response:
         data = msgspec.json.encode(self._mine())
@@ -301,7 +305,7 @@ def _recognised(keys: Sequence[bytes], proof: str, path: str, body: bytes) -> _S
     for key in keys:
         if _matches(proof, _proof(key, nonce, path, body)):
             return _Signature(key, nonce)
-    raise AccessDenied("this is for namenodes with the same secret (DFS_SECRET_FILE)")
+    raise AccessDenied("invalid request signature: all namenodes need the same secret (DFS_SECRET_FILE)")
 
 
 def _proof(key: bytes, nonce: str, what: str, body: bytes) -> str:

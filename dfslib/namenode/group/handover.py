@@ -30,7 +30,7 @@ _LAST_CHANGES_S: Final = 0.3
 
 class Handover:
     def __init__(self, timeout_s: float) -> None:
-        """`timeout_s` limits the drain."""
+        """Allow at most `timeout_s` for draining the requests in progress before the leader steps down."""
         self._timeout_s = timeout_s
         self._changes: dict[asyncio.Future[None], None] = {}
         """One future for each change in progress. It is cancelled when the change ends or is abandoned."""
@@ -53,7 +53,7 @@ class Handover:
 
     @contextlib.contextmanager
     def change(self) -> Iterator[None]:
-        """Track a request that may change something and that this namenode answers itself."""
+        """Track a mutating request while the block runs, so that a leadership handover waits for it."""
         answered: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         self._changes[answered] = None
         try:
@@ -63,12 +63,15 @@ class Handover:
             answered.cancel()
 
     def hurry(self, caller: object) -> None:
-        """Stop waiting for changes, because none can be committed, until `caller` calls `take_time`."""
+        """Make handovers skip draining the requests in progress, because nothing can be committed.
+
+        This lasts until `caller` calls `take_time`.
+        """
         self._hurrying.add(caller)
         self._is_hurried.set()
 
     def take_time(self, caller: object) -> None:
-        """Withdraw this caller's `hurry`, if any. Those of other callers remain."""
+        """Cancel `caller`'s request to skip draining (`hurry`). Draining resumes when no caller has such a request."""
         self._hurrying.discard(caller)
         if not self._hurrying:
             self._is_hurried.clear()

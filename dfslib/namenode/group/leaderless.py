@@ -1,4 +1,4 @@
-"""What a member answers itself while its group has no leader: the status, logins, and `dfs namenode open --force`."""
+"""Serves the requests that work while a group has no leader: the status, logins, and `dfs namenode open --force`."""
 
 from __future__ import annotations
 
@@ -58,7 +58,10 @@ class LoggedStore:
         """
 
     def read(self, fn: Callable[[ReadTxn], T]) -> T:
-        """Return `fn`'s result. Raises what `fn` raises, or InputOutput."""
+        """Call `fn` on a snapshot of the store with the unapplied commits on top, and return its result.
+
+        Raises what `fn` raises, or InputOutput.
+        """
         return self._replica.read(lambda store: fn(self._over(store)))
 
     def _over(self, store: ReadTxn) -> ReadTxn:
@@ -79,7 +82,7 @@ class Leaderless:
         authenticator: Authenticator,
         clock: Clock,
     ) -> None:
-        """`authenticator` checks tokens against `store`."""
+        """Serve requests from `store` while there is no leader. `authenticator` checks tokens against it."""
         self._settings = settings
         self._members = members
         self._store = store
@@ -91,7 +94,7 @@ class Leaderless:
         """Whether a request has waited in vain since there last was a leader."""
 
     async def is_asked(self, request: web.Request) -> bool:
-        """Return whether this member must answer the request, after waiting briefly for a leader."""
+        """Return whether to serve a request locally: it can work without a leader, and none appears in a short wait."""
         if (request.method, request.path) not in _OWN or routes.HEADER_RELAYED in request.headers:
             return False
         until_s = self._clock.monotonic_s() + _ELECTION_S
@@ -108,7 +111,7 @@ class Leaderless:
         self._authenticator.admit(request, namenode_callers(request.method, request.path), request.path)
 
     async def answer(self, request: web.Request) -> web.Response:
-        """Answer a request that `is_asked` has accepted. Raises DfsError."""
+        """Serve a status, login or `open --force` request without a leader. Raises DfsError."""
         if request.path == routes.LOGIN:
             return answer_login(request, self._authenticator.clients, LEADERLESS)
         self.admit(request)
@@ -128,15 +131,15 @@ class Leaderless:
         if not Params(request.rel_url.raw_query_string, allowed("POST", request.path)).flag("force"):
             raise InvalidArgument(await self._detail())
         if self._store.read(records.get_cluster) is None:
-            raise InvalidArgument("this namenode has no metadata with which it could go on alone")
+            raise InvalidArgument("this namenode cannot continue alone: it has no metadata")
         await self._members.go_on_alone()
 
     async def _detail(self) -> str:
         head = self._store.read(lineage_of)
         time_ns, number = (0, 0) if head is None else (head.time_ns, head.number)
         return (
-            f"no namenode of the group leads: {await self._members.explain_no_leader()}. This one has all changes "
-            f"up to {format_utc(time_ns)}, number {number}; others may have acknowledged later ones"
+            f"the group has no leader: {await self._members.explain_no_leader()}. This namenode has all changes "
+            f"up to {format_utc(time_ns)} (commit {number}); others may have acknowledged later ones"
         )
 
 

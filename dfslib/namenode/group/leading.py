@@ -19,7 +19,7 @@ from dfslib.runtime.executor import Executor
 
 
 class Leadership(NamedTuple):
-    """What a member gives the namenode that runs while it leads."""
+    """The group's objects that a namenode needs while it is the leader."""
 
     shared: SharedLog
     members: Members
@@ -29,7 +29,10 @@ class Leadership(NamedTuple):
 
 
 def giving_way(disk_watch: DiskWatch, executor: Executor) -> Callable[[], Deposed | None]:
-    """Return the function for `Leader.give_way`. Call this on the event loop."""
+    """Return a blocking callback that the commit thread calls when the disk is full (`Leader.give_way`).
+
+    The callback returns Deposed if this namenode has stepped down, and otherwise None. Create it on the event loop.
+    """
     loop = asyncio.get_running_loop()
     answers: SimpleQueue[bool] = executor.queue()
 

@@ -31,19 +31,23 @@ _GONE: Final = "group.gone"
 
 
 def require_no_database(folder: Path) -> None:
-    """Raise InvalidArgument if the folder is a cache of a database's log, from which it would diverge."""
+    """Raise InvalidArgument if the folder belongs to a group whose log is in a database.
+
+    Such a folder is only a cache of that log, and would diverge if it were used without it.
+    """
     if (folder / NOTE).exists():
         raise InvalidArgument(
-            f"{folder} is a copy of metadata that lies in a database: start this namenode with DFS_LOG_URL. To go on "
-            f"without the database for good, stop all namenodes, and remove the file {NOTE} from the folder of the one "
-            "that has led last"
+            f"{folder} is a copy of metadata that is stored in a database: start this namenode with DFS_LOG_URL. To "
+            f"stop using the database permanently, stop all namenodes, and remove the file {NOTE} from the folder of "
+            "the most recent leader"
         )
 
 
 def leave_group(folder: Path, ports: Ports) -> None:
-    """Give up the log of a group that has no other member. Do nothing if the folder has no such log.
+    """Convert the folder of a group's last member to a single namenode's, by applying and deleting its Raft log.
 
-    Raises InvalidArgument if there are other members, and otherwise as `give_up_log`.
+    Does nothing if there is no such log. Raises InvalidArgument if there are other members, and otherwise as
+    `give_up_log`.
     """
     if give_up_log(folder, ports, must_be_alone=True):
         log.warning(event("this namenode has left its group", folder=folder))
@@ -82,8 +86,8 @@ def _require_alone(files: LogFiles, directory: Directory) -> None:
         )
     if others := sorted(one.peer.id for one in present(files.entries.members) if one.name != directory.id):
         raise InvalidArgument(
-            f"{directory.path} belongs to a group of namenodes: start this one with --id and --peers. To go on with it "
-            f"alone, first remove the others (dfs namenode remove {others[0]}), or if they are lost for good: "
+            f"{directory.path} belongs to a group of namenodes: start this one with --id and --peers. To run it "
+            f"alone, first remove the others (dfs namenode remove {others[0]}), or if they are permanently lost: "
             "dfs namenode open --force"
         )
 

@@ -78,7 +78,7 @@ _NOT_AWAITED: Final = frozenset(
 
 
 class Leader(Protocol):
-    """The full namenode, the same as without a group."""
+    """The full namenode that a member runs while it is the leader. A single namenode uses the same implementation."""
 
     def app(self) -> web.Application: ...
 
@@ -88,16 +88,16 @@ class Leader(Protocol):
 
 
 class Group(Protocol):
-    """How a member finds its log: by Raft or in a database."""
+    """The interface to a namenode group and its shared log, which is replicated by Raft or stored in a database."""
 
     @property
     def has_log(self) -> bool:
-        """Whether the log is in the folder of the store."""
+        """Whether the group's log is stored locally, in the same folder as the metadata store."""
         ...
 
     @property
     def members(self) -> Members:
-        """Available after `join`."""
+        """The group's membership. Available after `join`."""
         ...
 
     async def open(self, folder: Path) -> None:
@@ -115,9 +115,9 @@ class Group(Protocol):
         ...
 
     async def join(self, replica: StoreReplica, handover: Handover) -> SharedLog:
-        """Wait until this namenode belongs to a log, and open the replica. Raises DfsError or OSError.
+        """Wait until this namenode is a member of the group, open the replica, and return the shared log.
 
-        `handover` is used when an operator transfers leadership.
+        `handover` is used when an operator transfers leadership. Raises DfsError or OSError.
         """
         ...
 
@@ -132,7 +132,7 @@ def _handler_of_page(request: web.Request) -> Handler | None:
 
 
 class GroupMember:
-    """What server.py runs for a namenode in a group."""
+    """The server of a namenode in a group: it starts as a follower, and runs the full namenode once elected."""
 
     role: ClassVar[Role] = Role.NAMENODE
     event_loop: ClassVar[str] = "uvloop"
@@ -145,7 +145,7 @@ class GroupMember:
         lead: Callable[[Leadership], Leader],
         ports: Ports,
     ) -> None:
-        """`lead` creates the namenode that runs while this member leads."""
+        """Create a follower. `lead` is called to create the full namenode when this member becomes the leader."""
         self._settings = settings
         self._policy = Policy.of(settings)
         self.extra_ports = self._policy.extra_ports
@@ -208,7 +208,10 @@ class GroupMember:
             await self._relay.close()
 
     async def run_while_serving(self) -> None:
-        """Raises RestartProcess if this namenode is deposed or its store was quarantined, InputOutput or OSError."""
+        """Join the group and run its log and background tasks until the process stops.
+
+        Raises RestartProcess if this namenode is deposed or its store was quarantined, InputOutput or OSError.
+        """
         try:
             await self._take_part()
         except RestartProcess as again:
@@ -295,7 +298,7 @@ class GroupMember:
             await asyncio.gather(self._taking_part, return_exceptions=True)
 
     def rereads(self) -> Rereads:
-        """Return what SIGHUP reloads. It is called before the leader is known."""
+        """Return the callbacks that reload credentials on SIGHUP. They work whether or not this member leads later."""
         return self._credentials.rereads(self._read_secrets)
 
     def _read_secrets(self) -> None:
@@ -330,11 +333,11 @@ class GroupMember:
         if self._leaderless is not None and await self._leaderless.is_asked(request):
             return await self._guarded(request, self._leaderless.answer)
         if not self._log.done():
-            return await self._relay.handle(request, f"{_NOT_JOINED}, and its log says why")
+            return await self._relay.handle(request, f"{_NOT_JOINED}: see its log for the reason")
         return await self._relay.handle(request)
 
     def _needs_no_token(self, request: web.Request) -> bool:
-        """Whether a request is trusted without the tokens, which are unknown until this member has joined."""
+        """Return whether a request is authorized without the stored tokens, which are unreadable before joining."""
         secret, now_s = self._credentials.secret, self._ports.clock.wall_ns() / 1e9
         if self._policy.is_local(request) or self._policy.needs_token is False:
             return True
@@ -350,7 +353,9 @@ class GroupMember:
 
     async def _answer_unformed(self, _: web.Request) -> web.Response:
         uptime_s = self._ports.clock.monotonic_s() - self._started_s
-        return answer_waiting(self._settings, uptime_s, f"the group has not begun: {self._group.awaited}", GroupBody())
+        return answer_waiting(
+            self._settings, uptime_s, f"the group has not formed yet: {self._group.awaited}", GroupBody()
+        )
 
     async def _guarded(self, request: web.Request, handler: Handler) -> web.StreamResponse:
         for middleware in reversed(self._middlewares):
@@ -364,12 +369,15 @@ class GroupMember:
             response.headers["Connection"] = "close"
 
     def _require_ready(self) -> None:
-        """Raise Unavailable unless another namenode can be stopped safely, because this one follows a leader."""
+        """Check readiness: raise Unavailable unless this namenode follows a leader and has caught up.
+
+        Once it is ready, another namenode can be stopped safely.
+        """
         if not self._log.done():
             raise Unavailable(_NOT_JOINED)
         namenodes = self._group.members.status().namenodes
         if self._leader_url() is None:
-            raise Unavailable("no namenode of the group leads")
+            raise Unavailable("the group has no leader")
         if any(one.role == "learner" and one.index is not None for one in namenodes):
             raise Unavailable("this namenode has not caught up with the group yet")
 

@@ -10,7 +10,11 @@ from dfslib.wire.namenodes import PeerBody
 
 
 class Members(Protocol):
-    """Implemented in raft_members.py and by_database.py. Only the leader knows everything and may change members."""
+    """The interface for listing and changing the namenodes of a group.
+
+    Only the leader knows the state of all members and may change them. Implemented in raft_members.py and
+    by_database.py.
+    """
 
     def status(self) -> GroupBody: ...
 
@@ -36,7 +40,7 @@ class Members(Protocol):
         ...
 
     async def explain_no_leader(self) -> str:
-        """Tell an operator which servers are missing, and what to do if they are lost for good."""
+        """Return a message for operators: which servers are unreachable, and what to do if they are lost."""
         ...
 
     def commits_after(self, number: int) -> list[Commit]:

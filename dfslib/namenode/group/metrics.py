@@ -24,24 +24,26 @@ class GroupCollector(Collector):
         return []
 
     def collect(self) -> list[GaugeMetricFamily]:
-        """Return no metrics for a single namenode."""
+        """Return the group's leadership, term and lag metrics, or nothing for a namenode that is not in a group."""
         namenodes = self._group().namenodes
         if not namenodes:
             return []
-        lag = GaugeMetricFamily("dfs_group_lag", "Changes that a namenode of the group lacks", labels=["namenode"])
+        lag = GaugeMetricFamily(
+            "dfs_group_lag", "Changes by which a namenode is behind the leader", labels=["namenode"]
+        )
         for one in namenodes:
             if one.lag is not None:
                 lag.add_metric([one.url if one.id is None else str(one.id)], one.lag)
         term = max(one.term for one in namenodes)
         return [
             GaugeMetricFamily("dfs_group_leads", "1 on the group's leader, 0 on the others", value=int(self._leads)),
-            GaugeMetricFamily("dfs_group_term", "Grows whenever another namenode leads", value=term),
+            GaugeMetricFamily("dfs_group_term", "Election term, which increases with each new leader", value=term),
             lag,
         ]
 
 
 class _NoLeaderCollector(Collector):
-    """Reports the health in the place of a leader."""
+    """Exports the cluster health metrics from a follower while the group has no leader."""
 
     def collect(self) -> list[GaugeMetricFamily]:
         return state_metrics(assess(Facts(ClusterBody("", "", 0, "", 0, 0.0, 0, []), has_leader=False)))

@@ -1,4 +1,4 @@
-"""The `Members` of a Raft group."""
+"""Lists, adds and removes the members of a Raft group, and transfers its leadership."""
 
 from __future__ import annotations
 
@@ -29,14 +29,14 @@ _AWAY_S: Final = 5.0
 _FAR_BEHIND: Final = 1000
 """A member this many changes behind, about a second's worth, gets a warning."""
 _RETRY_S: Final = 0.5
-STRANDED: Final = f"the log is damaged, and no other namenode that has the rest answers. {WITHOUT_LOG}"
+STRANDED: Final = f"the log is damaged, and no namenode that has the missing entries is reachable. {WITHOUT_LOG}"
 
 
 class RaftMembers:
     def __init__(
         self, shared: RaftLog, forming: Forming, directory: Directory, handover: Handover, scheme: str
     ) -> None:
-        """`scheme` is that of all members' URLs."""
+        """Manage the members of the log `shared`. `scheme` (http or https) is used in all members' URLs."""
         self._scheme = scheme
         self._log = shared
         self._forming = forming
@@ -63,15 +63,17 @@ class RaftMembers:
     async def _check_new(self, peer: PeerBody) -> Peer:
         """Check that a namenode can be added, and return it with its folder. Raises InvalidArgument or Unavailable."""
         if len(self._log.peers) >= PEERS_MAX and peer.id not in {one.id for one in self._log.peers}:
-            raise InvalidArgument(f"a group has {PEERS_MAX} namenodes at most")
+            raise InvalidArgument(f"cannot add a namenode: a group can have at most {PEERS_MAX}")
         try:
             found = await self._forming.presence_of(peer)
         except NotFound as error:
             raise InvalidArgument(f"the server at {peer.url} was not started with --id and --peers") from error
         except Unavailable as error:
-            raise Unavailable(f"namenode {peer.id} at {peer.url} has to run to be added: {error.message}") from error
+            raise Unavailable(
+                f"namenode {peer.id} at {peer.url} must be running to be added: {error.message}"
+            ) from error
         if found.id != peer.id:
-            raise InvalidArgument(f"the server at {peer.url} is namenode {found.id}")
+            raise InvalidArgument(f"the server at {peer.url} is namenode {found.id}, not {peer.id}")
         if found.state != "empty" and found.folder not in {one.folder for one in self._log.peers}:
             raise InvalidArgument(f"namenode {peer.id} has metadata already: empty its folder, and start it again")
         return Peer(peer.id, peer.url, found.folder)
@@ -95,7 +97,7 @@ class RaftMembers:
         await self._log.transfer(successor.id)
 
     def _leaving_if(self, id: int, role: str) -> contextlib.AbstractAsyncContextManager[None]:
-        """Return a handover context if the member has this role, and an empty one otherwise."""
+        """Return a context manager that drains requests for a handover, but only if member `id` has `role`."""
         return self._handover.leaving() if self._has_role(id, role) else contextlib.nullcontext()
 
     def _has_role(self, id: int, role: str) -> bool:
@@ -106,10 +108,10 @@ class RaftMembers:
             return STRANDED
         away = await self._away()
         if not away:
-            return "all namenodes answer, and are about to elect one"
+            return "all namenodes are reachable, and an election is in progress"
         return (
-            f"{'; '.join(f'namenode {one.id} at {one.url} does not answer' for one in away)}. If they are lost for "
-            "good, `dfs namenode open --force` continues with this namenode alone, and the others cannot rejoin"
+            f"{'; '.join(f'namenode {one.id} at {one.url} does not answer' for one in away)}. If they are permanently"
+            "lost, `dfs namenode open --force` continues with this namenode alone, and the others cannot rejoin"
         )
 
     async def _away(self) -> list[Peer]:
@@ -137,26 +139,26 @@ class RaftMembers:
             raise InvalidArgument(STRANDED)
         if self._log.lacks_store:
             raise InvalidArgument(
-                "this namenode lacks part of the metadata, which only the others have: choose another one"
+                "this namenode lacks part of the metadata, so it cannot continue alone: choose another namenode"
             )
         lost, electors = await self._away(), self._log.voters
         there = [name for name in electors if name not in {one.folder for one in lost}]
         if len(there) >= self.quorum:
             raise InvalidArgument(
-                f"{len(there)} of {len(electors)} namenodes answer, which are enough to elect one of them: stop the "
-                "others if this one is to go on alone"
+                f"{len(there)} of {len(electors)} namenodes are reachable, which is enough to elect a leader: to "
+                "continue with this namenode alone, stop the others first"
             )
         self._directory.lose([PeerBody(one.id, one.url, one.folder) for one in self._others()])
         self._is_alone.set()
-        raise Unavailable("this namenode goes on alone: try again in a moment")
+        raise Unavailable("this namenode is restarting to continue alone: try again in a moment")
 
     async def until_alone(self) -> None:
         """Raise Deposed, to restart the process, once an operator has forced this member to continue alone."""
         await self._is_alone.wait()
-        raise Deposed("this namenode goes on alone")
+        raise Deposed("this namenode is restarting to continue alone")
 
     async def add_expected(self) -> None:
-        """While leading, add the expected members as they start."""
+        """While this namenode leads, add each configured member that has not joined yet as soon as it is running."""
         while True:
             for peer in [one for one in self._log.peers if not one.folder and self._log.may_answer]:
                 try:
@@ -175,7 +177,7 @@ def _warnings(members: Sequence[MemberStatus]) -> list[WarningBody]:
         name = f"namenode {one.id} at {one.url}"
         if one.silent_s is not None and one.silent_s > _AWAY_S:
             needed = f"the group needs {len(voters) // 2 + 1} of {len(voters)}"
-            about = f"{name} does not answer: {needed}. Start it again, or if it is lost for good"
+            about = f"{name} does not answer: {needed}. Start it again, or if it is permanently lost"
             found.append(WarningBody(about, f"dfs namenode remove {one.id}"))
         elif one.lag is not None and one.lag > _FAR_BEHIND:
             about = f"{name} is {one.lag} changes behind: it was just added, or its disk or network is slow"

@@ -80,7 +80,10 @@ class Relay:
         body_timeout_s: float,
         is_on_join_port: Callable[[web.Request], bool],
     ) -> None:
-        """`leader_url` returns None while there is no leader, and `key` the group's key. Use on the event loop only."""
+        """Create a relay to the leader. Use it on the event loop only.
+
+        `leader_url` returns the leader's URL, or None while there is no leader. `key` returns the group's signing key.
+        """
         self._leader_url = leader_url
         self._key = key
         self._is_on_join_port = is_on_join_port
@@ -111,7 +114,10 @@ class Relay:
         await self._session.close()
 
     def stop_waiting(self) -> None:
-        """Stop waiting for leaders, because the log has stopped. Only an already known successor gets a moment."""
+        """Stop holding requests until a leader appears, because this member's log has stopped.
+
+        If a successor is already known, requests still wait a second for it.
+        """
         self._ends_s = asyncio.get_running_loop().time() + (_LAST_S if self._leader_url() is not None else 0)
 
     async def close_streams(self) -> None:
@@ -145,10 +151,11 @@ class Relay:
             finally:
                 self._pending.pop(pending, None)
 
-    async def handle(
-        self, request: web.Request, no_leader: str = "no namenode of the group leads"
-    ) -> web.StreamResponse:
-        """Return the leader's response, or a 503 if none answers in time. `no_leader` is its default reason."""
+    async def handle(self, request: web.Request, no_leader: str = "the group has no leader") -> web.StreamResponse:
+        """Forward a request to the leader and return its response, or a 503 if no leader answers in time.
+
+        `no_leader` is the error message if no leader is known.
+        """
         if routes.HEADER_RELAYED in request.headers:
             return _no_leader_response("the request was relayed to a namenode that is not the leader")
         loop = asyncio.get_running_loop()
@@ -199,7 +206,7 @@ class Relay:
     async def _pass_events_on(
         self, request: web.Request, answer: aiohttp.ClientResponse, url: str
     ) -> web.StreamResponse:
-        """Stream events as `_pass_on` does, until this namenode stops."""
+        """Stream the leader's event stream to the client, until it ends or this namenode stops."""
         if self._is_stopping:
             return _no_leader_response(_STOPS)
         self._streams[answer] = None
@@ -318,7 +325,11 @@ class _PassedOn(aiohttp.ClientRequest):
             await super().write_bytes(*args, **kwargs)
 
     async def send(self, conn: aiohttp.connector.Connection) -> aiohttp.ClientResponse:
-        """Since Python 3.12 that task starts eagerly, and aiohttp would read from a connection that it has closed."""
+        """Send the request, and raise ClientConnectionError if the connection was closed meanwhile.
+
+        Since Python 3.12 the task that sends the headers starts eagerly, and aiohttp would read from a connection that
+        it has closed.
+        """
         answer = await super().send(conn)
         if conn.protocol is None:
             answer.close()

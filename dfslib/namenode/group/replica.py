@@ -49,12 +49,15 @@ _CHECK_AGAIN_S: Final = 60.0
 
 
 class StoreReplica:
-    """A `Replica` (log/shared.py). The constructor locks the folder, and raises Unavailable or OSError."""
+    """A follower's copy of the metadata store, to which the log applies commits. Implements `Replica`.
+
+    The constructor locks the folder, and raises Unavailable or OSError.
+    """
 
     def __init__(
         self, folder: Path, wall_ns: Callable[[], int], disk: Disk, executor: Executor, *, has_log: bool
     ) -> None:
-        """`has_log` says whether the group's log is in this folder too."""
+        """Lock the store's `folder`. `has_log` says whether the group's log is in that folder too."""
         self._folder = folder
         self._wall_ns = wall_ns
         self._disk = disk
@@ -121,7 +124,7 @@ class StoreReplica:
         return self._store.durable
 
     def read(self, fn: Callable[[ReadTxn], T]) -> T:
-        """See `MetadataReader`. It blocks while commits are being applied."""
+        """Call `fn` on a snapshot of the store and return its result. Blocks while commits are being applied."""
         return self._store.read(fn)
 
     async def apply(self, commits: Sequence[Commit]) -> None:
@@ -181,12 +184,15 @@ class StoreReplica:
             self._damage = damage
 
     def hand_over(self, engine: LmdbEngine) -> None:
-        """Name the engine that uses the store after `close`. Snapshots are still written from here."""
+        """Register the leader's engine, which takes over the store after `close`.
+
+        This object still writes the snapshots.
+        """
         self._engine = engine
 
     @contextlib.asynccontextmanager
     async def _keep_undo(self) -> AsyncIterator[int | None]:
-        """Keep the store from growing while a child process reads it."""
+        """Keep an undo log for a child process that scans the store, so that its long read does not grow the file."""
         kept = self._store.keep_undo()
         if self._engine is not None:
             with contextlib.suppress(Unavailable):  # the engine is not open, so nothing writes
@@ -255,7 +261,7 @@ class StoreReplica:
             raise self._restart from error
 
     async def _clear_incoming(self) -> None:
-        """Uses a thread: deleting gigabytes takes so long that the group would consider this member dead."""
+        """Delete `incoming/` in a thread: blocking on gigabytes would make the group consider this member dead."""
         await asyncio.to_thread(shutil.rmtree, self._incoming, ignore_errors=True)
 
     async def _catch_up(self, read: ReadCommits) -> None:
@@ -268,8 +274,9 @@ class StoreReplica:
             store.close()
 
     def _require_same_cluster(self, cluster_id: str) -> None:
-        """Compare with `store.json`, which outlives the store and which the verifier relies on once this namenode
-        leads.
+        """Raise InputOutput if a snapshot's `cluster_id` differs from the one in this folder's `store.json`.
+
+        That file outlives the store, and the verifier relies on it once this namenode leads.
         """
         marker = read_marker(self._folder)
         if marker is not None and marker.cluster_id not in ("", cluster_id):

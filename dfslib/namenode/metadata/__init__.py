@@ -1,1 +1,1 @@
-"""What a metadata transaction and a commit are: the port that the namespace, the log and the store share."""
+"""The transaction and commit interfaces that the namespace, the log and the store share."""

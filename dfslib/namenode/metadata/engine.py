@@ -40,7 +40,7 @@ class Undecided(Unavailable):
 
 
 class DamagedMetadata(Exception):
-    """A transaction has read something that cannot have been written.
+    """A transaction has read corrupt data from the metadata store.
 
     The engine reports Unavailable to the caller, because the store is then checked and, if necessary, restored.
     """
@@ -62,10 +62,10 @@ class ReadTxn(Protocol):
 
 
 class Txn(ReadTxn, Protocol):
-    """A snapshot that sees its own writes."""
+    """A read-write transaction: a snapshot that also sees its own writes."""
 
     def put(self, key: bytes, value: bytes) -> None:
-        """Raises ValueError if the key is empty, too long or reserved for the engine."""
+        """Set a key's value. Raises ValueError if the key is empty, too long or reserved for the engine."""
         ...
 
     def delete(self, key: bytes) -> None:
@@ -86,7 +86,7 @@ class Txn(ReadTxn, Protocol):
         ...
 
     def end_step(self) -> None:
-        """Separate the writes so far from later ones, so that the event feed can tell the order of renames."""
+        """End one operation within this transaction, so that the event feed can tell the order of its renames."""
         ...
 
 
@@ -152,7 +152,7 @@ class MetadataEngine(MetadataReader, Protocol):
         ...
 
     async def adopt(self, number: int, writes: Writes) -> None:
-        """Make a commit that only the standby datanode has received before a power cut.
+        """Apply a commit recovered from the standby datanode, which the namenode lost in a power cut.
 
         Raises InputOutput or Unavailable unless it follows the last commit, and otherwise as `transact`.
         """

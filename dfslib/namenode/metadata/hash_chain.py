@@ -1,9 +1,10 @@
-"""Computes the hash chain and the digest, and the two records in which each commit stores them.
+"""Computes the metadata's hash chain and digest, and the two records in which each commit stores them.
 
 The digest is the sum of the hashes of all keys with their values, except these two records. Each commit updates it by
 its changes, so a single scan shows whether a store holds what was committed.
 
-Old releases commit without these records. The records then end at another number than the store, and are restarted.
+Old releases commit without updating these records. Their commit number then differs from the store's, and the hash
+chain is restarted.
 """
 
 from __future__ import annotations
@@ -96,7 +97,7 @@ class Digest:
         self._total = _number_of(value)
 
     def change(self, key: bytes, old: bytes | None, new: bytes | None) -> None:
-        """Replace a key's value. None means that the key is absent."""
+        """Update the digest for a key whose value changes from `old` to `new`. None means that the key is absent."""
         if old is not None:
             self._total -= _sum_of(_hashes([(key, old)]))
         if new is not None:
@@ -109,7 +110,7 @@ class Digest:
             self._total += _sum_of(_hashes(some))
 
     def add(self, other: bytes) -> None:
-        """Add the digest of other keys."""
+        """Merge in `other`, the digest of a disjoint set of keys."""
         self._total += _number_of(other)
 
     @property
@@ -169,7 +170,7 @@ class Recorder:
     """Tracks the history of an open store. Only the commit thread calls it; any thread may read `history`."""
 
     def __init__(self, history: History, run: bytes, wall_ns: Callable[[], int], record: bytes | None = None) -> None:
-        """`record` is the stored value of LINEAGE."""
+        """Continue `history` in the new timeline `run`. `record` is the stored value of the LINEAGE key."""
         self.history = history
         self._run = run
         self._wall_ns = wall_ns
@@ -210,14 +211,17 @@ class Recorder:
         return txn.get(LINEAGE) == self._record
 
     def step(self, number: int, written: Writes, before: Writes) -> Step:
-        """Compute the history after a commit. `before` has the previous values of the written keys.
+        """Compute the hash chain and digest after a commit. `before` has the previous values of the written keys.
 
-        The caller writes the step's records with the commit, and calls `adopted` once that is durable.
+        The caller writes the returned records with the commit, and calls `adopted` once that is durable.
         """
         return self._step(number, _hashed(written, before))
 
     def step_by_sum(self, number: int, digest: bytes) -> Step:
-        """Like `step`, for new keys with a known digest. `repeat` cannot reproduce the resulting hash chain."""
+        """Compute the hash chain and digest after a commit that only adds keys, from their known `digest`.
+
+        Unlike with `step`, `repeat` cannot reproduce the resulting hash chain.
+        """
         return self._step(number, _Change(b"=" + digest, _number_of(digest)))
 
     def _step(self, number: int, change: _Change) -> Step:
@@ -229,9 +233,10 @@ class Recorder:
         return Step(after, records)
 
     def repeat(self, number: int, writes: Writes, before: Writes) -> Step:
-        """Like `step`, for a commit made elsewhere; `writes` includes its history records.
+        """Verify a replicated commit against this store's history, and compute the history after it.
 
-        Raises InputOutput if it belongs to another history or its writes have changed since.
+        `writes` includes the commit's history records. Raises InputOutput if it belongs to another history or its
+        writes were altered.
         """
         records = {key: value for key in (RUNS, LINEAGE) if (value := writes.get(key)) is not None}
         if LINEAGE not in records:
@@ -251,7 +256,7 @@ class Recorder:
         return Step(after, records)
 
     def _doubt(self, ours: Lineage, theirs: Lineage) -> None:
-        """Note that the same writes replaced other values here than on the leader, so one of the two stores is damaged.
+        """Log and count a digest mismatch with the leader, which means that one of the two stores is damaged.
 
         This store continues with its own digest, so that a later scan shows whether it is the damaged one. Otherwise a
         leader's bad disk would stop all followers for good. The leader's later digests differ by the same amount, which

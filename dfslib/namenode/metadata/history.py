@@ -32,7 +32,10 @@ class Lineage(msgspec.Struct, frozen=True, array_like=True):
 
 
 class Timeline(msgspec.Struct, frozen=True, array_like=True):
-    """A timeline. `first` is its first commit, and `before` the previous commit's hash chain, or empty if unknown."""
+    """The commits that a store makes between being opened and being closed, identified by a random ID.
+
+    `first` is its first commit, and `before` the previous commit's hash chain, or empty if unknown.
+    """
 
     id: bytes
     first: int
@@ -58,7 +61,10 @@ class Relation(enum.Enum):
 
 
 def relate(run: bytes, number: int, chain: bytes, history: History) -> Relation:
-    """Relate a commit to a history. A commit from before the oldest remembered timeline counts as included."""
+    """Return whether a commit is included in `history`, continues it, or has diverged from it.
+
+    A commit from before the oldest remembered timeline counts as included.
+    """
     head, runs = history
     if number == 0:
         return Relation.PAST
@@ -78,7 +84,7 @@ def relate(run: bytes, number: int, chain: bytes, history: History) -> Relation:
 
 
 def relate_history(other: History, history: History) -> Relation:
-    """Relate the last commit of `other` to `history`."""
+    """Return whether the last commit of `other` is included in `history`, continues it, or has diverged."""
     head = other.head
     place = relate(head.run, head.number, head.chain, history)
     if place is Relation.DIVERGED:
@@ -89,7 +95,7 @@ def relate_history(other: History, history: History) -> Relation:
 
 
 def relate_unknown(number: int, history: History) -> Relation:
-    """Relate a commit of a release without hash chains, of which only the number is known, to a history.
+    """Return how a commit relates to `history` if only its number is known, as for releases without hash chains.
 
     It is included if the history has an unknown timeline at that number or later. Such a release restores the history's
     records like any other keys and restarts the numbering, so earlier timelines may belong to an earlier epoch.
@@ -103,9 +109,9 @@ def relate_unknown(number: int, history: History) -> Relation:
 
 
 def was_dropped(run: bytes, number: int, history: History) -> bool:
-    """Return whether a commit directly follows the last one of its timeline, and the next timeline reused its number.
+    """Return whether a commit was lost in a crash before being acknowledged, and its number was then reused.
 
-    The standby datanode gets each commit while the namenode syncs it. After a power cut it may therefore have one that
-    was never acknowledged, and the namenode may have continued without it.
+    The standby datanode gets each commit while the namenode syncs it. After a power cut it may therefore have one more
+    commit of that timeline than the namenode, whose next timeline starts with the same number.
     """
     return any(one.id == run and after.first == number for one, after in pairwise(history.runs))

@@ -66,7 +66,7 @@ class BackupRoutes:
         return response
 
     async def check(self, request: web.Request) -> web.Response:
-        """Describe an uploaded backup, and what restoring it would lose. Changes nothing."""
+        """Validate an uploaded backup without restoring it, and report its contents and what a restore would lose."""
         Params(request.rel_url.raw_query_string, allowed("POST", routes.CLUSTER_BACKUP_CHECK))
         async with self._taken(request) as backup:
             newer = await self._recovery.lacking(backup.header)
@@ -101,7 +101,10 @@ class BackupRoutes:
 
 
 async def _outcome(restoring: asyncio.Task[DfsError | None]) -> DfsError | None:
-    """Wait until the restore has ended, even if cancelled, because it reads the uploaded file."""
+    """Wait for a restore and return its error, if any.
+
+    Cancellation takes effect only after the restore has ended, because the restore reads the uploaded file.
+    """
     try:
         return await asyncio.shield(restoring)
     except asyncio.CancelledError:

@@ -40,7 +40,10 @@ class BackupFiles:
     def __init__(
         self, folder: Path, about: Callable[[], Header], write: Callable[[Header, Path], Awaitable[Written]]
     ) -> None:
-        """`folder` belongs to this object. `write` writes a checkpoint with the header that `about` returns."""
+        """Keep temporary backup files in `folder`, which nothing else may use.
+
+        `write` writes a checkpoint with the header that `about` returns.
+        """
         self._folder = folder
         self._about = about
         self._write = write
@@ -48,7 +51,7 @@ class BackupFiles:
         self._active = 0
 
     def begin(self) -> None:
-        """Delete the files of an earlier process. Raises OSError."""
+        """Delete the temporary backup files that an earlier process left. Raises OSError."""
         if self._folder.exists():
             shutil.rmtree(self._folder)
 
@@ -87,7 +90,10 @@ class BackupFiles:
 
     @contextmanager
     def _temporary_path(self) -> Iterator[Path]:
-        """Yield a path for a file, and delete the file afterwards. Raises Unavailable if there are too many."""
+        """Yield a temporary file's path, and delete the file afterwards.
+
+        Raises Unavailable if too many backups are in progress.
+        """
         if self._active >= AT_ONCE:
             raise Unavailable(f"{self._active} backups are being created or restored: try again later")
         self._active += 1

@@ -58,7 +58,10 @@ class Standby:
         *,
         copies: int | None,
     ) -> None:
-        """`copies` is 0 or 1. None means 1 if the cluster has several datanodes, reachable or not."""
+        """Replicate the log to a standby datanode if `copies` is 1, and not if it is 0.
+
+        None means 1 if the cluster has several datanodes, reachable or not.
+        """
         self._session = session
         self._open_stream = open_stream
         self._registry = registry
@@ -93,19 +96,20 @@ class Standby:
         return self._copies > 0
 
     def opened(self) -> None:
-        """Call this when the metadata is about to be served."""
+        """Allow a standby to be chosen from now on. Call this when the metadata is about to be served."""
         self._opened_s, self._is_open = self._monotonic(), True
 
     def await_checkpoint(self, ship: Callable[[], Awaitable[None]]) -> None:
-        """Hold clients' changes until there is a standby, and call `ship` to get there.
+        """Delay clients' changes for a limited time until a standby has caught up, which first needs a checkpoint.
 
-        For a store that opens with commits that are neither archived nor in the log: it needs a checkpoint first.
+        Call this if the store opens with commits that are neither archived nor in the log. `ship` archives the
+        checkpoint.
         """
         self._ship = ship
         self._was_followed.clear()
 
     def await_first_follower(self) -> None:
-        """Make answers wait for the standby from now on, if the first datanode has just become available."""
+        """Start delaying commit acknowledgements for the standby, once the first datanode is available."""
         if self._is_new and self._choose() is not None:
             self._is_new = False
             self._may_change.set()
@@ -130,7 +134,7 @@ class Standby:
                 async with asyncio.timeout(self._opened_s + _TIMEOUT_S - self._monotonic()):
                     await self._may_change.wait()
             if not self._may_change.is_set():
-                self._go_alone("no datanode has joined that could be the standby")
+                self._go_alone("no datanode is available as the standby")
         self._may_change.set()
 
     def _hold_left_s(self) -> float:
@@ -145,7 +149,7 @@ class Standby:
             self._waiting.append((number, answer))
 
     async def run(self) -> None:
-        """Choose and feed standbys until cancelled."""
+        """Choose a standby datanode and stream the log to it, replacing it when it fails, until cancelled."""
         try:
             while True:
                 node = self._choose()
@@ -169,7 +173,10 @@ class Standby:
             self._end_waiting()
 
     async def _wait_out_gap(self) -> None:
-        """The last standby keeps what it has meanwhile, which may be more than the log has."""
+        """Pause while the log has a gap that only a new checkpoint can close, and request one if clients are waiting.
+
+        Meanwhile the last standby keeps its commits, which may be more than the log has.
+        """
         if self._ship is None or self._hold_left_s() <= 0:
             if self._is_awaited:
                 self._go_alone("the log has a gap until the next checkpoint")
@@ -182,7 +189,7 @@ class Standby:
         return self._registry.alive(self._monotonic())
 
     def _choose(self) -> Datanode | None:
-        """Return a datanode that has not failed lately, if a standby is wanted."""
+        """Return a live datanode that has not failed recently to be the standby, or None if none is needed or fit."""
         if not self._is_open or not self.is_wanted or not (nodes := self._datanodes()):
             return None
         node = min(nodes, key=lambda node: self._failed_s.get(node.id, float("-inf")))
@@ -210,7 +217,7 @@ class Standby:
                         await connection.send(Batch(stream.epoch, []), _TIMEOUT_S)
 
     async def _catch_up(self, connection: LogConnection, stream: StandbyStream, timeout_s: float) -> None:
-        """Return once the datanode has every commit that was durable here when the last batch was taken."""
+        """Send log batches until the datanode has every commit that was durable when the last batch was read."""
         is_last = False
         while not is_last:
             batch = stream.next_batch()
@@ -229,10 +236,10 @@ class Standby:
 
     def _require_wanted(self, node: Datanode) -> None:
         if not self.is_wanted or node.id not in [one.id for one in self._datanodes()]:
-            raise _NotWanted("it is unreachable, or the cluster has no other datanode")
+            raise _NotWanted("the standby is unreachable, or is the cluster's only datanode")
 
     async def _wait_for_more(self) -> bool:
-        """Return False if nothing has happened for a second."""
+        """Wait up to a second for new commits or a first datanode, and return False on timeout."""
         try:
             with self._idle.of(_CHECK_EVERY_S):
                 return await self._more.wait()
@@ -245,7 +252,7 @@ class Standby:
             self._waiting.popleft()[1]()
 
     def _promote(self, node: Datanode) -> None:
-        """Make a datanode that has caught up the standby, unless the timer has let answers go meanwhile."""
+        """Make a caught-up datanode the standby, unless commits were acknowledged without it after a timeout."""
         if not self._is_awaited:
             return
         self.node = node.id
@@ -256,7 +263,7 @@ class Standby:
         log.info(event("datanode follows the log", node=node.id, url=node.url))
 
     def _without(self, node: Datanode) -> None:
-        """Drop the standby. Answers wait a little longer, for a replacement."""
+        """Drop a failed standby. Commit acknowledgements wait up to a second more for a replacement."""
         self._failed_s[node.id] = self._monotonic()
         self.node = None
         if self._is_awaited and self._timer is None:
@@ -269,7 +276,7 @@ class Standby:
         nodes = self._registry.all()
         is_stopping = any(node.leaving for node in nodes) and all(node.has_ended for node in nodes)  # datanodes first
         level = logging.WARNING if self.is_wanted and not is_stopping else logging.INFO
-        log.log(level, event("the last changes are on the namenode's disk alone", reason=reason))
+        log.log(level, event("the last changes are only on the namenode's disk", reason=reason))
         self._end_waiting()
 
     def _end_waiting(self) -> None:

@@ -1,4 +1,4 @@
-"""Reads the log that a standby datanode has kept: how far it leads, its last commit, or all of it for a restore."""
+"""Reads the log that a standby datanode has stored: its position, its last commit, or all of it for a restore."""
 
 from __future__ import annotations
 
@@ -26,18 +26,18 @@ log = logging.getLogger("dfs.checkpoint")
 _TRIES: Final = 3
 """How many of the newest files are tried."""
 _HEAD_BYTES: Final = 1 << 20
-"""The start of a file is enough to place it: all its commits are of one run, and its header lists the earlier runs."""
+"""The start of a file identifies its history: its commits share a timeline, and its header lists earlier ones."""
 
 
 class Logged(NamedTuple):
-    """The position of a datanode's log, and the archive header of a late part of it. None if unknown."""
+    """The last position in a datanode's standby log, and the header of its newest readable file. None if unknown."""
 
     position: Position | None = None
     header: Header | None = None
 
 
 async def look_at_log(session: PeerSession, url: str) -> Logged:
-    """Raises DfsError if the datanode does not answer properly."""
+    """Request the position and newest header of a datanode's standby log. Raises DfsError if the request fails."""
     listed = await list_log(session, url)
     position = parse_position(listed.position) if listed.position else None
     for name in sorted(listed.files, reverse=True)[:_TRIES]:

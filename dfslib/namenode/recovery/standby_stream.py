@@ -1,6 +1,6 @@
 """Turns the log into the batches that one connection sends to a standby datanode (wire/log.py).
 
-The datanode keeps the commits in files that each start with a `LogHeader`. A new file starts with each run and whenever
+The datanode keeps the commits in files that each start with a `LogHeader`. A new file starts per timeline and whenever
 the archive has advanced, so that whole files can be deleted once they are archived.
 """
 
@@ -33,7 +33,11 @@ class _File:
 
 
 class StandbyStream:
-    """For the event loop. The constructor and `next_batch` raise Trimmed if the log does not continue the archive."""
+    """Reads the log as a sequence of batches for one connection to a standby datanode.
+
+    Use it on the event loop. The constructor and `next_batch` raise Trimmed if there is a gap between the archive and
+    the log.
+    """
 
     def __init__(
         self,
@@ -44,7 +48,11 @@ class StandbyStream:
         connection: str,
         wake: Callable[[], object],
     ) -> None:
-        """`connection` is a random part of the file names. `wake` is called in the commit thread."""
+        """Start reading the log after the last archived commit.
+
+        `connection` is a random suffix for the standby's file names. `wake` is called in the commit thread when there
+        are new commits.
+        """
         if (start := archive.needed_after) is None:
             raise Trimmed("some commits are neither archived nor in the log")
         self._engine = engine
@@ -68,7 +76,7 @@ class StandbyStream:
         return self.position >= self._tail.committed
 
     def next_batch(self) -> Batch | None:
-        """Return what the datanode lacks, or None if it has everything."""
+        """Return the next batch of commits and file deletions for the standby, or None if it is up to date."""
         if self._archive.epoch != self.epoch:
             raise Trimmed("a new epoch has begun")
         changes: list[Change] = []
@@ -84,7 +92,7 @@ class StandbyStream:
     def _may_delete(self) -> bool:
         if self._has_replaced_older:
             return bool(self._files) and self._files[0].last <= self._archive.position
-        return self.is_current  # until then, files of earlier connections may lead further
+        return self.is_current  # until then, files of earlier connections may have later commits
 
     def _appends(self, records: list[Record]) -> list[Append]:
         by_name: dict[str, tuple[list[bytes], Record]] = {}
@@ -104,7 +112,10 @@ class StandbyStream:
         return msgspec.msgpack.encode(LogHeader(self._cluster_id, self.epoch, FORMAT_VERSION, runs))
 
     def _position_of(self, record: Record) -> str:
-        """Empty for the commits before the opening: a part of a restore leads nowhere."""
+        """Return the log position to report to the standby for a record.
+
+        It is empty for commits from before the metadata was opened, because they may be part of an incomplete restore.
+        """
         head = record.head
         is_served = head.number >= self._archive.opened_at
         return str(Position(self.epoch, head.number, head.run, head.chain)) if is_served else ""

@@ -88,7 +88,11 @@ class SessionRoutes:
         clock: Clock | None = None,
         count: Callable[[Session, int, int, int], None] = lambda session, requests, read_bytes, written_bytes: None,
     ) -> None:
-        """`may_answer` returns whether this namenode is certainly the leader. `clock` is compared with mounts'."""
+        """Create the routes for mount sessions.
+
+        `may_answer` returns whether this namenode is certainly the leader. `clock` is used to measure the mounts' clock
+        skew.
+        """
         self._clock = clock
         self._may_answer = may_answer
         self._sessions = sessions

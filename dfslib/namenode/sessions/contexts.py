@@ -23,7 +23,10 @@ class Fence(NamedTuple):
 
 class Contexts:
     def __init__(self, check_locks: Callable[[str, InodeId, int], None]) -> None:
-        """`check_locks` raises LockLost if a session may no longer change an inode under a lock generation."""
+        """Create the factory for the contexts of mounts' requests.
+
+        `check_locks` raises LockLost if a session may no longer change an inode under a lock generation.
+        """
         self._check_locks = check_locks
 
     def context(
@@ -35,10 +38,11 @@ class Contexts:
         repeats: Sequence[str] = (),
         blocks: Sequence[BlockId] = (),
     ) -> Context:
-        """Return the context for request `seq`. `repeats` are the ids under which earlier sessions sent it.
+        """Return the transaction context for a session's request `seq`.
 
-        The transaction checks that the session is alive and still holds its locks and `blocks`, so the change cannot
-        follow another client's use of them.
+        The transaction checks that the session is alive and still holds its locks and `blocks`, so the change cannot be
+        applied after another client has acquired them. `repeats` are the ids under which earlier sessions sent the
+        request.
         """
         identity = Identity(request_id(session, seq), [one.encode() for one in repeats], fence.ino if fence else None)
 

@@ -30,7 +30,10 @@ _TARGETS_BYTES: Final = wire.FRAME_MAX // 2
 
 
 def _describe(txn: ReadTxn, ino: InodeId, *, with_names: bool) -> wire.Delegation:
-    """Describe a directory for its delegation. The result has no attributes if it cannot be delegated."""
+    """Return the attributes and, if `with_names`, the entries to send with a directory delegation.
+
+    The result has no attributes if the directory cannot be delegated.
+    """
     attr = records.get_directory(txn, ino)
     if txn.get(keys.export(ino)) is not None or not is_in_tree(txn, ino):  # reaping a detached tree recalls nothing
         return wire.Delegation(None)
@@ -97,7 +100,10 @@ class Delegated:
         return wire.Numbers(first, end)
 
     async def follow(self, session: Session, seq: int, request: wire.Follow) -> wire.Followed:
-        """Apply a mount's flushed operations. It holds the new directories, and may have the new files open."""
+        """Apply a batch of operations that a mount has performed locally in its delegated directories.
+
+        New directories are delegated to that mount, and new files that it has open are recorded as open.
+        """
         _require_unscoped(session)
         session.lost = request.lost
         if not request.steps:
@@ -130,7 +136,10 @@ class Delegated:
         return wire.Followed(self._deferral.allows_write_back)
 
     def _claim(self, session: Session, steps: Sequence[wire.Step]) -> list[InodeId]:
-        """Delegate the directories that the steps create inside delegated ones, before others can see them."""
+        """Delegate to the session the subdirectories that its flushed operations create, and return them.
+
+        This happens before other clients can see them.
+        """
         delegations = self._sessions.delegations
         made: list[InodeId] = []
         for step in steps:
@@ -146,7 +155,7 @@ class Delegated:
 
 
 def _removed(steps: Sequence[wire.Step]) -> Iterator[InodeId]:
-    """Yield the inodes that the steps remove and that may have been directories."""
+    """Yield the inodes, possibly directories, that flushed operations remove by rmdir or replace by rename."""
     for step in steps:
         operation = step.operation
         if isinstance(operation, wire.Rmdir):
@@ -160,7 +169,7 @@ def _removed(steps: Sequence[wire.Step]) -> Iterator[InodeId]:
 
 
 def _written_bytes(steps: Sequence[wire.Step]) -> int:
-    """Return the total size of the steps' writes. Raises InvalidArgument if one is empty or too large to defer."""
+    """Return the total bytes that flushed operations write. Raises InvalidArgument for an empty or oversized write."""
     sizes = [step.operation.size for step in steps if isinstance(step.operation, wire.Write)]
     if any(not 0 < size <= wire.STEP_BYTES_MAX for size in sizes):
         raise InvalidArgument(f"a flushed write must have 1 to {wire.STEP_BYTES_MAX} bytes")

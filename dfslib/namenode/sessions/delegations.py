@@ -1,15 +1,15 @@
-"""Exclusive leases: the directories in which one mount applies changes locally and flushes them later.
+"""Directory delegations: exclusive leases under which one mount applies changes locally and flushes them later.
 
 Nobody else reads or changes such a directory until its mount has flushed and returned it, or the mount's session has
-ended (table.py). No timeout here takes it away, because the mount holds changes that programs saw succeed.
+ended (table.py). No timeout here revokes it, because the mount holds changes that programs saw succeed.
 
-A mount downgrades a lease that it has not used for a second. An idle lease has nothing to flush and is not committed.
-It is recalled like any other, but taken like a read lease if the mount does not answer. So the mount keeps what it has
-cached, and a host that dies blocks only the directories that it was changing.
+A mount downgrades a lease that it has not used for a second to idle. An idle lease has nothing to flush and is not
+stored in the metadata. It is recalled like any other, but expires like a read lease if the mount does not answer. So
+the mount keeps what it has cached, and a host that dies blocks only the directories that it was changing.
 
 A grant is committed before the mount learns of it, so it outlives this process. A return takes effect at once and is
-committed within a round. A crash in between revives the lease, which is safe: the mount returns everything when it
-reconnects.
+committed by the next periodic task. A crash in between revives the lease, which is safe: the mount returns everything
+when it reconnects.
 """
 
 from __future__ import annotations
@@ -127,10 +127,9 @@ class Delegations:
         return list(self._holders)
 
     async def grant(self, session: Session, directory: InodeId) -> bool:
-        """Reserve a directory for the session once other mounts have forgotten it, or return False if it is
-        unavailable.
+        """Reserve a directory's lease for the session, after other mounts have dropped it from their caches.
 
-        The caller then commits the grant, or calls `release`.
+        Returns False if the lease is unavailable. Otherwise the caller commits the grant, or calls `release`.
         """
         if not self._is_free(session, directory):
             return False
@@ -145,7 +144,7 @@ class Delegations:
         return True
 
     def resume(self, session: Session, directory: InodeId) -> bool:
-        """Reactivate an idle lease, like `grant`. Return False if the directory is being recalled."""
+        """Reactivate a session's idle lease. Return False if it does not hold the lease, or a recall is pending."""
         recall = self._recalls.get(session)
         if not self.has(session, directory) or (recall is not None and directory in recall.returned):
             return False
@@ -181,7 +180,7 @@ class Delegations:
 
     @contextmanager
     def flushing(self, session: Session) -> Iterator[None]:
-        """Mark a flush of the session as being applied. The time that this takes does not count against the mount."""
+        """Pause the session's recall timeout while the namenode applies one of its flushes in the block."""
         session.flushing += 1
         try:
             yield
@@ -218,13 +217,16 @@ class Delegations:
             self._take_later(session, [one for one in idle if one in recall.returned])
 
     def _take_later(self, holder: Session, idle: list[InodeId]) -> None:
-        """Give a connected mount time to answer the recall of these, so that it need not drop its caches."""
+        """Schedule the revocation of recalled idle leases.
+
+        A connected mount first gets time to return them, so that it need not drop its caches.
+        """
         if idle:
             delay_s = 0.0 if holder.connection is None else LEASE_WAIT_S
             asyncio.get_running_loop().call_later(delay_s, self._take_idle, holder, idle)
 
     def _take_idle(self, holder: Session, directories: list[InodeId]) -> None:
-        """Take the idle leases that are still being recalled, once the mount can no longer rely on them."""
+        """Revoke the recalled idle leases that a mount has not returned, once they have expired on the mount."""
         recall = self._recalls.get(holder)
         late = [] if recall is None else [one for one in directories if one in recall.returned and one in self._idle]
         if not late:
@@ -242,7 +244,7 @@ class Delegations:
         self.release(session, [wire.ALL_OF_THEM])
 
     async def clear_returned(self) -> None:
-        """Delete the keys of returned and idle leases. Raises what `MetadataEngine.transact` does."""
+        """Delete the stored records of returned and idle leases. Raises as `MetadataEngine.transact`."""
         while self._returned:
             some = [self._returned.pop() for _ in range(min(len(self._returned), _CLEARED_MAX))]
             try:
@@ -283,7 +285,7 @@ class Delegations:
                 ) from None
 
     def deadline_s(self) -> float:
-        """Return the monotonic time at which a request without a session that starts waiting now is refused."""
+        """Return the monotonic deadline for an HTTP request that starts waiting for a recall now."""
         return self._monotonic() + HTTP_WAIT_S
 
     def _send_recalls(self, directories: Iterable[InodeId]) -> list[tuple[Session, asyncio.Event]]:
@@ -323,7 +325,7 @@ class Delegations:
                 del self._waiting[waiter, holder]
 
     def stop(self) -> None:
-        """Fail all waits: the mounts flush to the next namenode."""
+        """Fail all requests that wait for a recall, at shutdown. The mounts will flush to the next namenode."""
         self.is_stopping = True
         for recall in self._recalls.values():
             for returned in recall.returned.values():
@@ -335,7 +337,7 @@ class Delegations:
         return 0.0 if recall is None or session.flushing else self._monotonic() - recall.progress_s
 
     def is_overdue(self, session: Session) -> bool:
-        """Return whether others have waited for the session longer than a healthy mount takes."""
+        """Return whether the session has stalled on a lease recall for longer than a healthy mount would."""
         return self.stalled_s(session) >= _OVERDUE_S
 
     def discount(self, seconds: float) -> None:
@@ -345,7 +347,7 @@ class Delegations:
             recall.progress_s = min(now_s, recall.progress_s + seconds)
 
     def report_waits(self) -> None:
-        """Notify the mounts that are waiting, and log those that are overdue. Call this twice a second."""
+        """Notify blocked mounts which mount they wait for, and log slow lease holders. Call this twice a second."""
         for waiter, holder in self._waiting:
             waiter.send(wire.Waiting(holder.name))
         for holder, recall in self._recalls.items():

@@ -11,7 +11,7 @@ _KEPT_MAX: Final = 100
 
 
 class Eviction(NamedTuple):
-    """An eviction. `directories` counts the exclusive leases taken from the mount, including earlier evictions."""
+    """The record of an evicted mount. `directories` counts its revoked delegations, over all its evictions."""
 
     reason: str
     version: str

@@ -1,4 +1,4 @@
-"""Assembles a long layout from the steps in which it is read, up to the size of one frame. No I/O."""
+"""Assembles a file's long extent list from batches, up to the size of one protocol frame. No I/O."""
 
 from __future__ import annotations
 
@@ -14,7 +14,10 @@ _EXTENT_BYTES_MIN: Final = 16
 
 
 class LayoutStep(NamedTuple):
-    """Consecutive extents. `passes` has an access token for each, or is empty. Deferred data is not included."""
+    """One batch of a file's consecutive extents, with their block locations but without deferred data.
+
+    `passes` has an access token for each extent, or is empty.
+    """
 
     extents: list[Extent]
     where: BlockLocations
@@ -33,7 +36,7 @@ class LongLayout:
         self._cut_at: int | None = None
 
     def take(self, step: LayoutStep) -> bool:
-        """Add as much of the step as fits, and return whether all of it did."""
+        """Add as many of a batch's extents as fit in the frame, and return whether all of them did."""
         holders = {block: nodes for block, nodes in step.where.holders.items() if block not in self._holders}
         size_bytes = len(wire.encode(step.extents)) + len(wire.encode((holders, step.where.deferred, step.passes)))
         size_bytes = max(size_bytes, len(step.extents) * _EXTENT_BYTES_MIN)

@@ -14,12 +14,12 @@ from dfslib.namenode.sessions.session import Session
 from dfslib.namenode.sessions.table import Sessions
 
 MOUNTS_MAX: Final = 500
-"""The most mounts with their own series, six each. A scraper stores every series, and building them blocks the loop."""
+"""The most mounts that get their own six series. A scraper stores each, and building them blocks the event loop."""
 _LABELS: Final = ("mount", "id")
 
 
 class DelegationsCollector(Collector):
-    """Reports the totals at the time of the scrape."""
+    """Exports Prometheus metrics of directory delegations and unflushed operations, summed over all mounts."""
 
     def __init__(self, delegations: Delegations) -> None:
         self._delegations = delegations
@@ -30,9 +30,9 @@ class DelegationsCollector(Collector):
     def collect(self) -> list[GaugeMetricFamily | CounterMetricFamily]:
         delegations = self._delegations
         recalls = "Recalls of delegated directories"
-        fences = "Directories that were taken from evicted mounts"
+        fences = "Directory delegations revoked from evicted mounts"
         unflushed = "Operations that mounts have applied locally and not yet flushed"
-        lost = "Files with write-back errors that no program has received"
+        lost = "Files with write-back errors not yet reported to any program"
         return [
             GaugeMetricFamily("dfs_delegations", "Exclusive leases on directories", value=delegations.counts().total()),
             CounterMetricFamily("dfs_delegation_recalls", recalls, value=delegations.recalls),
@@ -43,7 +43,7 @@ class DelegationsCollector(Collector):
 
 
 class MountsCollector(Collector):
-    """Reports the first MOUNTS_MAX mounts, in the order of `dfs status`, at the time of the scrape."""
+    """Exports per-mount Prometheus metrics for the first MOUNTS_MAX mounts, in the order of `dfs status`."""
 
     def __init__(self, sessions: Sessions) -> None:
         self._sessions = sessions
@@ -56,7 +56,7 @@ class MountsCollector(Collector):
             GaugeMetricFamily("dfs_mount_connected", "1 while the mount has a connection", labels=_LABELS),
             GaugeMetricFamily("dfs_mount_delegations", "Directories delegated to the mount", labels=_LABELS),
             CounterMetricFamily("dfs_mount_recalls", "Directories recalled from the mount", labels=_LABELS),
-            CounterMetricFamily("dfs_mount_fences", "Directories taken from the mount by evictions", labels=_LABELS),
+            CounterMetricFamily("dfs_mount_fences", "Delegations revoked by evicting the mount", labels=_LABELS),
             GaugeMetricFamily("dfs_mount_untold", "Operations that the mount has not flushed", labels=_LABELS),
             GaugeMetricFamily("dfs_mount_lost", "The mount's files with unreported write-back errors", labels=_LABELS),
         ]
@@ -81,5 +81,5 @@ def mount_labels(session: Session) -> tuple[str, str]:
 
 
 def printable(name: str) -> str:
-    """Replace control characters, of which the format escapes only the newline."""
+    """Replace unprintable characters in a label with "?". The Prometheus format escapes only the newline."""
     return "".join(letter if letter.isprintable() else "?" for letter in name)

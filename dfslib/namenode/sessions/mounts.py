@@ -8,7 +8,7 @@ from dfslib.wire.mounts import MountBody, MountsBody
 
 
 def in_order(sessions: Sessions) -> list[Session]:
-    """Return the sessions: first those that block others, then those with conflicts, then the connected ones."""
+    """Return the sessions in display order: blocking others, then with write-back errors, then connected."""
     is_overdue = sessions.delegations.is_overdue
     return sorted(sessions.all(), key=lambda one: (not is_overdue(one), not one.lost, one.connection is None, one.name))
 

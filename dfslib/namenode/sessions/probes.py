@@ -16,7 +16,10 @@ _REPLY_S: Final = 2.0
 
 
 class Probes:
-    """`sessions`: by id. `next_number` never repeats a number, also across restarts, because mounts resend replies."""
+    """Asks mounts in which modes they still have a file open, and collects their replies.
+
+    `sessions` is keyed by id. `next_number` must never repeat, also across restarts, because mounts resend replies.
+    """
 
     def __init__(self, sessions: Mapping[str, Session], next_number: Callable[[], int]) -> None:
         self._sessions = sessions

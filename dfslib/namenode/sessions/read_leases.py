@@ -29,9 +29,10 @@ _COOLDOWN_S: Final = 2.0
 
 
 class ReadLeases:
-    """Implements `recalls.Recalls`.
+    """Tracks the mounts' read leases, and recalls them before a conflicting change commits.
 
-    `sessions` is keyed by session id. `is_late` is called for each session that does not answer a recall in time.
+    Implements `recalls.Recalls`. `sessions` is keyed by session id. `is_late` is called for each session that does not
+    answer a recall in time.
     """
 
     def __init__(
@@ -53,7 +54,10 @@ class ReadLeases:
         """For each of those, the ids of the sessions that have released their lease."""
 
     def require_free(self, txn: Txn, change: Change) -> None:
-        """See Recalls."""
+        """Raise Held if another mount holds a lease on anything that the transaction has written.
+
+        No new read lease on those items is granted until `over` is called.
+        """
         touched = dict(_touched(txn))
         directories = (one[0] if isinstance(one, tuple) else one for one in touched)
         if held := self._delegations.held_by_others(change.by, directories):
@@ -83,7 +87,7 @@ class ReadLeases:
                     self._released.get(one, set()).discard(change.by.id)
 
     async def recall(self, held: Held, change: Change) -> None:
-        """See Recalls."""
+        """Recall the leases in `held`, and wait until they are released or have expired."""
         if held.directories:
             await self._delegations.recall(held.directories, change.by)
             return
@@ -101,8 +105,10 @@ class ReadLeases:
             self._is_late(session)
 
     def over(self, change: Change) -> None:
-        """See Recalls. What one mount changes while another reads it is likely to change again, so for a while no lease
-        on it is granted, and none needs to be recalled.
+        """Allow read leases again on the items of a finished change.
+
+        If the change needed a recall, this is delayed: contended items are likely to change again, and need no recall
+        while they are unleased.
         """
         if change.was_held:
             asyncio.get_running_loop().call_later(_COOLDOWN_S, self._forget, change.noted)
@@ -141,9 +147,9 @@ class ReadLeases:
         name: Name | None = None,
         directory: InodeId | None = None,
     ) -> None:
-        """Send a recall for whatever is being changed among the files, name or directory entries in an answer.
+        """Send a recall ahead of an answer, for any of its files or entries that are being changed.
 
-        Call this before sending the answer, with no `await` since the lookup.
+        That keeps the mount from caching them. Call this with no `await` between the lookup and the answer.
         """
         if session.may_rely and self._changing:
             changing: list[Leased] = [one for one in files if one in self._changing]

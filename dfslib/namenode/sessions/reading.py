@@ -65,7 +65,10 @@ class Reading:
         part: Callable[[BlockId, int, int], str] = lambda block, start, end: "",
         export: Callable[[InodeId, Principal], str] = lambda ino, who: "",
     ) -> None:  # fmt: skip
-        """`part` returns a scoped mount's access token for a block range. `export` returns an export's URL."""
+        """Create the handlers of mounts' read-only requests.
+
+        `part` returns a scoped mount's access token for a block range. `export` returns an export's URL.
+        """
         self._export = export
         self._service = service
         self._entries = entries
@@ -90,14 +93,14 @@ class Reading:
         return True
 
     def require_openable(self, session: Session, ino: InodeId) -> None:
-        """Like `require`, but also raise AccessDenied unless the session has the file open or its user may open it."""
+        """Raise AccessDenied or NotFound unless a scoped session may use the inode, and has it open or may open it."""
         if session.who.is_bound:
             user, attr = session.who.user, self._look(session, FindUsable(ByNumber(ino)))
             if not (session.opens[ino] or may_read_open_file(user, attr) or may(user, attr, WRITE)):
                 raise AccessDenied
 
     def may_open(self, session: Session, ino: InodeId) -> bool:
-        """Return whether `require_openable` would succeed."""
+        """Return whether the session's token allows it to open the inode."""
         try:
             self.require_openable(session, ino)
         except (AccessDenied, NotFound):
@@ -105,13 +108,16 @@ class Reading:
         return True
 
     def leads_to(self, session: Session, name: Named) -> list[InodeId]:
-        """Return a list of the inode with this name, or an empty list."""
+        """Look up a directory entry, and return its inode in a list, or an empty list if it does not exist."""
         with suppress(NotFound):
             return [self._look(session, GetAttr(name)).ino]
         return []
 
     def learn_names(self, session: Session, *names: tuple[InodeId, bytes]) -> None:
-        """Record the inodes of entries that a scoped session has changed and will not look up again."""
+        """Look up entries that a scoped session has changed, and allow it to use their inodes by number.
+
+        The mount caches these entries, so it will not look them up itself.
+        """
         for parent, name in names if session.who.is_bound else ():
             with suppress(NotFound):
                 session.learn(parent, name, self._look(session, GetAttr(Named(parent, name))).ino)
@@ -158,7 +164,7 @@ class Reading:
         return files
 
     def layout(self, session: Session, request: wire.GetLayout) -> wire.Layout | None:
-        """Return a layout, or None if it is long and needs `long_layout`."""
+        """Return the extents of a file range, or None if there are too many and `long_layout` must read them."""
         attr, extents, where = self._look(session, ReadLayout(request.ino, request.start, request.end, EXTENTS))
         session.inodes.add(attr.ino)
         if extents is None:
@@ -186,9 +192,10 @@ class Reading:
         ]
 
     async def long_layout(self, session: Session, request: wire.GetLayout) -> wire.Layout:
-        """Read a layout in steps, up to the size of a frame. Changes after the last step are pushed to the session.
+        """Read a file's long extent list in batches, and return as much as fits in one frame.
 
-        Raises InputOutput if the layout is cut short and the mount would mistake the rest for a hole.
+        Changes after the last batch reach the mount as invalidations. Raises InputOutput if the list is truncated and
+        the mount is too old to handle that: it would mistake the rest for a hole.
         """
         span = range(request.start, request.end)
 
@@ -208,7 +215,9 @@ class Reading:
         session.inodes.add(request.ino)
         answer = layout.answer(found[0])
         if answer.cut_at is not None and not request.may_cut:
-            raise InputOutput("this part of the file has too many extents for one answer; a newer mount reads it")
+            raise InputOutput(
+                "this part of the file has too many extents for this version of the mount: upgrade the mount"
+            )
         return answer
 
     def file(self, session: Session, ino: InodeId) -> wire.Attributes:

@@ -98,7 +98,7 @@ class Requests:
         }
 
     def look(self, session: Session, operation: wire.Operation) -> wire.Result | None:
-        """Answer a request that needs no transaction, no waiting and little time. Return None for any other."""
+        """Handle a quick request synchronously. Return None if it needs a transaction or may have to wait."""
         handler = self._looks.get(type(operation))
         try:
             return None if handler is None else handler(session, operation)
@@ -106,7 +106,10 @@ class Requests:
             self._sessions.send_invalidations()
 
     def blocking_directories(self, session: Session, operation: wire.Operation) -> list[InodeId]:
-        """Return the directories that other mounts must return first, omitting those that the session may not use."""
+        """Return the directories delegated to other mounts that must be recalled before this operation can run.
+
+        Directories outside the session's scope are omitted.
+        """
         if isinstance(operation, wire.Delegate):  # it is refused: the mount's own returns may be waiting for the answer
             return []
         others = self._sessions.delegations.held_by_others(session, wire.named_in(operation))
@@ -176,7 +179,7 @@ class Requests:
         return None
 
     async def _open_shared(self, session: Session, seq: int, request: wire.Open) -> wire.Attributes:
-        """Open a file whose mode may conflict with what others do. Raises InUse."""
+        """Open a file after resolving write, execute or mmap conflicts with other mounts. Raises InUse."""
         self._reading.require_openable(session, request.ino)
         await self._sessions.sharing.settle(session, request.ino, request.open_mode)
         answer = self._open(session, request)
@@ -204,7 +207,7 @@ class Requests:
         return self._with_receipt(session, answer)
 
     def _must_be_direct(self, session: Session, request: wire.Open, attr: Attr, is_new: bool) -> bool:
-        """Record how the file is opened. Raises InUse."""
+        """Record an open's mode, and return whether the mount must use direct I/O for it. Raises InUse."""
         sharing = self._sessions.sharing
         if request.held:
             return sharing.reclaim(session, attr, request.held)
@@ -255,8 +258,10 @@ class Requests:
         return wire.Done(generation=generation, receipt=receipt)
 
     async def _probe_blockers(self, session: Session, request: wire.SetLock | wire.GetLock) -> bool:
-        """Have the holders of conflicting locks release those whose descriptors are closed. Return whether the request
-        is worth another attempt."""
+        """Ask the mounts with conflicting locks to release any whose descriptors are already closed.
+
+        Returns whether there were such mounts, so that the lock request is worth retrying.
+        """
         blockers = self._sessions.locks.blockers(session.id, request)
         await asyncio.gather(*(self._sessions.probes.ask(one, request.ino) for one in blockers))
         return bool(blockers)

@@ -47,7 +47,7 @@ NameFilter = Callable[[Principal, Sequence[Name], Container[Name]], Sequence[Nam
 
 @dataclass(slots=True)
 class Tally:
-    """The traffic of one client (http/traffic.py)."""
+    """The counts of one client's requests and transferred bytes (http/traffic.py)."""
 
     requests: int = 0
     read_bytes: int = 0
@@ -135,28 +135,28 @@ class Session:
 
     @property
     def relies_until_s(self) -> float:
-        """The monotonic time at which all of its current read leases have expired."""
+        """The monotonic time by which all of the mount's current read leases will have expired."""
         return self.last_request_s + LEASE_WAIT_S
 
     @property
     def looking(self) -> Context:
-        """The context for its queries."""
+        """The context in which this session's read-only queries run."""
         return Context(who=self.who, by=self, session=self.id, learned=self.learned)
 
     def learn(self, parent: InodeId, name: bytes, ino: InodeId) -> None:
-        """Record that a scoped mount has learned which inode an entry refers to."""
+        """Record a lookup by a path-scoped mount, which allows it to refer to the inode by number."""
         if self.who.is_bound:
             self.learned.learn(parent, name, ino)
 
     def follow(self, writes: Writes) -> None:
-        """Track the entries that others have created, since an inode known to a scoped mount may have been renamed."""
+        """Update a path-scoped mount's record of known inodes after other clients' writes, which may rename them."""
         for key, value in writes.items() if self.who.is_bound else ():
             if key[:1] == keys.DENTRIES and value is not None:
                 self.learned.follow(keys.parent_of(key), keys.name_of(key), records.decode_dentry(value).ino)
 
     @contextmanager
     def changing(self) -> Iterator[None]:
-        """Count a change as in progress."""
+        """Count a mutating request as in progress during the block. Too many of them pause reading from the mount."""
         self._count_changes(1)
         try:
             yield
@@ -194,7 +194,7 @@ class Session:
             self.connection.send(message)
 
     def answer(self, message: Answer | Failure) -> None:
-        """Send an answer, and keep it in case the connection is lost before it arrives."""
+        """Send an answer, and cache it for a retry in case the connection is lost before it arrives."""
         frame = encode(message)
         if self.connection is not None:
             self.connection.send_frame(frame)
@@ -208,7 +208,7 @@ class Session:
             self._forget_answer(next(iter(self._answers)))
 
     def answer_again(self, seq: int) -> bool:
-        """Resend the kept answer to a retried request. Return False if there is none."""
+        """Resend the cached answer to a retried request. Return False if there is none."""
         frame = self._answers.get(seq)
         if frame is not None and self.connection is not None:
             self.connection.send_frame(frame)
@@ -253,7 +253,10 @@ class Session:
                 recall.set_result(True)
 
     def relies_on(self, leased: Leased, *, is_new: bool) -> bool:
-        """Return whether the mount may hold a lease on a file or entry. `is_new`: on the absence of the entry."""
+        """Return whether the mount may hold a read lease on a file or directory entry.
+
+        With `is_new` the entry is being created, so the lease in question is on its absence.
+        """
         if self._has_unknown_leases:
             return True
         if isinstance(leased, tuple):
@@ -265,7 +268,7 @@ class Session:
     async def forget_directory(self, directory: InodeId) -> None:
         """Ask the mount to drop a directory and its entries from its cache, and wait for its reply.
 
-        After a refusal, the directory still counts as cached. So it does if a later answer includes it.
+        The directory still counts as cached if the mount refuses, or if a later answer includes it.
         """
         known = [one for one in (self.inodes, self.directories, self.listed, self.pages) if directory in one]
         pending = [self._forgetting, self._forgetting_listed] if directory in self.listed else [self._forgetting]
@@ -297,8 +300,8 @@ class Session:
     async def recall(self, files: list[InodeId], names: list[Name], within_s: float) -> bool:
         """Recall read leases, and return whether the mount acknowledged within `within_s`.
 
-        If not, `acknowledge` returns False for its late reply. A timeout around this call could instead cancel it after
-        `acknowledge` had returned True.
+        After a timeout, `acknowledge` returns False for the late reply. Do not wrap this call in a timeout: that could
+        cancel it after `acknowledge` has returned True.
         """
         try:
             async with self._recalling() as (number, acknowledged):
@@ -327,7 +330,7 @@ class Session:
         return True
 
     def changed_itself(self, writes: Writes) -> None:
-        """Mark what the mount has changed itself as cached, because it may cache the answers."""
+        """Record the inodes and entries that the mount itself has written as possibly cached by it."""
         for key, value in writes.items():
             kind = key[:1]
             if kind == keys.INODES and value is not None:

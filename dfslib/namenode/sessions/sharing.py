@@ -54,7 +54,7 @@ class Sharing:
         self._reclaim_until_s = 0.0
 
     def expect_reclaims(self) -> None:
-        """Note that the namenode has started, and that sessions from before may have files open."""
+        """Start the period after a restart in which conflicting opens wait for mounts to report their open files."""
         self._reclaim_until_s = self._monotonic() + _RECLAIM_S
 
     def end_reclaims(self) -> None:
@@ -64,11 +64,14 @@ class Sharing:
     # Opens.
 
     def is_clear(self, session: Session, ino: InodeId, mode: OpenMode) -> bool:
-        """Return whether `grant` can decide now, without `settle`."""
+        """Return whether an open has no recorded conflict, so that it can be granted without probing other mounts."""
         return not self._awaits_reclaims and not self._conflicts(session.id, ino, mode)
 
     async def settle(self, session: Session, ino: InodeId, mode: OpenMode) -> None:
-        """Bring the entries that conflict with an open up to date. Takes a few seconds at most."""
+        """Probe the mounts whose recorded opens conflict with this one, and drop those that have been closed.
+
+        Takes a few seconds at most.
+        """
         await self._until_reclaimed()
         await self._refresh(ino, self._conflicts(session.id, ino, mode))
 
@@ -91,7 +94,10 @@ class Sharing:
         return mode is OpenMode.DIRECT
 
     def reclaim(self, session: Session, attr: Attr, modes: Sequence[OpenMode]) -> bool:
-        """Record the modes of descriptors that are already open. Return whether another mount holds MAP."""
+        """Record the modes in which a reconnected mount already has a file open.
+
+        Returns whether another mount may have it mapped for writing (`OpenMode.MAP`).
+        """
         ino = attr.ino
         for mode in modes:
             if _may_hold(session.who, attr, mode):
@@ -114,13 +120,13 @@ class Sharing:
             self._remove(ino, [(session.id, mode) for mode in _RECORDED])
 
     def ended(self, session: Session) -> None:
-        """Note that the session ends with its files still open. Call this before `closed`."""
+        """Record that a session ended with files open, so its writable mappings may be lost. Call before `closed`."""
         self._abandoned.update(ino for ino in session.opens if (session.id, OpenMode.MAP) in self._files.get(ino, ()))
 
     # Changes by clients that open nothing.
 
     def overwritten(self, txn: Txn) -> list[InodeId]:
-        """See `service.Programs`."""
+        """Return the files whose content a transaction changes and that may be running as programs on a mount."""
         may_be_any = self._awaits_reclaims
         if not self._files and not may_be_any:
             return []
@@ -139,7 +145,7 @@ class Sharing:
         return found
 
     async def require_stopped(self, inodes: Sequence[InodeId]) -> None:
-        """See `service.Programs`."""
+        """Raise InUse if any of these files is still running as a program, after probing the mounts."""
         await self._until_reclaimed()
         for ino in inodes:
             await self._refresh(ino, self._conflicts("", ino, OpenMode.WRITE))
@@ -160,7 +166,7 @@ class Sharing:
             self._reclaim_until_s = 0.0
 
     def _holders(self, ino: InodeId, mode: OpenMode) -> list[str]:
-        """Safe to call from any thread."""
+        """Return the ids of the sessions that have a file open in `mode`. Safe to call from any thread."""
         return [session_id for session_id, held in list(self._files.get(ino, ())) if held is mode]
 
     def _conflicts(self, session_id: str, ino: InodeId, mode: OpenMode) -> list[_Holding]:
@@ -194,7 +200,10 @@ class Sharing:
 
 
 def _may_hold(who: Principal, attr: Attr, mode: OpenMode) -> bool:
-    """Return whether a client may block others with this mode. An owner can change the permissions anyway."""
+    """Return whether a client has the permission to hold a file in `mode`, which can block other mounts.
+
+    The file's owner always does, because it could change the permissions.
+    """
     needed = EXECUTE if mode is OpenMode.EXECUTE else WRITE
     if needed == WRITE and not who.may_write:
         return False

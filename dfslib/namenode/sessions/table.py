@@ -48,7 +48,7 @@ _NAME_MAX: Final = 256
 
 
 class Sessions:
-    """The session table. `stamp` is described in runtime/stamps.py. `chance` must make session ids unguessable."""
+    """The table of all mount sessions: creates, resumes and evicts them, and sends them cache invalidations."""
 
     def __init__(
         self, engine: MetadataEngine, writer: BlockWriter, registry: Registry, grace_s: float,
@@ -58,8 +58,11 @@ class Sessions:
         name_filter: NameFilter = lambda who, names, looked_up: names,
         free_bytes: Callable[[], int | None] = lambda: None,
     ) -> None:  # fmt: skip
-        """`reading` returns the access token with which mounts read blocks. `is_valid` returns whether a client's
-        credentials are still valid. `free_bytes` returns the free space that is shared out as space grants.
+        """Create an empty session table; `load` adds the stored sessions.
+
+        `stamp` returns increasing numbers (runtime/stamps.py). `chance` must make session ids unguessable. `reading`
+        returns the access token with which mounts read blocks. `is_valid` returns whether a client's credentials are
+        still valid. `free_bytes` returns the free space that is shared out as space grants.
         """
         self._free_bytes = free_bytes
         self._name_filter = name_filter
@@ -131,7 +134,10 @@ class Sessions:
         return session
 
     def resume(self, session_id: str) -> Session:
-        """Raises Stale if there is no such session any more, and Unavailable while it is being evicted."""
+        """Return the session that a reconnecting mount asks for.
+
+        Raises Stale if it has ended, and Unavailable while it is being evicted.
+        """
         self.load()
         session = self._sessions.get(session_id)
         if session is None:
@@ -177,7 +183,7 @@ class Sessions:
         log.info(event("session ended", mount=session.name))
 
     async def evict_named(self, name: str) -> None:
-        """Evict the disconnected mounts with this name, or all with this name if none is. Raises NotFound."""
+        """Evict the mounts with this name. If some of them are disconnected, evict only those. Raises NotFound."""
         self.load()
         if not (named := [one for one in self.all() if one.name == name]):
             raise NotFound("no mount has this name: dfs status lists them")
@@ -237,7 +243,7 @@ class Sessions:
         self._settle()
 
     async def tick(self) -> None:
-        """Do the periodic work. Call this twice a second while this namenode serves.
+        """Report blocked mounts and evict expired sessions. Call this twice a second while this namenode serves.
 
         Time in which it did not serve, as in an outage of its database, counts against no mount's grace period.
         """
@@ -356,7 +362,10 @@ class Sessions:
 
 
 def seen_by(who: Principal, nodes: list[Node]) -> list[Node]:
-    """Return the datanodes as sent to a client. A scoped one gets tokens only for block ranges, and none here."""
+    """Return the list of datanodes to send to a client, without their access tokens if it is path-scoped.
+
+    Such a client gets tokens only for individual block ranges.
+    """
     return [Node(node.id, node.public_url, drained=node.drained) for node in nodes] if who.is_bound else nodes
 
 

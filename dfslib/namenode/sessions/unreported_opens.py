@@ -25,7 +25,7 @@ class UnreportedOpens:
         self._until_s: dict[str, float] = {}
 
     def __contains__(self, ino: object) -> bool:
-        """Safe to call from any thread."""
+        """Return whether a mount may have this inode open without having reported it. Safe from any thread."""
         return any(ino in files for files in list(self._files.values()))
 
     def went_silent(self, session: Session) -> None:

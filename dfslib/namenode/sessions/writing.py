@@ -39,7 +39,10 @@ class Writing:
         deferral: Deferral, unsynced: Unsynced,
         sending: Callable[[BlockId, int, Sequence[Recipient]], str] = lambda block, required, targets: "",
     ) -> None:  # fmt: skip
-        """`sending` returns the access token with which a datanode forwards a block to these recipients."""
+        """Create the handlers of mounts' write requests.
+
+        `sending` returns the access token with which a datanode forwards a block to the given recipients.
+        """
         self._sending = sending
         self._service = service
         self._contexts = contexts

@@ -16,7 +16,7 @@ from dfslib.runtime.clocks import format_utc
 
 
 class Branch(NamedTuple):
-    """One history. `newest` is its last file.
+    """One branch of the metadata's history, as found in the datanodes' archives. `newest` is its last file.
 
     `holders` are the datanodes whose newest file is on this branch, and `alone` those whose file is on no other.
     """
@@ -27,12 +27,12 @@ class Branch(NamedTuple):
 
     @property
     def named(self) -> frozenset[NodeId]:
-        """The datanodes that were meant to receive the newest file. These may have a newer one."""
+        """The datanodes listed as recipients in the branch's newest file. Any of them may have a newer file."""
         return frozenset(NodeId(node) for node in self.newest.nodes)
 
 
 def branches(newest: Mapping[NodeId, Header]) -> list[Branch]:
-    """Group datanodes into branches by their newest files. The branch that reaches furthest comes first."""
+    """Group datanodes by the branch of history that their newest archive file is on, most advanced branch first."""
     tips: list[Header] = []
     for header in sorted(newest.values(), key=lambda header: (header.epoch, header.last), reverse=True):
         if not any(is_past(header, tip) for tip in tips):

@@ -1,8 +1,7 @@
-"""The archive's place in the log: commits are kept, here and on the standby datanode, until a datanode has archived
-them.
+"""Tracks how far the log has been archived on datanodes. The namenode and its standby keep all later commits.
 
-A single namenode saves that place in `log/archived`, as one frame (wire/frames.py) of epoch and commit number. If the
-file is lost, a standby can follow again after the next checkpoint.
+A single namenode saves that position in `log/archived`, as one frame (wire/frames.py) of epoch and commit number. If
+the file is lost, a standby can follow again after the next checkpoint.
 """
 
 from __future__ import annotations
@@ -25,10 +24,16 @@ FILE: Final = "archived"
 
 
 class ArchiveCursor:
-    """For the event loop, except for `save`. Create it before the store opens."""
+    """The position up to which the log has been archived. It keeps later commits from being trimmed.
+
+    Create it before the store opens. Use it on the event loop, except for `save`.
+    """
 
     def __init__(self, tail: LogTail, path: Path | None, disk: Disk) -> None:
-        """`path` is None in a group, whose leader starts with an empty tail."""
+        """Track the archived position in `tail`, and persist it in the file `path`.
+
+        `path` is None in a group, whose leader starts with an empty tail.
+        """
         self._tail = tail
         self._path = path
         self._disk = disk
@@ -43,7 +48,10 @@ class ArchiveCursor:
         self._saved = (0, 0)
 
     def opened(self, epoch: int) -> None:
-        """Call this when the metadata is about to be served, and when a new epoch begins. Raises OSError."""
+        """Load the saved archive position, and check whether the log continues from it. Raises OSError.
+
+        Call this when the metadata is about to be served, and when a new epoch begins.
+        """
         self.epoch, self.opened_at = epoch, self._tail.committed
         saved_epoch, number = self._saved = self._read()
         if self._path is None:
@@ -58,7 +66,7 @@ class ArchiveCursor:
         return (0, 0) if payload is None else msgspec.msgpack.decode(payload, type=tuple[int, int])
 
     def _find_empty_start(self) -> int | None:
-        """Return the commit before this epoch's first one, if the log has everything that filled the store since."""
+        """Return the number of the commit after which the store was last empty, if the log has all commits since."""
         logged = self._cursor.read_available(0)
         marks = (decode_commit(one) for one in logged if keys.CLUSTER in one.data or keys.RESTORING in one.data)
         parts = split_epochs(LogHeader("", 0, FORMAT_VERSION, ()), marks)
@@ -66,7 +74,7 @@ class ArchiveCursor:
 
     @property
     def needed_after(self) -> int | None:
-        """A restore needs the commits after this one in addition to the archive. None if the log lacks some of them."""
+        """The commit after which a restore needs the log as well as the archive, or None if the log has a gap."""
         return self._origin if self._origin is not None and self._origin >= self._tail.start else None
 
     @property
@@ -74,7 +82,7 @@ class ArchiveCursor:
         return self._cursor.position
 
     def read(self, after: int) -> tuple[list[Record], int]:
-        """Return what the log still has of the commits after this one, and the number of the last commit."""
+        """Return the log records after commit `after` that are still available, and the last commit's number."""
         last = self._tail.committed
         records = self._cursor.read_available(after)
         return records, records[-1].head.number if records else last
@@ -86,7 +94,7 @@ class ArchiveCursor:
             self._cursor.advance(number)
 
     def save(self, epoch: int, number: int) -> None:
-        """Record the same on disk, from a thread. Raises OSError."""
+        """Persist that the log is archived up to commit `number` of `epoch`. Blocks. Raises OSError."""
         if self._path is not None and (epoch, number) > self._saved and self._path.parent.exists():
             self._disk.replace_file(self._path, frame(msgspec.msgpack.encode((epoch, number))))
             self._saved = epoch, number

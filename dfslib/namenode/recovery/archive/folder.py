@@ -1,4 +1,4 @@
-"""The local folder of archive files from which datanodes are supplied.
+"""The local staging folder for archive files that are sent to the datanodes.
 
 Losing these files loses no metadata, because a new checkpoint replaces them. `write_journal` runs in a thread and the
 rest on the event loop. At most one checkpoint and one segment are written at a time.
@@ -38,14 +38,14 @@ class Made(NamedTuple):
 
 class Folder:
     def __init__(self, path: Path) -> None:
-        """`path` belongs to this object."""
+        """Stage archive files in the folder `path`, which nothing else may use."""
         self._path = path
         self.files: dict[FileName, Made] = {}
         self.damaged: set[FileName] = set()
         """Files that have changed since they were written. A new checkpoint replaces them."""
 
     def begin(self) -> None:
-        """Delete the files of an earlier process. Raises OSError."""
+        """Delete the staged archive files that an earlier process left. Raises OSError."""
         for path in self._path.iterdir() if self._path.is_dir() else ():
             path.unlink()
 
@@ -85,7 +85,10 @@ class Folder:
         self.damaged.discard(made.name)
 
     async def read(self, made: Made) -> AsyncIterator[bytes]:
-        """Yield a file's bytes, the last ones only if its checksum matches. On OSError it is marked as damaged."""
+        """Yield a staged file's contents in chunks, verifying its checksum before the last chunk.
+
+        A mismatch or read error raises OSError and, unless the error is transient, marks the file as damaged.
+        """
         left, checksum = made.size, 0
         try:
             with self.path(made.name).open("rb") as file:
@@ -108,7 +111,7 @@ class Folder:
             raise
 
     def keep_only(self, names: Iterable[FileName]) -> None:
-        """Delete all other files."""
+        """Delete every staged archive file that is not in `names`."""
         for name in self.files.keys() - set(names):
             del self.files[name]
             self.damaged.discard(name)

@@ -1,8 +1,9 @@
-"""Decides which archive files a datanode keeps once it has the whole newest chain. Pure.
+"""The retention policy for a datanode's archive files, applied once it has the whole newest chain. No I/O.
 
-It keeps that chain, the best chain without that checkpoint, and some older checkpoints. For each of an hour, a day and
-a week, those are the newest one of at least that age and the oldest younger one, which will replace it. So there is one
-between one and two times each age whenever possible, and there are at most eight in all.
+It keeps that chain, the best chain that starts from another checkpoint, and some older checkpoints. For each of the
+ages of an hour, a day and a week, it keeps the newest checkpoint of at least that age, and the oldest younger one,
+which will replace it. So whenever possible a checkpoint between one and two times each age exists, and there are at
+most eight checkpoints in all.
 """
 
 from __future__ import annotations
@@ -37,5 +38,5 @@ def to_keep(held: Collection[FileName], chain: Chain, times_ns: Mapping[FileName
 
 
 def _steady(times_ns: Sequence[int], now_ns: int) -> list[int]:
-    """Undo clock jumps: a time that is in the future, or before its predecessor, becomes its predecessor's."""
+    """Correct checkpoint times for clock jumps: a time in the future or out of order becomes the previous one."""
     return list(accumulate((time_ns if time_ns <= now_ns else 0 for time_ns in times_ns), max))

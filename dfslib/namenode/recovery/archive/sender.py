@@ -42,7 +42,10 @@ class Sender:
         on_complete: Callable[[Chain], None],
         wall_ns: Callable[[], int],
     ) -> None:
-        """`on_complete` is called when a datanode has been found to hold the whole chain."""
+        """Send the archive files in `folder` to datanodes.
+
+        `on_complete` is called when a datanode is found to hold the whole chain: the checkpoint and all its segments.
+        """
         self._folder = folder
         self._on_complete = on_complete
         self._wall_ns = wall_ns
@@ -59,12 +62,12 @@ class Sender:
         self.failures = 0
 
     def joined(self, node: NodeId) -> None:
-        """Forget which files a datanode has."""
+        """Discard the cached list of a datanode's archive files, because it has just joined."""
         self._joins[node] += 1
         self._held.pop(node, None)
 
     def complete(self, nodes: Iterable[Datanode]) -> list[Datanode]:
-        """Return the datanodes that have the whole chain."""
+        """Return the datanodes that have the newest checkpoint and all its segments."""
         chain = self._chain
         return [] if chain is None else [n for n in nodes if self._held.get(n.id, set()).issuperset(chain.files)]
 
@@ -92,7 +95,7 @@ class Sender:
         await asyncio.gather(*tasks, return_exceptions=True)
 
     def _start(self, node: Datanode, is_checkpoint: bool, work: Coroutine[Any, Any, None]) -> None:
-        """Start this work, unless the same work of an earlier round is still running."""
+        """Start a task that sends a checkpoint or segments to a datanode, unless such a task is still running."""
         key = (node.id, is_checkpoint)
         if key in self._running:
             work.close()
@@ -110,7 +113,9 @@ class Sender:
             if node.id not in self._failing:
                 self._failing.add(node.id)
                 reason = str(error) or "timed out"
-                line = event("datanode lacks a copy of the metadata", node=node.id, url=node.url, reason=reason)
+                line = event(
+                    "cannot update the metadata archive on a datanode", node=node.id, url=node.url, reason=reason
+                )
                 log.log(logging.INFO if node.leaving else logging.WARNING, line)
 
     async def _list(self, node: Datanode) -> None:
@@ -168,13 +173,13 @@ class Sender:
         held.add(name)
 
     async def _completed(self, node: Datanode, held: set[FileName]) -> None:
-        """If a datanode has the whole chain, delete the files that it need not keep."""
+        """If a datanode has the newest checkpoint and all its segments, delete its expired archive files."""
         chain = self._chain
         if chain is None or self._held.get(node.id) is not held or not held.issuperset(chain.files):
             return
         if node.id in self._failing:
             self._failing.discard(node.id)
-            log.info(event("datanode has a copy of the metadata again", node=node.id, url=node.url))
+            log.info(event("the metadata archive on a datanode is up to date again", node=node.id, url=node.url))
         self._on_complete(chain)
         await self._find_times(node, held)
         if self._held.get(node.id) is not held or not held.issuperset(chain.files):

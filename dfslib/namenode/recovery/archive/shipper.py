@@ -65,7 +65,7 @@ class Shipper:
         wall_ns: Callable[[], int],
         monotonic: Callable[[], float],
     ) -> None:
-        """`folder` belongs to this object."""
+        """Archive the metadata of `engine` on the datanodes, staging files in the dedicated `folder`."""
         self._engine = engine
         self._registry = registry
         self._cluster = cluster
@@ -91,17 +91,17 @@ class Shipper:
         """The earliest time for the next attempt at a checkpoint."""
 
     def begin(self) -> None:
-        """Delete the files of an earlier process, which may predate a restore. Raises OSError."""
+        """Delete the staged archive files of an earlier process, which may predate a restore. Raises OSError."""
         self._folder.begin()
 
     def opened(self) -> None:
-        """Call this after `ArchiveCursor.opened`."""
+        """Set the commit from which archiving resumes. Call this after `ArchiveCursor.opened`."""
         cursor = self._cursor
         self._reached = cursor.position if cursor.is_continued else cursor.opened_at
         self._is_continued = cursor.is_continued
 
     def joined(self, node: NodeId) -> None:
-        """Forget which files a datanode has."""
+        """Discard the cached list of a datanode's archive files, because it has just joined."""
         self._sender.joined(node)
 
     @property
@@ -109,11 +109,11 @@ class Shipper:
         return self._sender.failures
 
     def shipped_bytes(self) -> int:
-        """Return the size of the current chain."""
+        """Return the total size of the newest checkpoint and its segments."""
         return sum(made.size for made in self._folder.files.values())
 
     def complete(self) -> int:
-        """Return how many datanodes have the current chain."""
+        """Return how many datanodes have the newest checkpoint and all its segments."""
         return len(self._sender.complete(self._nodes()))
 
     def about(self) -> Header:
@@ -153,7 +153,7 @@ class Shipper:
         except Unavailable as error:
             log.info(event("the next leader will archive the last changes", reason=error))
         except (TimeoutError, OSError) as error:
-            log.warning(event("the last changes are not copied", reason=str(error) or "timed out"))
+            log.warning(event("the last changes were not archived", reason=str(error) or "timed out"))
         await self._sender.close()
 
     def _has_gap(self) -> bool:
@@ -165,7 +165,7 @@ class Shipper:
         return self._chain.reach[1] < self._reached
 
     async def _end_gap(self) -> None:
-        """Write a checkpoint, if that is quick enough."""
+        """Start a checkpoint to close a gap in the archive at shutdown, and wait a few seconds for it."""
         if self._checkpointing is None:
             self._checkpointing = asyncio.create_task(self._make(), name="checkpoint")
         await asyncio.wait({self._checkpointing}, timeout=_GAP_S)
@@ -173,7 +173,7 @@ class Shipper:
     async def _cancel_checkpoint(self) -> None:
         if self._checkpointing is not None and not self._checkpointing.done():
             self._checkpointing.cancel()
-            log.info(event("checkpoint cancelled", reason="the namenode stops"))
+            log.info(event("checkpoint cancelled", reason="the namenode is stopping"))
             await asyncio.wait({self._checkpointing})
 
     async def _deliver(self, nodes: Sequence[Datanode], timeout_s: float, *, last: bool = False) -> None:
@@ -243,7 +243,7 @@ class Shipper:
             log.info(event("checkpoint written", name=made.name, bytes=made.size, seconds=seconds))
 
     def _extend(self) -> None:
-        """Choose the best chain among the folder's files, and delete the files that it replaces."""
+        """Choose the best chain of a checkpoint and segments among the staged files, and delete those it supersedes."""
         chain = best_chain(list(self._folder.files))
         if chain is not None:
             self._chain = chain
@@ -257,9 +257,10 @@ class Shipper:
 
 
 def _without_moved_data(records: Sequence[Record]) -> list[Commit]:
-    """Decode records, leaving out the small writes that a later one of them has moved to datanodes.
+    """Decode log records, omitting the data of small writes that a later record has moved to datanodes.
 
-    An archived segment is applied as a whole, and most small writes stay in the metadata for only a second.
+    This is safe because an archived segment is applied as a whole. Most small writes stay in the metadata for only a
+    second.
     """
     commits = [decode_commit(record) for record in records]
     gone = {key for _, changes in commits for key, value in changes if value is None and key[:1] == keys.DEFERRED}

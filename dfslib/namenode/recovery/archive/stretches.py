@@ -1,4 +1,4 @@
-"""Turns stretches of the log into archived segments, so that a restore can use them like those on the datanodes.
+"""Converts ranges of logged commits to archived segments, so that a restore can use them like any other.
 
 They come from a standby datanode, or from the log of a quarantined store. Each starts with a `LogHeader`.
 """
@@ -37,7 +37,10 @@ log = logging.getLogger("dfs.checkpoint")
 
 
 class LogHeader(msgspec.Struct, frozen=True, array_like=True):
-    """Describes the store that a stretch of commits applies to. `cluster_id` is empty if it has no cluster yet."""
+    """The header of a range of logged commits: the cluster, epoch, format and timelines of their store.
+
+    `cluster_id` is empty if the store has no cluster yet.
+    """
 
     cluster_id: str
     epoch: int
@@ -53,7 +56,7 @@ class Commits(NamedTuple):
 
     @property
     def is_self_contained(self) -> bool:
-        """Whether they write everything that the store has, as the commits of a new cluster or of a restore do."""
+        """Whether these commits start from an empty store, as those of a new cluster or of a restore do."""
         return bool(self.commits) and _starts_empty(self.commits[0])
 
     @property

@@ -1,1 +1,1 @@
-"""Fills an empty store from the archive or a backup, and protects the blocks that it lacks afterwards."""
+"""Restores the metadata from the archive or a backup, and protects blocks that the result does not reference."""

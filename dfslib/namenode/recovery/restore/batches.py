@@ -1,7 +1,7 @@
 """Turns archive files into the transactions that fill a store. Runs in a thread.
 
-A large checkpoint is hashed only while the store is filled, so a store may receive the keys of a wrong one. It is
-marked as incomplete meanwhile, is not served, and is cleared for the next attempt.
+A large checkpoint's digest is verified only while it is applied, so the store may receive keys from an invalid one.
+Until the restore ends, the store is marked as incomplete and is not served; a new attempt clears it.
 """
 
 from __future__ import annotations
@@ -45,7 +45,7 @@ class WrongCheckpoint(Exception):
 
 
 class Batch(NamedTuple):
-    """A transaction, its number of keys, and the source store's own keys, which it leaves out."""
+    """One transaction of a restore, with its number of keys and the source's internal keys that it skips."""
 
     transaction: Callable[[Txn], None]
     keys: int
@@ -61,7 +61,7 @@ class _Gathered:
         self._digest = Digest()
 
     def add(self, data: bytes, summed: FrameSum) -> None:
-        """Add an unpacked frame."""
+        """Add a decompressed checkpoint frame, with its record count and digest, to the transaction."""
         self.keys += summed.records
         self._frames.append(data)
         self._digest.add(summed.digest)
@@ -74,9 +74,10 @@ class _Gathered:
 
 
 def batches_of(paths: Sequence[Path], *, is_shared: bool) -> Generator[Batch, None, None]:
-    """Yield the transactions for consecutive files, of which the first may be a checkpoint.
+    """Yield the transactions that restore consecutive archive files, of which the first may be a checkpoint.
 
-    `is_shared` is the engine's. The caller must close the generator. Raises WrongCheckpoint, Damaged or OSError.
+    With `is_shared` (a namenode group), transactions are smaller. The caller must close the generator. Raises
+    WrongCheckpoint, Damaged or OSError.
     """
     writes: dict[bytes, bytes | None] = {}
     for path in paths:
@@ -123,6 +124,9 @@ def _of_checkpoint(path: Path, times: int) -> Generator[Batch, None, dict[bytes,
 
 
 def _batch_of(writes: dict[bytes, bytes | None]) -> Batch:
-    """Remove the source store's own keys from `writes`, so that this store's restore mark stays until the end."""
+    """Return a batch that applies `writes`, after removing the source store's internal keys from them.
+
+    Copying those could clear this store's "restore in progress" marker too early.
+    """
     left_out = {key: writes.pop(key) for key in KEPT if key in writes}
     return Batch(lambda txn: txn.write_all(writes), len(writes), left_out)

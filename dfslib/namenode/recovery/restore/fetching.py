@@ -45,12 +45,15 @@ def address_here(path: Path) -> str:
 
 
 def path_here(address: str) -> Path:
-    """Invert `address_here`, for any bytes in the name."""
+    """Return the local path of a `file:` URI made by `address_here`. The name may contain any bytes."""
     return Path(os.fsdecode(unquote_to_bytes(urlsplit(address).path)))
 
 
 class Fetched(NamedTuple):
-    """A chain of checked, consecutive files. `copies` are their origins, and `epoch` is the highest seen."""
+    """The downloaded and verified files for a restore: a checkpoint and its consecutive segments.
+
+    `copies` says where each file came from, and `epoch` is the highest epoch of any file that was listed.
+    """
 
     chain: Chain
     headers: list[Header]
@@ -60,7 +63,7 @@ class Fetched(NamedTuple):
 
 
 async def survey(session: PeerSession, sources: Sequence[Joiner]) -> list[Branch]:
-    """Return the branches in these datanodes' archives. The list is empty if no header can be read."""
+    """Return the distinct branches of history in these datanodes' archives; none if no header can be read."""
     return await _branches(session, sources, await _list(session, sources))
 
 
@@ -83,10 +86,11 @@ async def fetch(
     without: Collection[Copy],
     doubted: Collection[FileName],
 ) -> Fetched:
-    """Download the chain that reaches furthest into `folder`.
+    """Download into `folder` the checkpoint and segments that reach the latest commit, and verify them.
 
-    It may combine the files of all `sources` and the local ones in `here`, where each group has one history and may
-    already be in `folder`. Files in `without` are skipped. Checkpoints in `doubted` are hashed whatever their size.
+    Files may come from any of `sources` and from `here`. That holds groups of local files, which each have one history
+    and may already be in `folder`. Files in `without` are skipped. Checkpoints in `doubted` are hashed whatever their
+    size.
 
     Raises InvalidArgument if the archives have diverged, and OSError if `folder` cannot be written. Raises Unavailable
     if no chain is complete and correct, or if a file has a newer format: an older file must not replace it.
@@ -176,7 +180,10 @@ async def _fetch_one(
     path: Path,
     tip: Header | None,
 ) -> Header | None:
-    """Fetch a file from the first of `urls` that has a usable copy, removing the URLs before it. None if none has."""
+    """Download a file from the first of `urls` that has a valid copy, and return its header, or None.
+
+    URLs that fail are removed from `urls`.
+    """
     while urls:
         try:
             await _download(session, urls[0], name, path)
@@ -201,7 +208,7 @@ async def _download(session: PeerSession, url: str, name: FileName, path: Path) 
 
 
 def _reach(header: Header) -> tuple[int, ...]:
-    """Return a sort key. Of two commits with the same number, the one in the later timeline wins."""
+    """Return a key that sorts archive files by their last commit. On a tie, the later timeline sorts last."""
     return header.epoch, header.last, header.runs[-1].first if header.runs else 0
 
 

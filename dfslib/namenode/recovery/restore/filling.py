@@ -41,13 +41,19 @@ HOLD_S: Final = 24 * 3600.0
 
 
 async def mark(engine: MetadataEngine, cluster_id: str, *, set_aside: bool = False) -> None:
-    """Durably mark the store as incomplete, to be restored only from this cluster. `set_aside` saves it first."""
+    """Durably mark the store as incomplete, so that it must be restored from the cluster `cluster_id`.
+
+    With `set_aside`, its contents are saved to a file before it is cleared.
+    """
     record = RestoringRecord(cluster_id, set_aside)
     await engine.transact(lambda txn: records.put_restoring(txn, record))
 
 
 async def save_outdated(engine: MetadataEngine, path: Path, disk: Disk) -> Header | None:
-    """Durably write a marked store to `path`. Returns None, and writes nothing, if it has no cluster."""
+    """Save an outdated store to `path` as a checkpoint, and return its header.
+
+    Returns None, and writes nothing, if the store has no cluster.
+    """
     record = engine.read(records.get_cluster)
     if record is None:
         return None
@@ -56,7 +62,7 @@ async def save_outdated(engine: MetadataEngine, path: Path, disk: Disk) -> Heade
 
 
 async def clear(engine: MetadataEngine) -> None:
-    """Delete every key but the store's own, in batches."""
+    """Empty the store in batches, keeping only its internal keys."""
     while await engine.transact(_clear_some):
         pass
 
@@ -79,7 +85,7 @@ class NotAsWritten(Exception):
     """After a file was applied, the store's digest differs from the one in the file's header."""
 
     def __init__(self, copy: Copy | None) -> None:
-        """`copy` is the first such file, if known."""
+        """Create the error. `copy` is the first archive file after which the digest was wrong, if known."""
         super().__init__(f"after {copy[0]} from {copy[1]}" if copy else "after the last file")
         self.copy = copy
 
@@ -93,13 +99,13 @@ async def apply(
     one_by_one: bool = False,
     adjust: Callable[[Txn], None] = lambda _: None,
 ) -> None:
-    """Fill an empty, marked store and remove the mark. The store then has `epoch`, and the format of the files.
+    """Apply the `fetched` archive files to an empty store, and clear its "restore in progress" marker.
 
-    `adjust` runs in the last transaction, and `progress` gets the number of keys written. The digest is checked after
-    each file if `one_by_one`, and at the end.
+    The store then has `epoch`, and the format of the files. `adjust` runs in the last transaction, and `progress` gets
+    the number of keys written. The digest is checked at the end, and after each file if `one_by_one`.
 
-    Raises NotAsWritten if it is wrong and `salvage` cannot explain that, WrongCheckpoint, InputOutput if a file has
-    changed since its check or has no cluster, Unavailable for a newer format, and the engine's errors.
+    Raises NotAsWritten if the digest is wrong and `salvage` cannot repair the store, WrongCheckpoint, InputOutput if a
+    file has changed since its check or has no cluster, Unavailable for a newer format, and the engine's errors.
     """
     done = 0
     empty = engine.history.head.digest
@@ -144,7 +150,7 @@ def _adopt_index(txn: Txn, header: Header, run: bytes) -> None:
 
 
 def _adds_up(now: bytes, empty: bytes, header: Header, mark: bytes | None) -> bool:
-    """Compare the store's digest with a header's. Files of a release without a hash chain have none."""
+    """Return whether the restored store's digest matches an archive header's. Old files without one always match."""
     if header.head is None:
         return True
     wanted = Digest(header.head.digest)
@@ -154,14 +160,14 @@ def _adds_up(now: bytes, empty: bytes, header: Header, mark: bytes | None) -> bo
 
 
 def begin_epoch(epoch: int, until_ns: int, txn: Txn) -> None:
-    """Begin `epoch` or a later one, in which changes made elsewhere after `until_ns` may be missing.
+    """Start a new epoch, at least `epoch`, after a restore or a forced open.
 
-    Their blocks must not be deleted, nor their inode numbers reused. Raises InputOutput if the store has no cluster,
-    and Unavailable for a newer format.
+    Changes made after `until_ns` may be missing from the store. So this suspends block deletion, and skips the inode
+    numbers that they may have used. Raises InputOutput if the store has no cluster, and Unavailable for a newer format.
     """
     record = records.get_cluster(txn)
     if record is None:
-        raise InputOutput("the copy of the metadata names no cluster")
+        raise InputOutput("cannot restore the metadata: the archive has no cluster record")
     if record.format > FORMAT_VERSION:
         raise Unavailable(too_new("the copy of the metadata", record.format))
     records.put_cluster(txn, replace(record, epoch=max(epoch, record.epoch + 1)))

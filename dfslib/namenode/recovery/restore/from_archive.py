@@ -1,4 +1,4 @@
-"""Restores the metadata: fetches the datanodes' archives, fills the store, and retries without any wrong file.
+"""Restores the metadata from the datanodes' archives, retrying with other files if one turns out to be invalid.
 
 If interrupted, the store stays marked as incomplete and the restore starts over.
 """
@@ -44,11 +44,12 @@ async def recover(
     progress: Callable[[str], None],
     doubted: set[FileName],
 ) -> Fetched:
-    """Fill the store from the best files of `sources`, in a later epoch than any that `members` or a file has seen.
+    """Restore the store from the newest usable archive files on the datanodes `sources`.
 
-    `members` are all connected datanodes of the cluster. `folder` is scratch space. `aside` returns the files of
-    quarantined stores, and may create some in the folder it is given. A wrong checkpoint is added to `doubted`, so that
-    every copy of it is hashed before use, in later calls too.
+    The store gets a later epoch than any seen in a file or by `members`, which are all connected datanodes of the
+    cluster. `folder` is scratch space. `aside` returns the files of quarantined stores, and may create some in the
+    folder it is given. An invalid checkpoint is added to `doubted`, so that every copy of it is hashed before use, in
+    later calls too.
 
     Raises as `fetch` and `apply`, except NotAsWritten and WrongCheckpoint.
     """
@@ -58,7 +59,7 @@ async def recover(
     pauses_s = iter(_PAUSES_S)
     while True:
         await asyncio.to_thread(_emptied, folder)  # an interrupted restore may have left files
-        progress("looking for the newest copy")
+        progress("looking for the newest metadata archive")
         here = [*await bring_logs(session, sources, folder), await asyncio.to_thread(aside, folder)]
         fetched = await fetch(session, sources, folder, here, without, doubted)
         hashes = await asyncio.to_thread(_hashes, fetched) if suspicious else {}
@@ -95,7 +96,10 @@ async def recover(
 
 
 def _hashes(fetched: Fetched) -> dict[Copy, bytes]:
-    """Hash each file together with those before it, since it may be correct after others. Blocks. Raises OSError."""
+    """Return a cumulative hash for each fetched file, covering it and all files before it.
+
+    It identifies a sequence that failed: the same file may be valid after other ones. Blocks. Raises OSError.
+    """
     hasher, found = hashlib.sha256(), {}
     for copy, path in zip(fetched.copies, fetched.paths, strict=True):
         with path.open("rb") as file:
@@ -116,7 +120,7 @@ def _epoch_received(joiner: Joiner) -> int:
 
 
 def _latest_beyond(fetched: Fetched, joiners: Sequence[Joiner]) -> Position | None:
-    """Return the latest commit that one of these datanodes has received, if the files end before it."""
+    """Return the latest commit that any of these datanodes has received, if the fetched files end before it."""
     position = fetched.headers[-1].position
     latest = max((parse_position(joiner.position) for joiner in joiners if joiner.position), default=None)
     if position is None or latest is None:
@@ -130,7 +134,7 @@ def _log_missing_commits(fetched: Fetched, members: Sequence[Joiner]) -> None:
     if (latest := _latest_beyond(fetched, members)) is not None:
         log.critical(
             event(
-                "copies of the latest changes are damaged or gone",
+                "the latest changes could not be restored: their copies are damaged or missing",
                 restored=fetched.headers[-1].last,
                 received=latest.number,
                 epoch=latest.epoch,

@@ -54,7 +54,7 @@ def examine(path: Path) -> Backup:
     frames = (frame for frame, summed in summed_frames(path, _SUMMARY_KEYS) if summed.has_wanted)
     found = {key: value for frame in frames for key, value in records_in(unpacked(frame)) if key in _SUMMARY_KEYS}
     if keys.CLUSTER not in found:
-        raise Damaged("it names no cluster")
+        raise Damaged("it has no cluster record")
     totals = msgspec.msgpack.decode(found[keys.TOTALS], type=Totals) if keys.TOTALS in found else Totals()
     return Backup(path, path.stat().st_size, header, totals.files)
 
@@ -66,13 +66,13 @@ def members_for(header: Header, connected: Sequence[Joiner], former_cluster: str
     """
     if former_cluster and former_cluster != header.cluster_id:
         raise InvalidArgument(
-            f"the backup is of cluster {header.cluster_id}, and this folder is cluster {former_cluster}'s: start a "
+            f"the backup belongs to cluster {header.cluster_id}, but this folder to cluster {former_cluster}: start a "
             "namenode with an empty folder"
         )
     members = [joiner for joiner in connected if joiner.cluster_id == header.cluster_id]
     if connected and not members:
         raise InvalidArgument(
-            f"the backup is of cluster {header.cluster_id}, and the connected datanodes are of "
+            f"the backup belongs to cluster {header.cluster_id}, but the connected datanodes to cluster "
             f"{connected[0].cluster_id}: if this is the right backup, stop them and restart this namenode"
         )
     return members
@@ -87,7 +87,7 @@ def lacking(header: Header, members: Sequence[Joiner], found: Sequence[Branch]) 
             )
     last = max((parse_position(joiner.position) for joiner in members if joiner.position), default=None)
     if last is not None and (last.epoch, last.number) > (header.epoch, header.last):
-        return f"datanodes have received commits up to {last.number} of epoch {last.epoch}, and have no copy of them"
+        return f"datanodes have received commits up to {last.number} of epoch {last.epoch}, but have not archived them"
     return ""
 
 

@@ -31,7 +31,7 @@ class Finder:
         urls: Callable[[Sequence[NodeId]], list[str]],
         wall_ns: Callable[[], int],
     ) -> None:
-        """`urls` returns the URLs of those of the given datanodes that are reachable."""
+        """Recover unreferenced blocks into /lost+found. `urls` maps datanode IDs to the URLs of the reachable ones."""
         self._session = session
         self._engine = engine
         self._urls = urls
@@ -43,7 +43,10 @@ class Finder:
             self._waiting.setdefault(BlockId(block), set()).add(node)
 
     async def run_once(self) -> int:
-        """Adopt the pending blocks and return their number. Those that no datanode can describe now stay pending."""
+        """Create files in /lost+found for the reported unreferenced blocks, and return how many were recovered.
+
+        A block whose size and checksum no datanode can supply now is retried in the next call.
+        """
         total = 0
         later: dict[BlockId, set[NodeId]] = {}
         try:

@@ -30,13 +30,13 @@ class SafeMode:
         self.held = False
 
     def load(self) -> None:
-        """Read the state from the store, and count the time from now."""
+        """Load from the store whether safe mode is active, and resume its countdown from now."""
         record = self._engine.read(records.get_restored)
         self.held = record is not None and record.held_s > 0
         self._counted_s = self._monotonic()
 
     async def run_once(self) -> None:
-        """Subtract the time that has passed, and end safe mode when none is left."""
+        """Reduce the remaining safe mode time by the time since the last call, and end safe mode at zero."""
         if not self.held:
             return
         now_s = self._monotonic()

@@ -54,7 +54,7 @@ async def salvage(engine: MetadataEngine, now_ns: int) -> bool:
 
 @contextmanager
 def _decoding() -> Iterator[None]:
-    """Convert decoding errors, which the engine would take for damage to the new store."""
+    """Raise decoding errors in the block as `_Unsound`, so that the engine does not treat the new store as damaged."""
     try:
         yield
     except (DamagedMetadata, *UNREADABLE_RECORD) as error:

@@ -47,7 +47,7 @@ class _Contents(NamedTuple):
 
 
 class _Inspection(NamedTuple):
-    """An inspection of a datanode. It may span several of its attempts to join."""
+    """A task that reads a datanode's archive and standby log headers. It may span several attempts to join."""
 
     joiner: Joiner
     task: asyncio.Task[_Contents | DfsError]
@@ -57,7 +57,7 @@ class Comparison:
     def __init__(
         self, session: PeerSession, engine: MetadataEngine, tail: LogTail, cluster: Cluster, folder: Path
     ) -> None:
-        """`folder` takes downloads."""
+        """Compare joining datanodes with the history of `engine`. `folder` is used for temporary downloads."""
         self._folder = folder
         self._session = session
         self._engine = engine
@@ -66,23 +66,29 @@ class Comparison:
         self._inspections: dict[NodeId, _Inspection] = {}
 
     async def compare(self, joiner: Joiner, *, is_unverified: bool) -> Report:
-        """Place a datanode in the store's history. If a verified one is one commit ahead at start-up, adopt that.
+        """Report whether a joining datanode is behind the store, ahead of it, or has diverged from it.
 
-        Raises InvalidArgument for a malformed position, and Unavailable if the datanode does not answer in time.
+        At start-up, if a verified datanode is exactly one commit ahead, that commit is fetched and applied. Raises
+        InvalidArgument for a malformed position, and Unavailable if the datanode does not answer in time.
         """
         if joiner.epoch > self._cluster.epoch:
-            epochs = f"has seen epoch {joiner.epoch}, and this metadata is of epoch {self._cluster.epoch}"
-            detail = f"datanode {joiner.node[:8]} at {joiner.url} {epochs}: it was restored elsewhere"
+            epochs = f"has seen epoch {joiner.epoch}, but this metadata is at epoch {self._cluster.epoch}"
+            detail = (
+                f"datanode {joiner.node[:8]} at {joiner.url} {epochs}: the metadata was restored on another namenode"
+            )
             report = Report(Relation.LATER, detail)
         else:
             report = await self._compare(joiner, is_trusted=not is_unverified)
         if not is_unverified:
             return report
-        source = f"reported by {joiner.node}, and nobody has vouched for it: see docs/security.md"
+        source = f"reported by {joiner.node}, which is not a verified datanode: see docs/security.md"
         return Report(report.place, f"{report.detail} ({source})", is_unverified=True)
 
     def agrees(self, position: str) -> bool:
-        """Return whether a heartbeat's position is empty, in the store's past, or a dropped commit."""
+        """Return whether the commit position in a datanode's heartbeat is consistent with the store's history.
+
+        It is if it is empty, part of that history, or an unacknowledged commit that was dropped in a crash.
+        """
         if not position:
             return True
         parsed = parse_position(position)
@@ -124,13 +130,13 @@ class Comparison:
         return Report(Relation.PAST, "")
 
     def _is_next(self, position: Position) -> bool:
-        """Return whether this may be the commit that was in flight when the namenode lost power."""
+        """Return whether `position` may be the commit that was in flight when the namenode lost power."""
         head = self._engine.history.head
         is_next = (position.epoch, position.run, position.number) == (self._cluster.epoch, head.run, head.number + 1)
         return is_next and self._cluster.state is State.WAITING and not self._engine.is_shared
 
     async def _adopt(self, joiner: Joiner, position: Position) -> None:
-        """Fetch that commit and append it, if the datanode still has it. Raises Unavailable."""
+        """Fetch the commit at `position` from a datanode, if it still has it, and apply it. Raises Unavailable."""
         try:
             async with asyncio.timeout(_INSPECT_S):
                 commit = await fetch_commit(self._session, joiner.url, position, self._folder)
@@ -141,7 +147,7 @@ class Comparison:
             raise Unavailable(f"cannot recover the last commit from datanode {joiner.node}: {error}") from error
 
     def _was_dropped(self, position: Position) -> bool:
-        """See `history.was_dropped`."""
+        """Return whether `position` is an unacknowledged commit that the namenode lost in a crash and then replaced."""
         return position.epoch == self._cluster.epoch and was_dropped(
             position.run, position.number, self._engine.history
         )
@@ -154,7 +160,7 @@ class Comparison:
         return Report(place, f"datanode {joiner.node[:8]} at {joiner.url} {what}, {where} the metadata here, {here}")
 
     def place(self, position: Position) -> Relation:
-        """Place a commit in the store's history by its position alone."""
+        """Return whether the commit at `position` is in the store's history, ahead of it, or has diverged."""
         if position.epoch != self._cluster.epoch:
             return Relation.LATER if position.epoch > self._cluster.epoch else Relation.PAST
         if self._is_syncing(position):  # checked first: the history has it by the time the sync ends
@@ -180,7 +186,10 @@ class Comparison:
         return relate_history(header.history, self._engine.history)
 
     def _place_by_number(self, newest: Header | FileName) -> Relation:
-        """Place a file from a release without a hash chain, or one whose header is unreadable."""
+        """Relate an archive file to the store's history by its epoch and commit number alone.
+
+        This is for files from a release without a hash chain, and those whose header is unreadable.
+        """
         history = self._engine.history
         if newest.epoch == self._cluster.epoch and isinstance(newest, Header):
             return relate_unknown(newest.last, history)
@@ -188,7 +197,10 @@ class Comparison:
         return Relation.LATER if (newest.epoch, newest.last) > ours else Relation.PAST
 
     async def _contents(self, joiner: Joiner) -> _Contents:
-        """Raises Unavailable."""
+        """Return the newest headers of a datanode's archive and standby log.
+
+        Raises Unavailable if reading them fails or is still in progress after a few seconds.
+        """
         inspection = self._inspections.get(joiner.node)
         if inspection is None or inspection.joiner != joiner:
             if inspection is not None:

@@ -28,7 +28,7 @@ from dfslib.version import FORMAT_VERSION
 
 HOW_TO_BEGIN: Final = (
     "`dfs restore` restores the metadata from the datanodes, and `dfs restore FILE` from a backup; "
-    "DFS_NEW_CLUSTER=true or `server.py --new-cluster` begins a new cluster"
+    "DFS_NEW_CLUSTER=true or `server.py --new-cluster` creates a new cluster"
 )
 HOW_TO_OPEN: Final = "`dfs namenode open --force` serves this metadata as it is"
 
@@ -37,7 +37,7 @@ NEW_S: Final = 5.0
 GATHER_S: Final = 10.0
 """A restore waits for absent datanodes until no further one has appeared for this long."""
 SETTLE_S: Final = 3.0
-"""The same if none is known to be absent: the newest file does not name datanodes that joined after it."""
+"""The wait if no datanode is known to be absent: the newest file does not list those that joined after it."""
 STANDBY_S: Final = 3.0
 """Once half have confirmed, the standby has this long to appear. After a host was down, datanodes pause up to 2.5 s."""
 
@@ -46,7 +46,7 @@ STANDBY_S: Final = 3.0
 
 
 class Report(NamedTuple):
-    """How a datanode's newest commit relates to the store's history. `detail` says that to the operator."""
+    """How a datanode's newest commit relates to the store's history. `detail` explains it for the operator."""
 
     place: Relation
     detail: str
@@ -72,7 +72,7 @@ class EmptyStore:
 
     @property
     def members(self) -> list[Joiner]:
-        """The joiners that belong to a cluster that may be restored here."""
+        """The joining datanodes that belong to an existing cluster whose metadata may be restored here."""
         only = self.former_cluster
         return [one for one in self.joiners.values() if one.cluster_id and only in (None, "", one.cluster_id)]
 
@@ -112,7 +112,7 @@ class UnconfirmedStore:
 
 @dataclass(frozen=True)
 class OpenStore:
-    """A store that is being served."""
+    """The input to `decide` when the store is already open and being served."""
 
 
 Facts = EmptyStore | UnconfirmedStore | OpenStore
@@ -123,45 +123,45 @@ Facts = EmptyStore | UnconfirmedStore | OpenStore
 
 @dataclass(frozen=True)
 class Open:
-    """Serve the store, and admit the joining datanode."""
+    """The start-up decision to serve the store, and to admit the joining datanode."""
 
 
 @dataclass(frozen=True)
 class Wait:
-    """Decide again later. `detail` says what is missing and what an operator can do."""
+    """The start-up decision to wait. `detail` says what is missing and what an operator can do."""
 
     detail: str
 
 
 @dataclass(frozen=True)
 class Survey:
-    """Read the archives of these datanodes into `EmptyStore.branches`, and decide again."""
+    """The start-up decision to read these datanodes' archives into `EmptyStore.branches`, and then decide again."""
 
     sources: Sequence[Joiner]
 
 
 @dataclass(frozen=True)
 class Restore:
-    """Fill the empty store from these datanodes, which belong to one cluster."""
+    """The start-up decision to restore the empty store from these datanodes, which belong to one cluster."""
 
     sources: Sequence[Joiner]
 
 
 @dataclass(frozen=True)
 class Outdated:
-    """Quarantine the store and restart with an empty one, which is then restored."""
+    """The start-up decision that the store is outdated: quarantine it, restart, and restore a newer one."""
 
     detail: str
 
 
 @dataclass(frozen=True)
 class NewCluster:
-    """Begin a new cluster in the empty store."""
+    """The start-up decision to create a new cluster in the empty store."""
 
 
 @dataclass(frozen=True)
 class Refuse:
-    """Refuse the joining datanode or, if there is none, refuse to start."""
+    """The decision to refuse the joining datanode or, if there is none, to refuse to start."""
 
     detail: str
 
@@ -170,7 +170,10 @@ Decision = Open | Wait | Survey | Restore | Outdated | NewCluster | Refuse
 
 
 def decide(facts: Facts, now_s: float, joining: Report | None = None) -> Decision:
-    """Return what the namenode does next. `joining` is the report of a datanode that is waiting for its answer."""
+    """Decide whether the namenode opens its store, waits, restores it, or creates a new cluster.
+
+    `joining` is the report of a datanode that is waiting to be admitted.
+    """
     if isinstance(facts, EmptyStore):
         return _for_empty(facts, now_s - facts.last_arrival_s)
     decision = Open() if isinstance(facts, OpenStore) else _for_unconfirmed(facts, now_s)
@@ -196,16 +199,19 @@ def _for_unconfirmed(store: UnconfirmedStore, now_s: float) -> Decision:
     absent = [f"{node[:8]} at {url}" for node, url in store.voters.items() if node not in store.reports]
     if store.is_confirmed:
         if absent and store.has_standby and store.confirmed_s is not None and now_s - store.confirmed_s < STANDBY_S:
-            return Wait("half of the datanodes have confirmed the metadata; another one may still bring later changes")
+            return Wait(
+                "half of the datanodes have confirmed the metadata; waiting briefly for the rest, which may have "
+                "later changes"
+            )
         return Open()
     diverged, count = store.votes(Relation.DIVERGED), len(store.voters)
     if 2 * sum(not report.is_unverified for report in diverged) > count:
-        return Outdated(f"most of its datanodes have other metadata: {diverged[0].detail}")
+        return Outdated(f"most datanodes have diverged from this metadata: {diverged[0].detail}")
     parts = [
-        f"this metadata may be an old copy, and is served when {(count + 1) // 2} of its {count} datanodes have shown "
-        f"that it is not ({len(store.votes(Relation.PAST))} so far)",
+        f"this metadata may be an old copy: waiting for {(count + 1) // 2} of its {count} datanodes to confirm that "
+        f"it is current ({len(store.votes(Relation.PAST))} so far)",
         *(report.detail for report in diverged),
-        *([f"start {', '.join(absent)}"] if absent else []),
+        *([f"start the missing datanodes: {', '.join(absent)}"] if absent else []),
         HOW_TO_OPEN,
     ]
     return Wait("; ".join(parts))
@@ -216,18 +222,19 @@ def _for_empty(store: EmptyStore, quiet_s: float) -> Decision:
         return NewCluster()
     if not store.joiners:
         return Wait(
-            "this namenode has no metadata, and no datanode has connected yet: start them, and approve those that are "
+            "this namenode has no metadata, and no datanode has connected yet: start the datanodes, and approve any "
+            "that are "
             f"waiting (`dfs node ls`); {HOW_TO_BEGIN}"
         )
     if store.members:
         return _for_restore(store, quiet_s)
     if store.former_cluster is not None:
         return Wait(
-            f"a restore of cluster {store.former_cluster} was begun here, and none of its datanodes has connected: "
+            f"a restore of cluster {store.former_cluster} was started here, but none of its datanodes has connected: "
             "start them, or run `dfs restore FILE`"
         )
     if quiet_s < NEW_S:
-        return Wait(f"{_counted(len(store.joiners), 'new datanode')} connected; others may follow")
+        return Wait(f"{_counted(len(store.joiners), 'new datanode')} connected; waiting briefly for more")
     return NewCluster()
 
 
@@ -248,12 +255,15 @@ def _for_restore(store: EmptyStore, quiet_s: float) -> Decision:
     absent = named - {joiner.node for joiner in members}
     if 2 * len(absent) >= len(named) > 0:
         return Wait(
-            f"the newest archive found names {len(named)} datanodes, and a majority must connect because they may have "
-            f"a newer one; start {', '.join(sorted(node[:8] for node in absent))}, or run `dfs restore` without them"
+            f"the newest archive found lists {len(named)} datanodes, and a majority must connect because they may have "
+            f"a newer archive; start {', '.join(sorted(node[:8] for node in absent))}, or run `dfs restore` to restore "
+            "without them"
         )
     if quiet_s < (GATHER_S if absent or not named else SETTLE_S):
-        others = f"{len(absent)} more that the newest archive names" if absent else "others"
-        return Wait(f"{_counted(len(members), 'datanode')} of cluster {clusters[0]} connected; {others} may follow")
+        others = f"{len(absent)} more that the newest archive lists" if absent else "more"
+        return Wait(
+            f"{_counted(len(members), 'datanode')} of cluster {clusters[0]} connected; waiting briefly for {others}"
+        )
     if branch is not None:  # a datanode without an archive stays a source: it may have the standby log
         diverged = {node for other in store.branches for node in other.holders - branch.holders}
         members = [joiner for joiner in members if joiner.node not in diverged]
@@ -261,7 +271,7 @@ def _for_restore(store: EmptyStore, quiet_s: float) -> Decision:
 
 
 def _choose_branch(branches: Sequence[Branch]) -> Branch | None:
-    """Return the only branch, or the one that is held by a majority of the datanodes that it names."""
+    """Return the only branch of history, or the one held by a majority of the datanodes that it lists, or None."""
     if len(branches) > 1:
         branches = [branch for branch in branches if 2 * len(branch.alone & branch.named) > len(branch.named)]
     return branches[0] if len(branches) == 1 else None

@@ -31,7 +31,7 @@ class Ending:
 
     @property
     def has_begun(self) -> bool:
-        """Whether this metadata has been given up, so that no further decision applies to it."""
+        """Whether the process is about to end because its metadata is outdated or cannot be opened."""
         return self._given_up.is_set()
 
     def outdated(self, detail: str) -> None:

@@ -13,23 +13,29 @@ from dfslib.namenode.store.checkpoint_format import FileName
 class Gate(Protocol):
     @property
     def remnant(self) -> Remnant | None:
-        """Set if the folder's store is missing or has been quarantined."""
+        """What is known about the folder's former store, if that is missing or quarantined. Otherwise None."""
         ...
 
     async def admit(self) -> bool:
-        """Open the store, or return False if it needs `check_first` and `open`. Raises OSError or CheckFailed."""
+        """Check and open the store. Raises OSError or CheckFailed.
+
+        Returns False, without opening it, if a full check is needed: call `check_first` and then `open`.
+        """
         ...
 
     async def check_first(self) -> None:
-        """Raises OSError, CheckFailed, or Unavailable for a newer format."""
+        """Check the whole closed store, and quarantine it if it is damaged.
+
+        Raises OSError, CheckFailed, or Unavailable for a newer format.
+        """
         ...
 
     def open(self) -> None:
-        """Raises OSError or DfsError, and must not be retried."""
+        """Open or create the store. Raises OSError or DfsError, and must not be retried."""
         ...
 
     def opened(self, cluster_id: str) -> None:
-        """Record that this cluster may acknowledge changes from now on. Raises OSError."""
+        """Record that the folder belongs to this cluster and may hold acknowledged changes. Raises OSError."""
         ...
 
     def aside(self, target: Path) -> Mapping[FileName, Path]:

@@ -106,11 +106,12 @@ class Recovery:
         has_log_copy: bool = False,
         on_open: Callable[[], None] = lambda: None,
     ) -> None:
-        """`folder` is the metadata folder, and also takes downloads.
+        """Set up the start-up sequence for the metadata in `folder`, which is also used for downloads.
 
-        With `new_cluster`, an empty store begins a cluster at once. `has_others` is true in a group of namenodes. For
-        `is_newest` and `has_log_copy` see `UnconfirmedStore`. `on_open` is called just before the metadata is served,
-        and whenever a new epoch begins.
+        With `new_cluster`, an empty store begins a cluster at once. `has_others` is true in a group of namenodes.
+        `is_newest` returns whether the group guarantees that no later commit exists. `has_log_copy` says whether a
+        standby datanode may have later ones. `on_open` is called just before the metadata is served, and whenever a new
+        epoch begins.
         """
         self._disk = disk
         self._migrate = migrate
@@ -136,7 +137,7 @@ class Recovery:
         self._reason = ""
         """Why the last restore failed, so that it is logged only once."""
         self._doubted: set[FileName] = set()
-        """See `recover`."""
+        """Checkpoints that turned out to be invalid, so that every copy is hashed before use."""
         self._busy = asyncio.Lock()
         """Keeps an operator's restore or forced open from overlapping with an automatic step."""
 
@@ -195,9 +196,9 @@ class Recovery:
         return self._stored is not None or self.cluster.state is State.MIGRATING
 
     async def admit(self, joiner: Joiner, *, is_unverified: bool = False) -> None:
-        """Take a datanode's report into account, and return if it may join now.
+        """Compare a joining datanode with the store, update the start-up decision, and return only if it may join.
 
-        `is_unverified` means that it may be a stranger. Raises Unavailable if it should try again later,
+        `is_unverified` means that its identity is not proven. Raises Unavailable if it should try again later,
         InvalidArgument, and the store's errors.
         """
         if not self._has_metadata:
@@ -233,7 +234,7 @@ class Recovery:
         return self._comparison.agrees(position)
 
     def _act(self, decision: Decision) -> None:
-        """Carry out one of the decisions that take no time."""
+        """Carry out a quick start-up decision: open, wait, refuse, or declare the store outdated."""
         if isinstance(decision, Refuse):
             raise Unavailable(decision.detail)
         if isinstance(decision, Outdated) and not self.ending.has_begun:
@@ -282,7 +283,7 @@ class Recovery:
         log.critical(event("metadata opened by force", epoch=self.cluster.epoch, action="a new epoch begins"))
 
     async def run_until_open(self) -> None:
-        """Decide and act repeatedly, until the metadata is served or given up."""
+        """Run the start-up sequence until the metadata is served, or is found to be outdated or unusable."""
         while True:
             pause_s = await self._decide_once()
             if pause_s is None:
@@ -290,7 +291,7 @@ class Recovery:
             await asyncio.sleep(pause_s)
 
     async def _decide_once(self) -> float | None:
-        """Return the pause before the next decision, or None if there is nothing left to decide."""
+        """Run one step of the start-up sequence. Return the seconds until the next, or None if it is over."""
         async with self._busy:
             if self.cluster.state is State.OPEN or self.ending.has_begun:
                 return None
@@ -333,7 +334,7 @@ class Recovery:
         return 0.0
 
     async def _migrate_and_open(self) -> float:
-        """Return how long to pause before the next attempt."""
+        """Migrate the store to the current format and open it. Return the seconds until a retry, or 0 on success."""
         try:
             await self._migrate()
             if not self.ending.has_begun:
@@ -366,7 +367,7 @@ class Recovery:
         if self.cluster.state is State.CHECKING:
             self.cluster.require_open()
         if self._has_metadata:
-            raise InvalidArgument(f"this namenode has metadata, and only an empty one can be restored: {remedy}")
+            raise InvalidArgument(f"this namenode has metadata, and only an empty namenode can be restored: {remedy}")
 
     async def lacking(self, header: Header) -> str:
         """Describe the commits that connected datanodes have and a backup lacks. Raises as `restore_from`."""
@@ -395,7 +396,7 @@ class Recovery:
                 raise
 
     async def _step(self) -> None:
-        """Take one decision and carry it out."""
+        """Make one start-up decision, such as to wait, open or restore, and carry it out."""
         match decision := decide(self._stored or self._empty, self._clock.monotonic_s()):
             case NewCluster():
                 await self._engine.transact(partial(_begin, self._chance.randbytes(16).hex(), self._clock.wall_ns()))
@@ -464,7 +465,7 @@ class Recovery:
         )
 
     def _serve(self) -> None:
-        """Publish the store's cluster and epoch as open."""
+        """Mark the cluster as open, with the ID and epoch in the store, so that requests are served."""
         record = self._engine.read(records.get_cluster)
         assert record is not None
         restored = self._engine.read(records.get_restored)
@@ -480,7 +481,7 @@ def _begin(cluster_id: str, now_ns: int, txn: Txn) -> None:
 
 
 def _voters(txn: ReadTxn, *, records_deaths: bool) -> dict[NodeId, str]:
-    """Return `UnconfirmedStore.voters`.
+    """Return the URLs, by ID, of the datanodes that can confirm the store: those that are not drained or dead.
 
     If the last commit is from a release that did not record deaths, the newest blocks show which datanodes were alive.
     """

@@ -60,15 +60,20 @@ class Migration:
         log.warning(event("metadata migrated", format=FORMAT_VERSION, was=record.format))
 
     def _require_space(self, steps: Sequence[Step]) -> None:
-        """A backup is compressed, so it is no larger than the store."""
+        """Raise NoSpace unless the disk can hold the migration's growth and a backup, which is at most the store's
+        size.
+        """
         size_bytes = (self._folder / DATA).stat().st_size
         needed_bytes = FULL_BYTES + int(size_bytes * (1 + sum(step.growth for step in steps)))
         if free_bytes(self._folder, self._disk) < needed_bytes:
             raise NoSpace(f"the migration needs {(needed_bytes >> 20) + 1} MiB of free space", str(self._folder))
 
     async def _back_up(self, record: records.ClusterRecord) -> Path:
-        """Write a file for `dfs restore`. It gets its name only when it is complete, and replaces that of an earlier
-        attempt: the old release may have committed more since."""
+        """Write a backup of the store before the migration, for `dfs restore`, and return its path.
+
+        The file gets its name only when it is complete. It replaces that of an earlier attempt, because the old release
+        may have committed more since.
+        """
         path = self._folder / f"format-{record.format}.backup"
         incomplete = path.with_suffix(".incomplete")
         about = Header("checkpoint", record.cluster_id, record.epoch, 0, 0, self._wall_ns())

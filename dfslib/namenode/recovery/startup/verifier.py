@@ -79,9 +79,9 @@ class Verifier:
         *,
         has_others: bool = False,
     ) -> None:
-        """`crash` says what killed the previous process, if anything. `open_store` opens or creates the store.
+        """Verify the store in `folder`. `open_store` is called to open or create it.
 
-        `has_others` is true in a group of namenodes.
+        `crash` says what killed the previous process, if anything. `has_others` is true in a group of namenodes.
         """
         self._has_others = has_others
         self._folder = folder
@@ -121,7 +121,7 @@ class Verifier:
     def detail(self) -> str:
         """Why the store is being checked or cannot be checked, for the operator. Empty otherwise."""
         if self._marker.suspect and not self._damage:
-            return f"{self.keys_read} keys checked so far, because of this: {self._marker.suspect}"
+            return f"{self.keys_read} keys checked so far; reason for the check: {self._marker.suspect}"
         return f"the last check could not be completed: {self.failure}" if self.failure else ""
 
     @property
@@ -189,7 +189,7 @@ class Verifier:
         self._open_store()
 
     def opened(self, cluster_id: str) -> None:
-        """Record that this cluster may acknowledge changes from now on. Raises OSError."""
+        """Record that the folder belongs to this cluster and may hold acknowledged changes. Raises OSError."""
         aside = self._marker.set_aside
         replaced = replace(aside, replaced=True) if aside else None
         self._save(begun=True, cluster_id=cluster_id, set_aside=replaced, ended=NO_COMMIT)
@@ -233,7 +233,7 @@ class Verifier:
 
     @property
     def has_met_damage(self) -> bool:
-        """Whether this process must stop using the store."""
+        """Whether damage was found in the open store, so that this process must stop using it."""
         return bool(self._damage)
 
     async def damaged(self) -> str:
@@ -262,7 +262,7 @@ class Verifier:
             await self._check_open()
 
     async def _check_or_give_way(self) -> None:
-        """Run the first check, unless a checkpoint interrupts it.
+        """Run the first background check of the store, but abandon it if a checkpoint starts.
 
         A checkpoint follows each start within seconds and checks everything too. With millions of files, both would
         read the same data for minutes.
@@ -284,7 +284,7 @@ class Verifier:
             log.warning(event("the metadata could not be checked", reason=error, action="trying again"))
 
     async def write_checkpoint(self, about: Header, path: Path) -> Header:
-        """See `shipper.WriteCheckpoint`."""
+        """Write a checkpoint of the open store to `path`, and return its header. Raises CheckFailed or OSError."""
         return (await self.write_counted(about, path)).header
 
     async def write_counted(self, about: Header, path: Path) -> Written:
@@ -350,7 +350,7 @@ class Verifier:
         self.keys_read = keys
 
     def _judge(self, verdict: Verdict) -> None:
-        """Quarantine the closed store, or record that it may be opened."""
+        """Act on a check of the closed store: quarantine it if it failed, or record that it may be opened."""
         if reason := self._fault(verdict):
             self._quarantine(reason)
         else:
@@ -368,10 +368,11 @@ class Verifier:
             return ""
         if verdict.cluster_id:
             return (
-                f"it is the metadata of cluster {verdict.cluster_id}, and this folder is cluster {known}'s: to run "
+                f"it is the metadata of cluster {verdict.cluster_id}, but this folder belongs to cluster {known}: to "
+                "run "
                 f"that cluster, start a namenode with its {DATA}, and its {LOG}/ if there is one, in an empty folder"
             )
-        return f"it holds no cluster, and this folder is cluster {known}'s"
+        return f"it has no cluster record, but this folder belongs to cluster {known}"
 
     def _fault(self, verdict: Verdict) -> str:
         """Return why the store must not be opened, or ""."""
@@ -380,11 +381,11 @@ class Verifier:
         return self._misplaced(verdict) or verdict.damage or self._behind(verdict)
 
     def _behind(self, verdict: Verdict) -> str:
-        """Return how the store falls short of the commit recorded at the last clean stop, or ""."""
+        """Return a message if the store ends before the commit recorded at the last clean stop, or else ""."""
         kept = self._marker.ended
         if verdict.epoch is None or kept <= (verdict.epoch, verdict.number):
             return ""
-        return f"it ends with commit {verdict.number}, and commit {kept[1]} was made"
+        return f"it ends with commit {verdict.number}, but had reached commit {kept[1]} at the last clean stop"
 
     def _quarantine(self, reason: str) -> None:
         """Quarantine the store, and record that the folder must be restored."""
@@ -404,7 +405,7 @@ class Verifier:
         log.critical(event("metadata quarantined", reason=reason, path=aside, action="restoring it from the archive"))
 
     def _guess_marker(self) -> Marker:
-        """Return a marker for a new folder, or for one from a release that wrote none."""
+        """Return the initial state for `store.json`, in a new folder or one from a release that did not write it."""
         return Marker(begun=True) if self._size() or self._cluster_of_copies() else Marker()
 
     def _cluster_of_copies(self) -> str:
@@ -419,7 +420,7 @@ class Verifier:
         return ""
 
     def _clear_first_start(self, size: int | None) -> None:
-        """Prepare a store that has acknowledged nothing. A file left by an interrupted first start is removed."""
+        """Prepare a folder that has never served metadata, removing a damaged file from an interrupted first start."""
         self._save()
         if size is None:
             return
@@ -456,14 +457,14 @@ class Verifier:
             self._marker = changed
 
     def _write(self, marker: Marker) -> None:
-        """Write the marker, with the lock held. A full disk is tolerated if an older marker exists."""
+        """Write `store.json`. The caller holds the lock. A full disk is tolerated if an older version exists."""
         try:
             write_marker(self._folder, marker, self._disk)
         except OSError as error:
             if error.errno not in NO_SPACE or not self._marker.begun:
                 raise
             if self._is_saved:
-                log.warning(event("the state of the store is not noted", reason=error, action="continuing"))
+                log.warning(event("cannot record the state of the store", reason=error, action="continuing"))
             self._is_saved = False
         else:
             self._is_saved = True

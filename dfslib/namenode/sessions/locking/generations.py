@@ -22,19 +22,23 @@ _RANDOM: Final = 32
 
 
 def new_session_id(stamp: int, chance: Random) -> str:
-    """Return a new session id. It includes `stamp`, which all of the session's generations will exceed, so that the
-    stamp survives a restart.
+    """Return a new random session id that embeds `stamp`, a lower bound for the session's lock generations.
+
+    Embedding it lets the bound survive a namenode restart.
     """
     return f"{chance.randbytes(_RANDOM // 2).hex()}{stamp:016x}"
 
 
 def _began(session: str) -> int:
-    """Return the session's start stamp. No generation up to it was issued to this session."""
+    """Return the stamp embedded in a session id. All lock generations issued to that session are greater."""
     return int(session[_RANDOM:] or "0", 16)
 
 
 class LockGenerations:
-    """`next_number` returns increasing numbers, also across namenode restarts."""
+    """Issues and validates lock generations: the fencing token of each session for each inode that it locks.
+
+    `next_number` must return increasing numbers, also across namenode restarts.
+    """
 
     def __init__(self, next_number: Callable[[], int]) -> None:
         self._next_number = next_number
@@ -66,7 +70,7 @@ class LockGenerations:
             self._held.pop(session, None)
 
     def lost(self, session: str, ino: InodeId, generation: int) -> None:
-        """Record that a lock cannot be reclaimed, which loses its whole generation."""
+        """Invalidate a lock generation, because one of its locks cannot be reclaimed. Its writes are then refused."""
         lost = self._lost.setdefault(session, {})
         lost[ino] = max(lost.get(ino, 0), generation)
         if self.of(session, ino) == generation:

@@ -99,7 +99,7 @@ class LockRanges:
         self._runs = [_run(locks) for locks in kept if locks]
 
     def _find(self, lock: Held) -> int:
-        """Return the index of the run in which the lock belongs."""
+        """Return the index of the bucket of sorted locks (`_Run`) in which `lock` belongs."""
         return max(0, bisect_right(self._runs, _sort_key(lock), key=lambda run: _sort_key(run.locks[0])) - 1)
 
 

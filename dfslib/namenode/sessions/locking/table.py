@@ -25,7 +25,7 @@ class LockDomain(NamedTuple):
 
 
 class LockTable:
-    """Indexes every lock twice: by its owner, and by its domain and mode."""
+    """All granted file locks, indexed both by owner and by inode, lock kind and mode."""
 
     def __init__(self) -> None:
         self._kinds: dict[tuple[LockDomain, bool], LockRanges] = {}

@@ -34,7 +34,10 @@ class _Waiter:
 
 
 class LockWaits:
-    """`next_generation` returns increasing numbers, also across namenode restarts."""
+    """The lock manager: grants file locks, queues requests that must wait, and handles reclaims after a restart.
+
+    `next_generation` must return increasing numbers, also across namenode restarts.
+    """
 
     def __init__(self, next_generation: Callable[[], int]) -> None:
         self._table = LockTable()
@@ -69,8 +72,11 @@ class LockWaits:
         return list(dict.fromkeys(held.owner.session for held in self._table.conflicts(*_wanted(session, request))))
 
     def grant_of(self, session: str, request: SetLock) -> LockGrant | None:
-        """Describe the lock that was just granted. None if the owner has released it again: a later stamp than that of
-        the next holder would let it win a reclaim."""
+        """Return a timestamped record of a lock that was just granted, for its reclaim token.
+
+        Returns None if the owner has already released it: a later stamp than the next holder's would let it win a
+        reclaim.
+        """
         place, lock = _wanted(session, request)
         return LockGrant(self._stamp(), lock.write, lock.start, lock.end) if self._table.has(place, lock) else None
 
@@ -141,7 +147,7 @@ class LockWaits:
         await self._wait(_Waiter(seq, place, lock))
 
     async def _until_reclaimed(self, session: str, seq: int) -> None:
-        """Wait until reclaiming has ended. Raises WouldBlock if the request is cancelled first."""
+        """Wait for the end of the lock reclaim period after a restart. Raises WouldBlock if cancelled first."""
         if not self._reclaimed.is_set() and (session, seq) not in self._cancelled:
             await self._early.setdefault((session, seq), asyncio.Event()).wait()
         if not self._reclaimed.is_set():
@@ -161,11 +167,11 @@ class LockWaits:
         self._generations.claimed(session, ino, generation)
 
     def _overrule(self, place: LockDomain, lock: Held, generation: int, proven: LockGrant | None) -> None:
-        """Drop conflicting claims of earlier grants. Such a claim is false, or comes from a session that ended after
-        the restored metadata was archived.
+        """Resolve conflicting lock reclaims after a restart, by dropping those granted earlier than `lock`.
 
-        Reclaim tokens decide, because no client can have a token from after the grant of a lock that is still held. If
-        neither side has a valid one, as after the loss of the root key, the stated generations decide.
+        Such a claim is false, or comes from a session that ended after the restored metadata was archived. The reclaim
+        tokens decide, because no client can have a token from after the grant of a lock that is still held. If neither
+        side has a valid one, as after the loss of the root key, the stated generations decide.
         """
         stamp = 0
         if proven is not None and proven.write >= lock.write:
@@ -181,7 +187,7 @@ class LockWaits:
                 self._generations.lost(session, place.ino, older)
 
     def _last_proven(self, session: str, place: LockDomain, against: Held) -> int:
-        """Return the stamp of the session's last proven grant that conflicts with a lock, or 0."""
+        """Return the newest stamp among a session's verified reclaim tokens that conflict with `against`, or 0."""
         return max(
             (
                 grant.stamp
@@ -223,7 +229,7 @@ class LockWaits:
                 del self._owners[owner]
 
     def cancel(self, session: str, seq: int) -> None:
-        """Make a request in progress stop waiting, or not start to wait."""
+        """Cancel a lock request: it fails with WouldBlock if it is waiting, or as soon as it would have to wait."""
         self._cancelled.add((session, seq))
         if (woken := self._early.get((session, seq))) is not None:
             woken.set()
@@ -267,7 +273,7 @@ class LockWaits:
             self._waiters.pop(place, None)
 
     def _waits_for(self, owner: Owner, place: LockDomain, wanted: Held) -> Iterator[Owner]:
-        """Yield the owners whose byte-range locks block `owner`, or would block `wanted` if that is its lock."""
+        """Yield the lock owners that `owner` waits for, for deadlock detection. `wanted` counts as a waiting request."""
         if owner == wanted.owner:
             yield from (held.owner for held in self._table.conflicts(place, wanted))
             return

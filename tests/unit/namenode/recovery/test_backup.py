@@ -75,7 +75,7 @@ def test_ended_after_each_transaction_it_becomes_no_other_cluster(
             mortal.left = -1
             with pytest.raises(Unavailable):
                 asyncio.run(recovery.admit(Joiner(NODE, "http://n", "", 0)))
-            with pytest.raises(InvalidArgument, match="this folder is cluster c1's"):
+            with pytest.raises(InvalidArgument, match="this folder to cluster c1:"):
                 asyncio.run(recovery.lacking(replace(backup.header, cluster_id="c2")))
         finally:
             engine.close()

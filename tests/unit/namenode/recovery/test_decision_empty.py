@@ -63,9 +63,9 @@ def test_new_datanodes_alone_make_a_new_cluster_once_nobody_else_comes() -> None
     driven = Driven()
     assert isinstance(driven.decide(100.0), Wait)
     driven.join(99.0, joiner("x"))
-    assert driven.decide(99.0) == Wait("1 new datanode connected; others may follow")
+    assert driven.decide(99.0) == Wait("1 new datanode connected; waiting briefly for more")
     driven.join(100.0, joiner("y"))
-    assert driven.decide(100.0 + NEW_S - 0.1) == Wait("2 new datanodes connected; others may follow")
+    assert driven.decide(100.0 + NEW_S - 0.1) == Wait("2 new datanodes connected; waiting briefly for more")
     assert isinstance(driven.decide(100.0 + NEW_S), NewCluster)
 
 
@@ -93,7 +93,7 @@ def test_those_that_are_named_and_away_are_waited_for_a_while() -> None:
     driven.join(4.0, B)
     wait = driven.decide(GATHER_S)
     assert isinstance(wait, Wait)
-    assert "1 more that the newest archive names" in wait.detail
+    assert "1 more that the newest archive lists" in wait.detail
     driven.join(5.0, A)  # it tries again all the time
     assert driven.decide(4.0 + GATHER_S) == Restore([A, B])
 
@@ -104,7 +104,7 @@ def test_most_of_those_that_the_newest_copy_names_have_to_come() -> None:
     driven.join(0.0, A, NEW)
     wait = driven.decide(1000.0)
     assert isinstance(wait, Wait)
-    assert "names 3 datanodes" in wait.detail
+    assert "lists 3 datanodes" in wait.detail
     assert "start b, c" in wait.detail
     driven.join(1000.0, C)
     assert isinstance(driven.decide(1000.0), Wait)
@@ -138,7 +138,7 @@ def test_where_none_has_most_a_person_chooses() -> None:
 def test_what_is_waited_for_without_any_datanode_is_said() -> None:
     wait = Driven().decide(0.0)
     assert isinstance(wait, Wait)
-    for words in ("start them", "dfs restore", "DFS_NEW_CLUSTER=true", "--new-cluster"):
+    for words in ("start the datanodes", "dfs restore", "DFS_NEW_CLUSTER=true", "--new-cluster"):
         assert words in wait.detail
 
 
@@ -176,6 +176,6 @@ def test_a_store_that_was_being_filled_becomes_nothing_else(new_cluster: bool) -
     driven.join(0.0, NEW, joiner("z", "c2"))
     wait = driven.decide(1000.0)
     assert isinstance(wait, Wait)
-    assert "cluster c1 was begun" in wait.detail
+    assert "cluster c1 was started" in wait.detail
     driven.join(1001.0, A)
     assert driven.decide(1001.0 + SETTLE_S) == Restore([A])

@@ -47,7 +47,7 @@ def test_one_that_comes_again_or_is_not_known_does_not_count() -> None:
     assert isinstance(decision, Wait)
     assert "2 of its 3 datanodes" in decision.detail
     assert "(1 so far)" in decision.detail
-    assert "start n1 at http://n1, n2 at http://n2" in decision.detail
+    assert "missing datanodes: n1 at http://n1, n2 at http://n2" in decision.detail
     assert "dfs namenode open --force" in decision.detail
     heard(store, 2, Relation.PAST)
     assert isinstance(decide(store, 0.0), Open)

@@ -540,7 +540,7 @@ def test_an_epoch_later_than_what_any_datanode_was_brought(
         assert record.epoch == 6
 
     run(tmp_path, scenario, files, files)
-    assert "latest changes are damaged or gone" in caplog.text
+    assert "latest changes could not be restored" in caplog.text
 
 
 def test_files_of_a_release_without_lineage_are_restored_as_before(tmp_path: Path, source: Source) -> None:

@@ -268,7 +268,7 @@ def test_where_they_have_parted_most_have_to_say_so(tmp_path: Path) -> None:
     async def scenario(namenode: Namenode) -> None:
         assert "which has diverged from the metadata here" in await namenode.refused(0, position)
         assert not namenode.is_outdated
-        assert "most of its datanodes have other metadata" in await namenode.refused(1, position)
+        assert "most datanodes have diverged" in await namenode.refused(1, position)
         assert namenode.is_outdated
 
     run(store, scenario, n0=files, n1={})  # the copies of one are gone, and what it remembers is not

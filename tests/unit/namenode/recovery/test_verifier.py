@@ -181,7 +181,7 @@ def test_the_store_of_another_cluster(store: Store, tmp_path: Path) -> None:
 def test_a_store_without_a_cluster(store: Store) -> None:
     (store.folder / DATA).unlink()
     LmdbEngine(store.folder, SYSTEM).close()
-    require_set_aside(store, store.admit(), "holds no cluster")
+    require_set_aside(store, store.admit(), "no cluster record")
 
 
 @pytest.mark.parametrize("size", [0, 4096, 8192])
@@ -437,7 +437,7 @@ def test_a_store_that_is_behind_is_so_still_where_setting_it_aside_broke_off(
         patched.setattr("dfslib.namenode.recovery.startup.verifier.quarantine_store", break_off)
         with pytest.raises(OSError, match="ends"):
             store.admit()
-    require_set_aside(store, store.admit(), "was made")
+    require_set_aside(store, store.admit(), "at the last clean stop")
 
 
 def test_checks_go_on_behind_one_whose_outcome_could_not_be_noted(
