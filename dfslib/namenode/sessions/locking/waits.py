@@ -273,7 +273,7 @@ class LockWaits:
             self._waiters.pop(place, None)
 
     def _waits_for(self, owner: Owner, place: LockDomain, wanted: Held) -> Iterator[Owner]:
-        """Yield the lock owners that `owner` waits for, for deadlock detection. `wanted` counts as a waiting request."""
+        """Yield the lock owners that `owner` waits for, counting `wanted` as a request that is waiting."""
         if owner == wanted.owner:
             yield from (held.owner for held in self._table.conflicts(place, wanted))
             return
