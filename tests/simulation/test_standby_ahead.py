@@ -7,13 +7,18 @@ import shutil
 from asyncio import sleep
 from contextlib import suppress
 from itertools import product
+from typing import Any
 from unittest.mock import patch
 
 import aiohttp
+import lmdb
 import pytest
 
 from dfslib.namenode.log.segments import SegmentWriter
+from dfslib.namenode.recovery.standby_files import Logged, look_at_log
+from dfslib.namenode.recovery.startup import comparison
 from dfslib.namenode.recovery.startup.lifecycle import Recovery
+from dfslib.namenode.store.applier import Applier
 from dfslib.wire.positions import parse_position
 from tests.cluster.store_harms import go_back_one_commit
 from tests.simulation import threads
@@ -220,3 +225,35 @@ async def test_a_new_store_that_went_back_and_lost_its_log_needs_no_operator(sce
 @scenario(2, DFS_LOG_COPIES="0", DFS_CHECKPOINT_EVERY="1")
 async def test_a_store_without_a_standby_that_went_back_needs_no_operator(scene: Scene) -> None:
     await take_the_store_back_by_one_commit(scene, has_log=False)
+
+
+@scenario(DFS_CHECKPOINT_EVERY="30")
+async def test_the_start_waits_for_a_standby_that_is_ahead_and_slow_to_read(scene: Scene) -> None:
+    """The commit may have been acknowledged, if the namenode's disk has lost a write."""
+
+    async def look_slowly(*arguments: Any) -> Logged:
+        await sleep(12)
+        return await look_at_log(*arguments)
+
+    await cut_power_during_a_sync(scene)
+    with patch.object(comparison, "look_at_log", look_slowly):
+        scene.namenode.start()
+        await require_open(scene, "acknowledged", "in-flight", is_restored=False)
+
+
+@scenario(DFS_CHECKPOINT_EVERY="30")
+async def test_reads_go_on_if_the_disk_is_too_full_to_adopt_the_commit(scene: Scene) -> None:
+    await cut_power_during_a_sync(scene)
+    with patch.object(Applier, "flush", side_effect=lmdb.DiskError("No space left on device")):
+        scene.namenode.disk.free_bytes = 0
+        scene.namenode.start()
+        starts = scene.namenode.starts
+        await require_open(scene, "acknowledged", is_restored=False)
+        await sleep(20)
+        await require_open(scene, "acknowledged", is_restored=False)
+    scene.namenode.disk.free_bytes = None
+    await make(scene, "later")
+    await sleep(20)
+    await require_open(scene, "acknowledged", "later", is_restored=False)
+    assert scene.namenode.starts == starts
+    await require_restored(scene, "acknowledged", "later")

@@ -64,6 +64,12 @@ class Comparison:
         self._tail = tail
         self._cluster = cluster
         self._inspections: dict[NodeId, _Inspection] = {}
+        self._unrecovered: Position | None = None
+        """The next commit, if it could not be adopted."""
+
+    def has_next(self, joiner: Joiner) -> bool:
+        """Return whether `compare` will try to adopt a commit of this datanode. Raises InvalidArgument."""
+        return bool(joiner.position) and self._may_adopt(parse_position(joiner.position))
 
     async def compare(self, joiner: Joiner, *, is_unverified: bool) -> Report:
         """Report whether a joining datanode is behind the store, ahead of it, or has diverged from it.
@@ -99,7 +105,7 @@ class Comparison:
         received = ""
         if reported is not None:
             received = f"received commit {reported.number} of epoch {reported.epoch} in timeline {reported.run.hex()}"
-        may_adopt = reported is not None and is_trusted and self._is_next(reported)
+        may_adopt = reported is not None and is_trusted and self._may_adopt(reported)
         if reported is not None and not may_adopt and (place := self.place(reported)) is not Relation.DIVERGED:
             return self._report(joiner, place, received)
         newest, logged = await self._contents(joiner)
@@ -132,18 +138,23 @@ class Comparison:
     def _is_next(self, position: Position) -> bool:
         """Return whether `position` may be the commit that was in flight when the namenode lost power."""
         head = self._engine.history.head
-        is_next = (position.epoch, position.run, position.number) == (self._cluster.epoch, head.run, head.number + 1)
-        return is_next and self._cluster.state is State.WAITING and not self._engine.is_shared
+        return (position.epoch, position.run, position.number) == (self._cluster.epoch, head.run, head.number + 1)
+
+    def _may_adopt(self, position: Position) -> bool:
+        return self._is_next(position) and self._cluster.state is State.WAITING and not self._engine.is_shared
 
     async def _adopt(self, joiner: Joiner, position: Position) -> None:
         """Fetch the commit at `position` from a datanode, if it still has it, and apply it. Raises Unavailable."""
         try:
             async with asyncio.timeout(_INSPECT_S):
                 commit = await fetch_commit(self._session, joiner.url, position, self._folder)
-            if commit is not None and self._is_next(position):
+            if commit is not None and self._may_adopt(position):
                 await self._engine.adopt(commit[0], dict(commit[1]))
                 log.info(event("recovered the last commit from the standby", node=joiner.node, commit=commit[0]))
         except (DfsError, OSError) as error:
+            if position != self._unrecovered:
+                log.warning(event("cannot recover the last commit from the standby", node=joiner.node, reason=error))
+            self._unrecovered = position
             raise Unavailable(f"cannot recover the last commit from datanode {joiner.node}: {error}") from error
 
     def _was_dropped(self, position: Position) -> bool:
@@ -163,6 +174,8 @@ class Comparison:
         """Return whether the commit at `position` is in the store's history, ahead of it, or has diverged."""
         if position.epoch != self._cluster.epoch:
             return Relation.LATER if position.epoch > self._cluster.epoch else Relation.PAST
+        if position == self._unrecovered and self._cluster.state is State.OPEN and self._is_next(position):
+            return Relation.PAST  # dropped, although a full disk has kept any other commit from taking its number
         if self._is_syncing(position):  # checked first: the history has it by the time the sync ends
             return Relation.PAST
         return relate(position.run, position.number, position.chain, self._engine.history)

@@ -40,6 +40,8 @@ SETTLE_S: Final = 3.0
 """The wait if no datanode is known to be absent: the newest file does not list those that joined after it."""
 STANDBY_S: Final = 3.0
 """Once half have confirmed, the standby has this long to appear. After a host was down, datanodes pause up to 2.5 s."""
+AHEAD_S: Final = 30.0
+"""How long the start waits for the commit of a datanode that is one ahead. Its disk may be cold, or this one full."""
 
 
 # --------------------------------------------------------------------------------------------------------------- facts
@@ -93,6 +95,8 @@ class UnconfirmedStore:
     """The first report of an unverified datanode that it is ahead."""
     confirmed_s: float | None = None
     """When half of the voters had first confirmed the store."""
+    ahead_s: dict[NodeId, float] = field(default_factory=dict)
+    """When each datanode first appeared with the next commit. It has no report until that commit is recovered."""
 
     def add(self, node: NodeId, report: Report, now_s: float) -> None:
         if report.is_unverified and report.place is Relation.LATER:
@@ -198,6 +202,9 @@ def _for_unconfirmed(store: UnconfirmedStore, now_s: float) -> Decision:
         return Wait(f"{store.unverified_claim}; {HOW_TO_OPEN}")
     absent = [f"{node[:8]} at {url}" for node, url in store.voters.items() if node not in store.reports]
     if store.is_confirmed:
+        for node, since_s in store.ahead_s.items():
+            if node not in store.reports and now_s - since_s < AHEAD_S:
+                return Wait(f"recovering the last commit from datanode {node[:8]}")
         if absent and store.has_standby and store.confirmed_s is not None and now_s - store.confirmed_s < STANDBY_S:
             return Wait(
                 "half of the datanodes have confirmed the metadata; waiting briefly for the rest, which may have "

@@ -205,6 +205,8 @@ class Recovery:
             if not is_unverified:
                 self._empty.add(joiner, self._clock.monotonic_s())
         elif self._is_deciding and joiner.cluster_id == self.cluster.id:
+            if isinstance(self._stored, UnconfirmedStore) and not is_unverified and self._comparison.has_next(joiner):
+                self._stored.ahead_s.setdefault(joiner.node, self._clock.monotonic_s())
             report = await self._comparison.compare(joiner, is_unverified=is_unverified)
             stored, now_s = self._stored, self._clock.monotonic_s()
             assert stored is not None
