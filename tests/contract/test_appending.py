@@ -142,7 +142,7 @@ def test_any_summed_records_come_to_what_they_do_one_by_one(commits: list[list[t
                 asyncio.run(engine.transact(in_pairs(records, digest.value)))
                 wanted.update(records)
             else:
-                with pytest.raises(ValueError, match=r"a key has|reserved for the engine"):
+                with pytest.raises(ValueError, match=r"a key must have|reserved for the engine"):
                     asyncio.run(engine.transact(in_pairs(records, digest.value)))
             found = engine.read(lambda txn: dict(txn.scan(b"", UNCOUNTED)))
             assert {key: value for key, value in found.items() if key not in OWN_KEYS} == wanted

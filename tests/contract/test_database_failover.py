@@ -269,7 +269,7 @@ def test_a_standby_does_not_hide_the_loss_of_an_acknowledged_commit(lagging, tmp
         async with AsyncExitStack() as stack:
             standby = stack.push_async_exit(Member(tmp_path / "b", lagging.server.connect()))
             await lose_with_the_leader(lagging, tmp_path, standby, [b"acknowledged", b"in flight"])
-            with pytest.raises(InputOutput, match="ends with commit 1, and commit 3 is here"):
+            with pytest.raises(InputOutput, match="ends with commit 1, but this namenode has commit 3"):
                 await standby.lead()
 
     asyncio.run(run())

@@ -178,7 +178,7 @@ def test_a_database_that_went_back_in_time_is_not_followed(one_server: RedisServ
     one_server.stop()
     one_server.put_back(copy)
     one_server.start()
-    with pytest.raises(InputOutput, match="ends with commit 5, and commit 10 is here"):
+    with pytest.raises(InputOutput, match="ends with commit 5, but this namenode has commit 10"):
         asyncio.run(start(10, 11))
     assert asyncio.run(start(10, 11, begin_anew=True)) == set(keys(0, 11))
     shutil.rmtree(tmp_path / "a")
@@ -214,9 +214,9 @@ def test_who_lacks_the_lost_commits_too_does_not_lead(one_server: RedisServer, t
 
     asyncio.run(lose_a_commit(one_server, tmp_path / "a", noticed))
     if noticed == "at its next start":
-        with pytest.raises(InputOutput, match="ends with commit 1, and commit 2 is here"):
+        with pytest.raises(InputOutput, match="ends with commit 1, but this namenode has commit 2"):
             asyncio.run(start("a"))
-    with pytest.raises(InputOutput, match="ends with commit 1, and the namenode at http://a has commit 2"):
+    with pytest.raises(InputOutput, match="ends with commit 1, but the namenode at http://a has commit 2"):
         asyncio.run(start("b"))
     assert asyncio.run(start("a", begin_anew=True)) == asyncio.run(start("b")) == {b"kept", b"lost"}
 

@@ -158,7 +158,7 @@ def test_many_writes_at_once_are_as_one_after_the_other(engine: MetadataEngine) 
 
 @pytest.mark.parametrize("key", [b"", bytes(KEY_MAX + 1), UNCOUNTED, *sorted(OWN_KEYS)], ids=len)
 def test_many_writes_at_once_take_no_key_that_one_does_not(engine: MetadataEngine, key: bytes) -> None:
-    with pytest.raises(ValueError, match=r"a key has|reserved for the engine"):
+    with pytest.raises(ValueError, match=r"a key must have|reserved for the engine"):
         asyncio.run(engine.transact(lambda txn: txn.write_all({b"a": b"", key: b""})))
     assert everything(engine) == {}
 

@@ -315,7 +315,7 @@ async def test_a_follower_on_an_older_copy_of_its_folder_catches_up(scene: Scene
     await sleep(1)
     restored.set_back(scene.world.folder / "backup")
     await sleep(5)
-    assert any("gone back to an older state" in warning for warning in scene.world.warnings)
+    assert any("rolled back to an older state" in warning for warning in scene.world.warnings)
     scene.kill(other)
     assert (await scene.call("POST", "/fs/after?op=mkdir")).status == 201
 

@@ -1,1 +1,1 @@
-"""The metadata log: its port, its back ends (local segments, Raft, Redis, PostgreSQL) and its cursors."""
+"""The metadata log: its interface, its back ends (local segments, Raft, Redis, PostgreSQL) and its cursors."""

@@ -33,7 +33,7 @@ _decode = msgspec.msgpack.Decoder(_Stored).decode
 
 
 class Stretch(NamedTuple):
-    """Records without a gap, and the last segment header that precedes them."""
+    """A range of consecutive log records, with the last segment header that precedes them."""
 
     header: bytes
     records: list[Record]
@@ -65,7 +65,10 @@ def remove_log(folder: Path, disk: Disk) -> None:
 
 
 class LocalLog:
-    """A `CommitLog` (port.py) whose commit rule is one sync of the local disk. Every method raises OSError."""
+    """The commit log of a single namenode: a record is committed once it is synced to the local disk.
+
+    Implements `CommitLog`. Every method raises OSError.
+    """
 
     is_shared = False
     is_replayed = True

@@ -1,4 +1,4 @@
-"""The port of the metadata log: the one interface through which every commit is made durable.
+"""The interface of the metadata log, through which every commit is made durable.
 
     transactions ─► Record ─► CommitLog.append ─► the store ─► replies
 
@@ -24,7 +24,7 @@ from dfslib.namenode.metadata.history import Lineage
 
 
 class Deposed(Exception):
-    """This writer is fenced. Its last append may or may not be in the log, and it can append nothing more."""
+    """This namenode is no longer the leader, and cannot append. Its last append may or may not be in the log."""
 
 
 class Commit(NamedTuple):
@@ -35,7 +35,7 @@ class Commit(NamedTuple):
 
 
 class Record(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """A commit as its own namenode logs it.
+    """A commit as it is recorded in the log of the namenode that made it.
 
     `before` is the hash chain of the previous commit, and `data` its encoded writes (encoding.py). `changes` is what
     the event feed needs in addition; it is None while nobody watches, and is never sent to another machine.
@@ -48,7 +48,7 @@ class Record(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
 
 class CommitLog(Protocol):
-    """The log as the commit thread sees it."""
+    """The interface through which the commit thread makes commits durable in a log."""
 
     @property
     def is_shared(self) -> bool:

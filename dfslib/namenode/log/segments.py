@@ -69,7 +69,7 @@ def segment_path(folder: Path, first: int) -> Path:
 
 
 def encode(mark: bytes, record: msgspec.Struct) -> bytes:
-    """Return the frame of a record whose last field is NO_CHECK."""
+    """Encode a record as a checksummed frame that starts with `mark`. Its last field must be NO_CHECK."""
     payload = bytearray(mark)
     _encode_into(record, payload, len(mark))
     payload[-len(NO_CHECK) :] = _check_of(payload)
@@ -127,7 +127,7 @@ class SegmentWriter:
         return self._end > _SEGMENT_BYTES
 
     def is_in_place(self) -> bool:
-        """Return whether a segment is open and still has its name. No restart would find writes to one that has not."""
+        """Return whether a segment is open and has not been deleted or renamed, which would lose its writes."""
         return self._fd >= 0 and os.access(self._path, os.F_OK)
 
     def resume(self, path: Path, last: Stored, *, is_synced: bool) -> None:
@@ -207,7 +207,10 @@ def _whole_pages(size: int) -> int:
 
 
 def _check_of(payload: bytes | bytearray) -> bytes:
-    """Uses another polynomial than the frame's checksum, which proves nothing once it has been used to find a bit."""
+    """Return the CRC32 that ends a record and confirms a one-bit repair.
+
+    It uses another polynomial than the frame's CRC32C, which proves nothing once it has been used to locate the bit.
+    """
     return zlib.crc32(memoryview(payload)[: -len(NO_CHECK)]).to_bytes(len(NO_CHECK), "little")
 
 

@@ -1,4 +1,4 @@
-"""The log of a group (raft/, database/): followers, leadership, and the adapter to the port (port.py).
+"""The log of a group (raft/, database/): followers, leadership, and the adapter to `CommitLog`.
 
     leader      SharedCommitLog.append ─► SharedLog.append ─► its store
     followers   SharedLog ─► Replica.apply ─► their stores
@@ -25,7 +25,7 @@ class Replica(Protocol):
 
     @property
     def number(self) -> int:
-        """The number of its last commit."""
+        """The number of the last commit applied to the store."""
         ...
 
     @property
@@ -66,9 +66,9 @@ class DatabaseReplica(Replica, Protocol):
     async def install_with(
         self, snapshot: tuple[Path, int] | None, read: Callable[[int], Awaitable[Sequence[Commit]]]
     ) -> None:
-        """Like `install`, or start from an empty store, and then apply all later commits.
+        """Replace the store by a snapshot, or by an empty store if that is None, plus all later commits.
 
-        `read` returns some of the commits after a number, and none at the end.
+        `read` returns some of the commits after a number, and none at the end. Raises as `install`.
         """
         ...
 
@@ -78,11 +78,14 @@ class DatabaseReplica(Replica, Protocol):
 
 
 class SharedLog(Protocol):
-    """One member's access to the log. It leads at most once: a deposed leader restarts its process."""
+    """One namenode's interface to the log that its group shares.
+
+    The namenode leads at most once: a deposed leader restarts its process.
+    """
 
     @property
     def on_durable(self) -> Callable[[int], object] | None:
-        """Takes the last commit that is durable in the leader's store, in any thread, so that the log can be trimmed.
+        """The thread-safe callback that reports the last durable commit of the leader's store, for log trimming.
 
         None if the log is not in the store's folder, in which case the store must not rely on it after a crash.
         """
@@ -104,7 +107,10 @@ class SharedLog(Protocol):
         ...
 
     async def run(self) -> None:
-        """Take part until cancelled. Raises Deposed after losing leadership, and InputOutput or OSError on failure."""
+        """Follow or lead the log until cancelled.
+
+        Raises Deposed after losing leadership, and InputOutput or OSError on failure.
+        """
         ...
 
     async def until_leading(self) -> None:

@@ -60,7 +60,10 @@ class LogTail:
             cursor.wake()
 
     def append(self, record: Record) -> None:
-        """Add a record for early cursors, unless it is there. It must be committed next, or the engine fails."""
+        """Add a record that is not yet durable, visible only to cursors with `is_early`. Duplicates are ignored.
+
+        It must be committed next, or the engine fails.
+        """
         with self._lock:
             if record.head.number <= self.start + len(self._records):
                 return
@@ -71,7 +74,7 @@ class LogTail:
                 cursor.wake()
 
     def commit(self, record: Record) -> None:
-        """Show a durable record to all cursors. It is appended first if it has not been."""
+        """Mark a record as durable and make it visible to all cursors, appending it first if necessary."""
         self.append(record)
         with self._lock:
             self.committed = record.head.number
@@ -108,7 +111,7 @@ class LogTail:
 
 
 class Cursor:
-    """One reader's place in the log. The records after `position` are kept for it."""
+    """One reader's position in the log. The records after it are not trimmed, up to the tail's size limit."""
 
     def __init__(self, tail: LogTail, position: int, wake: Callable[[], object], is_early: bool) -> None:
         self._tail = tail
@@ -121,7 +124,7 @@ class Cursor:
         return self._tail._read(self.position if after is None else after, bytes_max, is_early=self.is_early)
 
     def read_available(self, after: int) -> list[Record]:
-        """Like `read`, but skip the records that have been dropped."""
+        """Return the records after commit `after` that are still in memory, skipping any that were trimmed."""
         return self._tail._read(after, BYTES_MAX * 2, is_early=self.is_early, skips=True)
 
     def advance(self, position: int) -> None:

@@ -48,7 +48,10 @@ _READERS_S: Final = 1.0
 
 
 class Prepared(NamedTuple):
-    """A commit ready to be logged and applied. `writes` includes its history records, and `memtable` includes it."""
+    """A commit ready to be logged and applied.
+
+    `writes` includes its history records. `memtable` is the store's memtable with this commit added.
+    """
 
     step: Step
     writes: Writes
@@ -56,7 +59,10 @@ class Prepared(NamedTuple):
 
     @property
     def is_ordinary(self) -> bool:
-        """False for the first commit after a start, and for one that changes the cluster record or the checksums."""
+        """Whether the commit may be buffered, because it does not change how the store is read.
+
+        False for the first commit after a start, and for one that changes the cluster record or the checksums.
+        """
         return self.writes.keys().isdisjoint(_FLUSHED_AT_ONCE)
 
     @property
@@ -65,7 +71,10 @@ class Prepared(NamedTuple):
 
 
 class Applier:
-    """An open store. Every method raises DamagedMetadata, InputOutput, OSError or lmdb.Error."""
+    """An open metadata store: LMDB, and a memtable of the commits not yet flushed to it.
+
+    Every method raises DamagedMetadata, InputOutput, OSError or lmdb.Error.
+    """
 
     def __init__(
         self,
@@ -107,7 +116,10 @@ class Applier:
     def read(
         self, fn: Callable[[ReadTxn], T], undo: int | None = None, before: Callable[[ReadTxn], None] | None = None
     ) -> T:
-        """Return `fn`'s result on the last applied commit. `undo` is for long reads; `before` precedes short ones."""
+        """Call `fn` on a snapshot of the last applied commit, and return its result.
+
+        A long read passes the descriptor of an undo log as `undo`. Otherwise `before` is called on the snapshot first.
+        """
         with self._lock:  # not the condition, which takes ten times as long
             self._readers += 1
         try:
@@ -152,7 +164,7 @@ class Applier:
             yield Draft(store, self.memtable, self.recorder.history.head.number + 1)
 
     def prepare(self, draft: Draft) -> Prepared:
-        """Finish a commit of this namenode."""
+        """Add the history records to a locally made commit, so that it is ready to be logged and applied."""
         step = self.recorder.step(draft.number, draft.written, draft.before)
         return Prepared(step, draft.written | step.records, draft.finish(step.records))
 
@@ -166,12 +178,12 @@ class Applier:
         return Prepared(step, draft.written | step.records, draft.finish(step.records))
 
     def apply(self, commit: Prepared) -> None:
-        """Show a durable commit to readers."""
+        """Make a durable commit visible to readers, by installing its memtable."""
         self.memtable = commit.memtable
         self.recorder.adopted(commit.step)
 
     def flush(self, commit: Prepared | None = None) -> None:
-        """Write the memtable to LMDB. With `commit`, that is written in the same transaction, and so applied."""
+        """Write the memtable to LMDB. If `commit` is given, also write and apply it in the same transaction."""
         memtable = self.memtable if commit is None else commit.memtable
         if not memtable.writes:
             return
@@ -240,7 +252,7 @@ class Applier:
                 grow(self._env, growth)
 
     def sync(self) -> None:
-        """Make the last flush durable, if LMDB has not."""
+        """Sync LMDB's last transaction to disk, if the store was opened in a mode that skips that."""
         if self._syncs is Syncs.ALL_BUT_LAST:
             self._disk.sync_store(self._env)
 

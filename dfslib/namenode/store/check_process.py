@@ -34,7 +34,7 @@ _READ_BYTES: Final = 1 << 16
 
 
 class Order(msgspec.Struct, frozen=True):
-    """The arguments of `Checker.check` or `Checker.build`.
+    """The request that the parent sends to the checking process, from `Checker.check` or `Checker.build`.
 
     `checkpoint` and `header` describe a checkpoint to write, `source` one to build the store from first. `undo` is an
     inherited descriptor (undo.py).
@@ -87,7 +87,10 @@ def main() -> None:
 def answer(
     order: Order, write: Callable[[bytes], object], disk: Disk, rest: Callable[[], object] = lambda: None
 ) -> None:
-    """Execute an order and pass each output line to `write`. `rest` is as in `check_store`."""
+    """Run the requested store check, and pass its progress and result to `write` as lines of JSON.
+
+    `rest` is called after each MiB that is read ahead, for throttling.
+    """
 
     def send(line: Line) -> None:
         write(msgspec.json.encode(line) + b"\n")
@@ -101,7 +104,7 @@ def answer(
 
 
 def _execute(order: Order, progress: Callable[[int], None], disk: Disk, rest: Callable[[], object]) -> Verdict:
-    """Raises OSError."""
+    """Check the store, after building it from a checkpoint if requested. Raises OSError."""
     folder = Path(order.folder)
     if order.source:
         try:
@@ -115,7 +118,10 @@ def _execute(order: Order, progress: Callable[[int], None], disk: Disk, rest: Ca
 
 
 def _read_line() -> bytes:
-    """Read without Python's buffer, whose lock the thread in `_exit_with_parent` would hold at exit."""
+    """Read one line from standard input, bypassing Python's buffer.
+
+    The thread in `_exit_with_parent` would hold that buffer's lock at exit.
+    """
     line = b""
     while not line.endswith(b"\n") and (piece := os.read(0, _READ_BYTES)):
         line += piece
@@ -131,7 +137,10 @@ def _write_line(line: bytes) -> None:
 
 
 def _exit_with_parent() -> None:
-    """Cover the cases that `die_with_parent` does not: other systems than Linux, and a parent that restarts by exec."""
+    """Exit the process when the parent closes standard input.
+
+    This covers what `die_with_parent` does not: systems other than Linux, and a parent that restarts by exec.
+    """
     while os.read(0, 1):
         pass
     os._exit(1)

@@ -45,9 +45,10 @@ class Checker:
         after_end: Callable[[], object] = lambda: None,
         undo: Callable[[], contextlib.AbstractAsyncContextManager[int | None]] = contextlib.nullcontext,
     ) -> None:
-        """`after_end` runs after each child has exited, to release a snapshot that it may have left open.
+        """Create a checker for the store in `folder`.
 
-        `undo` provides an undo log for the child, like `LmdbEngine.shared_with_child`.
+        `after_end` runs after each child has exited, to release a snapshot that it may have left open. `undo` provides
+        an undo log for the child, like `LmdbEngine.shared_with_child`.
         """
         self._undo = undo
         self._folder = folder
@@ -62,9 +63,10 @@ class Checker:
         in_turn: bool = True,
         checkpoint: tuple[Header, Path] | None = None,
     ) -> Verdict:
-        """Run `check_store`, or `quick_check` unless `whole`. Raises CheckFailed.
+        """Check the store in a child process: fully if `whole`, or else quickly. Raises CheckFailed.
 
-        With `in_turn`, the child runs at low priority because requests are being served.
+        With `in_turn`, the child runs at low priority because requests are being served. See `check_store` for the
+        rest.
         """
         header, path = checkpoint if checkpoint is not None else (None, "")
         try:

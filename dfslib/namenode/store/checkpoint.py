@@ -83,7 +83,7 @@ def build_store(checkpoint: Path, folder: Path, disk: Disk) -> None:
             with env.begin() as txn:
                 store = LmdbTxn(txn)
                 if (store.number, lineage_of(store)) != (header.last, header.head):
-                    raise Damaged(f"its keys are not those of commit {header.last}, which its header names")
+                    raise Damaged(f"the checkpoint's keys do not match commit {header.last} in its header")
     except InputOutput as error:
         raise Damaged(str(error)) from error
     except lmdb.Error as error:

@@ -31,7 +31,10 @@ _SMALL_BYTES: Final = 1 << 20
 
 
 def check_file(path: Path, name: FileName, cluster_id: str, *, is_doubted: bool = False) -> Header:
-    """Run `check`, and also hash the keys of a small or doubted checkpoint. Raises Damaged, TooNew or OSError."""
+    """Verify an archive file's checksums, name and cluster, and return its header.
+
+    A checkpoint's digest is verified too if the file is small or `is_doubted`. Raises Damaged, TooNew or OSError.
+    """
     with path.open("rb") as file:
         header = check(file, name, cluster_id)
         is_small = file.tell() <= _SMALL_BYTES
@@ -42,7 +45,10 @@ def check_file(path: Path, name: FileName, cluster_id: str, *, is_doubted: bool 
 
 
 def check(file: BinaryIO, name: FileName, cluster_id: str) -> Header:
-    """Read a whole file and return its header. A checkpoint is not decompressed. Raises Damaged or TooNew."""
+    """Verify an open archive file's checksums, name and cluster, and return its header.
+
+    A checkpoint is not decompressed. Raises Damaged or TooNew.
+    """
     header = read_header(file)
     if name_of(header) != name or header.cluster_id != cluster_id:
         raise Damaged(f"its header identifies it as {name_of(header)} of cluster {header.cluster_id}")

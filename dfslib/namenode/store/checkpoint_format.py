@@ -72,7 +72,7 @@ class Damaged(Exception):
 
 
 class Torn(Damaged):
-    """The file has changed since it was written. Other damage means that it was written incorrectly."""
+    """An archive file was truncated or corrupted after it was written, as opposed to written incorrectly."""
 
 
 class TooNew(Damaged):
@@ -84,7 +84,7 @@ class TooNew(Damaged):
 
 
 class Header(msgspec.Struct, frozen=True, array_like=True):
-    """Describes a file.
+    """The header of a checkpoint or an archived segment.
 
     - `time_ns`: the file has all commits of its range that were acknowledged before this time.
     - `format`: the store's format at commit `last`.
@@ -136,7 +136,7 @@ class FileName(NamedTuple):
 
 
 def parse_name(text: str) -> FileName | None:
-    """Return None unless `text` is the name of a checkpoint or an archived segment."""
+    """Parse the file name of a checkpoint or an archived segment. Return None for any other name."""
     match = _NAME.fullmatch(text)
     if match is None or (match[1] == "journal") != (match[4] is not None):
         return None
@@ -149,7 +149,7 @@ def name_of(header: Header) -> FileName:
 
 
 class Encoder:
-    """Encodes one file. Call `header`, then `records` any number of times, then `end`."""
+    """Encodes a checkpoint or an archived segment. Call `header`, then `records` repeatedly, then `end`."""
 
     def __init__(self) -> None:
         self._count = 0

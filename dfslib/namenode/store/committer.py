@@ -45,7 +45,7 @@ class Schema(NamedTuple):
 
 
 class Committer:
-    """Every method raises as `Applier` and as the log."""
+    """Writes commits to the log and applies them to the store. Methods raise the errors of `Applier` and the log."""
 
     def __init__(
         self,
@@ -73,7 +73,10 @@ class Committer:
         self._commit(*self._prepare(draft), rewrites_all=_converts_checksums(draft))
 
     def start(self, draft: Draft, run: Attempt, in_thread: InThread) -> None:
-        """Like `commit`, on the event loop. Whatever may block goes to another thread. `run` performs the last step."""
+        """Start committing a draft from the event loop, passing any step that may block to `in_thread`.
+
+        `run` wraps the last step, and answers the callers according to its outcome.
+        """
         commit, record = self._prepare(draft)
         if record is None or not (commit.can_stay_in_memory and self._may_buffer() and self._log.reserve(record, None)):
             in_thread(partial(run, partial(self._commit, commit, record, rewrites_all=_converts_checksums(draft))))
@@ -92,7 +95,7 @@ class Committer:
             in_thread(partial(run, partial(self._log_then_apply, commit, record, buffers=True)))
 
     def adopt(self, number: int, writes: Writes) -> None:
-        """Commit what another copy of the log has as the next record."""
+        """Log and apply a commit that was recovered from the standby datanode's copy of the log."""
         commit = self._applier.prepare_logged(number, writes)
         self._commit(commit, self._record(commit, None), rewrites_all=False)
 
@@ -129,7 +132,7 @@ class Committer:
         return not self.is_full and applier.can_buffer()
 
     def _can_log(self, record: Record) -> bool:
-        """Return whether the log alone can make this record durable: a replay must be able to reach it."""
+        """Return whether logging a record suffices to make it durable: it fits, and a replay would reach it."""
         if self._log.is_shared:
             return True
         if self.is_full or (self._applier.memtable.writes and not self._log.continues(record)):
@@ -178,7 +181,7 @@ class Committer:
         self._tail.commit(record)
 
     def load(self, summed: Summed) -> bool:
-        """Commit a batch of a restore by the fast path. Return False if it needs an ordinary commit."""
+        """Write a batch of a restore directly to LMDB. Return False if it needs an ordinary commit instead."""
         before = self._applier.recorder.history.head.chain
         if self._log.is_shared or (step := self._applier.load(summed)) is None:
             return False

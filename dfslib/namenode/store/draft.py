@@ -22,11 +22,11 @@ _READ_BYTES: Final = 1024
 
 
 class TooLong(BaseException):
-    """A transaction has used up its reads. It is no Exception, so that the transaction cannot catch it."""
+    """A transaction has exceeded its read limit. A BaseException, so that `except Exception` does not catch it."""
 
 
 class _LimitedBuffer(WriteBuffer):
-    """Raises TooLong after a number of reads, including those of its own writes."""
+    """A write buffer that raises TooLong after `reads_max` reads, including reads of its own writes."""
 
     def __init__(self, base: ReadTxn, reads_max: int) -> None:
         super().__init__(base)
@@ -70,11 +70,11 @@ class Draft:
 
     @property
     def is_change(self) -> bool:
-        """False if the transactions only deleted keys that did not exist."""
+        """Whether the draft changes anything: it writes a value, or deletes a key that existed."""
         return any(value is not None or self.before[key] is not None for key, value in self.written.items())
 
     def run(self, fn: Callable[[Txn], T], by: object, reads_max: int | None = None) -> T:
-        """Add a transaction and return its result. If it raises, also TooLong, nothing of it is added."""
+        """Run a transaction, add its writes to the draft, and return its result. If it raises, nothing is added."""
         buffer = WriteBuffer(self._txn) if reads_max is None else _LimitedBuffer(self._txn, reads_max)
         result = fn(buffer)
         writes, known = buffer.writes, self._writes
@@ -92,7 +92,7 @@ class Draft:
         return result
 
     def finish(self, records: Writes) -> Memtable:
-        """Add the commit's lineage records, and return the memtable that includes it."""
+        """Add the commit's history records, and return the memtable that includes it."""
         self._lay(records)
         base, first, _, _, _, size = self._below
         return Memtable(base, first, self.number, self._writes, self._keys, size + self.size)

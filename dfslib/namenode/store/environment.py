@@ -43,7 +43,7 @@ def own_folder(path: Path) -> int:
         fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
     except BlockingIOError:
         os.close(lock)
-        raise Unavailable("in use by another namenode", str(path)) from None
+        raise Unavailable("the metadata folder is in use by another namenode", str(path)) from None
     return lock
 
 

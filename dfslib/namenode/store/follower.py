@@ -27,7 +27,10 @@ _DAMAGE: Final = (lmdb.CorruptedError, lmdb.PageNotFoundError, lmdb.InvalidError
 
 
 class FollowerStore:
-    """For any thread. The constructor locks the folder, and raises Unavailable if another process has, or OSError."""
+    """A follower's thread-safe metadata store, to which the leader's commits are applied.
+
+    The constructor locks the folder. It raises Unavailable if another process holds the lock, or OSError.
+    """
 
     def __init__(self, path: Path, disk: Disk, executor: Executor, syncs: Syncs = Syncs.ALL) -> None:
         self._syncs = syncs
@@ -49,12 +52,12 @@ class FollowerStore:
 
     @property
     def history(self) -> History:
-        """Up to the last applied commit, also after `close`."""
+        """The store's history up to the last applied commit. It remains available after `close`."""
         return self._applier.recorder.history
 
     @property
     def doubts(self) -> int:
-        """Grows whenever a commit suggests that this store is damaged and should be verified."""
+        """The number of digest mismatches with the leader. After each, this store should be checked for damage."""
         return self._applier.recorder.doubts
 
     @property
@@ -100,7 +103,10 @@ class FollowerStore:
                 raise InputOutput(self._failure, str(self._path)) from error
 
     def read(self, fn: Callable[[ReadTxn], T]) -> T:
-        """Return `fn`'s result on the last applied commit. Raises what `fn` raises, InputOutput or Unavailable."""
+        """Call `fn` on a snapshot of the last applied commit, and return its result.
+
+        Raises what `fn` raises, InputOutput or Unavailable.
+        """
         with self._lock:
             self._require_open()
             try:

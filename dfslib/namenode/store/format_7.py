@@ -63,7 +63,7 @@ def read_recent(folder: Path) -> list[Stretch]:
 
 
 def remove_old_log(folder: Path, disk: Disk) -> None:
-    """Raises OSError."""
+    """Delete the log files of formats 6 and 7 from a metadata folder. Raises OSError."""
     if has_old_log(folder):
         _remove_recent(folder, disk)  # first: without the WAL it could make the store look damaged
         for name in (f"{_RECENT}.copied", _WAL):

@@ -50,7 +50,7 @@ class FrameSum(NamedTuple):
 
 
 class _Share(msgspec.Struct, frozen=True):
-    """Every `step`-th frame of a file, starting at `first`."""
+    """The frames that one child process hashes: every `step`-th frame of a file, starting at `first`."""
 
     path: bytes
     first: int
@@ -67,10 +67,11 @@ def sum_of(frame: Frame, wanted: frozenset[bytes]) -> FrameSum:
 
 
 def sums_by_children(path: Path, wanted: frozenset[bytes], is_busy: bool) -> Generator[FrameSum, None, None]:
-    """Yield the sums of the frames in order. Run it in a thread, and close it. Raises OSError.
+    """Hash a checkpoint's frames in child processes, and yield the results in order. Raises OSError.
 
-    It yields nothing for a small file, and stops when a child fails. The caller then hashes the remaining frames
-    itself, which also reveals any damage. `is_busy` leaves one core to the caller.
+    Run this generator in a thread, and close it. It yields nothing for a small file, and stops when a child fails. The
+    caller then hashes the remaining frames itself, which also reveals any damage. `is_busy` leaves one core to the
+    caller.
     """
     busy_cores = 1 if is_busy else 0
     count = min(_cores() - busy_cores, _CHILDREN_MAX, path.stat().st_size // _SHARE_BYTES)
@@ -101,13 +102,13 @@ def _start(share: _Share, stack: ExitStack) -> int:
 
 
 def _read_answer(pipe: int) -> bytes:
-    """Raises OSError if the child exits or times out."""
+    """Read one packed `FrameSum` from a child's pipe. Raises OSError if the child exits or times out."""
     waiting = select.poll()
     waiting.register(pipe, select.POLLIN)
     if not waiting.poll(_TIMEOUT_S * 1000):
         raise TimeoutError(f"no output for {_TIMEOUT_S:g} s")
     if len(answer := os.read(pipe, _ANSWER.size)) != _ANSWER.size:
-        raise ChildProcessError("it exited before its last frame")
+        raise ChildProcessError("the hashing process exited before its last frame")
     return answer
 
 

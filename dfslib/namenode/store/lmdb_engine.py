@@ -54,7 +54,7 @@ _SHORT_READS: Final = 300
 
 
 class Leader(NamedTuple):
-    """What the engine of a group's leader uses in the place of a local log."""
+    """The shared log and the callbacks that the engine of a group's leader uses instead of a local log."""
 
     log: CommitLog
     may_read: Callable[[], bool] = lambda: True
@@ -72,11 +72,14 @@ class _Adoption:
     writes: Writes
 
     def __call__(self, _: Txn) -> None:
-        raise Unavailable("another commit came first")
+        raise Unavailable("cannot apply the standby's commit: another commit was made first")
 
 
 class LmdbEngine:
-    """A `MetadataEngine`. The constructor locks the folder. It raises Unavailable if that is in use, and OSError."""
+    """The metadata engine that stores keys in LMDB and makes commits durable in a log.
+
+    The constructor locks the folder. It raises Unavailable if that is in use, and OSError.
+    """
 
     def __init__(
         self,
@@ -90,7 +93,7 @@ class LmdbEngine:
         on_failed: Callable[[Exception], object] = lambda _: None,
         when_copied: Callable[[int, Callable[[], object]], object] = lambda _, answer: answer(),
     ) -> None:
-        """Unless `opened`, the store stays closed until `open`.
+        """Lock the folder `path` and, if `opened`, open its store. Otherwise call `open` later.
 
         `on_damage` gets a description of damage, in any thread, and returns whether the store is still served.
         `on_failed` gets the error that has stopped the engine. `when_copied` runs on the event loop with a commit's
@@ -179,7 +182,10 @@ class LmdbEngine:
 
     @contextlib.asynccontextmanager
     async def shared_with_child(self) -> AsyncIterator[int | None]:
-        """Flush, so that another process sees all commits, and keep an undo log for its read. Raises as `transact`."""
+        """Prepare the store for a child process's read: flush the memtable, and yield an undo log's descriptor.
+
+        Raises as `transact`.
+        """
         with self.undo.kept() as undo:
             if self._applier.memtable.writes:
                 await self.transact(_flush_request)
@@ -280,7 +286,7 @@ class LmdbEngine:
     # ------------------------------------------------------------------------------------------------------ failures
 
     def _report_damage(self, error: Exception) -> Exception:
-        """Report an error of the store, unless it is no sign of damage. Return the error for the caller."""
+        """Pass a store error to `on_damage` if it indicates damage, and return the error to raise to the caller."""
         if isinstance(error, NO_DAMAGE):
             return caller_error(error)
         self._applier.clear_cache()
@@ -298,7 +304,7 @@ class LmdbEngine:
             self._fail(ending, logging.WARNING)
             return self._undecided()
         if lacks_space and not self._committer.is_full:
-            log.error(event("metadata cannot be written", reason=failure, action="reading goes on"))
+            log.error(event("metadata cannot be written", reason=failure, action="still serving reads"))
         elif not lacks_space and not is_deposed:
             is_expected = isinstance(error, (lmdb.Error, OSError, DamagedMetadata))
             log.error(event("metadata commit failed", reason=error), exc_info=None if is_expected else error)
@@ -306,7 +312,10 @@ class LmdbEngine:
         return failure
 
     def _classify(self, error: Exception, level: int) -> Exception:
-        """Stop the engine if the disk has failed, or if the log may have the commit: no other may take its number."""
+        """Map a commit's failure to the error for its callers, and stop the engine if it cannot continue.
+
+        It stops if the disk has failed, or if the log may have the commit, because no other may then take its number.
+        """
         is_in_doubt, lacks_space = self._committer.is_in_doubt, is_full(self._path, self._ports.disk)
         if is_in_doubt and isinstance(error, DAMAGE) and not is_disk_failure(error):
             self._report_damage(error)  # so that the next start checks the store
@@ -342,7 +351,10 @@ class LmdbEngine:
         return partial(self._when_copied, self.history.head.number, answer)
 
     def commit(self, group: Sequence[Queued]) -> list[Settlement]:
-        """Commit a prefix of `group`. If the commit fails, all of `group` fails."""
+        """Commit as many of the queued transactions as fit in one commit, and return their outcomes in order.
+
+        If the commit fails, all of `group` fails.
+        """
         if self._failure:
             return [Settlement(None, self._undecided()) for _ in group]
         try:
@@ -410,7 +422,10 @@ class LmdbEngine:
         return bool(outcomes)
 
     def _unchanged(self, outcomes: list[Settlement]) -> list[Settlement]:
-        """The log has not confirmed that this namenode still leads, so what was read may be stale."""
+        """Return the outcomes of transactions that wrote nothing, or fail them all if the leader lease has lapsed.
+
+        Without a write, the log has not confirmed that this namenode still leads, so what they read may be stale.
+        """
         try:
             self._require_leading()
         except Unavailable as stale:
@@ -433,4 +448,4 @@ class LmdbEngine:
 
 
 def _flush_request(_: Txn) -> None:
-    """A queue entry that has LMDB brought up to date."""
+    """An empty transaction that makes the commit thread flush the memtable to LMDB."""

@@ -100,7 +100,7 @@ def _check_metas(path: Path) -> None:
 
 @contextmanager
 def reading(folder: Path, undo: int | None = None, *, with_log: bool = True) -> Iterator[ReadTxn]:
-    """Yield the last commit of a store that this process does not have open.
+    """Open a store read-only and yield a snapshot of its last commit. This process must not have it open.
 
     `with_log` includes the commits in its log, and requires that no process has the store open. `undo` is as in
     `past_commit`. Raises DamagedStore, also during the read. A truncated file or an invalid page number may instead

@@ -36,7 +36,7 @@ _AFTER_ALL: Final = b"\xff" * (KEY_MAX + 1)
 
 
 class Gap(NamedTuple):
-    """Two adjacent keys of a snapshot."""
+    """The range between two adjacent keys of a snapshot, which is known to contain no key."""
 
     before: bytes
     after: bytes
@@ -46,7 +46,7 @@ NO_GAP: Final = Gap(b"", b"")
 
 
 class LmdbTxn:
-    """A `ReadTxn` that can also write. Every method raises DamagedMetadata or lmdb.Error."""
+    """An LMDB transaction that adds and verifies value checksums. Methods raise DamagedMetadata or lmdb.Error."""
 
     def __init__(self, txn: Any) -> None:
         self._txn = txn
@@ -57,7 +57,7 @@ class LmdbTxn:
         return None if isinstance(found, Gap) else found
 
     def find(self, key: bytes) -> bytes | Gap:
-        """Return a key's value, or else the gap in which it would be. Without checksums that is NO_GAP."""
+        """Return a key's value or, if it is absent, its two neighbouring keys (NO_GAP in a store without checksums)."""
         stored: bytes | None = self._txn.get(key)
         if stored is not None:
             return _checked(key, stored) if self._has_checksums else stored
@@ -75,7 +75,10 @@ class LmdbTxn:
 
     @property
     def number(self) -> int:
-        """LMDB's transaction ID plus UNCOUNTED, because one LMDB transaction may hold many commits."""
+        """The commit number: LMDB's transaction ID plus the offset stored under UNCOUNTED.
+
+        The offset is needed because one LMDB transaction may hold many commits.
+        """
         return int(self._txn.id()) + int.from_bytes(self.get(UNCOUNTED) or b"", signed=True)
 
     def set_number(self, number: int) -> None:
@@ -83,7 +86,10 @@ class LmdbTxn:
         self.write(UNCOUNTED, (number - self._txn.id()).to_bytes(_NUMBER_BYTES, signed=True))
 
     def replaced(self, key: bytes) -> bytes | None:
-        """Like `get`, for a key that is about to be written. The neighbours of a missing key are not verified."""
+        """Return the current value of a key that is about to be overwritten, or None.
+
+        Unlike `get`, this does not verify the neighbours of a missing key.
+        """
         stored: bytes | None = self._txn.get(key)
         return _checked(key, stored) if self._has_checksums and stored is not None else stored
 
@@ -132,7 +138,10 @@ class LmdbTxn:
             )
 
     def _append_commits(self, commits: Memtable) -> bool:
-        """Append a memtable that deletes nothing and whose keys sort after nearly all others. Else return False."""
+        """Write a memtable with LMDB's fast append, and return whether that was possible.
+
+        It is possible if the memtable deletes nothing and its keys sort after nearly all stored keys.
+        """
         keys = commits.keys
         values: list[Any] = list(map(commits.writes.__getitem__, keys))
         if None in values or (after := self._remove_from(keys[0])) is None:
@@ -146,7 +155,7 @@ class LmdbTxn:
         return True
 
     def load(self, parts: Iterable[Sequence[tuple[bytes, bytes]]]) -> bool:
-        """Write sorted keys into an empty range after nearly all other keys.
+        """Bulk-load sorted keys for a restore, into an empty key range that sorts after nearly all stored keys.
 
         Return False if that is not possible, if there are no keys, or if the range includes a key that determines how
         the store is read. The caller must then abort the transaction.
@@ -169,7 +178,7 @@ class LmdbTxn:
         return after is not None
 
     def append(self, records: Sequence[tuple[bytes, bytes]]) -> bool:
-        """Write sorted keys after all existing ones, and return False if they are not. Call `set_number` afterwards."""
+        """Append sorted keys after all stored ones. Return False if any is out of order. Then call `set_number`."""
         self._txn.delete(UNCOUNTED)
         stored = ((key, _with_checksum(key, value)) for key, value in records) if self._has_checksums else records
         return self._put_at_end(stored) == len(records)
@@ -195,7 +204,7 @@ class LmdbTxn:
             return int(cursor.putmulti(stored, append=True)[1])
 
     def finish(self) -> None:
-        """Call this after the last write. If CHECKSUMS was added or removed, it converts all values."""
+        """Add or strip the checksums of all values if the key CHECKSUMS was added or removed. Call this last."""
         if (self._txn.get(CHECKSUMS) is not None) == self._has_checksums:
             return
         convert = _checked if self._has_checksums else _with_checksum
@@ -207,9 +216,9 @@ class LmdbTxn:
 
 
 def _seek(cursor: Any, key: bytes) -> tuple[bytes, bool]:
-    """Move a cursor like `set_range`. Return the verified key before it, or b"", and whether it is on a key.
+    """Move a cursor to the first key at or after `key`, and verify the key before that.
 
-    The caller verifies the key that the cursor is on.
+    Returns that previous key, or b"", and whether the cursor is on a key. The caller verifies the latter key.
     """
     is_found: bool = cursor.set_range(key)
     if is_found and cursor.key() < key:

@@ -22,7 +22,10 @@ _STEP_BYTES: Final = 1 << 16
 
 
 class Growth(NamedTuple):
-    """`is_urgent`: the next commit may not fit, so it is worth waiting for readers."""
+    """A planned new size for LMDB's memory map.
+
+    `is_urgent` means that the next commit may not fit, so it is worth waiting for readers.
+    """
 
     map_bytes: int
     is_urgent: bool
@@ -47,7 +50,7 @@ def due_growth(env: Any, write_bytes: int = 0) -> Growth | None:
 
 
 def grow(env: Any, growth: Growth) -> None:
-    """Replace the map, or keep it if address space is short. No transaction may be open. Raises lmdb.Error."""
+    """Enlarge LMDB's memory map, unless address space is short. No transaction may be open. Raises lmdb.Error."""
     try:
         # LMDB unmaps first, and is unusable if the new map then fails.
         mmap.mmap(-1, growth.map_bytes, flags=mmap.MAP_PRIVATE, prot=0).close()
@@ -60,7 +63,10 @@ def grow(env: Any, growth: Growth) -> None:
 
 
 def _needed_bytes(used_bytes: int, write_bytes: int) -> int:
-    """At worst a commit copies and splits every page, and fills a quarter of the pages that it adds."""
+    """Return the map size that a commit of `write_bytes` needs in the worst case.
+
+    At worst it copies and splits every page, and fills only a quarter of each page that it adds.
+    """
     return 3 * used_bytes + 4 * write_bytes + SPARE_BYTES
 
 

@@ -56,7 +56,10 @@ class _File(msgspec.Struct, frozen=True):
 
 
 def read_marker(folder: Path) -> Marker | None:
-    """Return the marker, or None if there is none. A damaged one makes the store suspect. Raises OSError."""
+    """Read `store.json`, or return None if there is none. Raises OSError.
+
+    If the file is damaged, the result requires a check of the store.
+    """
     try:
         data = (folder / NAME).read_bytes()
     except FileNotFoundError:
@@ -71,7 +74,7 @@ def read_marker(folder: Path) -> Marker | None:
 
 
 def write_marker(folder: Path, marker: Marker, disk: Disk) -> None:
-    """Replace the marker durably. Raises OSError."""
+    """Replace `store.json` durably. Raises OSError."""
     store = msgspec.json.encode(marker)
     disk.replace_file(folder / NAME, msgspec.json.encode(_File(_sum(store), msgspec.Raw(store))) + b"\n")
 

@@ -19,10 +19,10 @@ _FEW_KEYS: Final = 100
 
 
 class Memtable(NamedTuple):
-    """The commits `first` to `last`. It is immutable, so any thread can read it without a lock.
+    """The combined writes of commits `first` to `last`, which are logged but not yet flushed to LMDB.
 
-    `base` is the LINEAGE record of the commit before them, `writes` their combined effect, `keys` the sorted keys of
-    `writes`, and `size` the bytes that they wrote.
+    It is immutable, so any thread can read it without a lock. `base` is the LINEAGE record of the commit before them,
+    `keys` the sorted keys of `writes`, and `size` the bytes that they wrote.
     """
 
     base: bytes | None

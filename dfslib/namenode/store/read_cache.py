@@ -31,20 +31,20 @@ class _Cached:
 
 
 class ReadCache:
-    """Safe for use from any thread."""
+    """A thread-safe cache of the values read from LMDB's latest transaction."""
 
     def __init__(self) -> None:
         self._last = _Cached(-1)
 
     def over(self, txn: Any) -> CachedTxn:
-        """Wrap a read-only LMDB transaction."""
+        """Wrap a read-only LMDB transaction so that its reads use the cache."""
         cached = self._last
         if cached.commit != txn.id() or len(cached.values) > _KEYS_MAX:
             self._last = cached = _Cached(txn.id())
         return CachedTxn(txn, cached)
 
     def clear(self) -> None:
-        """Forget everything, because it may have been read from a damaged file."""
+        """Empty the cache, because its values may have been read from a damaged file."""
         self._last = _Cached(-1)
 
 
@@ -59,7 +59,7 @@ class CachedTxn:
 
     @property
     def store(self) -> LmdbTxn:
-        """The same snapshot without the cache."""
+        """The underlying LMDB snapshot, for reads that bypass the cache."""
         if self._store is None:
             self._store = LmdbTxn(self._txn)
         return self._store

@@ -34,6 +34,6 @@ def replay(store: ReadTxn, contents: LogContents) -> Memtable:
         writes |= decode_writes(record.data)
         last, chain = last + 1, record.head.chain
     if last < contents.last_number:
-        raise DamagedMetadata(f"it ends with commit {last}, and commit {contents.last_number} was made")
+        raise DamagedMetadata(f"the store ends with commit {last}, but commit {contents.last_number} was made")
     size = sum(len(key) + len(value or b"") for key, value in writes.items())
     return Memtable(store.get(LINEAGE), stored + 1, last, writes, sorted(writes), size) if writes else EMPTY

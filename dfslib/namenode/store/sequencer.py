@@ -49,14 +49,20 @@ InThread = Callable[[Callable[[], None]], None]
 
 
 class Target(Protocol):
-    """What the sequencer drives. Calls never overlap, and raise nothing."""
+    """The engine to which the sequencer passes batches of transactions. Calls never overlap, and raise nothing."""
 
     def commit(self, group: Sequence[Queued]) -> list[Settlement]:
-        """Commit at least one transaction from the start of `group`, in the commit thread. Flush if it is empty."""
+        """Commit one or more transactions from the start of `group`, in the commit thread, and return their outcomes.
+
+        If `group` is empty, flush the memtable instead.
+        """
         ...
 
     def start(self, group: Sequence[Queued], in_thread: InThread, finish: Finish) -> bool:
-        """Begin the same on the event loop, and call `finish` from either thread. Return False to use `commit`."""
+        """Start committing `group` on the event loop, and call `finish` with the outcomes, from either thread.
+
+        Returns False if the group must go through `commit` instead.
+        """
         ...
 
     def due_in_s(self) -> float | None:
@@ -64,7 +70,7 @@ class Target(Protocol):
         ...
 
     def answering(self, answer: Callable[[], None]) -> Callable[[], object]:
-        """Return what the event loop must call to run `answer` once the last commit may be acknowledged."""
+        """Wrap `answer` in an event loop callback that runs it only once the last commit may be acknowledged."""
         ...
 
 
@@ -83,7 +89,7 @@ class Sequencer:
         """The commit thread, which the caller starts."""
 
     def ask(self, fn: Callable[[Txn], T], by: object) -> asyncio.Future[T]:
-        """Queue a transaction, from any event loop. Not after `end`."""
+        """Queue a transaction from any event loop, and return the future of its result. Do not call it after `end`."""
         loop = asyncio.get_running_loop()
         future: asyncio.Future[T] = loop.create_future()
         with self._lock:
@@ -94,7 +100,7 @@ class Sequencer:
         return future
 
     def end(self) -> None:
-        """Make the thread end once everything is committed and flushed. It needs no event loop for that."""
+        """Make the commit thread exit once everything is committed and flushed. This needs no running event loop."""
         with self._lock:
             self._is_ending = True
         self._jobs.put(None)

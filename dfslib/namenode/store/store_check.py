@@ -95,7 +95,7 @@ class _HashingTxn:
         return self._txn.number
 
     def scan(self, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
-        """Scan the whole store, whatever the range."""
+        """Scan and hash the whole store. `start` and `end` are ignored."""
         return chain.from_iterable(map(self._added, scan_checked(self._txn)))
 
     def _added(self, some: list[tuple[bytes, bytes]]) -> list[tuple[bytes, bytes]]:
@@ -151,7 +151,8 @@ def quick_check(folder: Path) -> Verdict:
 def _identify(folder: Path) -> tuple[str, int | None]:
     """Return the store's cluster ID, and its format if that is newer than this build's.
 
-    This ignores the log, which may have a newer format too or belong to another cluster. LMDB gets both values at once.
+    This ignores the log, which may have a newer format too or belong to another cluster. That is safe because changes
+    of both values are flushed to LMDB immediately.
     """
     try:
         with reading(folder, with_log=False) as txn:

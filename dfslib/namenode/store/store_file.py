@@ -16,11 +16,14 @@ from dfslib.namenode.store.environment import DATA
 
 
 class WrittenByOthers(DamagedMetadata):
-    """The file's modification time is not that of the engine's last write."""
+    """Another program has written to the store's file: its mtime differs from that of the engine's last write."""
 
 
 class StoreFile:
-    """Any thread may call `require_untouched`. Every method raises OSError."""
+    """Watches an open store's LMDB file for modification, deletion or replacement by other programs.
+
+    Any thread may call `require_untouched`. Every method raises OSError.
+    """
 
     def __init__(self, folder: Path) -> None:
         self._name = str(folder / DATA)
@@ -31,7 +34,7 @@ class StoreFile:
         """The time of the engine's last write. None during a write, and after `stop_watching`."""
 
     def require_untouched(self) -> None:
-        """Raises WrittenByOthers."""
+        """Raise WrittenByOthers if the file's mtime has changed since the engine's last write."""
         written_ns = self._written_ns
         if written_ns is None or os.fstat(self.fd).st_mtime_ns == written_ns:
             return
@@ -39,7 +42,7 @@ class StoreFile:
             raise WrittenByOthers(f"another program has written to {DATA}")
 
     def is_in_place(self) -> bool:
-        """Return whether the file still has its name. The same system call also serves `require_untouched`."""
+        """Return whether the store's path still refers to the open file. Raises WrittenByOthers if it was modified."""
         try:
             status = os.stat(self._name)  # noqa: PTH116 - before each commit
         except FileNotFoundError:
@@ -52,7 +55,7 @@ class StoreFile:
 
     @contextlib.contextmanager
     def writing(self) -> Iterator[None]:
-        """Enclose a write by the engine. Raises WrittenByOthers."""
+        """Mark the block as the engine's own write, and record the new mtime after it. Raises WrittenByOthers."""
         self.require_untouched()
         was_untouched, self._written_ns = self._written_ns is not None, None
         try:

@@ -89,9 +89,9 @@ class UndoLog:
         return file
 
     def note(self, commits: Memtable, chain: bytes, store: LmdbTxn) -> None:
-        """Log the values that these commits are about to replace. `chain` is that of the last commit.
+        """Write the values that these commits are about to replace to all open undo logs.
 
-        An undo log that misses one record gets no more.
+        `chain` is the hash chain of the last commit. An undo log that misses one record gets no more.
         """
         if not self.is_kept:
             return
@@ -157,7 +157,10 @@ class _PastCommit:
         return value
 
     def scan(self, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
-        """No cursor stays open across a yield, so any scan may switch to a newer snapshot."""
+        """Yield the keys in [start, end) with their values as of this commit.
+
+        No cursor stays open across a yield, so any scan may switch to a newer snapshot.
+        """
         count, most = _BATCH_KEYS
         while start < end:
             if self._scanned >= max(SNAPSHOT_KEYS, len(self._sorted)):  # a switch sorts these again

@@ -25,7 +25,10 @@ class Watchers:
         self._pending = number, transactions
 
     def before_reading(self, snapshot: ReadTxn) -> None:
-        """Notify from a reader's thread, which may see a commit long before the commit thread runs again."""
+        """Call the listeners from a reader's thread if its snapshot has a commit that they have not been given yet.
+
+        A reader may see a commit long before the commit thread runs again.
+        """
         if self._pending is not None:
             self._call_listeners(snapshot.number)
 

@@ -33,7 +33,7 @@ class WriteBuffer:
 
     @property
     def steps(self) -> Sequence[Writes]:
-        """The writes, divided at each `end_step`."""
+        """The transaction's writes, split into one mapping per operation (see `end_step`)."""
         return self._steps or [self._writes]
 
     def end_step(self) -> None:
@@ -63,7 +63,7 @@ class WriteBuffer:
 
     def put(self, key: bytes, value: bytes | None) -> None:
         if not 0 < len(key) <= KEY_MAX:  # checked here, where only this transaction fails
-            raise ValueError(f"a key has 1 to {KEY_MAX} bytes, not {len(key)}")
+            raise ValueError(f"a key must have 1 to {KEY_MAX} bytes, not {len(key)}")
         if key in RESERVED_KEYS:
             raise ValueError(f"key {key!r} is reserved for the engine")
         self._writes[key] = value

@@ -55,7 +55,7 @@ def test_the_built_store_continues_like_the_original(tmp_path, monkeypatch, comm
     [
         (replace(ABOUT, last=1), [b"b", b"a"], "out of order"),
         (replace(ABOUT, last=1), [b"a", b"a"], "out of order"),
-        (replace(ABOUT, last=1), [], "not those of commit 1"),
+        (replace(ABOUT, last=1), [], "do not match commit 1"),
         (replace(ABOUT, last=1), [b"sklineage"], "cannot be"),
         (replace(ABOUT, last=1, kind="journal"), [], "not a checkpoint"),
         (replace(ABOUT, last=1, format=999), [], "format 999"),

@@ -46,18 +46,24 @@ class LogState(NamedTuple):
 
 
 class Database(Protocol):
-    """Every method raises DatabaseUnavailable, or InputOutput if retrying cannot help."""
+    """The interface to a database (Redis or PostgreSQL) that stores the shared log and the leader lease.
+
+    Every method raises DatabaseUnavailable, or InputOutput if retrying cannot help.
+    """
 
     async def check(self) -> str:
-        """Return the settings with which the database may lose acknowledged writes, or an empty string."""
+        """Describe any database settings that may lose acknowledged writes, or return "" if there are none."""
         ...
 
     async def state(self) -> LogState | None:
-        """Return the state, or None if there is no log. Its last commit is as well replicated as after `append`."""
+        """Return the leader lease and the log's end, or None if the database has no log.
+
+        The last commit that it names is replicated as safely as after `append`.
+        """
         ...
 
     async def begin(self, state: LogState, instead_of: str) -> bool:
-        """Create a log without commits in the place of the log `instead_of`, which is empty if there is none.
+        """Create an empty log with `state`, replacing the log whose id is `instead_of` ("" if there is none).
 
         Return False, and change nothing, if the database holds a different log.
         """
@@ -79,12 +85,13 @@ class Database(Protocol):
         ...
 
     async def append(self, epoch: int, url: str, commit: Commit, chain: bytes) -> bool:
-        """Append a commit durably. Return False if `beat` would, or if its number is not the next one."""
+        """Append a commit durably. Return False if the lease is lost or the commit's number is not the next one."""
         ...
 
     async def read(self, after: int, last: int) -> list[Commit]:
-        """Return the next few commits that are kept after `after`. `last` is a state's number: a failover may lose
-        more.
+        """Return a batch of the stored commits after number `after`, up to `last`.
+
+        `last` comes from a `LogState`: later commits may not be replicated yet, so a failover could lose them.
         """
         ...
 

@@ -106,7 +106,7 @@ class DatabaseLog:
         accept_unsafe: bool = False,
         begin_anew: bool = False,
     ) -> None:
-        """`folder` is the replica's, and `url` is this namenode's address.
+        """Create this namenode's connection to the log. `folder` holds the replica, and `url` is its own address.
 
         `accept_unsafe` allows a database that may lose acknowledged writes. `begin_anew` is the operator's decision to
         replace a log that does not match the replica.
@@ -224,7 +224,7 @@ class DatabaseLog:
         return state
 
     async def _write_while_leading(self, state: LogState, name: str) -> tuple[LogState, Checkpoint | None]:
-        """Take the lease, then write a checkpoint. Another leader would delete its parts."""
+        """Take the leader lease, and write a checkpoint under it so that no other leader deletes its parts."""
         while True:
             url = (
                 state.url if state.url.startswith(_LOST) else self._url
@@ -246,7 +246,7 @@ class DatabaseLog:
                 return state, checkpoint
 
     async def _hold(self, state: LogState) -> None:
-        """Renew a lease until another process has it."""
+        """Keep renewing the leader lease, and return when another process has taken it."""
         while True:
             if not await self._retry(partial(self._database.beat, state.epoch, state.url)):
                 return
@@ -326,16 +326,16 @@ class DatabaseLog:
         head = self._replica.history.head
         if state is None:
             return (
-                f"the database has no log, and this store of {head.number} commits belongs to log {known}"
+                f"the database has no log, but this store of {head.number} commits belongs to log {known}"
                 if known
                 else ""
             )
         if head.number > state.number:
-            return f"the log ends with commit {state.number}, and commit {head.number} is here"
+            return f"the log ends with commit {state.number}, but this namenode has commit {head.number}"
         if head.number == state.number and head.number and head.chain != state.chain:
-            return f"commit {head.number} in the log differs from the one here"
+            return f"commit {head.number} in the log differs from this namenode's"
         if state.url.startswith(_LOST):
-            return f"the log ends with commit {state.number}, and {state.url.removeprefix(_LOST)}"
+            return f"the log ends with commit {state.number}, but {state.url.removeprefix(_LOST)}"
         return ""
 
     def _require_match(self, state: LogState) -> None:
@@ -364,10 +364,10 @@ class DatabaseLog:
         return await self._retry(lambda: self._database.read(after, last))
 
     async def _start_over(self, last: int, *, is_missing: bool) -> None:
-        """Build a new store from the newest checkpoint or the current store, and the commits up to `last`.
+        """Rebuild the store from the newest checkpoint or the current store, plus the commits up to `last`.
 
-        It reads on while more than a few commits have arrived meanwhile. It returns early if a newer checkpoint has
-        replaced what it was reading.
+        It continues past `last` while more than a few new commits are waiting. It returns early if a newer checkpoint
+        has replaced what it was reading.
         """
 
         async def read(after: int) -> list[Commit]:
@@ -540,13 +540,18 @@ class DatabaseLog:
         last = self._last  # before the query, since it may grow meanwhile
         while (state := await self._database.state()) is not None and state.log == self._log and state.number < last:
             if state.url.startswith(_LOST) or await self._mark_loss(state, last):
-                self._depose(f"the database has lost commits: the log ends with {state.number}, and not {last}")
+                self._depose(
+                    f"the database has lost commits: the log ends with commit {state.number} instead of {last}"
+                )
                 return
         if state is None:
             self._depose("the database has lost the log")
 
     async def _mark_loss(self, state: LogState, number: int) -> bool:
-        """Stop all namenodes from leading, since those that lack the same commits cannot notice. Returns as `take`."""
+        """Record in the database that it has lost commits. Return False if its state has changed meanwhile.
+
+        The marker stops all namenodes from leading, since those that lack the same commits cannot notice the loss.
+        """
         return await self._database.take(state, f"{_LOST}the namenode at {self._url} has commit {number}")
 
     async def resign(self) -> None:

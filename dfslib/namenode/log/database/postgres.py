@@ -83,10 +83,10 @@ _FORGET_PARTS: Final = "DELETE FROM dfs_parts WHERE name <> %s AND EXISTS (SELEC
 
 
 class PostgresDatabase:
-    """A `Database`."""
+    """The PostgreSQL back end of the shared log. Implements `Database`."""
 
     def __init__(self, url: str) -> None:
-        """`url` is a libpq URL. If it names several hosts, the primary is used. Raises ValueError."""
+        """Prepare connections to the libpq `url`, to the primary if it names several hosts. Raises ValueError."""
         try:
             settings = make_conninfo(
                 url, target_session_attrs="read-write", connect_timeout="2", client_encoding="UTF8"
@@ -161,7 +161,7 @@ def _encoded(checkpoint: Checkpoint | None) -> bytes | None:
 
 
 class _Connection:
-    """Connects on demand, and again after each failure, because the primary may have changed."""
+    """A PostgreSQL connection that opens on demand, and reopens after a failure in case the primary has changed."""
 
     def __init__(self, settings: str) -> None:
         self._settings = settings

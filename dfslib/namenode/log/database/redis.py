@@ -98,10 +98,10 @@ return 1
 
 
 class RedisDatabase:
-    """A `Database`."""
+    """The Redis back end of the shared log. Implements `Database`."""
 
     def __init__(self, url: str) -> None:
-        """`url` is a redis://, rediss:// or unix:// URL. Raises ValueError."""
+        """Create a client for a redis://, rediss:// or unix:// URL, without connecting. Raises ValueError."""
         parts = urlsplit(url)
         if parts.scheme != "unix" and not _DATABASE.fullmatch(parts.path):  # redis-py would take database 0
             raise ValueError("the path must be a database number, as in redis://host:6379/0")
@@ -116,14 +116,17 @@ class RedisDatabase:
             # This checks the URL's options without connecting.
             self._redis.connection_pool.make_connection()  # type: ignore[no-untyped-call]
         except TypeError as error:
-            raise ValueError(f"it has an unknown option: {error}") from error
+            raise ValueError(f"the URL has an unknown option: {error}") from error
         self._has_replicas = False
         """Whether a replica keeps up, in which case writes wait for it."""
         self._last_chain: bytes | None = None
         """The chain of the last state returned, so that the replica is not awaited twice for one commit."""
 
     async def check(self) -> str:
-        """INFO shows some of the settings to every user. The others need CONFIG, which hosted servers often deny."""
+        """Describe any Redis settings that may lose acknowledged writes, or return "" if there are none.
+
+        INFO shows some of the settings to every user. The others need CONFIG, which hosted servers often deny.
+        """
         info = await self._call("INFO")
         found = {"appendonly": "yes" if info.get("aof_enabled") else "no"}
         wanted = {"appendonly": "yes"}
@@ -143,7 +146,10 @@ class RedisDatabase:
         return ", ".join(f"{name} is {found.get(name) or 'not known'}, not {wanted[name]}" for name in wrong)
 
     async def state(self) -> LogState | None:
-        """Wait for the replica too, because Redis shows a commit before its replica has it."""
+        """Return the log's state, or None if there is no log, once a Redis replica has its last commit.
+
+        The wait is needed because Redis shows a write before it is replicated.
+        """
         state = _decode_state(await self._call("HGETALL", _STATE))
         if state is not None and state.chain != self._last_chain:
             await self._look_for_replicas()
@@ -220,11 +226,11 @@ class RedisDatabase:
         await self._redis.aclose()
 
     async def _write(self, script: str, *arguments: str | bytes | int) -> bool:
-        """Run a script as `_run` does, and wait for a replica."""
+        """Run a Lua script on the log's keys, wait for a replica to have its writes, and return its success."""
         return bool(await self._call_replicated(("EVAL", script, 2, _STATE, _LOG, *arguments)))
 
     async def _call_replicated(self, *commands: tuple[str | bytes | int, ...]) -> Any:
-        """Run commands and return the first one's result, once a replica that keeps up has their last write."""
+        """Run Redis commands and return the first one's result, after waiting for a replica if one is in sync."""
         pipeline = self._redis.pipeline(transaction=False)
         for command in commands:
             pipeline.execute_command(*command)

@@ -46,7 +46,10 @@ Receive = Callable[[Peer, Sequence[AnyMessage]], None]
 
 
 class Connections:
-    """`receive` is called with each batch of messages and its sender."""
+    """This member's connections to the other Raft members.
+
+    `receive` is called with each incoming batch of messages and its sender.
+    """
 
     def __init__(self, identity: Identity, receive: Receive) -> None:
         self._identity = identity
@@ -74,7 +77,10 @@ class Connections:
             await sealed.close()
 
     def set_members(self, members: Sequence[Peer]) -> None:
-        """Keep connections to `members`, and to any member that connects: it may lead a group not yet known here."""
+        """Set the members to keep connections to.
+
+        Any other member that connects also gets one, because it may lead a group that is not yet known here.
+        """
         self._members = members
         self._connect()
 

@@ -53,7 +53,7 @@ class HardState(msgspec.Struct, frozen=True, array_like=True):
 
 
 class Write(NamedTuple):
-    """What must become durable atomically.
+    """An update of the Raft log and hard state that must be written to disk atomically.
 
     `entries` replace everything after `before`. With `is_new`, all earlier entries are discarded too. `answers` may be
     sent only after the write.
@@ -84,7 +84,7 @@ class Core:
     def __init__(
         self, own: str, state: HardState, log: Entries, election_timeout: Callable[[], float], life: int, now_s: float
     ) -> None:
-        """`own` is this member's name, and `state` and `log` are what its disk holds.
+        """Start as a follower named `own`, with the `state` and `log` read from disk.
 
         `election_timeout` returns a random time between SILENCE_S and SILENCE_MAX_S. `life` is unique to this process.
         """
@@ -218,7 +218,10 @@ class Core:
 
     @property
     def _may_lead(self) -> bool:
-        """Whether this member is a voter, or was one before an uncommitted change: the group may still need it."""
+        """Whether this member may stand for election: it is a voter, and its log and store are intact.
+
+        A voter whose removal is not yet committed still counts, because the group may need it.
+        """
         log = self.log
         votes = self.own in log.voters or (
             log.members_since > log.committed and self.own in voters(log.base_at(log.committed).members)
@@ -371,10 +374,11 @@ class Core:
                     self._repaired_at = min(self._repaired_at, index)
 
     def _learn_committed(self, committed: int) -> None:
-        """Take the commit index from a heartbeat, which covers only entries that this member has acknowledged.
+        """Update the commit index from a heartbeat, or mark the log as damaged if it ends before that index.
 
-        A folder restored from an older copy lacks those entries, or has an earlier leader's in their place. The latter
-        is impossible if the log ends in the current term.
+        The leader sends only an index that this member has acknowledged. But a folder restored from an older copy may
+        lack those entries, or have an earlier leader's in their place. The latter is impossible if the log ends in the
+        current term.
         """
         if committed > self.log.last:
             self.state = HardState(self.term, self.state.vote, is_damaged=True)

@@ -16,7 +16,7 @@ class _Work(NamedTuple):
 
 
 class DiskThread:
-    """Runs functions in order."""
+    """A dedicated thread that runs the Raft log's disk writes one at a time, in order."""
 
     def __init__(self, executor: Executor) -> None:
         self._loop = asyncio.get_running_loop()

@@ -121,7 +121,7 @@ class RaftLog:
 
     @property
     def may_answer(self) -> bool:
-        """Check this after a read, and before sending its result."""
+        """Whether this member holds the leader lease. Check it after a read, before sending the result."""
         return self._store.is_given.is_set() and self._core.may_answer(self._clock())
 
     async def run(self) -> None:
@@ -151,7 +151,7 @@ class RaftLog:
         entries = self._core.log
         if self._leading is not None and commit.number <= entries.number_at(entries.last):
             # No member could apply a commit number twice.
-            self._end(Deposed(f"the store of this namenode has gone back: the log has commit {commit.number} already"))
+            self._end(Deposed(f"this namenode's store was rolled back: the log already has commit {commit.number}"))
         if self._leading is None or self._is_resigning or not self._leading.takes_entries:
             return self._append_later(commit)
         durable: asyncio.Future[None] = asyncio.get_running_loop().create_future()
@@ -181,12 +181,12 @@ class RaftLog:
 
     @property
     def peers(self) -> list[Peer]:
-        """All members, including those that are expected but have not joined."""
+        """All members of the group, including those that are configured but have not joined yet."""
         return [member.peer for member in self._core.log.members]
 
     @property
     def voters(self) -> list[str]:
-        """The voters' names."""
+        """The names (directory ids) of the voting members."""
         return self._core.log.voters
 
     @property
@@ -237,7 +237,7 @@ class RaftLog:
         await self._change(lambda members: without(members, id))
 
     async def until_ready_without(self, id: int) -> None:
-        """Wait until enough members are reachable to continue without this one. Raises as `remove`."""
+        """Wait until the group would have a quorum without member `id`. Raises InvalidArgument or Unavailable."""
         try:
             async with asyncio.timeout(_CHANGE_S):
                 while not self._require_leading().is_ready_for(without(self._core.log.members, id)):
@@ -334,7 +334,7 @@ class RaftLog:
             if not self.is_newest and isinstance(message, Append | Beat):
                 self.is_newest = self._core.log.has_commit_of(message.term)
         if self._core.state.is_damaged and not was_damaged:
-            log.warning(event("this folder has gone back to an older state", action="no vote until it has caught up"))
+            log.warning(event("this folder was rolled back to an older state", action="no vote until it has caught up"))
         self._turn()
 
     def _turn(self) -> None:

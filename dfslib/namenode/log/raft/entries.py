@@ -15,7 +15,10 @@ _ENTRY_BYTES: Final = 256
 
 
 class Entry(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """`number` and `data` are a commit (../port.py), or 0 and empty. `members` is set if the membership changes."""
+    """One entry of the Raft log: a metadata commit, a membership change, or a no-op.
+
+    `number` and `data` are the commit (../port.py), or 0 and empty. `members` is set if the membership changes.
+    """
 
     index: int
     term: int
@@ -39,7 +42,7 @@ class Base(msgspec.Struct, frozen=True, array_like=True):
 
 class Entries:
     def __init__(self, base: Base, entries: Sequence[Entry] = ()) -> None:
-        """`entries` follow `base` without a gap."""
+        """Create an in-memory log of `entries`, which follow the position `base` without a gap."""
         self.base = base
         self.last = base.index
         self._entries: list[Entry] = []
@@ -145,7 +148,10 @@ class Entries:
         return next((entry.term == term for entry in reversed(self._entries) if entry.number), False)
 
     def index_of(self, number: int, last: int) -> int | None:
-        """Return the last index, up to `last`, that a store at commit `number` covers, or None if it was trimmed."""
+        """Return the highest log index, at most `last`, that a store at commit `number` has applied.
+
+        Returns None if that entry was trimmed.
+        """
         if number < self.base.number:
             return None
         low, high = self.base.index, last

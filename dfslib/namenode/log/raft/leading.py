@@ -38,7 +38,7 @@ _CAUGHT_UP: Final = 16
 
 class Leading:
     def __init__(self, own: str, term: int, log: Entries, send: Callable[[AnyMessage], None], now_s: float) -> None:
-        """`send` may transmit at once, because the term is already durable."""
+        """Become the leader of `term`. `send` may transmit messages at once, because the term is already durable."""
         self._own = own
         self._term = term
         self._log = log
@@ -118,7 +118,10 @@ class Leading:
 
     @property
     def awaited(self) -> Sequence[str]:
-        """The followers that complete a majority soonest: those with the most entries. All, before the first commit."""
+        """The followers to send entries to without delay: the most up-to-date ones that complete a majority.
+
+        Before the first commit of this term, these are all voting followers.
+        """
         others = [name for name in self._log.voters if name != self._own]
         if not self.has_begun:
             return others
@@ -183,7 +186,7 @@ class Leading:
             self._hand_over()
 
     def _resend_lost(self, name: str, other: Progress, beat_s: float) -> None:
-        """After a heartbeat's reply, send again: anything unanswered from before that heartbeat may be lost."""
+        """Resend entries after a heartbeat's reply, since anything unanswered from before the heartbeat may be lost."""
         if other.asked_s < beat_s:
             other.asked_s = -math.inf
         if other.mode is Mode.SNAPSHOT:

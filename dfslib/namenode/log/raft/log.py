@@ -1,8 +1,9 @@
-"""A Raft member's term, vote and entries on disk, in segments (../segments.py).
+"""Stores a Raft member's term, vote and entries on disk, in segments (../segments.py).
 
 If a record other than a torn last one is unreadable, the log ends before it, and the member does not vote until it has
-received the rest again (core.py). Without its first record the log is empty, with the term and vote of its last record.
-A later segment cannot start it, as one does after `forget`, because the entries before it may be uncommitted.
+received the rest again (core.py). If the first record is unreadable, the log is empty, with the term and vote of its
+last record. It cannot start at a later segment, as it does after `forget`, because the entries before that segment may
+be uncommitted.
 """
 
 from __future__ import annotations
@@ -27,8 +28,8 @@ from dfslib.runtime.logs import event
 log = logging.getLogger("dfs.group")
 
 WITHOUT_LOG: Final = (
-    "Where no other namenode is left, move the data directory away and keep it, and start without --id and --peers: "
-    "the metadata is restored from the datanodes, without the changes of its last seconds"
+    "If no other namenode is left, move the data directory away and keep it, and start without --id and --peers: "
+    "the metadata is restored from the datanodes, without the last few seconds of changes"
 )
 """Advice for a damaged log. The store alone will not do: it may lack the last commits, whose blocks would then be
 deleted.
@@ -36,7 +37,10 @@ deleted.
 
 
 class _Record(msgspec.Struct, frozen=True, array_like=True):
-    """One write. `base` is set in a segment's first record. `is_whole` means that no earlier record is needed."""
+    """One on-disk record of the Raft log: the hard state and any new entries.
+
+    `base` is set in a segment's first record. `is_whole` means that no earlier record is needed.
+    """
 
     number: int
     state: HardState
@@ -68,7 +72,7 @@ def begin(folder: Path, own: str, peers: Sequence[Peer], disk: Disk) -> None:
     exists.
     """
     if is_begun(folder):
-        raise ValueError(f"{folder} has a log")
+        raise ValueError(f"{folder} already has a Raft log")
     members = tuple(Member(peer, votes=bool(peer.folder)) for peer in sorted(peers, key=lambda peer: peer.id))
     # The first entry stands for what the stores already have, so a member added later needs a snapshot.
     base = Base(1, 1, 0, members) if peers else Base()
@@ -128,7 +132,7 @@ class LogFiles:
                     entries = _with(entries, record)
         if last is None or (entries is None and self._synced > self._number):  # its last vote is unknown
             advice = f"remove it from the group, and add it again. {WITHOUT_LOG}"
-            raise InputOutput(f"{self._folder} has no log of this member: {advice}")
+            raise InputOutput(f"{self._folder} has no readable Raft log of this namenode: {advice}")
         if entries is None:
             entries, is_damaged = Entries(Base()), True
         if is_damaged or self._synced > self._number:

@@ -24,7 +24,10 @@ class Peer(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
 
 class Member(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """`votes` is false for a learner, which counts in neither elections nor commits until it has caught up."""
+    """A member of a Raft group.
+
+    `votes` is false for a learner, which counts in neither elections nor commits until it has caught up.
+    """
 
     peer: Peer
     votes: bool = True
@@ -58,7 +61,7 @@ def voters(members: Members) -> list[str]:
 
 
 def present(members: Members) -> Members:
-    """Return the members without the expected ones."""
+    """Return the members that have joined, omitting those that are only configured."""
     return tuple(member for member in members if member.name)
 
 
@@ -69,14 +72,16 @@ def member_named(members: Members, name: str) -> Member | None:
 def with_peer(members: Members, peer: Peer) -> Members:
     """Return the members with `peer` as a learner, or with its new URL. Raises InvalidArgument if its id is taken."""
     if any(one.peer.id == peer.id and one.name != peer.folder for one in present(members)):
-        raise InvalidArgument(f"namenode {peer.id} has another data directory: remove it first")
+        raise InvalidArgument(
+            f"namenode {peer.id} is already a member with a different data directory: remove it first"
+        )
     if member_named(members, peer.folder) is None:
         return (*(one for one in members if one.peer.id != peer.id), Member(peer, votes=False))
     return tuple(Member(peer, one.votes) if one.name == peer.folder else one for one in members)
 
 
 def without(members: Members, id: int) -> Members:
-    """Return the members without this one. Raises InvalidArgument if it is unknown or the last voter."""
+    """Return the membership without namenode `id`. Raises InvalidArgument if it is unknown or the last voter."""
     left = tuple(one for one in members if one.peer.id != id)
     if left == members:
         raise InvalidArgument(f"the group has no namenode {id}")

@@ -8,7 +8,7 @@ from dfslib.namenode.log.raft.entries import Entry
 
 
 class Message(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """`term` is the sender's."""
+    """The base class of Raft messages. `term` is the sender's current term."""
 
     sender: str
     receiver: str
@@ -43,13 +43,16 @@ class Append(Message, frozen=True, tag=3):
 
 
 class Appended(Message, frozen=True, tag=4):
-    """The sender's disk matches the leader's log up to `index`."""
+    """A follower's acknowledgement that its log durably matches the leader's up to `index`."""
 
     index: int
 
 
 class Refused(Message, frozen=True, tag=5):
-    """The sender's entry at `index` is missing or differs. The logs may match up to `hint`, which has `hint_term`."""
+    """A follower's rejection of an append, because its entry at `index` is missing or differs.
+
+    The logs may match up to `hint`, which has `hint_term`.
+    """
 
     index: int
     hint: int
@@ -70,21 +73,24 @@ class BeatReply(Message, frozen=True, tag=7):
 
 
 class Outdated(Message, frozen=True, tag=8):
-    """The receiver's term is over."""
+    """The reply to a message from an older term, which makes its receiver adopt the newer term."""
 
 
 class HandOver(Message, frozen=True, tag=9):
-    """The receiver should start an election now. The sender has given up its lease."""
+    """The leader's request that the receiver start an election now (TimeoutNow). It has given up its lease."""
 
 
 class TakeSnapshot(Message, frozen=True, tag=10):
-    """The sender's log starts after `index`, so the receiver needs a snapshot."""
+    """The leader's notice that a follower needs a snapshot, because the log is trimmed up to `index`."""
 
     index: int
 
 
 class AskLast(Message, frozen=True, tag=11):
-    """The sender's log was damaged and now ends at `index`. `life` identifies its process."""
+    """A request for the leader's last index, from a follower whose damaged log now ends at `index`.
+
+    `life` identifies the follower's process.
+    """
 
     index: int
     life: int
@@ -98,7 +104,7 @@ class Last(Message, frozen=True, tag=12):
 
 
 class Removed(Message, frozen=True, tag=13):
-    """An entry at or before `index` has removed the receiver from the group."""
+    """A notice that the receiver was removed from the group by an entry at or before `index`."""
 
     index: int
 

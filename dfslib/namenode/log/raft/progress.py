@@ -20,7 +20,7 @@ class Mode(Enum):
 
 class Progress:
     def __init__(self, following: int, now_s: float) -> None:
-        """`following` is the index of the first entry to try."""
+        """Start probing a follower's log. `following` is the index of the first entry to try."""
         self.match = 0
         """The follower durably has the leader's entries up to this index."""
         self.next = following

@@ -36,7 +36,7 @@ class Greeting(msgspec.Struct, frozen=True, array_like=True):
 
 
 class Hello(msgspec.Struct, frozen=True, array_like=True):
-    """`to` is the name of the member that the sender expects."""
+    """The client's handshake message: its nonce, identity and proof of the key. `to` names the expected server."""
 
     nonce: Nonce
     peer: Peer
@@ -61,12 +61,12 @@ class Secret:
         return derived(self._key, "proof", side)
 
     def require(self, side: Literal["connects", "answers"], proof: bytes) -> None:
-        """Raise Unproven unless `proof` is that side's."""
+        """Verify the handshake proof of the client ("connects") or the server ("answers"). Raises Unproven."""
         if not hmac.compare_digest(proof, self.proof(side)):
             raise Unproven("the other namenode has a different key: both need the same DFS_SECRET_FILE or cluster.key")
 
     def seal(self, side: Literal["connects", "answers"]) -> Seal:
-        """Return the seal for the frames that this side sends."""
+        """Return the object that adds or checks the MACs of the frames that `side` sends."""
         return Seal(derived(self._key, "frames", side))
 
 

@@ -42,7 +42,7 @@ _decode = msgspec.msgpack.Decoder(_Head).decode
 
 class Snapshots:
     def __init__(self, folder: Path, identity: Identity, make: Callable[[Path], Awaitable[Base]], disk: Disk) -> None:
-        """`folder` holds only the files in transit.
+        """Transfer snapshots between members, using `folder` only for their temporary files.
 
         `make` writes a snapshot and returns its position in the log; it raises DfsError or OSError.
         """

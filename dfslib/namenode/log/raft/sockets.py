@@ -66,7 +66,7 @@ class Sealed:
         self._receiving = receiving
 
     async def send(self, data: bytes) -> None:
-        """Send at most PIECE_BYTES and a short header. Raises ConnectionError."""
+        """Send an authenticated frame of at most PIECE_BYTES plus a short header. Raises ConnectionError."""
         await self._raw.send_bytes(self._sending.close(data))
 
     async def receive(self) -> memoryview | None:
@@ -115,7 +115,10 @@ async def accept(
 async def connect(
     session: PeerSession, address: str, identity: Identity, to: Peer, purpose: Purpose
 ) -> AsyncIterator[Sealed]:
-    """Connect to a member. Raises Unavailable if it does not answer, Unproven if it is another, or VersionMismatch."""
+    """Open an authenticated WebSocket to the member `to`.
+
+    Raises Unavailable if it does not answer, Unproven if its identity or key is wrong, or VersionMismatch.
+    """
     try:
         async with asyncio.timeout(_GREETING_S):
             raw = await session.ws_connect(
@@ -137,7 +140,8 @@ async def _handshake(raw: aiohttp.ClientWebSocketResponse, identity: Identity, t
             require_protocol(_OTHER, greeting.protocol)
             if greeting.name != to.folder:
                 raise Unproven(
-                    f"{to.url} has a different folder than namenode {to.id} had: remove namenode {to.id}, then add it"
+                    f"{to.url} no longer has the data directory of namenode {to.id}: remove that namenode, then add "
+                    "it again"
                 )
             hello = Hello(identity.chance.randbytes(NONCE_BYTES), identity.own, to.folder, protocol=PROTOCOL_VERSION)
             secret = Secret(identity.keys()[0], purpose, greeting, hello)

@@ -47,14 +47,16 @@ class Store:
         if self._replica.number < max(entries.base.number, first - 1):
             # A damaged log may end before the others were added.
             if entries.voters == [self._core.own] and not self._core.state.is_damaged:
-                raise InputOutput("the metadata is older than the log of its group, which has no other member")
+                raise InputOutput(
+                    "the metadata is older than the log of its group, and there is no other member to copy it from"
+                )
             self._core.lacks_store = True
         if self._core.state.is_damaged and not entries.members:  # the log has lost its beginning
             self._core.lacks_store = True
         self.applied = entries.base.index
 
     def notice(self) -> None:
-        """Schedule the next batch. Call this after every turn of the core."""
+        """Schedule the application of newly committed entries. Call this after each step of the Raft core."""
         if self._core.leading is not None:
             self._has_news.set()
         elif self._core.settled > self.applied and self._later is None:
@@ -65,7 +67,7 @@ class Store:
         self._has_news.set()
 
     async def keep(self) -> None:
-        """Apply entries until the store belongs to the engine. Raises InputOutput."""
+        """Apply committed entries to the replica until this member becomes the leader. Raises InputOutput."""
         while not self.is_given.is_set():
             await self._has_news.wait()
             self._has_news.clear()
@@ -91,7 +93,7 @@ class Store:
                 return
             if self._replica.number < base.number:
                 await self._replica.install(path, base.number)
-                log.info(event("snapshot taken", commit=base.number))
+                log.info(event("snapshot installed", commit=base.number))
             self._core.restored(base, now_s)
             self.applied = max(base.index, self._core.log.base.index)
 
@@ -101,12 +103,12 @@ class Store:
         entries = self._core.log
         index = entries.index_of(number, entries.committed)
         if index is None:
-            raise Unavailable("the snapshot is older than the log")
+            raise Unavailable("the log was trimmed past the snapshot while it was being written")
         return replace(entries.base_at(index), number=number)
 
     @property
     def kept(self) -> int:
-        """The last entry that this store no longer needs, even after a power cut."""
+        """The highest log index that is durable in the store, so that the log may be trimmed up to it."""
         if self.is_given.is_set():
             return self._core.log.index_of(self.durable, self._core.settled) or 0
         return self._core.log.index_of(self._replica.durable, self.applied) or 0
