@@ -29,7 +29,7 @@ ROOT = Path(__file__).resolve().parents[1]
 
 @dataclass(frozen=True)
 class Row:
-    """A rate of DFS and the machine's baseline for it, in the same unit."""
+    """One result row: a rate measured on DFS, and the same machine's rate without DFS, in the same unit."""
 
     name: str
     unit: str

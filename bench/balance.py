@@ -64,7 +64,7 @@ class Namenode:
         self.registry.report(joined, time.monotonic(), first=True, last=True)
 
     async def obey(self) -> None:
-        """Act as the datanodes, and as surplus.py."""
+        """Simulate the datanodes and the removal of surplus replicas: complete every copy order and removal at once."""
         while True:
             for node in (*NODES, NEW):
                 if copies := (await self.orders.wait(node, 0)).copy:
@@ -76,7 +76,7 @@ class Namenode:
 
 
 async def measure(seconds: float, *tasks: Callable[[], Awaitable[object]]) -> Loop:
-    """Run each task repeatedly for `seconds`, and return the event loop's longest step."""
+    """Run each task repeatedly for `seconds`, and return the longest time for which the event loop was blocked."""
 
     async def repeat(task: Callable[[], Awaitable[object]]) -> None:
         while True:

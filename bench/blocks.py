@@ -106,7 +106,7 @@ def fill(folder: Path, count: int, *, with_indexes: bool) -> None:
 
 
 class Loop:
-    """Records the longest step of the event loop."""
+    """Monitors the event loop and records the longest time for which it was blocked."""
 
     def __init__(self) -> None:
         self.wall_s = self.cpu_s = 0.0

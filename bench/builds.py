@@ -78,7 +78,10 @@ def in_turns(measures: Mapping[str, Callable[[], float]], rounds: int) -> dict[s
 
 
 def median_ratio(rates: Iterable[float], baseline: Iterable[float]) -> str:
-    """Compare each round with the same round of the baseline, because the machine's speed drifts."""
+    """Format the median of the per-round ratios of `rates` to `baseline`.
+
+    Rounds are compared pairwise because the machine's speed drifts.
+    """
     return f"{statistics.median(rate / base for rate, base in zip(rates, baseline, strict=True)):.2f}"
 
 

@@ -70,7 +70,9 @@ class Bench:
         self.mount.stop()
 
     def through_mount(self, read: Callable[[Path], None], sockets: str) -> tuple[float, float]:
-        """Return the seconds taken, and the CPU seconds of the mount and the datanode."""
+        """Time a cold `read` through a new mount. Return the elapsed seconds, and the CPU seconds of mount and
+        datanode.
+        """
         for path in self.blocks.glob("*/*"):
             evict(path)
         usual, self.mount.sockets = self.mount.sockets, sockets or self.mount.sockets
@@ -88,7 +90,10 @@ class Bench:
         return timed(lambda: read(self.plain))
 
     def measure(self, read: Callable[[Path], None]) -> tuple[float, ...]:
-        """Return the seconds of both read paths and of the local file, then the CPU seconds of both paths."""
+        """Time `read` through a mount over HTTP, through a mount that reads the datanode's disk, and on a local file.
+
+        Return the three elapsed times, then the CPU times of the first two, in seconds.
+        """
         http, http_cpu = self.through_mount(read, "off")
         disk, disk_cpu = self.through_mount(read, "")
         return http, disk, self.from_local_file(read), http_cpu, disk_cpu

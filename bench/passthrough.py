@@ -69,7 +69,10 @@ class Bench:
         wait_until(is_copied, "a copy of the file")
 
     def measure(self, read: Callable[[int], None]) -> tuple[float, ...]:
-        """Return the seconds for the mount, passthrough and the local file, then the CPU seconds of the first two."""
+        """Time a cold `read` through a normal mount, through a passthrough mount, and on a local file.
+
+        Return the three elapsed times, then the CPU times of the first two, in seconds.
+        """
         paths = [*(mount.path / "file" for mount in self.mounts), self.plain]
         processes = [self.cluster.datanodes[0].pid, *(mount.pid for mount in self.mounts)]
         seconds, cpu = [0.0] * 3, [0.0] * 3

@@ -36,7 +36,7 @@ _keys = count()
 
 
 class LogMembers:
-    """Starts the three members. Raises TimeoutError if no leader is elected."""
+    """A Raft group of three log-only processes, started on creation. Raises TimeoutError if no leader is elected."""
 
     def __init__(self, folder: Path) -> None:
         ports = [str(port) for port in free_ports(3)]
@@ -51,7 +51,7 @@ class LogMembers:
         ready[0].readline()
 
     def commits(self, clients: int, seconds: float) -> float:
-        """Return the commits per second."""
+        """Run `clients` concurrent writers on the leader for `seconds`, and return the commits per second."""
         assert self._leader.stdout is not None
         print(clients, seconds, file=self._leader.stdin, flush=True)
         return float(self._leader.stdout.readline())

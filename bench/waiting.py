@@ -125,7 +125,7 @@ def _send_incomplete_headers(address: Address) -> None:
 
 
 def loads(url: str, entries: int) -> Iterator[tuple[str, Callable[[], object]]]:
-    """Yield each load with its name. A load may depend on files that earlier ones created."""
+    """Yield (name, function) for each workload that keeps the namenode busy. Later ones may use earlier ones' files."""
 
     def get(path: str) -> Callable[[], object]:
         return lambda: requests.get(url + path, timeout=300).content

@@ -168,9 +168,10 @@ def _log_url(value: str) -> str:
 
 
 def _is_unambiguous(url: str) -> bool:
-    """Return whether every URL parser reads everything before the last @ as the login.
+    """Return whether a database URL's credentials are escaped so that all URL parsers agree on where they end.
 
-    Otherwise a parser could mistake part of the password for a host, port or database, and leak it in an error message.
+    They must end at the last @. Otherwise a parser could mistake part of the password for a host, port or database, and
+    leak it in an error message.
     """
     is_postgres = url.startswith("postgres")
     try:

@@ -118,7 +118,7 @@ class Stale(DfsError):
 
 
 class WouldBlock(DfsError):
-    """Another owner holds the lock."""
+    """A file lock cannot be acquired because another owner holds a conflicting one."""
 
     code, errno, http_status = "EAGAIN", _errno.EAGAIN, 409
 
@@ -255,7 +255,7 @@ class Unavailable(DfsError):
 
 
 class VersionMismatch(Unavailable):
-    """The peer speaks another protocol version. Worth retrying: one of the two is about to be updated."""
+    """The peer uses another protocol version. Retryable, since one side is probably about to be upgraded."""
 
     code = "EVERSION"
 
@@ -308,7 +308,7 @@ class ForeignVolume(DfsError):
 
 
 class Fenced(DfsError):
-    """Another process has joined the cluster with this datanode's id, so this process is excluded."""
+    """This datanode process is fenced off, because another process has joined the cluster with the same datanode id."""
 
     code, errno, http_status = "EFENCED", _errno.ESTALE, 409
 
@@ -327,7 +327,10 @@ def _tree(cls: type[DfsError]) -> list[type[DfsError]]:
 
 
 def error_classes() -> dict[str, type[DfsError]]:
-    """Map each wire code to its class. `EIO` is `InputOutput`; a class without its own code is sent as its base."""
+    """Return a map from each error code of the wire protocol to its exception class.
+
+    `EIO` maps to `InputOutput`. A class without a code of its own is sent with the code of its base class.
+    """
     return {cls.code: cls for cls in _tree(DfsError) if "code" in vars(cls)}
 
 

@@ -43,7 +43,7 @@ FILE_SIZE_MAX: Final = 1 << 60
 """Largest size of a file; far above any disk, below what would overflow an offset."""
 
 REPLICATION_DEFAULT: Final = 0
-"""The cluster's setting applies."""
+"""The replication value that selects the cluster's default."""
 REPLICATION_ALL: Final = -1
 """One replica on every datanode."""
 REPLICATION_MAX: Final = 64
@@ -131,7 +131,7 @@ class Attr(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
     @property
     def unprivileged_mode(self) -> int:
-        """The mode after an unprivileged write or any chown (inode(7)).
+        """The file's mode after a write by an unprivileged user, or after any chown (inode(7)).
 
         Setuid is cleared, and so is setgid if the group may execute. Directories keep both bits.
         """

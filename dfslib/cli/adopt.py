@@ -1,4 +1,4 @@
-"""`dfs adopt`."""
+"""The `dfs adopt` command: copy exported files into DFS and verify them."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`dfs append`."""
+"""The `dfs append` command: append data to a file."""
 
 from __future__ import annotations
 

@@ -44,7 +44,7 @@ def byte_range(text: str) -> tuple[int, int | None]:
 
 
 def parsed(parse: Callable[[str], T], text: str) -> T:
-    """Call a parser of dfslib.units, and report its ValueError through argparse."""
+    """Parse `text` with a parser from dfslib.units, and convert its ValueError to an argparse error."""
     try:
         return parse(text)
     except ValueError as error:

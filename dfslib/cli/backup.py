@@ -1,4 +1,4 @@
-"""`dfs backup`."""
+"""The `dfs backup` command: save the cluster's metadata to a file."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`dfs balance`."""
+"""The `dfs balance` command: show the progress of disk rebalancing."""
 
 from __future__ import annotations
 

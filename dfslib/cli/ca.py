@@ -1,4 +1,4 @@
-"""`dfs ca`."""
+"""The `dfs ca` command: create a private CA and issue server certificates."""
 
 from __future__ import annotations
 

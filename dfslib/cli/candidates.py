@@ -87,7 +87,7 @@ def _found(before: list[str], word: str) -> list[str]:
 
 
 def _invocation(before: Sequence[str]) -> Invocation:
-    """Return an Invocation for the namenode that the preceding words select."""
+    """Return a command context for the namenode that `--url` or `--profile` selects in the words typed so far."""
     common = Parser(add_help=False)
     add_common(common, None)
     given, _ = common.parse_known_args(before)
@@ -124,7 +124,10 @@ def _options(parser: argparse.ArgumentParser) -> dict[str, argparse.Action]:
 
 
 def _actions(parser: argparse.ArgumentParser, before: Sequence[str]) -> list[argparse.Action]:
-    """Return the arguments that the next word could fill: the preceding option, or else every possible positional."""
+    """Return the argparse arguments that the word being completed could be a value for.
+
+    These are the preceding option, if it takes a value, and otherwise every positional argument that could come next.
+    """
     options = _options(parser)
     count = 0
     awaited = None

@@ -1,4 +1,4 @@
-"""`dfs cat`."""
+"""The `dfs cat` command: write files to standard output."""
 
 from __future__ import annotations
 

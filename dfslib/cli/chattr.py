@@ -1,4 +1,4 @@
-"""`dfs chattr`."""
+"""The `dfs chattr` command: set or clear the immutable flag of files."""
 
 from __future__ import annotations
 

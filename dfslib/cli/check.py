@@ -1,4 +1,4 @@
-"""`dfs check`."""
+"""The `dfs check` command: verify the checksums of every replica of files."""
 
 from __future__ import annotations
 

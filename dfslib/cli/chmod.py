@@ -1,4 +1,4 @@
-"""`dfs chmod`."""
+"""The `dfs chmod` command: change permissions."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`dfs chown`."""
+"""The `dfs chown` command: change owners."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`dfs cp`."""
+"""The `dfs cp` command: copy files, within DFS (no data is transferred) or to and from local disks."""
 
 from __future__ import annotations
 

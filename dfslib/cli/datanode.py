@@ -1,4 +1,4 @@
-"""`dfs datanode`."""
+"""The `dfs datanode` command: run a datanode."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`dfs df`."""
+"""The `dfs df` command: show used and free space."""
 
 from __future__ import annotations
 

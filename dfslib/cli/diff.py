@@ -1,4 +1,4 @@
-"""`dfs diff`."""
+"""The `dfs diff` command: compare two files or directories, in DFS or on a local disk."""
 
 from __future__ import annotations
 

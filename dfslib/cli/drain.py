@@ -1,4 +1,4 @@
-"""`dfs drain`."""
+"""The `dfs drain` command: move a datanode's blocks elsewhere so that it can be removed."""
 
 from __future__ import annotations
 

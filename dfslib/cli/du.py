@@ -1,4 +1,4 @@
-"""`dfs du`."""
+"""The `dfs du` command: show the space that directories use."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`dfs evict`."""
+"""The `dfs evict` command: end the session of a mount that others are waiting for."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`dfs export`."""
+"""The `dfs export` command: share local directories in the tree without copying them."""
 
 from __future__ import annotations
 

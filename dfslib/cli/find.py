@@ -30,7 +30,7 @@ _BATCH_BYTES: Final = 100_000
 
 
 class _Word(argparse.Action):
-    """Appends an operator to `namespace.expression`, preserving the command-line order."""
+    """An argparse action that appends a find operator to `namespace.expression`, in command-line order."""
 
     def __call__(
         self, parser: argparse.ArgumentParser, namespace: argparse.Namespace, values: Any, option: str | None = None

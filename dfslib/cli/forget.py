@@ -1,4 +1,4 @@
-"""`dfs forget`."""
+"""The `dfs forget` command: remove a permanently stopped datanode from the cluster."""
 
 from __future__ import annotations
 

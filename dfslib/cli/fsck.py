@@ -1,4 +1,4 @@
-"""`dfs fsck`."""
+"""The `dfs fsck` command: check the metadata and count the replicas of every block."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`dfs get`."""
+"""The `dfs get` command: download files and directories."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`dfs head`."""
+"""The `dfs head` command: show the beginning of files."""
 
 from __future__ import annotations
 

@@ -58,7 +58,10 @@ class Invocation:
         quiet: bool = False,
         shows_requests: bool = False,
     ) -> None:
-        """With `wait`, wait for a namenode that is not listening yet. With `quiet`, suppress informational messages."""
+        """Create the context of one command, which uses the namenode at `url`.
+
+        With `wait`, requests wait for a namenode that is not listening yet. `quiet` suppresses informational messages.
+        """
         self.quiet = quiet
         self._shows_requests = shows_requests
         self.url = url
@@ -74,7 +77,7 @@ class Invocation:
 
     @cached_property
     def namenode(self) -> HttpNameNode:
-        """The client, created on first use. Raises ConnectionError if no namenode is listening.
+        """The namenode client, created on first use. Raises ConnectionError if no namenode is listening.
 
         If the namenode goes down later, requests are retried, since it is probably restarting.
         """

@@ -1,4 +1,4 @@
-"""`dfs ln`."""
+"""The `dfs ln` command: create hard or symbolic links."""
 
 from __future__ import annotations
 

@@ -38,7 +38,10 @@ def add_address(parser: argparse.ArgumentParser) -> None:
 
 
 def urls_of(args: argparse.Namespace, invocation: Invocation) -> tuple[str, ...]:
-    """Return the URLs that HOST and PORT, or else the usual settings, name. Raises SystemExit for bad usage."""
+    """Return the namenode URLs from the HOST and PORT arguments or, without HOST, the configured ones.
+
+    Raises SystemExit for bad usage.
+    """
     from dfslib.security.tokens import read_token
     from dfslib.server_urls import DEFAULT_PORT, check_url, full_urls  # imported late to keep --help fast
 
@@ -47,19 +50,20 @@ def urls_of(args: argparse.Namespace, invocation: Invocation) -> tuple[str, ...]
     try:
         if args.url is not None:
             raise ValueError("cannot be combined with --url or --profile")
-        if read_token(args.host.strip()) or _LIKE_CODE.fullmatch(args.host.strip()):  # or it would be sent to DNS
+        # a secret used as a host name would be sent to DNS
+        if read_token(args.host.strip()) or _LIKE_CODE.fullmatch(args.host.strip()):
             raise ValueError("is missing: give the namenode's address first, and the token or setup code as --code")
         urls = full_urls(args.host, args.port or DEFAULT_PORT)
         for url in urls:
             check_url(url)
     except ValueError as error:
-        invocation.complain(f"HOST {error}")  # not repeated: it may be a token in the wrong place
+        invocation.complain(f"HOST {error}")  # do not echo the argument: it may be a token in the wrong place
         raise SystemExit(2) from error
     return urls
 
 
 def add_setup_code(parser: argparse.ArgumentParser) -> None:
-    """Add `--code` to a command that is needed before the namenode can create tokens."""
+    """Add the `--code` option, which lets a command authenticate with the setup code before any token exists."""
     parser.add_argument(
         "--code",
         dest="setup_code",
@@ -140,7 +144,9 @@ def _exchange(code: str, invocation: Invocation) -> Login:
 
 
 def _check(token: str, invocation: Invocation) -> Login | None:
-    """Return the login if the namenode knows the token. Otherwise report that and return None."""
+    """Verify a token with the namenode, and return the login to store. If it is invalid, print an error and return
+    None.
+    """
     from dfslib.errors import AccessDenied, NoToken
     from dfslib.runtime.logins import Login
     from dfslib.security.tokens import read_token

@@ -1,4 +1,4 @@
-"""`dfs logout`."""
+"""The `dfs logout` command: remove the stored token."""
 
 from __future__ import annotations
 

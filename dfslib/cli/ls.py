@@ -1,4 +1,4 @@
-"""`dfs ls`."""
+"""The `dfs ls` command: list directories."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`dfs lsattr`."""
+"""The `dfs lsattr` command: show which files are immutable."""
 
 from __future__ import annotations
 

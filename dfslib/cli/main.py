@@ -86,7 +86,11 @@ def _run(arguments: list[str]) -> int:
 
 
 def _suggest_credentials(args: object) -> None:
-    """After an authentication failure, suggest the command's alternatives to `dfs login`, unless one was given."""
+    """After an authentication failure, print a hint about the command's `--code`, `--data-dir` or `--secret-file`
+    option.
+
+    Prints nothing if one of these options was already used.
+    """
     if any(getattr(args, name, None) for name in ("setup_code", "data_dir", "secret_file")):
         return
     if hasattr(args, "setup_code"):

@@ -1,4 +1,4 @@
-"""`dfs mkdir`."""
+"""The `dfs mkdir` command: create directories."""
 
 from __future__ import annotations
 

@@ -154,7 +154,7 @@ def parse_settings(args: argparse.Namespace) -> MountSettings:
 
 
 def _max_fuse_minor() -> int | None:
-    """Return DFS_FUSE_MINOR. Raises ValueError if it is malformed."""
+    """Return the FUSE protocol version limit from DFS_FUSE_MINOR, or None. Raises ValueError if it is malformed."""
     try:
         minor: int | None = load(os.environ, "DFS_FUSE_MINOR")["DFS_FUSE_MINOR"]
     except ConfigError as error:

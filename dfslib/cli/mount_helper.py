@@ -118,7 +118,7 @@ def _remount(target: Path, options: list[str], *, fake: bool) -> int:
             raise ValueError(f"-o {option}: no such option")
     wanted = [option for option in options if option in KERNEL_OPTIONS]
     if os.geteuid() != 0:
-        raise ValueError("only root can remount")
+        raise ValueError("only root can remount: run the command with sudo")
     if fake:
         return 0
     try:

@@ -1,4 +1,4 @@
-"""`dfs mv`."""
+"""The `dfs mv` command: move or rename files, within DFS or to and from local disks."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`dfs node`."""
+"""The `dfs node` command: list, approve and revoke datanodes."""
 
 from __future__ import annotations
 

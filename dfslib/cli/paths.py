@@ -144,7 +144,7 @@ def no_match(word: str) -> OSError:
 
 
 def _tops(paths: list[str]) -> list[str]:
-    """Return the paths that have no ancestor in the list."""
+    """Filter `paths`, dropping each one that lies below another path in the list."""
     found = {path.rstrip("/") for path in paths}
     return [path for path in paths if not any(above in found for above in _ancestors(path.rstrip("/")))]
 

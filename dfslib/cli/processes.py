@@ -100,7 +100,7 @@ def labels(names: Sequence[str], coloured: bool) -> dict[str, str]:
 
 def _die_with(parent: int, *, gracefully: bool) -> None:
     """Arrange for the child to die with its parent. Runs between fork and exec."""
-    signal.signal(signal.SIGTERM, signal.SIG_DFL)  # the parent's handler would swallow it
+    signal.signal(signal.SIGTERM, signal.SIG_DFL)  # the handler inherited from the parent would swallow the signal
     die_with_parent(gracefully=gracefully)
     if os.getppid() != parent:  # the parent died before the call above
         os._exit(1)

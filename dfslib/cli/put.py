@@ -1,4 +1,4 @@
-"""`dfs put`."""
+"""The `dfs put` command: upload files and directories."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`dfs release`."""
+"""The `dfs release` command: resume the deletion of unused blocks after a restore."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`dfs restore`."""
+"""The `dfs restore` command: restore an empty namenode's metadata from the datanodes or a backup."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`dfs rm`."""
+"""The `dfs rm` command: remove files, and directories with -r."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`dfs rmdir`."""
+"""The `dfs rmdir` command: remove empty directories."""
 
 from __future__ import annotations
 

@@ -48,9 +48,10 @@ def add_server_options(parser: argparse.ArgumentParser, port: int, what: str) ->
 
 
 def with_login(env: Mapping[str, str], *, refresh: bool = True) -> dict[str, str]:
-    """Add the user's stored login to a server's variables, so that an administrator's new server needs no approval.
+    """Return a new server's environment, with the user's stored login added as DFS_TOKEN.
 
-    `refresh`: first make a request as a client, which gets a missing or stale login from the local Docker engine.
+    A server that an administrator starts then joins the cluster without approval. With `refresh`, a client request is
+    sent first, which replaces a missing or stale login with one from the local Docker engine.
     """
     from dfslib.client.namenode import HttpNameNode
     from dfslib.runtime.shown_token import ShownToken

@@ -1,4 +1,4 @@
-"""`dfs setrep`."""
+"""The `dfs setrep` command: set the number of replicas of files."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`dfs stat`."""
+"""The `dfs stat` command: show all attributes of files."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`dfs status`."""
+"""The `dfs status` command: show the cluster's health, its servers and its mounts."""
 
 from __future__ import annotations
 
@@ -66,7 +66,7 @@ def blocks(count: int) -> str:
 
 
 def describe_node(node: DatanodeInfo) -> str:
-    """Return a datanode's state with its qualifiers: `draining, 120 blocks to move`."""
+    """Format a datanode's state with its details, such as `draining, 120 blocks to move`."""
     words = [node.state]
     if node.to_move is not None:
         words.append(f"{blocks(node.to_move)} to move" if node.to_move else "safe to remove")
@@ -78,7 +78,7 @@ def describe_node(node: DatanodeInfo) -> str:
 
 
 def describe_health(health: ClusterHealth) -> list[str]:
-    """Return the state, and for each finding what it is, what it means and what to do."""
+    """Format the cluster's health as lines: the overall state, then each finding with its impact and remedy."""
     found = [f"health: {health.state}"]
     for one in health.findings:
         found += [f"  {one.severity}: {one.summary}", f"    {one.impact}", f"    To do: {one.action}"]
@@ -93,7 +93,7 @@ def describe_repair(repair: RepairProgress) -> str:
 
 
 def describe_metadata(metadata: MetadataState, now_s: float) -> list[str]:
-    """Return lines on the state of the metadata, its archive, and the last check and restore."""
+    """Format the metadata section of `dfs status`: its state, its archive, and the last check and restore."""
     found = []
     is_open = metadata.state == "open"
     if metadata.detail or not is_open:
@@ -129,7 +129,7 @@ def describe_metadata(metadata: MetadataState, now_s: float) -> list[str]:
 
 
 def describe_cluster(status: ClusterStatus) -> list[str]:
-    """Return lines on the cluster's identity, its replication policy and, if it is open to anyone, its access."""
+    """Format the cluster's id, uptime and replication policy as lines, with a warning if it requires no token."""
     alive = sum(node.state == "alive" for node in status.nodes)
     name = f"cluster {status.cluster_id}" if status.cluster_id else "no cluster yet"
     found = [
@@ -156,7 +156,7 @@ def describe_nodes(nodes: Sequence[DatanodeInfo], now_s: float) -> list[str]:
 
 
 def lines(status: ClusterStatus, now_s: float, mounts: Sequence[MountInfo] = (), *, verbose: bool = False) -> list[str]:
-    """Return the health, the cluster, and tables of its servers and mounts, with an empty line between them."""
+    """Return the output lines of `dfs status`: health, cluster summary, and tables of servers and mounts."""
     cluster = describe_cluster(status)
     if verbose:
         garbage = f"garbage: {blocks(status.garbage_blocks)} to delete"
@@ -183,7 +183,7 @@ def describe_exports(exports: Sequence[ExportInfo]) -> list[str]:
 
 
 def describe_mounts(mounts: Sequence[MountInfo], *, verbose: bool) -> list[str]:
-    """Return a table of the first mounts, if there are any."""
+    """Format the mounts as table lines, up to _MOUNTS_SHOWN of them. Returns no lines if there are no mounts."""
     rows = [["MOUNT", "STATE", "VERSION", "LOCKS", "DIRECTORIES", "RECALLS", "FENCES", "UNFLUSHED", "LOST"]]
     for mount in mounts[:_MOUNTS_SHOWN]:
         state = "connected" if mount.connected else "evicted" if mount.evicted else "disconnected"
@@ -197,7 +197,9 @@ def describe_mounts(mounts: Sequence[MountInfo], *, verbose: bool) -> list[str]:
 
 
 def _mounts(status: ClusterStatus, invocation: Invocation) -> list[MountInfo] | None:
-    """Return the mounts, or None if this user may not list them or the namenode is not open."""
+    """Fetch the cluster's mounts. Return None if the user may not list them or the namenode is not serving metadata
+    yet.
+    """
     if status.metadata.state != "open":
         return None
     try:

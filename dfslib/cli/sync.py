@@ -1,4 +1,4 @@
-"""`dfs sync`."""
+"""The `dfs sync` command: update a directory to match another, in DFS or on a local disk."""
 
 from __future__ import annotations
 

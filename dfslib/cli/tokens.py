@@ -1,4 +1,4 @@
-"""`dfs token`."""
+"""The `dfs token` command: create, list and revoke access tokens."""
 
 from __future__ import annotations
 
@@ -98,7 +98,11 @@ def _usage_error(args: argparse.Namespace) -> str:
 
 
 def _use_root_key(args: argparse.Namespace, invocation: Invocation) -> None:
-    """Use the key that an option names, or else that of DFS_SECRET_FILE or DFS_DB_PATH unless a token is set."""
+    """Authenticate the command with the cluster's root key, if one is available.
+
+    The key comes from `--data-dir` or `--secret-file`. If neither is given, no token is set and the namenode is on
+    loopback, it comes from DFS_SECRET_FILE or DFS_DB_PATH.
+    """
     from dfslib.cli import root_key  # imported late to keep --help fast
 
     use_key(args, invocation)

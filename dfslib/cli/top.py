@@ -20,7 +20,7 @@ _INTERVAL_MAX_S: Final = 3600
 
 
 class Row(NamedTuple):
-    """One client. The fields are those of `--json`."""
+    """One row of `dfs top`: the request and byte rates and totals of a token or mount. `--json` prints these fields."""
 
     kind: str
     id: str

@@ -1,4 +1,4 @@
-"""`dfs touch`."""
+"""The `dfs touch` command: create empty files or update timestamps."""
 
 from __future__ import annotations
 

@@ -106,7 +106,11 @@ class Transfer:
         return [f"not kept: {lost} ({advice})"] if lost else []
 
     def print_summary(self) -> None:
-        """Print the summary. Dropped owners and hard links are reported even without one, as for a backup from cron."""
+        """Print the final summary of the transfer as text or JSON, if it is enabled.
+
+        Owners and hard links that were not preserved are reported even without a summary, so that a backup run from
+        cron shows them.
+        """
         took_s = time.monotonic() - self._started_s
         if self.as_json:
             counted = {"files": self.files, "bytes": self.bytes, "seconds": round(took_s, 3)}

@@ -1,4 +1,4 @@
-"""`dfs tree`."""
+"""The `dfs tree` command: list directories recursively as a tree."""
 
 from __future__ import annotations
 

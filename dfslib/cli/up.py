@@ -228,10 +228,11 @@ class Cluster:
         return True
 
     def _credentials(self, item: Plan) -> dict[str, str]:
-        """Return the variables that let a server join a cluster that requires approval.
+        """Return the environment variables with which a server authenticates when it joins the cluster.
 
-        A datanode gets a token derived from the root key. Namenodes of a group beyond loopback need a secret; the root
-        key is used for it, so that the same directories also work on loopback.
+        A datanode gets a token derived from the root key. The namenodes of a group need a cluster secret if they listen
+        on a non-loopback address. The root key serves as that secret, so that the same data directories also work on
+        loopback.
         """
         if os.environ.get("DFS_SECRET_FILE"):
             return {}
@@ -467,7 +468,10 @@ class Cluster:
 
 
 def _public_hosts(args: argparse.Namespace) -> list[str]:
-    """Return the host names of a cluster that listens beyond loopback. The one for other machines comes last."""
+    """Return the host names at which clients reach the cluster, or [] if it listens only on loopback.
+
+    The name for clients on other machines comes last.
+    """
     if is_loopback(args.host):
         return []
     if args.host in ("0.0.0.0", "::"):
@@ -538,7 +542,7 @@ def _address_of_this_machine() -> str:
 
 
 def _url(host: str, port: int) -> str:
-    scheme = "https" if os.environ.get("DFS_TLS_CERT") else "http"  # which the processes inherit
+    scheme = "https" if os.environ.get("DFS_TLS_CERT") else "http"  # child processes inherit the environment
     return server_url(host, port, scheme)
 
 

@@ -31,7 +31,7 @@ def _run(args: argparse.Namespace, invocation: Invocation) -> None:
 
 
 def lines(status: UpgradeStatus) -> list[str]:
-    """Return lines with the namenode's version, a table of datanodes and mounts, and why any datanode is refused."""
+    """Return the output lines of `dfs upgrade status`: each server's and mount's version, and why any is refused."""
     rows = [["PROCESS", "VERSION", "STATE"]]
     refusals = []
     for node in status.nodes:

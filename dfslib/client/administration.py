@@ -63,7 +63,7 @@ class Administration:
         return usage_of_body(self.transport.decode(answer, messages.DfBody))
 
     def balance(self) -> Balance:
-        """Return the plan and the progress of rebalancing, which runs by itself."""
+        """Return the plan and the progress of rebalancing, which moves blocks between datanodes automatically."""
         from dfslib.client import balance  # imported on demand, for a fast start
 
         return balance.balance(self.transport)
@@ -74,7 +74,7 @@ class Administration:
         return health_of_body(self.transport.decode(answer, messages.FsckBody))
 
     def traffic(self) -> Traffic:
-        """Return requests and bytes by token and by mount. Raises PermissionError for a scoped token."""
+        """Return the request and byte counters of each token and mount. Raises PermissionError for a scoped token."""
         from dfslib.client import traffic
 
         return traffic.traffic(self.transport)
@@ -173,7 +173,7 @@ class Administration:
         return group.transfer(self.transport, number)
 
     def release(self) -> ClusterStatus:
-        """Let datanodes delete unreferenced blocks again. Deletion is suspended after a restore."""
+        """Resume the deletion of unreferenced blocks on the datanodes, which is suspended after a metadata restore."""
         return self._cluster(HttpRequest("POST", routes.CLUSTER_RELEASE, server_message=True))
 
     def backup(self, file: LocalFile, *, force: bool = False, progress: Progress | None = None) -> BackupInfo:
@@ -230,10 +230,12 @@ class Administration:
         return self._cluster(request)
 
     def open_metadata(self, *, force: bool = False) -> ClusterStatus:
-        """Make a namenode that is waiting for datanodes serve its metadata. Does nothing if it already does.
+        """Make the namenode start serving its metadata, if it is still waiting for datanodes to confirm that it is
+        current.
 
-        `force` declares its metadata the newest, whatever the datanodes hold. Without it, raises ConnectionError unless
-        half of the datanodes confirm that within the timeout. Raises OSError(EINVAL) if the namenode has no metadata.
+        With `force`, the namenode treats its metadata as the newest, whatever the datanodes hold. Without `force`,
+        raises ConnectionError unless half of the datanodes confirm the metadata within the timeout. Raises
+        OSError(EINVAL) if the namenode has no metadata.
         """
         target = f"{routes.CLUSTER_OPEN}?force=true" if force else routes.CLUSTER_OPEN
         return self._cluster(HttpRequest("POST", target, server_message=True))

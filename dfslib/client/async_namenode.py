@@ -42,7 +42,9 @@ class AsyncNameNode:
     def __init__(
         self, url: str = "http://localhost:8180/", timeout_s: float = 30.0, token: TokenSource | None = None
     ) -> None:
-        """Take the same arguments as `HttpNameNode`. Does not connect yet."""
+        """Create an asyncio client for the namenode at `url`, without connecting yet. See `HttpNameNode` for the
+        arguments.
+        """
         self._core = _Core(url, timeout_s, token=token)
         transport = self._core.transport
         assert isinstance(transport, AsyncTransport)
@@ -120,7 +122,7 @@ class Opening:
     async def __aexit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
-        """Store what was written, or discard it if the block raised."""
+        """Close the file and upload what was written, or discard it if the `async with` block raised an exception."""
         assert self._file is not None
         await run(self._file.__exit__, kind, error, trace)
 

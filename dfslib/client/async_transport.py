@@ -48,7 +48,7 @@ class _Raw:
             raise
 
     def stream(self, count: int, decode_content: bool = False) -> Iterator[bytes]:
-        """Yield chunks as they arrive."""
+        """Yield the response body in chunks of up to `count` bytes, as they arrive."""
         while piece := self.read(count, decode_content):
             yield piece
 
@@ -66,7 +66,7 @@ class _Sent(aiohttp.AsyncIterablePayload):
         await super().write_with_length(writer, content_length)
 
     def give_up(self) -> None:
-        """Drop the connection if data is still buffered. Call this in the event loop.
+        """Abort the connection if part of the request body is still in its send buffer. Call this in the event loop.
 
         aiohttp keeps a connection open until its buffer is sent, which never happens if the server hangs.
         """
@@ -91,7 +91,7 @@ class AsyncTransport(Transport):
         self._connections: aiohttp.ClientSession | None = None
 
     def begin(self) -> None:
-        """Bind to the running event loop. Must be called before anything is sent."""
+        """Bind this transport to the running event loop, and open its aiohttp session. Call this before any request."""
         loop = asyncio.get_running_loop()
         if self._loop is not loop or self._connections is None or self._connections.closed:
             self._loop = loop
@@ -106,7 +106,7 @@ class AsyncTransport(Transport):
             await self._connections.close()
 
     def renew_connections(self) -> None:
-        """Do nothing: idle connections expire quickly by themselves."""
+        """Do nothing. This transport's idle connections expire quickly, so they need no explicit renewal."""
 
     def _blocking(self, function: Callable[[], T]) -> T:
         assert self._loop is not None
@@ -146,7 +146,7 @@ class AsyncTransport(Transport):
         )
         try:
             answer = wait(request if watched is None else self._while_alive(request, watched), self._loop)
-        except (aiohttp.ClientError, OSError) as error:  # TimeoutError is one
+        except (aiohttp.ClientError, OSError) as error:  # includes TimeoutError
             if data is not None:
                 self._loop.call_soon_threadsafe(data.give_up)
             if isinstance(error.__cause__, SourceFailed):
@@ -155,7 +155,7 @@ class AsyncTransport(Transport):
         return Response(answer.status, answer.headers, _Raw(answer, self._loop))
 
     async def _while_alive(self, request: Awaitable[aiohttp.ClientResponse], server: str) -> aiohttp.ClientResponse:
-        """Await `request`. Raises TimeoutError as soon as `server` fails a health check."""
+        """Await a request while monitoring `server`. Raises TimeoutError as soon as the server fails a health check."""
         sending = asyncio.ensure_future(request)
         try:
             while not (await asyncio.wait([sending], timeout=QUIET_S))[0]:

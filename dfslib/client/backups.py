@@ -119,7 +119,10 @@ def _fetch(transport: Transport, file: BinaryIO, name: str | None, progress: Pro
 
 
 def _fetch_once(transport: Transport, file: BinaryIO, name: str, progress: Progress | None) -> BackupInfo:
-    """Try one download. Raises DfsError, or NoAnswer, which includes a wrong size or digest."""
+    """Make one attempt to download a metadata backup into `file`.
+
+    Raises DfsError, or NoAnswer if the transfer fails or the size or digest is wrong.
+    """
     url = transport.url[:-1] + routes.CLUSTER_BACKUP
     response = transport.stream_with_token("GET", url, {}, answer_timeout_s=LONG_ANSWER_S)
     try:

@@ -49,7 +49,10 @@ def read_many(transport: Transport, paths: Iterable[RemotePath]) -> Iterator[tup
 
 
 def _read(transport: Transport, paths: list[RemotePath]) -> Iterator[bytes]:
-    """Yield the files' contents from a single attempt. Raises NoAnswer or DfsError."""
+    """Request the files at `paths` in one batch, without retries, and yield their contents.
+
+    Raises NoAnswer or DfsError.
+    """
     wanted = [messages.BatchPart(encode_path(remote_paths.to_bytes(path))) for path in paths]
     server = transport.url
     url = server[:-1] + routes.BATCH

@@ -15,10 +15,9 @@ from functools import partial
 from typing import BinaryIO, Final, NamedTuple, Protocol
 
 PIECE_BYTES: Final = 256 << 10
-"""Large enough that system calls cost nothing beside copying, small enough to stay in the CPU's cache."""
+"""The chunk size: large enough to make system calls negligible, small enough to stay in the CPU's cache."""
 KEPT_BYTES: Final = 16 << 20
-"""The unit in which a pipe is kept in memory, to be sent again. It is not spooled: it may be larger than any local
-disk."""
+"""How much of a pipe is buffered in memory for retries. A pipe is not spooled to disk, because it may not fit."""
 
 LocalFile = str | os.PathLike[str] | BinaryIO
 """A path, or a binary file."""
@@ -98,20 +97,21 @@ class Body:
 
     @property
     def replayable(self) -> bool:
-        """Whether the body can be sent a second time, however long it turns out to be."""
+        """Whether the whole body can be resent for a retry: true if the source is in memory or can seek."""
         return self._file is None or self._start is not None
 
     @property
     def holes(self) -> int:
-        """The number of bytes outside `ranges`."""
+        """The total size in bytes of the holes in a sparse source, which are not uploaded."""
         if self._ranges is None or self.size is None:
             return 0
         return self.size - sum(end - start for start, end in self._ranges)
 
     def fits(self, limit: int) -> bool:
-        """Whether the body has no holes and at most `limit` bytes. A pipe is read ahead to find out.
+        """Return whether the body is at most `limit` bytes long and has no holes.
 
-        `limit` must be below KEPT_BYTES.
+        If the size is unknown, as for a pipe, the source is read into a buffer to find out. `limit` must be below
+        KEPT_BYTES.
         """
         while self.size is None and self._kept is not None and len(self._kept) <= limit:
             try:
@@ -124,9 +124,10 @@ class Body:
         return self.size is not None and self.size <= limit and not self.holes
 
     def spans(self) -> Iterator[Span]:
-        """Yield the data for reading in any order, one thread at a time. Raises SourceFailed.
+        """Split the body into byte ranges for an upload in parts, and yield them. Raises SourceFailed.
 
-        A pipe is read into memory, KEPT_BYTES at a time.
+        The ranges may be read in any order, but by only one thread at a time. A pipe is read into memory, KEPT_BYTES at
+        a time.
         """
         if self.replayable:
             assert self.size is not None
@@ -137,7 +138,7 @@ class Body:
             return
         self._started = True
         pieces: list[bytes] = []
-        offsets = [0]  # of each piece, and of the end
+        offsets = [0]  # the start of each piece, then the end of the last
         for piece in self._pieces():
             rest = bytes(piece)
             while rest:
@@ -164,7 +165,7 @@ class Body:
         raise SourceFailed(OSError(errno.EIO, f"the source ended after {offset} of its {self.size} bytes"))
 
     def rewind(self) -> bool:
-        """Go back to the start. Return False if that is impossible, because the source cannot seek."""
+        """Rewind the body to its start for a retry. Return False if the source cannot seek and is not buffered."""
         if self._started and self._file is not None and self._kept is None:
             if self._start is None:
                 return False

@@ -27,7 +27,7 @@ _CHANGES_MAX: Final = 5
 
 @dataclass(frozen=True, slots=True)
 class Copies:
-    """The result of checking a file. `copies` is the lowest number of good replicas among its blocks."""
+    """The result of verifying a file's replicas. `copies` is the lowest number of good replicas among its blocks."""
 
     blocks: int
     copies: int

@@ -21,11 +21,11 @@ from typing import Any, Final
 import msgspec
 
 SEND_TIMEOUT_S: Final = 30.0
-"""For one piece of a body. Longer than DFS_STALL_TIMEOUT (10 s), after which a stalled datanode is given up."""
+"""The timeout for sending one chunk. It exceeds DFS_STALL_TIMEOUT (10 s), after which a stalled datanode is dropped."""
 QUIET_S: Final = 1.5
 """How long one of several servers may be silent before its health is checked, and the timeout of that check."""
 _LAST_LOOK_S: Final = 0.01
-"""The answer may have arrived during the health check."""
+"""The timeout of a last read after a failed health check, because the response may have arrived meanwhile."""
 _IS_GUARDED: Final = ContextVar("is_guarded", default=False)
 _IS_ALIVE: Final[ContextVar[Callable[[], bool] | None]] = ContextVar("is_alive", default=None)
 """Context variables, because neither library passes anything of a request down to its connection."""
@@ -79,7 +79,10 @@ class _Lines:
 
 
 class _Watched(io.RawIOBase):
-    """A socket reader that checks the server's health while waiting. `socket.makefile` fails after one timeout."""
+    """A socket reader that runs health checks on the server while it waits for data.
+
+    It replaces the reader from `socket.makefile`, which is unusable after its first timeout.
+    """
 
     def __init__(self, socket: Any, file: Any) -> None:
         self._socket = socket
@@ -119,7 +122,10 @@ class _Response(http.client.HTTPResponse):
 
 @cache
 def _with_guards(base: Any) -> Any:
-    """Return a guarded subclass of a connection class: plain, TLS, SOCKS or the user's."""
+    """Return a subclass of the urllib3 connection class `base` that detects hung servers and truncated headers.
+
+    `base` may be a plain, TLS, SOCKS or user-defined connection class.
+    """
     if getattr(base, "response_class", None) is not http.client.HTTPResponse:
         return base  # guarded already, or not built on http.client
 
@@ -133,7 +139,7 @@ def _with_guards(base: Any) -> Any:
 
 
 def _send(socket: Any, data: Any, send_all: Callable[[Any], None]) -> None:
-    if socket is not None:  # else these are the headers, and it connects now
+    if socket is not None:  # without a socket, this call connects and sends the headers
         socket.settimeout(SEND_TIMEOUT_S)
     if socket is None or _IS_ALIVE.get() is None:
         send_all(data)

@@ -84,7 +84,10 @@ class RemoteContent:
                     raise failure.as_os_error(self._filename) from failure
 
     def _once(self, start: int, end: int | None) -> Iterator[bytes]:
-        """Yield chunks from one datanode. Raises Interrupted if another one should be tried."""
+        """Request the file's bytes [start, end) from one datanode, and yield them in chunks.
+
+        Raises Interrupted if the read should be retried on another datanode.
+        """
         headers = {}
         if start or end is not None:
             headers["Range"] = f"bytes={start}-{'' if end is None else end - 1}"

@@ -49,7 +49,10 @@ def copy_file(
 def _read_and_write(
     operations: Operations, source: RemotePath, destination: RemotePath, info: FileInfo, moved: Sent | None
 ) -> FileInfo:
-    """Copy through this client. A new file gets the source's mode and owner; a replaced file keeps its own."""
+    """Copy a file by downloading and re-uploading its content.
+
+    A new file gets the source's mode and owner; a replaced file keeps its own.
+    """
     is_new = True
     with suppress(FileNotFoundError):
         operations.attributes(destination)
@@ -69,7 +72,7 @@ def check_not_inside(source: bytes, destination: bytes) -> None:
     if inside.startswith(remote_paths.absolute(source).rstrip(b"/") + b"/"):
         raise OSError(
             errno.EINVAL,
-            "cannot copy it into or onto itself",
+            "cannot copy a file or directory into or onto itself",
             os.fsdecode(source),
             None,
             os.fsdecode(destination),

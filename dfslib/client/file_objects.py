@@ -25,7 +25,7 @@ from dfslib.client.operations import Operations, WriteOptions
 from dfslib.client.remote_paths import RemotePath
 
 WINDOW_MIN_BYTES: Final = PIECE_BYTES
-"""One chunk, so that the whole response is read at once and its connection can be reused after a seek."""
+"""The smallest read window: one chunk, so a response is read whole and its connection can be reused after a seek."""
 WINDOW_MAX_BYTES: Final = 64 << 20
 BUFFER_BYTES: Final = 64 << 10
 SPOOL_MEMORY_BYTES: Final = 8 << 20
@@ -79,7 +79,7 @@ class RemoteReader(io.RawIOBase):
 
     @property
     def etag(self) -> str:
-        """The version that is being read; empty before the first read."""
+        """The ETag of the file version that is being read, or "" before the first read."""
         return self._content.etag
 
     def readable(self) -> bool:
@@ -240,7 +240,7 @@ class RemoteWriter(io.BufferedIOBase):
             return size
 
     def discard(self) -> None:
-        """Close without writing anything."""
+        """Close the file and discard the buffered data, without uploading anything."""
         spool, self._spool = self._spool, None
         if spool is not None:
             with contextlib.suppress(OSError):  # failing to flush discarded data is harmless
@@ -281,7 +281,10 @@ class RemoteWriter(io.BufferedIOBase):
 
     @contextlib.contextmanager
     def _collecting(self) -> Iterator[IO[bytes]]:
-        """Yield the temporary file. If the operation on it fails, record the error for all later calls."""
+        """Yield the temporary file that buffers the written data, for one operation.
+
+        If that operation fails, the error is recorded, and every later call on this writer raises it.
+        """
         if self._spool is None:
             raise ValueError("I/O operation on closed file")
         self._check_failure()

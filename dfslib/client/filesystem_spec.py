@@ -168,8 +168,11 @@ class DfsFileSystem(AbstractFileSystem):  # type: ignore[misc]  # it has no type
     def find(
         self, path: str, maxdepth: int | None = None, withdirs: bool = False, detail: bool = False, **options: Any
     ) -> Any:
-        """List a tree. Symlinks to directories are entered only if the result shows them (`withdirs` and `detail`, as
-        pyarrow asks for datasets), so that `rm(find(path))` stays inside `path`."""
+        """List the files below `path` recursively.
+
+        Symlinks to directories are followed only if both `withdirs` and `detail` are set, as when pyarrow lists a
+        dataset, because only then does the result identify them as links. This keeps `rm(find(path))` inside `path`.
+        """
         options.setdefault("follow_links", withdirs and detail)
         return super().find(path, maxdepth=maxdepth, withdirs=withdirs, detail=detail, **options)
 
@@ -179,7 +182,10 @@ class DfsFileSystem(AbstractFileSystem):  # type: ignore[misc]  # it has no type
         return super().glob(path, maxdepth=maxdepth, **options)
 
     def expand_path(self, path: Any, recursive: bool = False, maxdepth: int | None = None, **_: Any) -> list[str]:
-        """Expand the sources of `cat`, `copy` and `get`. A name that exists is never a pattern."""
+        """Expand names and glob patterns to a sorted list of paths, for `cat`, `copy` and `get`.
+
+        A path that exists is taken literally, even if it contains glob characters.
+        """
         if maxdepth is not None and maxdepth < 1:
             raise ValueError("maxdepth must be at least 1")
         found: set[str] = set()
@@ -256,7 +262,7 @@ class DfsFileSystem(AbstractFileSystem):  # type: ignore[misc]  # it has no type
             self._rename(source, target)
 
     def _moves(self, path1: str, path2: str, recursive: bool) -> list[tuple[str, str]]:
-        """Pair each path that the name or pattern `path1` selects with its new path."""
+        """Return (old path, new path) for each file that moving the name or glob pattern `path1` to `path2` renames."""
         source, target = self._strip_protocol(path1), self._strip_protocol(path2)
         found = self._selected(source)
         if found == [source]:
@@ -371,7 +377,11 @@ class DfsFileSystem(AbstractFileSystem):  # type: ignore[misc]  # it has no type
         compression: str | None = None,
         **options: Any,
     ) -> Any:
-        """Open a file. fsspec's text and compression layers would pass neither `close` nor an exception on to it."""
+        """Open a DFS file in text or binary mode, with optional compression.
+
+        This overrides fsspec's method, whose text and compression wrappers pass neither `close` nor an exception on to
+        the underlying file.
+        """
         encoding, errors, newline = (options.pop(name, None) for name in ("encoding", "errors", "newline"))
         binary_mode = mode if "b" in mode else mode.replace("t", "") + "b"
         if set(binary_mode) == set("rb"):
@@ -406,7 +416,11 @@ class DfsFileSystem(AbstractFileSystem):  # type: ignore[misc]  # it has no type
 
 
 def _details(path: str, entry: FileInfo, target: FileInfo) -> Details:
-    """Describe `entry` for fsspec. `target` is what it points to if it is a symlink, and otherwise the same."""
+    """Return fsspec's info dict for the file at `path`.
+
+    `entry` holds the file's own attributes. `target` holds those of its target if it is a symlink, and otherwise equals
+    `entry`.
+    """
     return {
         "name": path,
         "size": target.size if not target.is_dir else 0,

@@ -18,11 +18,14 @@ from fsspec.spec import AbstractBufferedFile
 from dfslib.client.file_objects import BinaryReader, RemoteWriter
 
 _CLOSING_LIBRARIES: Final = ("fsspec", "pandas", "pyarrow")
-"""Their context managers call `close()` on a file even if the block failed, instead of passing the exception on."""
+"""Libraries whose context managers call a file's `close()` even if the `with` block raised an exception."""
 
 
 class DfsReader(AbstractBufferedFile):  # type: ignore[misc]  # it has no types
-    """One version of a file. It has no fsspec cache by default, because `source` adapts its own read-ahead."""
+    """A read-only fsspec file object that reads one version of a DFS file.
+
+    fsspec's cache is off by default, because the underlying reader `source` does its own adaptive read-ahead.
+    """
 
     def __init__(
         self, fs: AbstractFileSystem, path: str, source: BinaryReader, cache_type: str = "none", **options: Any
@@ -126,13 +129,13 @@ class DfsWriter(io.BufferedIOBase):
         self._closed = True
 
     def commit(self) -> None:
-        """Store the content, unless it was discarded."""
+        """Upload the file's content, unless it was discarded. fsspec calls this when a transaction commits."""
         self._closed = True
         if self._finalizer.detach():
             _store(self._stream, self._file)
 
     def discard(self) -> None:
-        """Close without storing anything."""
+        """Close the file and discard the buffered data, without uploading anything."""
         self._closed = True
         if self._finalizer.detach():
             _discard(self._stream, self._file)
@@ -145,7 +148,7 @@ class DfsWriter(io.BufferedIOBase):
         self.close()
 
     def __del__(self) -> None:
-        """Leave closing to the finalizer, which reports errors; `IOBase.__del__` hides them."""
+        """Override `IOBase.__del__`, which would close the file and hide any error. A finalizer closes it instead."""
 
     def _open_stream(self) -> IO[bytes]:
         if self._closed:
@@ -173,15 +176,19 @@ def _discard(stream: IO[bytes], file: RemoteWriter | DfsWriter) -> None:
 
 
 def _close_dropped(stream: IO[bytes], file: RemoteWriter | DfsWriter, autocommit: bool) -> None:
-    """Store a file that was never closed, unless the program is ending with an uncaught exception."""
+    """Finalize a writer that was never closed: upload its content if `autocommit` is set, and otherwise discard it.
+
+    The content is also discarded if the program is exiting because of an uncaught exception.
+    """
     crashed = hasattr(sys, "last_value") and not hasattr(sys, "ps1") and not threading.main_thread().is_alive()
     (_store if autocommit and not crashed else _discard)(stream, file)
 
 
 def _closed_by_failed_block() -> bool:
-    """Return whether the caller is a library's `__exit__` that received an exception, as in `with fsspec.open(...)`.
+    """Return whether the file is being closed because a `with fsspec.open(...)` block, or a similar one, raised.
 
-    Only the stack shows this. `sys.exception()` alone is also set when a program closes a good file in `except`.
+    This inspects the stack for a library's `__exit__` that received the exception. Checking `sys.exception()` is not
+    enough, because it is also set when a program closes a complete file in an `except` clause.
     """
     error = sys.exception()
     frame = inspect.currentframe() if error is not None else None

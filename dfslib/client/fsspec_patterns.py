@@ -13,10 +13,10 @@ from fsspec import AbstractFileSystem
 
 
 def pattern_of(system: AbstractFileSystem, path: str, *, destructive: bool = False) -> str | None:
-    """Return the pattern that `path` stands for, with its existing directories escaped, or None if it is a name.
+    """Return `path` as a glob pattern, or None if it is a literal file name.
 
-    `destructive`: brackets count only in a component that also has `*` or `?`. Otherwise removing `scan[1].csv` twice
-    would remove `scan1.csv`.
+    Components that name existing directories are escaped. With `destructive`, brackets are wildcards only in a
+    component that also has `*` or `?`. Otherwise removing `scan[1].csv` twice would remove `scan1.csv`.
     """
     parts = path.split("/")
     is_pattern = False
@@ -43,9 +43,10 @@ def looks_like_pattern(system: AbstractFileSystem, path: object) -> bool:
 def transfer_pairs(
     system: AbstractFileSystem, source: str, target: str, into: bool, recursive: bool, maxdepth: int | None
 ) -> tuple[list[str], list[str]]:
-    """Return the sources and targets for copying the name `source`. fsspec expands nothing in such a pair of lists.
+    """List the source paths and matching target paths for copying the file or directory `source` to `target`.
 
-    `into`: `target` is a directory. As in fsspec, a source directory with a trailing slash stands for its contents.
+    fsspec does not expand glob patterns when it is given two such lists. `into` means that `target` is a directory to
+    copy into. As in fsspec, a source directory with a trailing slash stands for its contents.
     """
     root = system._strip_protocol(source)
     is_directory = system.isdir(root)

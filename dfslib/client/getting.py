@@ -42,7 +42,7 @@ class Downloader:
             part.unlink()
 
     def get(self, operations: Operations, remote: str, local: str, info: FileInfo, set_metadata: SetMetadata) -> None:
-        """Replace `local` with the file `remote`. Raises OSError, Stopped."""
+        """Download the DFS file `remote`, atomically replacing `local`. Raises OSError, or Stopped if cancelled."""
         part = self._open_part(local, info)
         try:
             info = self._fill(part, operations, remote, local, info)
@@ -87,7 +87,7 @@ class Downloader:
                 self._lock.notify()
 
     def _fill(self, part: PartFile, operations: Operations, remote: str, local: str, info: FileInfo) -> FileInfo:
-        """Write the whole content to `part`. Return the attributes of the version that was read."""
+        """Download the file into the temporary file `part`. Return the attributes of the version that was read."""
         for _ in range(_RESTARTS_MAX):
             done = part.offset
             self._tally.skip(done, local)

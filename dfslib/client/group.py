@@ -35,7 +35,7 @@ def remove(transport: Transport, number: int) -> list[NamenodeInfo]:
         return namenodes(transport)
     try:
         return _listed(transport, transport.attempt(_LIST))
-    except (NoAnswer, Unavailable):  # the only address may be that of the removed one, which never comes back
+    except (NoAnswer, Unavailable):  # the client's only URL may be that of the removed namenode
         return [one for one in before if one.id != number]
 
 
@@ -57,7 +57,10 @@ def _listed(transport: Transport, answer: HttpAnswer) -> list[NamenodeInfo]:
 
 
 def _change(transport: Transport, path: str, namenode: str, done_codes: frozenset[str] = frozenset()) -> None:
-    """Send an idempotent change of the group. The response is empty: a former leader does not know the new state."""
+    """Send an idempotent request that changes the namenode group's membership or leader.
+
+    The response has no body, because a namenode that has just stepped down does not know the group's new state.
+    """
     target = f"{path}?{query(namenode=namenode)}"
     answer_s = max(transport.timeout_s, CHANGE_ANSWER_S)  # the leader finishes its uploads first
     transport.send(

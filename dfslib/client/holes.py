@@ -44,7 +44,10 @@ def data_ranges(transport: Transport, path: str, info: FileInfo, start: int) -> 
 
 
 def without_zeros(pieces: Iterable[bytes], offset: int) -> Iterator[tuple[int, bytes]]:
-    """Yield consecutive pieces that begin at `offset` with their offsets, leaving out blocks of zeros."""
+    """Remove all-zero blocks from a stream of chunks, and yield (file offset, data) for the rest.
+
+    `pieces` are consecutive chunks of a file, starting at `offset`.
+    """
     for piece in pieces:
         first = -offset % len(_ZEROS)
         blocks = [piece[:first], *(piece[at : at + len(_ZEROS)] for at in range(first, len(piece), len(_ZEROS)))]

@@ -526,16 +526,16 @@ class HttpNameNode(Administration):
         self.download([(remote, destination)], options)
 
     def upload(self, pairs: builtins.list[tuple[str, bytes]], options: TransferOptions) -> Summary:
-        """Upload each (local path, exact remote path)."""
+        """Upload files or trees. Each pair is a local source and the full DFS path of its copy."""
         sides = [(LocalSide(local, hides_parts=False), self._side(remote, options)) for local, remote in pairs]
         return copy_trees(sides, options)
 
     def download(self, pairs: builtins.list[tuple[bytes, str]], options: TransferOptions) -> Summary:
-        """Download each (remote path, exact local path)."""
+        """Download files or trees. Each pair is a DFS source and the full local path of its copy."""
         return copy_trees([(self._side(remote, options), LocalSide(local)) for remote, local in pairs], options)
 
     def copy_within(self, src: RemotePath, dst: RemotePath, options: TransferOptions) -> Summary:
-        """Copy `src` to exactly `dst`. Raises OSError(EINVAL) if `dst` is in `src`."""
+        """Copy a file or tree within DFS to the full path `dst`. Raises OSError(EINVAL) if that is inside `src`."""
         check_not_inside(remote_paths.to_bytes(src), remote_paths.to_bytes(dst))
         return copy_trees([(self._side(src, options), self._side(dst, options))], options)
 
@@ -605,7 +605,9 @@ class HttpNameNode(Administration):
         return walking.glob(self._operations, pattern, recursive, include_hidden, prefer_names)
 
     def _into(self, source: RemotePath, destination: RemotePath) -> str | bytes:
-        """Return `destination`, or `destination/<name of source>` if it is a directory."""
+        """Return the target path of a copy or move: `destination` itself or, if that is a directory, the source's name
+        in it.
+        """
         target = os.fspath(destination)
         try:
             is_dir = self._operations.attributes(destination).is_dir

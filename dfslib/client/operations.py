@@ -181,7 +181,11 @@ class Operations:
         return self._store(path, request, body, "append=true", "append=true")
 
     def _store(self, path: RemotePath, request: HttpRequest, body: Body, begin: str, commit: str) -> FileInfo:
-        """Send `body` with `request`, or in parts if it is large. `begin` and `commit` are queries for the latter."""
+        """Upload `body` with the single `request`, or as a multipart upload if it is large, and return the file's
+        attributes.
+
+        `begin` and `commit` are the query strings that start and finish the multipart upload.
+        """
         if (answer := send_single(self.transport, self.limits, request, body)) is not None:
             return self._info(answer)
 

@@ -34,12 +34,15 @@ class Tally:
         self._stop = threading.Event()
 
     def expect(self, count: int) -> None:
-        """Add `count`, which may be negative, to the expected total."""
+        """Add `count` bytes, which may be negative, to the total that progress reports show."""
         with self._lock:
             self._total += count
 
     def add(self, count: int, path: str) -> None:
-        """Record `count` bytes of `path` (negative on a restart) and apply the rate limit. Raises Stopped."""
+        """Report `count` transferred bytes of `path` as progress, and wait as the rate limit requires.
+
+        `count` is negative when a transfer restarts. Raises Stopped if the transfers were cancelled.
+        """
         self.skip(count, path)
         self.pace(count)
 
@@ -144,7 +147,7 @@ class Workers:
 
 
 def run_all(tasks: Iterable[Task], jobs: int, tally: Tally) -> None:
-    """Run `tasks` in `jobs` threads. Raises as `Workers` does."""
+    """Run `tasks` in `jobs` threads. The first exception cancels the other tasks and is re-raised."""
     with Workers(jobs, tally) as workers:
         for task in tasks:
             workers.submit(task)

@@ -28,7 +28,10 @@ RESUME_FROM_BYTES: Final = 4 << 20
 
 
 def part_name(name: bytes, suffix: bytes = b".dfs-part") -> bytes:
-    """Return `.NAME.dfs-part`. If that is too long, the name is shortened and made unique with its hash."""
+    """Return the name of a download's temporary file, `.NAME.dfs-part`.
+
+    A name that would be too long is shortened and made unique with its hash.
+    """
     whole = b"." + name + suffix
     if len(whole) <= NAME_MAX:
         return whole
@@ -36,7 +39,10 @@ def part_name(name: bytes, suffix: bytes = b".dfs-part") -> bytes:
 
 
 def own_part(folder: bytes) -> bytes:
-    """Return a unique path for a part file. Choosing it before creating the file lets the caller always clean up."""
+    """Return a unique path in `folder` for a temporary file.
+
+    The path is chosen before the file is created, so that the caller can always clean up.
+    """
     return os.path.join(folder, part_name(secrets.token_hex(8).encode()))
 
 
@@ -47,9 +53,10 @@ def create_part(path: bytes) -> int:
 
 @contextlib.contextmanager
 def naming(path: str | bytes) -> Iterator[None]:
-    """Make file errors in the block name `path`, since the user does not know the part file's name.
+    """Set the file name of an OSError raised in the `with` block to `path`, the download's destination.
 
-    Network errors, and errors with a custom message and no file name, are left unchanged.
+    The user would not recognise the name of the temporary file. Network errors, and errors with a custom message and no
+    file name, are left unchanged.
     """
     try:
         yield
@@ -62,10 +69,10 @@ def naming(path: str | bytes) -> Iterator[None]:
 
 
 class PartFile:
-    """The part file for a download to `path`, locked while it is open.
+    """The temporary file of a download to `path`. It is locked while it is open.
 
-    If another process holds the lock, a private part file is used, which cannot be resumed. `offset` is the number of
-    bytes of version `etag` that are already present.
+    If another process holds the lock, a uniquely named file is used instead, and the download cannot be resumed.
+    `offset` is the number of bytes of version `etag` that are already present.
     """
 
     def __init__(self, path: str, size: int, etag: str) -> None:
@@ -86,7 +93,7 @@ class PartFile:
 
     @property
     def resumable(self) -> bool:
-        """Whether a later attempt can resume from this part file."""
+        """Whether an interrupted download can later be resumed from this temporary file."""
         return self._tag is not None
 
     def write(self, piece: bytes) -> None:
@@ -96,13 +103,13 @@ class PartFile:
                 view = view[os.write(self._fd, view) :]
 
     def skip_to(self, offset: int) -> None:
-        """Extend the part with a hole up to `offset`."""
+        """Extend the temporary file with a hole up to `offset`, and continue writing there."""
         with naming(self._path):
             os.ftruncate(self._fd, offset)
             os.lseek(self._fd, offset, os.SEEK_SET)
 
     def restart(self) -> None:
-        """Discard the data and the stored ETag, because the remote file has changed."""
+        """Restart the download from byte 0 after the remote file changed: discard the data and the stored ETag."""
         self._forget_tag()
         self._tag = None
         os.ftruncate(self._fd, 0)
@@ -110,7 +117,7 @@ class PartFile:
         self.offset = 0
 
     def finish(self, set_metadata: Callable[[int], object]) -> None:
-        """Call `set_metadata` with the descriptor, then rename the file into place."""
+        """Complete the download: call `set_metadata` with the file's descriptor, then rename the file into place."""
         with naming(self._path):
             set_metadata(self._fd)
             os.rename(self._part, self._path)
@@ -118,18 +125,18 @@ class PartFile:
         self.close()
 
     def remove(self) -> None:
-        """Delete and close the part file."""
+        """Delete and close the download's temporary file."""
         self.unlink()
         self.close()
 
     def unlink(self) -> None:
-        """Delete the part file without closing it. Safe while another thread is still writing to it."""
+        """Delete the download's temporary file without closing it. Safe while another thread is writing to it."""
         with contextlib.suppress(FileNotFoundError):
             os.unlink(self._part)
         self._forget_tag()
 
     def close(self) -> None:
-        """Close and unlock the part file, leaving it on disk."""
+        """Close and unlock the download's temporary file, leaving it on disk."""
         if self._descriptor is not None:
             os.close(self._descriptor)
             self._descriptor = None
@@ -141,7 +148,7 @@ class PartFile:
         return self._descriptor
 
     def _lock_part(self) -> int | None:
-        """Open and lock the part file. Return its descriptor, or None if another process holds the lock."""
+        """Open and lock the download's temporary file. Return its descriptor, or None if another process holds it."""
         if fcntl is None:
             return None
         while True:

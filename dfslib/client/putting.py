@@ -15,7 +15,10 @@ from dfslib.client.parallel import Tally
 
 
 def put_file(operations: Operations, local: str, remote: str, options: WriteOptions, tally: Tally) -> int:
-    """Upload a file, or what a pipe or device yields. Return the file's size. Raises OSError, Stopped."""
+    """Upload a local file, or the data read from a pipe or device, and return its size.
+
+    Raises OSError, or Stopped if the transfer is cancelled.
+    """
     with special_files.open_special(local, "rb") as source:
         found = os.fstat(source.fileno())
         is_regular = stat.S_ISREG(found.st_mode)

@@ -22,7 +22,7 @@ class ClusterPath:
 
 
 class BareName(str):
-    """The result of `str(entry)`: a string that the client refuses as a path.
+    """A directory entry's name without its directory, as `str(entry)` returns it. Client methods refuse it as a path.
 
     As a path it would mean the file of that name in the root directory, not the one in `parent`.
     """

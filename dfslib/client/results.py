@@ -179,9 +179,9 @@ class DatanodeInfo(Result, frozen=True):
     slow: bool = False
     to_move: int | None = None
     full: bool = False
-    """It has no space for large writes."""
+    """Whether the datanode lacks the free space for large writes."""
     domain: str = ""
-    """Its failure domain."""
+    """The datanode's failure domain."""
 
 
 class RepairProgress(Result, frozen=True):
@@ -290,8 +290,11 @@ class ExportInfo(Result, frozen=True):
 
 
 class Finding(Result, frozen=True):
-    """One condition of the cluster. `code` is stable. `severity`: `info`, `degraded` or `critical`. `summary`: what was
-    found. `impact`: what it means for the data. `action`: what to do."""
+    """One finding of the cluster's health check.
+
+    `code` is a stable identifier, and `severity` is `info`, `degraded` or `critical`. `summary` says what was found,
+    `impact` what it means for the data, and `action` what to do.
+    """
 
     code: str
     severity: str
@@ -355,7 +358,10 @@ class MountUpgrade(Result, frozen=True):
 
 
 class UpgradeStatus(Result, frozen=True):
-    """The releases that the cluster runs. `version` is the namenode's; both `level` fields are its format version."""
+    """The software versions of the cluster's namenode, datanodes and mounts.
+
+    `version` is the namenode's release. `level` and `newest_level` are both its storage format version.
+    """
 
     level: int
     newest_level: int

@@ -10,9 +10,11 @@ from typing import Final
 import msgspec
 
 FIRST_PAUSE_S: Final = 0.05
-"""Short, because a restarted namenode or a connection that was closed while idle recovers about this fast."""
+"""The first backoff delay. A restarted namenode, or a connection closed while idle, recovers about this fast."""
 LONGEST_PAUSE_S: Final = 2.0
-"""Well below the time after which the namenode avoids a silent datanode, so that a replacement is tried soon."""
+"""The longest backoff delay. It is well below the time after which the namenode avoids a silent datanode, so that a
+replacement is tried soon.
+"""
 
 
 class Timing(msgspec.Struct, frozen=True):

@@ -54,7 +54,9 @@ class _Adapter(HTTPAdapter):
         return host, {"ssl_context": self._tls.context} if host["scheme"] == "https" else {}
 
     def cert_verify(self, conn: Any, url: Any, verify: Any, cert: Any) -> None:
-        """Do nothing: the adapter's SSL context already holds the CAs and the client certificate."""
+        """Skip the certificate setup of `requests`: this adapter's SSL context already has the CAs and client
+        certificate.
+        """
 
 
 class _OwnSession(requests.Session):
@@ -67,7 +69,7 @@ class _OwnSession(requests.Session):
             self.mount(scheme, _Adapter(tls))
 
     def get_redirect_target(self, resp: requests.Response) -> None:
-        """Keep `requests` from preparing a follow-up request that is never sent."""
+        """Report no redirect target, so that `requests` does not prepare a follow-up request that is never sent."""
 
 
 class Sender:
@@ -90,7 +92,7 @@ class Sender:
             self._session = _OwnSession(self._tls)
             return
         for adapter in self._session.adapters.values():
-            if isinstance(adapter, HTTPAdapter):  # which stays usable
+            if isinstance(adapter, HTTPAdapter):  # a closed HTTPAdapter stays usable
                 adapter.close()
 
     def send(

@@ -39,14 +39,17 @@ class Interrupted(Exception):
 
 
 class Source(NamedTuple):
-    """A response and the URL that it came from."""
+    """An HTTP response with a file's content, and the URL that it came from."""
 
     url: str
     response: Response
 
 
 class Sources:
-    """Tracks the URL from which one file is read, and the servers that failed. `target` is its namenode route."""
+    """Chooses the server from which one file is read, and fails over to other datanodes.
+
+    `target` is the file's request path on the namenode.
+    """
 
     def __init__(self, transport: Transport, target: str, filename: str | bytes) -> None:
         self._transport = transport
@@ -56,7 +59,7 @@ class Sources:
         self.url = ""
 
     def locate(self) -> None:
-        """Get a URL from the namenode, unless one is known.
+        """Ask the namenode for the URL from which to read the file, unless that URL is already known.
 
         Raises Interrupted for a temporary failure, and otherwise the OSError that the namenode reports.
         """
@@ -69,7 +72,10 @@ class Sources:
                 content.response.close()
 
     def get(self, headers: Mapping[str, str], answer_timeout_s: float) -> Source:
-        """Request the file's content and return the response with its body unread. Raises like `locate`."""
+        """Request the file's content and return the response with its body unread.
+
+        Raises Interrupted for a temporary failure, and otherwise the OSError that the namenode reports.
+        """
         if not self.url and (content := self._ask_namenode(headers)) is not None:
             return content
         try:
@@ -127,7 +133,7 @@ class Sources:
         return os_error(error, self._filename)
 
     def _another(self, url: str) -> str:
-        """Rewrite `url` for a datanode that has not failed yet. Return it unchanged if there is none."""
+        """Return the same file URL on another datanode that has not failed yet, or `url` itself if there is none."""
         if _is_of_exporter(url):
             return url  # no other machine has it
         try:
@@ -149,7 +155,7 @@ class Sources:
 
 
 def _is_content(response: Response) -> bool:
-    """Return whether a response has file content or rejects a range of it, unlike a listing or a redirect."""
+    """Return whether a response is for a file's content (including a 416), and not a listing or a redirect."""
     return response.status_code == 416 or response.headers.get("Accept-Ranges") == "bytes"
 
 

@@ -15,7 +15,7 @@ T = TypeVar("T")
 
 
 class _Worker(greenlet):
-    """The greenlet of one call."""
+    """The greenlet in which `run` executes one blocking-style function."""
 
 
 async def run(function: Callable[..., T], *arguments: Any, **named: Any) -> T:

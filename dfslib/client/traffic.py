@@ -20,7 +20,10 @@ class ClientCounters(Result, frozen=True):
 
 
 class Traffic(Result, frozen=True):
-    """Request and byte counters by token and by mount, for the last `uptime_s`. A token's include its mounts'."""
+    """The request and byte counters of each token and each mount, over the last `uptime_s` seconds.
+
+    A token's counters include the traffic of the mounts that use it.
+    """
 
     uptime_s: float
     tokens: tuple[ClientCounters, ...]

@@ -11,7 +11,7 @@ from typing import Final, NamedTuple
 from dfslib.client.parallel import Progress
 
 JOBS: Final = 8
-"""Transfers at once: enough to hide the round trips of small files."""
+"""The default number of concurrent transfers: enough to hide the round trips of small files."""
 
 
 def raise_error(error: OSError) -> None:
@@ -39,11 +39,11 @@ class TransferOptions(NamedTuple):
     on_error: Callable[[OSError], None] = raise_error
     """Called for each entry that failed, before the copy continues. It may raise to end the copy."""
     keep_modes: bool = True
-    """Otherwise an uploaded file gets its permissions less the umask, as with cp(1)."""
+    """Preserve modes exactly. Otherwise an uploaded file gets its permissions less the umask, as with cp(1)."""
     keep_owners: bool = False
     """Uploads by root keep owners. Otherwise an upload belongs to the user of this process."""
     rate_bytes_s: int | None = None
-    """The limit for all files together."""
+    """The rate limit for all files together."""
     on_file: Callable[[str, int], None] = ignore_file
     """Called with the source path and size of each copied file, from any thread."""
     checked: bool = False
@@ -51,7 +51,9 @@ class TransferOptions(NamedTuple):
     archive: bool = False
     """Keep owners, modes, times, hard links, extended attributes and special files."""
     keep_times: bool = True
-    """Otherwise, within DFS, copies get the current time and replaced files keep their modes, as with cp(1)."""
+    """Preserve times. Otherwise, within DFS, copies get the current time and replaced files keep their modes, as with
+    cp(1).
+    """
 
 
 def not_copied(what: str, path: str) -> OSError:

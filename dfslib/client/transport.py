@@ -193,7 +193,7 @@ class WrongServer(NoAnswer):
 
 
 class _LostResponses:
-    """Tracks the lost responses of one request, to decide whether a retry is safe."""
+    """Records the attempts of one request that got no response, to decide whether another retry is safe."""
 
     def __init__(self, request: HttpRequest, clock: Callable[[], float], answer_timeout_s: float) -> None:
         self._repeat = request.repeat
@@ -253,7 +253,9 @@ class Transport:
         self._sender = Sender(self._tls, session)
 
     def __reduce__(self) -> tuple[type[Transport], tuple[object, ...]]:
-        """Pickle without connections or a token from the environment. The copy gets its own."""
+        """Pickle the transport's settings. The copy opens its own connections, and reads its own environment for a
+        token.
+        """
         timing = None if self.timing == Timing() else self.timing
         return type(self), (
             ",".join(self.urls),
@@ -278,7 +280,7 @@ class Transport:
         self._sender.renew_connections()
 
     def start(self, function: Callable[[], T]) -> Future[T]:
-        """Run `function`, which may send requests, concurrently. It does not delay the end of the process."""
+        """Run `function`, which may send requests, in a daemon thread, and return a future for its result."""
         future: Future[T] = Future()
 
         def run() -> None:
@@ -368,7 +370,7 @@ class Transport:
         *,
         may_repeat: bool = False,
     ) -> Response:
-        """Send a request to a namenode like `stream`, adding the token.
+        """Send one request to a namenode with the client's token, and return the response with its body unread.
 
         After a 401, retries once if a different token is available. Otherwise raises NoToken.
         """
@@ -425,7 +427,10 @@ class Transport:
         return min(CONNECT_TIMEOUT_S, self.timeout_s, answer_timeout_s)
 
     def _is_alive(self, server: str) -> bool:
-        """Return False if `server` seems to hang. One that refuses connections may still be finishing its requests."""
+        """Run a health check on `server`, and return False if it seems to hang.
+
+        A server that refuses the connection counts as alive, because it may still be finishing its requests.
+        """
         url = server[:-1] + routes.HEALTHZ
         try:
             read_all(self._send("GET", url, _headers("GET", {}, None), None, QUIET_S), url)

@@ -30,22 +30,24 @@ from dfslib.wire.messages import PartBody, UploadBody
 SINGLE_BYTES: Final = 8 << 20
 """A body up to this size is tried as one request, which saves two round trips and two commits."""
 PART_S: Final = 10.0
-"""How long a request's body is sent for: well below the 60 s after which Traefik gives up by default."""
+"""The time limit for sending one request body: well below Traefik's default timeout of 60 s."""
 _PART_MIN_S: Final = 0.25
 _RECOVERY: Final = 1.05
-"""The time limit grows by this factor with each stored part: a restart of the namenode lowers it too."""
+"""The time limit grows by this factor with each stored part, because a namenode restart can lower it needlessly."""
 _PART_SIZES: Final = (BLOCK_SIZE, 16 << 20, 4 << 20, 1 << 20, 256 << 10, 64 << 10)
-"""Tried in turn after each 413. nginx accepts 1 MiB by default. Each divides BLOCK_SIZE, so parts stay aligned."""
+"""Part sizes, tried in turn after each 413. nginx accepts 1 MiB by default. Each divides BLOCK_SIZE, so parts stay
+aligned.
+"""
 _MEASURED_BYTES: Final = 16 << 20
-"""Less may only have filled the socket's buffers."""
+"""The smallest part whose rate is measured. A smaller one may only have filled the socket's buffers."""
 _IN_FLIGHT: Final = 3
-"""One part that is being sent and two that are being synced, as within a single request to the namenode."""
+"""Parts in flight: one being sent and two being synced, as within a single request to the namenode."""
 _ABORT_S: Final = 2.0
-"""An abort is a courtesy: the namenode drops an abandoned upload by itself."""
+"""The timeout for aborting an upload. It is short, because the namenode drops an abandoned upload anyway."""
 
 
 class Limits:
-    """Request size limits and the upload rate that a client has learnt. Shared by its threads."""
+    """The request size limits and upload rate that a client has observed so far. Shared by the client's threads."""
 
     def __init__(self) -> None:
         self.part_bytes = _PART_SIZES[0]
@@ -54,7 +56,10 @@ class Limits:
         """The rate of the last part that was large enough to measure, or 0 if unknown."""
 
     def refused(self, size: int) -> bool:
-        """Lower the limits after a body of `size` bytes was refused as too large. Return False if they are minimal."""
+        """Lower the request size limits after a body of `size` bytes was refused as too large.
+
+        Return False if no smaller size is left to try.
+        """
         smaller = next((one for one in _PART_SIZES if one < size), None)
         if smaller is None:
             return False
@@ -68,7 +73,10 @@ class _TooSlow(Exception):
 
 
 class _Single:
-    """The body of a single-request upload. Aborts if it is too slow, unless the namenode may already have all of it."""
+    """The request body of an upload that is sent in a single request.
+
+    It aborts a transfer that is too slow, unless the namenode may already have received the whole body.
+    """
 
     def __init__(self, body: Body, clock: Callable[[], float]) -> None:
         self._body = body
@@ -111,7 +119,10 @@ def send_single(transport: Transport, limits: Limits, request: HttpRequest, body
 
 
 class Upload:
-    """One upload in parts: `begin`, then `finish`. `request` returns a POST to the file's path with a query."""
+    """A multipart upload of one file. Call `begin`, then `finish`.
+
+    `request` builds a POST to the file's path from a query string.
+    """
 
     def __init__(self, transport: Transport, limits: Limits, body: Body, request: Callable[[str], HttpRequest]) -> None:
         self._transport = transport
@@ -124,17 +135,20 @@ class Upload:
 
     @property
     def replicas(self) -> int | None:
-        """The smallest number of datanodes that hold a part."""
+        """The lowest replica count among the uploaded parts, or None if there are none."""
         return min(self._copies, default=None)
 
     def begin(self, parameters: str, headers: Mapping[str, str]) -> None:
-        """Start the upload. Raises the errors that a single request would raise before reading the body."""
+        """Start the multipart upload on the namenode.
+
+        Raises the errors that a single-request upload would raise before its body is read.
+        """
         size = "" if self._body.size is None else f"size={self._body.size - self._body.holes}"
         request = replace(self._request(_query("op=upload", size, parameters)), headers=headers)
         self._id = self._transport.decode(self._transport.send(request), UploadBody).upload
 
     def finish(self, parameters: str, headers: Mapping[str, str]) -> HttpAnswer:
-        """Send all parts and commit them."""
+        """Upload all parts of the file, then commit the multipart upload."""
         try:
             end = self._send_parts()
             size = end if self._body.size is None else self._body.size
@@ -204,7 +218,10 @@ def _query(*parameters: str) -> str:
 
 
 class _Source:
-    """What the parts of one upload share. The lock serialises reads of the file and calls of the progress callback."""
+    """The data source and state shared by all parts of one multipart upload.
+
+    A lock serialises reads of the file and calls of the progress callback.
+    """
 
     def __init__(self, body: Body, limits: Limits, clock: Callable[[], float]) -> None:
         self._body = body
@@ -215,7 +232,9 @@ class _Source:
         self._lock = threading.Lock()
 
     def stop(self) -> None:
-        """Make parts that are still running fail, without touching the caller's file or callback again."""
+        """Stop the upload: parts still in flight fail, and no longer read the caller's file or call its progress
+        callback.
+        """
         with self._lock:
             self.is_stopped = True
 

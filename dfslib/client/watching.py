@@ -65,7 +65,7 @@ class Watch(Iterator[Event]):
         self._closed = False
 
     def begin(self) -> Self:
-        """Connect, so that all changes from now on are reported. Raises OSError."""
+        """Connect to the namenode's event stream, so that all changes from now on are reported. Raises OSError."""
         if self._answer is None:
             self._connect()
         return self

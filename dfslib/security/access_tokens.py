@@ -18,7 +18,7 @@ from dfslib.security.keys import joined
 
 STEP_S: Final = 900
 LASTS_S: Final = 3600
-"""The minimum lifetime. A reader may start late, and a suspended program continues with its old URL."""
+"""An access token's minimum lifetime. A reader may start late, and a suspended program continues with its old URL."""
 LONGEST_S: Final = LASTS_S + STEP_S
 _MAC_BYTES: Final = 18
 PASS: Final = r"[0-9a-f]{1,12}\.[A-Za-z0-9_-]{24}"
@@ -33,29 +33,36 @@ EVERYTHING: Final[Scope] = b"everything"
 
 
 def of_file(ino: int | str, version: int | str) -> Scope:
-    """Return the scope for reading one version of a file. Strings must be exactly as in the URL."""
+    """Return the access token scope for reading one version of a file. Strings must be exactly as in the URL."""
     return f"file/{ino}/{version}".encode("utf-8", "surrogateescape")
 
 
 def of_part(part: str) -> Scope:
-    """Return the scope for reading a block range. `part` is its URL path (see `routes.part`)."""
+    """Return the access token scope for reading a block range. `part` is the range's URL path (see `routes.part`)."""
     return f"part{part}".encode("utf-8", "surrogateescape")
 
 
 def of_batch(within: bytes = b"") -> Scope:
-    """Return the scope for batch reads, limited to `within` (see `Principal.bounds`) unless that is empty."""
+    """Return the access token scope for reading many files in one request.
+
+    `within` encodes the client's access restrictions (`Principal.bounds`), and is empty if it has none.
+    """
     return b"batch" + within
 
 
 def of_tree(path: bytes, within: bytes = b"") -> Scope:
-    """Return the scope for reading the tree at the absolute `path`, limited to `within` as in `of_batch`."""
+    """Return the access token scope for reading the directory tree at the absolute `path`.
+
+    `within` encodes the client's access restrictions (`Principal.bounds`), and is empty if it has none.
+    """
     return b"tree" + path + (b"\0" + within if within else b"")
 
 
 def of_export(ino: int | str, user: bytes = b"", *, writes: bool = False) -> Scope:
-    """Return the scope for accessing the export `ino` as `user` (see `Principal.numbers`; empty means root).
+    """Return the access token scope for reading the export with inode `ino` as `user`.
 
-    `writes` also allows changes, if the exporter permits them.
+    `user` holds the encoded user and group ids (`Principal.numbers`); empty means root. `writes` also allows changes,
+    if the exporter permits them.
     """
     return (b"exportrw/" if writes else b"export/") + joined(str(ino), user)
 
@@ -66,7 +73,7 @@ def of_exported(ino: int | str, path: bytes, user: bytes = b"") -> Scope:
 
 
 def of_write(block: int) -> Scope:
-    """Return the scope for storing a new block on one datanode."""
+    """Return the access token scope for storing a new block on one datanode."""
     return b"write/%d" % block
 
 
@@ -79,7 +86,7 @@ def of_grant(block: int, required: int, targets: Iterable[tuple[str, str]]) -> S
 
 
 class ReadingKey(NamedTuple):
-    """A key for access tokens that all datanodes accept.
+    """A key that signs access tokens for reads, and that all datanodes accept.
 
     It is valid until `until_s` on the namenode's clock or, if that is 0, for as long as the namenode announces it.
     """
@@ -105,5 +112,8 @@ def require_access_token(key: bytes, scope: Scope, text: str, now_s: float) -> f
 
 
 def _mac(key: bytes, scope: Scope, end: int) -> str:
-    """Sign with keyed BLAKE2b (RFC 7693). Every small read and write needs this, and HMAC is four times slower."""
+    """Return an access token's MAC over its scope and its expiry time `end`.
+
+    This uses keyed BLAKE2b (RFC 7693), because every small read and write needs a MAC, and HMAC is four times slower.
+    """
     return urlsafe_b64encode(blake2b(b"%d/%b" % (end, scope), key=key, digest_size=_MAC_BYTES).digest()).decode()

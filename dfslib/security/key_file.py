@@ -15,7 +15,7 @@ NAME: Final = "keys.json"
 
 
 class Key(msgspec.Struct, frozen=True):
-    """A datanode's key. The namenode derives it again from the root key named `root` and from `salt`."""
+    """A datanode's secret key. The namenode can derive the same key from `salt` and the root key named `root`."""
 
     root: str
     salt: str

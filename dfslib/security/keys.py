@@ -76,7 +76,7 @@ class Root:
         return self.keys[0]
 
     def of_namenodes(self) -> Sequence[bytes]:
-        """Return the group keys: sign with the first, and accept any."""
+        """Return the keys that authenticate traffic within a namenode group. The first signs; all are accepted."""
         return [key.of_namenodes() for key in self.keys]
 
     def named(self, name: str) -> RootKey | None:

@@ -43,7 +43,10 @@ class Signature(NamedTuple):
 
 
 class Message(NamedTuple):
-    """The signed parts of a request, as the receiver sees them. `about` is the relevant headers, concatenated."""
+    """The parts of an HTTP request that a signature covers, as the receiver sees them.
+
+    `about` is the concatenation of the signed headers.
+    """
 
     method: str
     target: str

@@ -57,7 +57,7 @@ def _endpoint(url: str) -> _Endpoint:
     try:
         parts = urlsplit(url)
         if parts.scheme not in ("http", "https") or not parts.hostname:
-            raise ValueError("not an HTTP address")
+            raise ValueError("not a valid datanode URL: it needs http:// or https:// and a host")
         tls = parts.scheme == "https"
         return _Endpoint(parts.hostname, parts.port or (443 if tls else 80), tls, parts.path.rstrip("/"), parts.netloc)
     except ValueError as error:
@@ -84,7 +84,10 @@ class BlockClient:
         return range_of(answer, url, start, end)
 
     async def read_part(self, url: str, path: str, access_token: str, start: int, end: int) -> bytearray:
-        """Read the signed block range at `path` (see `routes.part`), using that range's own access token."""
+        """Read bytes [start, end) from the datanode at `url`, using the signed URL path of a block range.
+
+        `path` comes from `routes.part`, and `access_token` authorises only that range.
+        """
         head = f"Range: bytes={start}-{end - 1}\r\n{routes.HEADER_PASS}: {access_token}\r\n"
         answer = await self._request(url, "GET", path, head, (), end - start)
         return range_of(answer, url, start, end)
@@ -92,10 +95,11 @@ class BlockClient:
     def begin_read(
         self, url: str, wanted: BlockRange, done: Callable[[bytearray | DfsError], None]
     ) -> PendingRead | None:
-        """Start a short read without awaiting. Return None if the range is too long or no connection is idle.
+        """Start a short block read that completes through a callback instead of being awaited.
 
-        `done` is called once, later, with the data or an error. Unlike `read`, this does not retry on a pooled
-        connection that has closed, so Unavailable is more likely.
+        Returns None if the range is too long or no connection is idle. Otherwise `done` is called once, later, with the
+        data or an error. Unlike `read`, this does not retry on a pooled connection that has closed, so Unavailable is
+        more likely.
         """
         if wanted.size > READ_BYTES_MAX:
             return None
@@ -138,9 +142,9 @@ class BlockClient:
         return messages.decode(_stored(answer), BlockBody)
 
     async def put_granted(self, url: str, grant: Grant, pieces: Sequence[Buffer], *, sync: bool) -> GrantedBody:
-        """Send a new block to the datanode at `url`, which forwards it to all targets of the grant.
+        """Send a new block to the datanode at `url`, which replicates it to all datanodes listed in `grant`.
 
-        Raises NoSpace, NotEnoughDatanodes or Unavailable. Some targets may have stored the block even then.
+        Raises NoSpace, NotEnoughDatanodes or Unavailable. Some datanodes may have stored the block even then.
         """
         headers = {routes.HEADER_GRANT: encode_grant(grant), routes.HEADER_SYNC: "true" if sync else "false"}
         return messages.decode(await self._put(url, grant.block, pieces, headers), GrantedBody)

@@ -164,7 +164,7 @@ class Connection(asyncio.BufferedProtocol):
                 self._unsent -= len(piece)
                 await self._write(head + piece)
             else:
-                raise IncompleteBody("the body is longer than announced")
+                raise IncompleteBody("the request body is longer than its Content-Length")
             head = b""
         if self._unsent:
             raise IncompleteBody(f"the request body ended {self._unsent} bytes early")

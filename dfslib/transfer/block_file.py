@@ -71,7 +71,7 @@ class Footer(msgspec.Struct, frozen=True, array_like=True):
         return int.from_bytes(self.slices[4 * index : 4 * index + 4], "little")
 
     def sum_before(self, index: int) -> int:
-        """Return the CRC seed for slice `index`."""
+        """Return the initial CRC value for verifying slice `index`: the previous slice's running checksum, or 0."""
         return self.slice_sum(index - 1) if self.running and index else 0
 
 
@@ -131,10 +131,10 @@ def decode_footer(block: BlockId, ending: bytes, file_bytes: int) -> Footer | in
     if magic != _MAGIC:
         raise BadBlock("the file lacks a block trailer: it is truncated or is not a block")
     if version not in _VERSIONS:
-        raise BadBlock(f"format {version} is unknown")
+        raise BadBlock(f"the block file has the unknown format version {version}")
     needed: int = footer_bytes + TAIL_BYTES
     if needed > file_bytes:
-        raise BadBlock("the footer is longer than the file")
+        raise BadBlock("the block file is corrupt: its footer is longer than the file")
     if needed > len(ending):
         return needed
     body = memoryview(ending)[len(ending) - needed : len(ending) - TAIL_BYTES]
@@ -145,7 +145,7 @@ def decode_footer(block: BlockId, ending: bytes, file_bytes: int) -> Footer | in
     except UNDECODABLE as error:
         raise BadBlock(f"the footer cannot be read: {error}") from None
     if footer.block != block:
-        raise BadBlock(f"the file holds block {format_block(footer.block)}")
+        raise BadBlock(f"the file holds a different block, {format_block(footer.block)}")
     if footer.size + needed != file_bytes or not 0 <= footer.size <= BLOCK_SIZE:
         raise BadBlock(f"the file has {file_bytes} bytes instead of {footer.size + needed}")
     if footer.slice_bytes.bit_count() != 1 or not 512 <= footer.slice_bytes <= _SLICE_MAX_BYTES:

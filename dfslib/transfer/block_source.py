@@ -54,7 +54,7 @@ async def describe_block(
                     raise PeerFailed(f"HTTP status {response.status}")
                 found = int(response.headers[routes.HEADER_CRC32C], 16)
                 if crc32c not in (None, found):
-                    raise PeerFailed(f"its replica differs, with CRC32C {found:08x}")
+                    raise PeerFailed(f"the datanode's replica has CRC32C {found:08x} instead of {crc32c:08x}")
                 origins = parse_origins(response.headers.get(routes.HEADER_ORIGIN))
                 return BlockDescription(response.content_length, found, origins)
         except (PeerFailed, InvalidArgument, aiohttp.ClientError, TimeoutError, OSError, KeyError, ValueError) as error:
@@ -114,11 +114,11 @@ async def _read_from(
             raise PeerLacks(str(error)) if isinstance(error, NotFound) else PeerFailed(str(error))
         match = _CONTENT_RANGE.fullmatch(response.headers.get("Content-Range", ""))
         if not match or (int(match[1]), int(match[2])) != (start, end - 1):
-            raise PeerFailed(f"answered with range {response.headers.get('Content-Range')!r}")
+            raise PeerFailed(f"the datanode returned the wrong range {response.headers.get('Content-Range')!r}")
         left = end - start
         async for piece in response.content.iter_any():
             if len(piece) > left:
-                raise PeerFailed("sent more bytes than requested")
+                raise PeerFailed("the datanode sent more bytes than requested")
             left -= len(piece)
             yield piece
         if left:

@@ -18,7 +18,10 @@ from dfslib.wire.ranges import ByteRange, parse_ranges
 
 
 class Planned(NamedTuple):
-    """A response still to be sent. Its body is `parts` in order: ranges of the content, and multipart delimiters."""
+    """The status, headers and body layout of a content response that has not been sent yet.
+
+    The body consists of `parts`, in order: byte ranges of the content, and multipart delimiters.
+    """
 
     status: int
     headers: Mapping[str, str]

@@ -1,4 +1,4 @@
-"""Errors as HTML pages, for a person who has opened an address in a browser. Scripts and programs get JSON."""
+"""Render errors as HTML pages for browser navigation. Scripts and programs get JSON."""
 
 from __future__ import annotations
 
@@ -40,7 +40,10 @@ _OF_NAMENODE: Final = (routes.FS, routes.BROWSE, routes.CLUSTER, routes.EVENTS, 
 
 
 def is_navigation(request: web.Request) -> bool:
-    """Whether a browser will show the response in a tab or frame. Java, for one, also accepts HTML first."""
+    """Return whether the request comes from a browser that will show the response in a tab or frame.
+
+    The User-Agent is checked too, because other clients, such as Java's, also list HTML first in Accept.
+    """
     headers = request.headers
     is_browser = headers.get("User-Agent", "").startswith("Mozilla")
     return request.method == "GET" and is_browser and headers.get("Accept", "").startswith("text/html")
@@ -59,7 +62,7 @@ def show_as_page(request: web.Request, response: web.Response, code: str, messag
 
 
 def _link(request: web.Request, status: int) -> str:
-    """Return a link to the web page. It is relative, because a proxy may add a prefix."""
+    """Return the error page's HTML link to the web UI. It is relative, because a proxy may add a path prefix."""
     if not request.path.startswith(_OF_NAMENODE):
         return ""
     root = "./" + "../" * (request.rel_url.raw_path.count("/") - 1)

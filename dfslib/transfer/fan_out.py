@@ -42,7 +42,7 @@ _POLL_INTERVAL_S: Final = 0.25
 
 
 class Recipient(NamedTuple):
-    """A target datanode. `writing` is the access token for the write, or "" for none."""
+    """A datanode to which a block is written. `writing` is the access token for the write, or "" for none."""
 
     node: NodeId
     url: str
@@ -81,7 +81,7 @@ class Delivery(NamedTuple):
 
 
 class LocalTarget(NamedTuple):
-    """A target in this process. `store` consumes the block's chunks directly, without HTTP."""
+    """The datanode in this process as a write target. `store` consumes the block's chunks without HTTP."""
 
     node: NodeId
     store: Callable[[AsyncIterator[bytes]], Awaitable[BlockBody]]

@@ -16,7 +16,7 @@ from dfslib.wire import routes
 from dfslib.wire.log import Batch, encode
 
 _CLOSE_TIMEOUT: Final = aiohttp.ClientWSTimeout(ws_close=0.1)
-"""A datanode that hangs never confirms the close, and clients wait meanwhile for it to be replaced."""
+"""The timeout for closing. A hung datanode never confirms the close, and clients wait until it is replaced."""
 
 
 class LogConnection:
@@ -25,13 +25,16 @@ class LogConnection:
         self._patience = ReusableTimeout()
 
     async def send(self, batch: Batch, timeout_s: float) -> None:
-        """Send a batch and wait until it is on the datanode's disk. Raises Unavailable on a refusal or timeout."""
+        """Send a batch of commits to the datanode's standby log, and wait until it is on disk.
+
+        Raises Unavailable if the datanode refuses the batch or does not respond in time.
+        """
         try:
             with self._patience.of(timeout_s):
                 await self._socket.send_bytes(encode(batch))
                 answer = await self._socket.receive()
         except TimeoutError:
-            raise Unavailable(f"no answer for {timeout_s:g} s") from None
+            raise Unavailable(f"the datanode did not acknowledge the log write within {timeout_s:g} s") from None
         except (aiohttp.ClientError, OSError) as error:
             raise Unavailable(why_no_answer(error)) from error
         if answer.type is not aiohttp.WSMsgType.BINARY:
@@ -45,7 +48,7 @@ async def open_log(session: PeerSession, url: str, timeout_s: float) -> AsyncIte
         async with asyncio.timeout(timeout_s):
             socket = await session.ws_connect(url.rstrip("/") + routes.LOG, timeout=_CLOSE_TIMEOUT)
     except TimeoutError:
-        raise Unavailable(f"no connection within {timeout_s:g} s") from None
+        raise Unavailable(f"cannot connect to the datanode's standby log within {timeout_s:g} s") from None
     except (aiohttp.ClientError, OSError) as error:
         raise Unavailable(why_no_answer(error)) from error
     async with socket:

@@ -60,7 +60,7 @@ class OpenBlock:
             self.file: Final = io.FileIO(file, "rb")
         except OSError as error:
             if error.errno in MEDIA_ERRNOS:
-                raise BadBlock(f"the disk cannot open it: {error.strerror}") from error
+                raise BadBlock(f"a disk error prevents opening the block file: {error.strerror}") from error
             raise
         self.references = 0
         """The number of current users. The store maintains it under its lock."""

@@ -46,7 +46,7 @@ def open_peer_session(
         # Never follow redirects: a datanode must not direct our authenticated requests elsewhere.
         if 300 <= answer.status < 400 and answer.status != HTTPStatus.NOT_MODIFIED:
             answer.close()
-            raise aiohttp.ClientConnectionError(f"it sent a redirect ({answer.status}), which is not allowed")
+            raise aiohttp.ClientConnectionError(f"the peer sent a redirect ({answer.status}), which is not allowed")
         return answer
 
     return aiohttp.ClientSession(
@@ -88,7 +88,7 @@ async def read_limited(answer: aiohttp.ClientResponse, most: int) -> bytes:
     async for piece in answer.content.iter_any():
         data += piece
         if len(data) > most:
-            raise aiohttp.ClientPayloadError(f"its answer has more than {most} bytes")
+            raise aiohttp.ClientPayloadError(f"the peer's response exceeds the limit of {most} bytes")
     return bytes(data)
 
 

@@ -36,7 +36,7 @@ def declared_path(request: web.Request) -> str | None:
 
 
 async def decide_later(_: web.Request) -> None:
-    """Ignore the Expect header for now. `body.accept_body` sends `100 Continue` later."""
+    """Handle `Expect: 100-continue` by sending nothing yet. `body.accept_body` sends `100 Continue` later."""
 
 
 def _refuse_method(allowed: set[str]) -> Handler:

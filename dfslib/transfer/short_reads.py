@@ -120,14 +120,17 @@ class _Read:
             self.batch.give_up_if_unwanted()
 
     def watch(self) -> None:
-        """Start the stall timer once this read is sent. Until then, the timers of earlier reads apply."""
+        """Enable the stall timeout for this read, starting when it is sent.
+
+        While the read is queued, the timeouts of the reads ahead of it apply.
+        """
         self.is_watched = True
         if self.batch is not None:
             self.batch.watch()
 
 
 class _Batch:
-    """The reads that share one request."""
+    """A batch of short reads that are sent to a datanode in one request."""
 
     def __init__(
         self,
@@ -156,7 +159,9 @@ class _Batch:
             self.end(None)
 
     def end(self, answer: DatanodeAnswer | DfsError | None) -> None:
-        """Finish the batch with a response, an error, or None if it was cancelled."""
+        """Complete this batch of reads. `answer` is the datanode's response, an error, or None if the batch was
+        cancelled.
+        """
         for read in self.reads:
             read.batch = None
         self._ended(self, answer)

@@ -1,8 +1,9 @@
-"""Carries out the steps of a tree copy in worker threads.
+"""Executes the operations of a tree copy (`Step` objects) in worker threads.
 
-Steps into DFS are sent in batches where possible. A batch is one transaction, and begins with the directories that it
-needs, so batches may arrive in any order. If one fails, nothing has changed, and its steps run one by one: that finds
-the entries at fault, and it works in exports too. Other steps create their directories on demand as well.
+Operations on DFS are sent in batches where possible. A batch is one transaction, and first creates the directories that
+it needs, so batches may arrive in any order. A failed batch changes nothing, and its operations are then run one by
+one. That identifies the entries at fault, and also works in exports. Operations outside a batch create their
+directories on demand as well.
 """
 
 from __future__ import annotations
@@ -35,16 +36,16 @@ from dfslib.model import FIRST_EXPORT_INODE, FileType
 from dfslib.wire.trees import CHANGES_MAX, FILE_BYTES_MAX, Action, Change, Metadata
 
 _BATCH_STEPS: Final = CHANGES_MAX // 2
-"""The other half is for the directories that the steps need."""
+"""Copy operations per batch: half of the request limit, leaving the rest for the directories that they need."""
 _PROXIED_BATCH_BYTES: Final = 512 << 10
-"""With the file that fills it, such a batch fits the 1 MiB that nginx accepts by default."""
+"""The batch size after a 413. Including its last file, such a batch fits nginx's default limit of 1 MiB."""
 _BATCH_BYTES: Final = 2 << 20
 _BATCHES_AT_ONCE: Final = 3
-"""One is read, one goes to the datanodes, one is committed. More would only delay other clients' commits."""
+"""Batches in flight: one being read, one being written, one being committed. More would only delay other clients."""
 _SHARED_BYTES_MAX: Final = 1 << 30
-"""A larger file has so many extents that its copy within DFS gets a transaction of its own."""
+"""The largest file copied within DFS in a batch. A larger one has so many extents that it gets its own transaction."""
 _READ_FLAGS: Final = os.O_RDONLY | sum(getattr(os, name, 0) for name in ("O_NOFOLLOW", "O_NONBLOCK", "O_BINARY"))
-"""A listed file may have been replaced by a symbolic link or a FIFO since."""
+"""Flags for opening a source file, which may have become a symbolic link or a FIFO since it was listed."""
 
 
 class Directory(msgspec.Struct, eq=False):
@@ -95,7 +96,7 @@ class Summary(msgspec.Struct):
 
 
 class Run:
-    """The workers, progress and counters that all trees of one `copy_trees` call share."""
+    """The state shared by all trees of one `copy_trees` call: worker threads, progress and counters."""
 
     def __init__(self, options: TransferOptions) -> None:
         self.options: Final = options
@@ -116,7 +117,10 @@ class Run:
             self.summary.owners_dropped += owners_dropped
 
     def fail(self, error: OSError) -> None:
-        """Report an error. Raises Stopped if `on_error` raises, or if an interruption caused the error."""
+        """Count a file that failed to copy, and pass the error to the `on_error` callback.
+
+        Raises Stopped if `on_error` raises, or if the copy has been cancelled.
+        """
         self.tally.check()
         self.count(failed=1)
         try:
@@ -128,9 +132,9 @@ class Run:
 
 
 class Carrier:
-    """Applies the steps of a tree copy to the destination `b`, in batches or singly. One thread submits them.
+    """Executes a tree copy's operations from source `a` to destination `b`, in batches or one by one.
 
-    `failed_links` has the paths of hard-linked files that could not be copied.
+    Only one thread may submit operations. `failed_links` has the paths of hard-linked files that could not be copied.
     """
 
     def __init__(self, a: Side, b: Side, run: Run) -> None:
@@ -157,7 +161,7 @@ class Carrier:
             self._flush()
 
     def settle(self) -> None:
-        """Send the pending batch, and wait until all submitted steps are done."""
+        """Send the pending batch, and wait until all submitted copy operations have finished."""
         self._flush()
         self._run.workers.drain()
 
@@ -221,7 +225,7 @@ class Carrier:
             self._run_alone(step)
 
     def _send(self, steps: list[Step]) -> list[Step]:
-        """Send steps to the namenode as one batch. Return those that must be run individually instead."""
+        """Send copy operations to the namenode as one batch. Return those that must be run individually instead."""
         assert isinstance(self._b, RemoteSide)
         changes: list[Change] = []
         directories: set[Directory] = set()
@@ -245,7 +249,7 @@ class Carrier:
         except OSError as error:
             if error.errno == errno.EMSGSIZE:  # a proxy limits the size of requests
                 return left + self._send_halves([step for step, _ in sent])
-            if isinstance(error, ConnectionError):  # single steps would each wait as long, and fail too
+            if isinstance(error, ConnectionError):  # individual requests would each wait as long, and fail too
                 self.failed_links.update(step.path for step, _ in sent if step.source.st_nlink > 1)
                 self._run.fail(error)
                 return left
@@ -263,7 +267,10 @@ class Carrier:
         return left
 
     def _send_halves(self, steps: list[Step]) -> list[Step]:
-        """Resend an oversized batch in two halves, and shrink later batches. Return the steps to run individually."""
+        """Resend a batch that was too large as two halves, and lower the size limit for later batches.
+
+        Return the operations that must be run individually instead.
+        """
         if len(steps) == 1:
             return steps
         self._batch_bytes_max = min(self._batch_bytes_max, _PROXIED_BATCH_BYTES)
@@ -271,9 +278,10 @@ class Carrier:
         return self._send(steps[:middle]) + self._send(steps[middle:])
 
     def _change_of(self, step: Step) -> Change | None:
-        """Convert a step to a batch entry. Return None if its source has changed or cannot be read.
+        """Convert a copy operation to an entry of a batch request.
 
-        The step then runs individually, which reports the error.
+        Return None if the source file has changed or cannot be read. The operation then runs individually, which
+        reports the error.
         """
         data, source = b"", step.source
         try:
@@ -378,7 +386,10 @@ class Carrier:
 
 
 def _unprepared(directory: Directory | None, known: Container[Directory] = ()) -> Iterator[Directory]:
-    """Yield a directory and its ancestors, up to the first that is already set up or is in `known`."""
+    """Yield a destination directory and those of its ancestors that must still be created or made writable.
+
+    Stops at the first directory that is ready or is in `known`.
+    """
     while directory is not None and directory.setup is not None and directory not in known:
         yield directory
         directory = directory.parent

@@ -19,7 +19,7 @@ from dfslib.client.trees.sides import Side, Status, above, is_directory
 
 
 class Kind(enum.Enum):
-    """How two entries differ."""
+    """The kind of difference between two trees at one path."""
 
     ONLY_A = "only in A"
     ONLY_B = "only in B"
@@ -31,9 +31,9 @@ class Reading(enum.Enum):
     """The policy for when to compare the contents of two files of equal size."""
 
     NEVER = enum.auto()
-    """They are equal if their times are."""
+    """Never compare contents: files are equal if their modification times are."""
     UNSURE = enum.auto()
-    """If their times differ."""
+    """Compare contents if the modification times differ."""
     ALWAYS = enum.auto()
 
 

@@ -1,9 +1,10 @@
-"""The tree copier behind put, get, cp, sync, mv and adopt: it decides the steps, and `carrying.py` runs them.
+"""The tree copier behind put, get, cp, sync, mv and adopt. It plans the operations, and `carrying.py` runs them.
 
-It streams, so memory grows with the largest directory, the files that have several names and the entries to delete,
-but not with the tree. Hard links wait until their file is copied, and a directory's attributes until its contents are
-complete. Deletions come last, and only if nothing failed: what could not be read may still exist. A symbolic link
-inside the destination is never followed. After an interruption the next run continues from what is there.
+The copier streams: its memory grows with the largest directory, the hard-linked files and the entries to delete, but
+not with the size of the tree. A hard link is created after its file is copied, and a directory's attributes are set
+after its contents are complete. Deletions come last, and only if nothing failed, because a source file that could not
+be read may still exist. A symbolic link inside the destination is never followed. After an interruption, the next run
+continues from what was already copied.
 """
 
 from __future__ import annotations
@@ -36,7 +37,7 @@ from dfslib.client.trees.sides import Side, Status, is_directory
 from dfslib.wire.trees import Action, Metadata
 
 _POSTPONED_MAX: Final = 4096
-"""Links and finished directories that may wait before the copier lets its workers catch up."""
+"""Limit on queued hard links and finished directories. At the limit, the copier waits for its workers."""
 
 
 class Mirroring(NamedTuple):
@@ -57,7 +58,10 @@ class Mirroring(NamedTuple):
 
 
 class EmptySource(Exception):
-    """Deleting would empty the destination. Most often a disk is not mounted, or the direction is wrong."""
+    """A sync with deletion was refused because the source is empty, so it would delete everything in the destination.
+
+    The usual cause is an unmounted disk, or swapped arguments.
+    """
 
 
 def copy_trees(
@@ -88,7 +92,7 @@ class _Tops:
         self._run = run
         self._mirroring = mirroring
         self._places: dict[str, str] = {}
-        """The destinations so far, by their folded names."""
+        """The destination paths so far, keyed by their case-normalised form."""
 
     def copy(self, sides: Sequence[tuple[Side, Side]]) -> None:
         run, sources = self._run, []
@@ -131,7 +135,7 @@ class _Tops:
         return Pair("", source, present)
 
     def _require_own_place(self, a: Side, b: Side) -> None:
-        """Raise FileExistsError if this destination and an earlier one are the same file, as when case is ignored."""
+        """Raise FileExistsError if destination `b` collides with an earlier one, as on a case-insensitive disk."""
         key = folded(b.top)
         if (earlier := self._places.get(key)) is None:
             self._places[key] = b.top
@@ -188,7 +192,10 @@ class _Doomed(NamedTuple):
 
 
 class _Linked(msgspec.Struct):
-    """The first path seen of a hard-linked source file. `copy` is its destination's inode, if that is kept."""
+    """The first path at which a hard-linked source file was seen. Its other paths become links to that copy.
+
+    `copy` is the inode of the existing destination file, if that file is up to date and stays in place.
+    """
 
     path: str
     copy: tuple[int, int] | None
@@ -214,11 +221,11 @@ class _Copier:
         self._finished: list[_Open] = []
         self._late: list[_Open] = []
         self._doomed: list[_Doomed] = []
-        """Contents come before their directory."""
+        """The entries to delete, with each directory after its contents."""
         self._links: list[Step] = []
         self._linked: dict[tuple[int, int], _Linked] = {}
         self._kept_inodes: dict[tuple[int, int], tuple[int, int]] = {}
-        """The source inode that each destination inode with several names is a copy of."""
+        """Maps each hard-linked destination inode to the source inode that it is a copy of."""
         self._top_inode: int | None = None
         self._has_source = False
         self._refusals = 0
@@ -311,7 +318,9 @@ class _Copier:
         pair, parent = opened.pair, opened.parent
         above = parent.directory if parent else None
         if self._is_within and pair.a is not None and pair.a.st_ino == self._top_inode:
-            raise OSError(errno.EINVAL, "cannot copy it into or onto itself", self._a.top, None, self._b.top)
+            raise OSError(
+                errno.EINVAL, "cannot copy a file or directory into or onto itself", self._a.top, None, self._b.top
+            )
         self._respell(pair, parent)
         if pair.b is not None and not is_directory(pair.b):
             if not self._mirroring.delete or pair.holds_unselected:
@@ -347,7 +356,9 @@ class _Copier:
         if self._is_within and present is not None:
             self._top_inode = present.st_ino
             if top.a is not None and top.a.st_ino == present.st_ino:
-                raise OSError(errno.EINVAL, "cannot copy it into or onto itself", self._a.top, None, self._b.top)
+                raise OSError(
+                    errno.EINVAL, "cannot copy a file or directory into or onto itself", self._a.top, None, self._b.top
+                )
         return True
 
     def _catch_up(self) -> None:
@@ -385,7 +396,9 @@ class _Copier:
         self._carrier.settle()
 
     def _final_step(self, opened: _Open) -> Step | None:
-        """Return the step that gives a directory its attributes, or restores the mode that it had."""
+        """Return the operation that sets a copied directory's final attributes or restores its original mode, if
+        needed.
+        """
         pair, directory = opened.pair, opened.directory
         assert directory is not None
         source, present = pair.a if is_directory(pair.a) else None, pair.b
@@ -456,7 +469,7 @@ class _Copier:
         )
 
     def _may_replace(self, pair: Pair) -> bool:
-        """Whether the destination entry may be replaced. A special file may be only with `-a` or `--delete`."""
+        """Whether the existing destination entry may be replaced. A special file requires `-a` or `--delete`."""
         assert pair.b is not None
         is_ordinary = stat.S_ISREG(pair.b.st_mode) or stat.S_ISLNK(pair.b.st_mode)
         return is_ordinary or self._options.archive or self._mirroring.delete
@@ -474,14 +487,18 @@ class _Copier:
             raise FileExistsError(errno.EEXIST, text, self._b.place(link.path))
 
     def _is_taken(self, source: Status, present: Status | None) -> bool:
-        """Whether, with `-a`, the destination entry is a hard link to the copy of a different source file."""
+        """Whether the existing destination file is a hard link to the copy of a different source file.
+
+        Such a file cannot be kept as the copy of `source`. This is checked only with `-a`.
+        """
         if not self._options.archive or present is None or present.st_nlink < 2:
             return False
         return self._kept_inodes.setdefault(_inode(present), _inode(source)) != _inode(source)
 
     def _link(self, pair: Pair, parent: _Open | None, *, stays: bool) -> bool:
-        """Track a hard-linked source file. Return True if this path becomes a link, or already is one, and needs no
-        copy.
+        """Record one path of a hard-linked source file, and link it to the file's first copy if `-a` is set.
+
+        Return True if the path needs no copy, because it becomes a hard link or already is one.
         """
         assert pair.a is not None
         inode, copy = _inode(pair.a), None if pair.b is None else _inode(pair.b)
@@ -555,7 +572,11 @@ class _Copier:
             self._carrier.submit(step)
 
     def _change(self, verb: str, pair: Pair, parent: _Open | None) -> None:
-        """Report a change to a dry run, and mark `parent` as modified so that its mtime is set afterwards."""
+        """Record a planned change: pass it to the dry-run callback, if any, and flag the directory `parent` as
+        modified.
+
+        A modified directory has its mtime set afterwards.
+        """
         if parent is not None:
             parent.is_changed = True
         if self._on_change is not None:

@@ -1,4 +1,4 @@
-"""Which attributes a copy gets from its source."""
+"""Decides which of the source's attributes a copied file gets."""
 
 from __future__ import annotations
 
@@ -55,7 +55,7 @@ class Keeping:
         return self._without_foreign_set_id(metadata, source, present)
 
     def is_met(self, metadata: Metadata, present: Status) -> bool:
-        """Whether the entry `present` already has all attributes in `metadata`."""
+        """Whether the existing destination entry `present` already has all the attributes in `metadata`."""
         return (
             not metadata.xattrs
             and metadata.mode in (None, stat.S_IMODE(present.st_mode))

@@ -20,11 +20,14 @@ from dfslib.wire.trees import Metadata
 
 _PART: Final = re.compile(r"\..*\.dfs-(part|etag)", re.DOTALL)
 _RESOLUTIONS_NS: Final = (2 * 10**9, 10**9, 10**7, 1000, 100)
-"""FAT; HFS+, ext3 and exfat-fuse; exFAT; UFS; NTFS and SMB."""
+"""The timestamp resolutions of, in order: FAT; HFS+, ext3 and exfat-fuse; exFAT; UFS; NTFS and SMB."""
 
 
 class LocalSide:
-    """A `Side` on a local disk. With `hides_parts`, listings omit unfinished downloads."""
+    """File operations on the local source or destination tree of a copy.
+
+    With `hides_parts`, listings omit the temporary files of unfinished downloads.
+    """
 
     def __init__(self, top: str, *, hides_parts: bool = True) -> None:
         self.top = top
@@ -45,7 +48,7 @@ class LocalSide:
         with os.scandir(self.place(path)) as entries:
             for entry in entries:
                 if not (self._hides_parts and _PART.fullmatch(entry.name)):
-                    with contextlib.suppress(FileNotFoundError):  # removed since
+                    with contextlib.suppress(FileNotFoundError):  # removed since it was listed
                         found[entry.name] = entry.stat(follow_symlinks=False)
         return found
 
@@ -72,7 +75,8 @@ class LocalSide:
         return name.startswith((b"user.", b"system.")) or (hasattr(os, "geteuid") and os.geteuid() == 0)
 
     def same_time(self, mtime_ns: int, found: Status) -> bool:
-        """Whether `found` has this mtime, within the timestamp resolution of its file system.
+        """Whether the file with attributes `found` has the mtime `mtime_ns`, within its file system's timestamp
+        resolution.
 
         The resolution is inferred from the rounding of the file's mtime and ctime; no program can set the ctime. This
         avoids writing a test file, which a dry run must not do.
@@ -107,7 +111,8 @@ class LocalSide:
                 try:
                     os.rename(part, place)
                 finally:
-                    with contextlib.suppress(FileNotFoundError):  # rename(2) keeps it if both are one file
+                    # rename(2) leaves the source if both names are the same file
+                    with contextlib.suppress(FileNotFoundError):
                         os.unlink(part)
 
     def rename(self, path: str, new_path: str) -> None:
@@ -128,7 +133,8 @@ class LocalSide:
         os.unlink(place)
 
     def make_durable(self, path: str, found: Status) -> None:
-        if stat.S_ISREG(found.st_mode) or stat.S_ISDIR(found.st_mode):  # the others are synced with their directory
+        # other file types are synced with their directory
+        if stat.S_ISREG(found.st_mode) or stat.S_ISDIR(found.st_mode):
             _sync(self.place(path))
         if not path:
             _sync(os.path.dirname(self.top.rstrip("/")) or ".")

@@ -29,13 +29,16 @@ class Pair(msgspec.Struct, eq=False):
 
 
 class Leave(msgspec.Struct):
-    """Yielded by `Walk` after the last entry of a directory."""
+    """The end-of-directory marker that a tree walk yields after a directory's last entry."""
 
     pair: Pair
 
 
 def folded(name: str) -> str:
-    """Return a key that is equal for names that some file system treats as one. FAT also drops trailing dots."""
+    """Normalise a file name's case and Unicode form, to detect names that would collide on some file systems.
+
+    Trailing dots and spaces are removed too, as FAT does.
+    """
     return (name.lower() if name.isascii() else unicodedata.normalize("NFKD", name).upper().casefold()).rstrip(". ")
 
 
@@ -65,7 +68,10 @@ class Walk:
         self._visits_extra = visits_extra
 
     def pairs(self, top: Pair) -> Iterator[Pair | Leave]:
-        """Yield each pair. One with a directory on either side is followed by its contents, and then by `Leave`."""
+        """Walk both trees from `top`, and yield a `Pair` of attributes for each path.
+
+        If a path is a directory in either tree, its contents follow, and then a `Leave` marker.
+        """
         parents: list[Pair] = []
         levels = [iter((top,))]
         while levels:
@@ -102,7 +108,7 @@ class Walk:
     def _children(self, path: str, in_a: Mapping[str, Status], in_b: dict[str, Status]) -> Iterator[Pair]:
         prefix = f"{path}/" if path else ""
         spellings: dict[str, list[str]] = {}
-        """By folded name: the names that B has, or has been given by now."""
+        """The names that B has or has received so far, keyed by their case-normalised form."""
         if self._settle is not None and in_a.keys() - in_b.keys():
             for name in in_b:
                 spellings.setdefault(folded(name), []).append(name)
@@ -131,9 +137,10 @@ class Walk:
     def _match(
         self, pair: Pair, prefix: str, similar: list[str], in_a: Mapping[str, Status], in_b: dict[str, Status]
     ) -> None:
-        """Pair a name of A with a differently spelled entry of B, if B treats them as one, as when it ignores case.
+        """Pair a source entry with a destination entry whose name differs only in case or Unicode form.
 
-        Raises FileExistsError if that entry is the copy of another file of A.
+        This applies only if the destination's file system treats the two names as one. Raises FileExistsError if the
+        destination entry is the copy of another source file.
         """
         assert self._settle is not None
         self._settle()

@@ -41,7 +41,10 @@ def type_of(found: Status) -> FileType:
 
 
 class RemoteSide:
-    """A `Side` in DFS. With `lists_xattrs`, extended attributes are fetched together with listings."""
+    """File operations on a source or destination tree of a copy that is in DFS.
+
+    With `lists_xattrs`, extended attributes are fetched together with listings.
+    """
 
     def __init__(self, transport: Transport, top: str, *, lists_xattrs: bool = False) -> None:
         self.operations: Final = Operations(transport)
@@ -71,7 +74,7 @@ class RemoteSide:
         for name in found:
             try:
                 remote_paths.check_local_name(os.fsencode(name))
-            except ValueError as error:  # a name from the server must not lead out of the other side's top
+            except ValueError as error:  # a name from the server must not escape the destination's root
                 raise OSError(errno.EINVAL, str(error), self.place(path)) from error
         return found
 
@@ -95,9 +98,11 @@ class RemoteSide:
                 return found
 
     def apply(self, changes: list[Change], source: RemoteSide | None = None) -> int:
-        """Apply changes in one transaction, all or none. Return how many entries did not get their owner or group.
+        """Apply a batch of changes to the tree in one atomic transaction.
 
-        Raises OSError(EXDEV) if one of them is in an export."""
+        Return the number of entries whose owner or group could not be set. Raises OSError(EXDEV) if a change is in an
+        export.
+        """
         text = "" if source is None else query(source=remote_paths.absolute(source.top))
         request = HttpRequest(
             "POST",
@@ -203,7 +208,9 @@ class RemoteSide:
         """Do nothing: in DFS, every acknowledged change is already durable."""
 
     def set_apart(self, path: str, found: Status) -> None:
-        """Replace one name of a file by a copy, so that a write to it does not change the file's other names."""
+        """Break a hard link: replace `path` with a copy of the file, so that writing to it leaves the other links
+        unchanged.
+        """
         copy = posixpath.join(posixpath.dirname(path), f".{secrets.token_hex(8)}.dfs-part")
         copy_file(self.operations, self.place(path), self.place(copy))
         try:

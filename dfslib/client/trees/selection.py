@@ -50,7 +50,7 @@ def _compiled(pattern: str) -> re.Pattern[str]:
     end = "/" if pattern.endswith("/") else "/?"
     text = "".join(_translated(part) for part in re.split(r"(\*\*/|\*\*|\*|\?|\[[!^]?\]?[^\]]*\])", pattern.strip("/")))
     if text.endswith("/.*"):
-        text = text[:-1] + "+"  # what is in the directory, not itself
+        text = text[:-1] + "+"  # matches the directory's contents, not the directory itself
     return re.compile(("" if anchored else "(?:.*/)?") + text + end, re.DOTALL)
 
 

@@ -30,7 +30,7 @@ class Side(Protocol):
     def top(self) -> str: ...
 
     def place(self, path: str) -> str:
-        """Return the full path for a path relative to the tree's root."""
+        """Convert a path relative to the tree's root to a full local or DFS path."""
 
     def status(self, path: str, *, follow: bool = False) -> Status | None:
         """Return the attributes of `path`, or None if it does not exist."""
@@ -51,7 +51,7 @@ class Side(Protocol):
         """Whether this process has the privilege that the attribute's namespace needs."""
 
     def same_time(self, mtime_ns: int, found: Status) -> bool:
-        """Whether `found` has this modification time, at the resolution of its file system."""
+        """Whether the attributes `found` have the mtime `mtime_ns`, at the file system's timestamp resolution."""
 
     def make_directory(self, path: str, mode: int, *, parents: bool = False) -> None:
         """Create a directory. Raises FileExistsError if the name is taken."""
@@ -68,7 +68,7 @@ class Side(Protocol):
         """Set attributes. Return False if the owner or group was refused; the others are set even then."""
 
     def remove(self, path: str, found: Status) -> None:
-        """Remove a file if it is unchanged since `found`, or an empty directory."""
+        """Remove an empty directory, or a file that has not changed since its attributes `found` were read."""
 
     def make_durable(self, path: str, found: Status) -> None:
         """Wait until the entry would survive a crash of the machine."""
