@@ -90,7 +90,7 @@ def test_status_tells_whom_a_new_group_waits_for(group: Group) -> None:
     first.start()
     second.start()
     with group.client(first) as client:
-        wait_until(lambda: "not begun: namenode 3 at" in client.status().metadata.detail, "it says who is missing")
+        wait_until(lambda: "not formed yet: namenode 3 at" in client.status().metadata.detail, "it says who is missing")
         by_proxy = requests.get(f"{first.url}/cluster", headers={"X-Forwarded-For": "192.0.2.1"}, timeout=DEADLINE_S)
         assert (by_proxy.status_code, "namenode 3" in by_proxy.text) == (503, False)
         third.start()
