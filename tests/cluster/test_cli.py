@@ -135,8 +135,6 @@ def test_a_datanode_is_drained_stopped_and_forgotten(make_cluster: MakeCluster) 
     again = ask(cluster.url, "drain", leaving.url)
     assert b"safe to remove" in again.stdout
     assert leaving.stop() == 0
-    wait_until(lambda: b"draining" not in call(cluster.url, "GET", "/cluster").body, "it is gone")
-    assert b"draining" not in ask(cluster.url, "status").stdout
     forgotten = ask(cluster.url, "forget", leaving.url)
     assert (forgotten.returncode, forgotten.stderr) == (0, b"")
     nodes = json.loads(ask(cluster.url, "status", "--json").stdout)["nodes"]

@@ -118,7 +118,7 @@ async def commit(pair: ReplicatedRedis, folder: Path, names: list[bytes]) -> Non
 def test_who_stands_by_takes_no_commit_that_the_replica_of_redis_lacks(
     pair: ReplicatedRedis, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, before: str, call: int, many: int
 ) -> None:
-    """That commit comes just `before` that `call` of the database; with `many`, while a new store is filled. Its leader
+    """That commit comes just `before` that `call` of the database; with `many`, while it is far behind. Its leader
     is gone at the failover, and repeats nothing."""
     monkeypatch.setattr(driver, "_MANY", many)
     monkeypatch.setattr(redis_log, "_ANSWER_S", DEADLINE_S)

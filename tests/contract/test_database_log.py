@@ -15,7 +15,6 @@ import pytest
 import redis
 
 from dfslib.errors import InputOutput, Unavailable
-from dfslib.namenode.group.replica import ReadCommits
 from dfslib.namenode.log.database import driver
 from dfslib.namenode.log.database.backend import Checkpoint, DatabaseUnavailable, LogState
 from dfslib.namenode.log.database.redis import RedisDatabase
@@ -109,35 +108,6 @@ def test_who_was_away_for_long_catches_up(
     asyncio.run(start("a", 0, 3))
     asyncio.run(start("b", 3, 20))
     asyncio.run(start("a", 20, 21))
-
-
-@pytest.mark.parametrize(("more", "installed"), [(2, 19), (3, 22)])
-def test_a_new_store_takes_what_has_come_while_it_was_filled_unless_that_is_little(
-    server: DatabaseServer, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, more: int, installed: int
-) -> None:
-    monkeypatch.setattr(driver, "_MANY", 10)
-    monkeypatch.setattr(driver, "_FEW", 2)
-    numbers: list[int] = []
-
-    async def run() -> None:
-        async with Member(tmp_path / "a", server.connect()) as leader:
-            engine = await leader.lead()
-            for key in keys(0, 20):
-                await put(engine, key)
-            async with Member(tmp_path / "b", server.connect()) as other:
-                install_with = other.replica.install_with
-
-                async def install_behind_more(snapshot: tuple[Path, int] | None, read: ReadCommits) -> None:
-                    for key in keys(20, 20 + more):
-                        await put(engine, key)
-                    await install_with(snapshot, read)
-                    numbers.append(other.replica.number)
-
-                monkeypatch.setattr(other.replica, "install_with", install_behind_more)
-                await until(lambda: numbers and other.replica.number == 20 + more)
-
-    asyncio.run(run())
-    assert numbers == [installed]
 
 
 def test_writes_wait_for_a_database_that_is_away(server: DatabaseServer, tmp_path: Path) -> None:

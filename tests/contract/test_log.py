@@ -50,12 +50,6 @@ class Store(MemoryReplica):
         last = decode_lineage(decode_writes(self.commits[-1].data)[LINEAGE]) if self.commits else None
         return History(last or Lineage(b"", 0, b"", b"", 0), ())
 
-    async def install_with(self, snapshot, read):
-        if snapshot is not None:
-            await self.install(*snapshot)
-        while commits := await read(self.number):
-            await self.apply(commits)
-
 
 class Writer:
     """Uses a `CommitLog` as the commit thread does."""

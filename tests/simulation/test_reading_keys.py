@@ -30,7 +30,7 @@ three = scenario(3, 1, DFS_SUSPECT_AFTER=str(_SUSPECT_AFTER_S))
 @contextmanager
 def hearing_late(datanode: Server) -> Iterator[None]:
     """The answers to its joins, reports and heartbeats are so late that readers come meanwhile."""
-    ask = NamenodeClient._ask
+    ask = NamenodeClient._request
 
     async def ask_and_wait(client: NamenodeClient, method: str, path: str, *more: Any, **named: Any) -> Any:
         answer = await ask(client, method, path, *more, **named)
@@ -38,7 +38,7 @@ def hearing_late(datanode: Server) -> Iterator[None]:
             await sleep(_LATE_S)
         return answer
 
-    with patch.object(NamenodeClient, "_ask", ask_and_wait):
+    with patch.object(NamenodeClient, "_request", ask_and_wait):
         yield
 
 

@@ -10,7 +10,7 @@ import asyncio
 import contextlib
 import logging
 import shutil
-from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from collections.abc import AsyncIterator, Callable, Sequence
 from functools import partial
 from pathlib import Path
 from typing import Final, TypeVar
@@ -42,7 +42,6 @@ from dfslib.runtime.serving import RestartProcess
 log = logging.getLogger("dfs.group")
 
 T = TypeVar("T")
-ReadCommits = Callable[[int], Awaitable[Sequence[Commit]]]
 _INCOMING: Final = "incoming"
 _CHECK_AGAIN_S: Final = 60.0
 """What made a check fail, such as a lack of memory, usually lasts a while."""
@@ -214,20 +213,10 @@ class StoreReplica:
         return verdict.number
 
     async def install(self, path: Path, number: int) -> None:
-        await self.install_with((path, number), _no_commits)
-
-    async def install_with(self, snapshot: tuple[Path, int] | None, read: ReadCommits) -> None:
-        """Install a snapshot, or an empty store, together with all later commits.
-
-        This applies thousands of commits per second, because it syncs only at the end. `read` returns some of the
-        commits after a number, and none at the end.
-        """
         await self._clear_incoming()
         self._incoming.mkdir()
         try:
-            if snapshot is not None:
-                await self._unpack(*snapshot)
-            await self._catch_up(read)
+            await self._unpack(path, number)
             await self._replace()
             self._installed, self._damage = self._installed + 1, ""
         finally:
@@ -264,15 +253,6 @@ class StoreReplica:
         """Delete `incoming/` in a thread: blocking on gigabytes would make the group consider this member dead."""
         await asyncio.to_thread(shutil.rmtree, self._incoming, ignore_errors=True)
 
-    async def _catch_up(self, read: ReadCommits) -> None:
-        store = FollowerStore(self._incoming, self._disk, self._executor, Syncs.NONE)
-        try:
-            await asyncio.to_thread(store.open)
-            while commits := await read(store.history.head.number):
-                await asyncio.to_thread(_apply, store, commits)
-        finally:
-            store.close()
-
     def _require_same_cluster(self, cluster_id: str) -> None:
         """Raise InputOutput if a snapshot's `cluster_id` differs from the one in this folder's `store.json`.
 
@@ -299,10 +279,6 @@ def _apply(store: FollowerStore, commits: Sequence[Commit]) -> None:
         if number > store.history.head.number:
             store.apply(number, decode_writes(data))
     store.flush()
-
-
-async def _no_commits(_: int) -> Sequence[Commit]:
-    return ()
 
 
 async def _check(folder: Path, disk: Disk, *, whole: bool) -> Verdict:

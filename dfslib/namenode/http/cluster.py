@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import logging
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from functools import partial
+from typing import Final
 
 import msgspec
 from aiohttp import web
@@ -19,7 +21,7 @@ from dfslib.namenode.heartbeats.joining import JoinHandler
 from dfslib.namenode.heartbeats.reporting import ReportHandler
 from dfslib.namenode.membership.acceptance import LETTERS_MIN, Acceptance
 from dfslib.namenode.membership.orders import Orders
-from dfslib.namenode.membership.registry import NodeState, Registry
+from dfslib.namenode.membership.registry import Datanode, NodeState, Registry
 from dfslib.namenode.membership.signed_requests import MESSAGE_MAX, SignedRequest, signed_handler
 from dfslib.namenode.membership.trust import Trust
 from dfslib.namenode.metadata.engine import MetadataEngine
@@ -38,6 +40,9 @@ from dfslib.wire.messages import ClusterBody, EnrolRequest, decode
 from dfslib.wire.params import Params
 
 log = logging.getLogger("dfs.membership")
+
+_STOPPING_S: Final = 10.0
+"""How long `forget` waits for a datanode that has announced its stop to count as down."""
 
 
 class ClusterRoutes:
@@ -143,13 +148,20 @@ class ClusterRoutes:
     async def forget(self, request: web.Request) -> web.Response:
         """Remove a datanode that is down and will not return."""
         node_id = self._named(Params(request.rel_url.raw_query_string, allowed("POST", routes.CLUSTER_FORGET)))
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(_STOPPING_S):
+                while (node := self._registry.get(node_id)) and node.leaving and not self._is_down(node):  # noqa: ASYNC110
+                    await asyncio.sleep(_STOPPING_S / 100)
         node = self._registry.get(node_id)
-        if node is None or self._registry.state(node, self._monotonic()) not in (NodeState.DEAD, NodeState.SUSPECT):
+        if node is None or not self._is_down(node):
             raise InvalidArgument("cannot forget a datanode that is still running: stop it first")
         await self._acceptance.forget(node_id)
         self._repair.changed()
         log.info(event("datanode forgotten", node=node_id, url=node.url))
         return await self.cluster(request)
+
+    def _is_down(self, node: Datanode) -> bool:
+        return self._registry.state(node, self._monotonic()) in (NodeState.DEAD, NodeState.SUSPECT)
 
     async def nodes(self, _: web.Request) -> web.Response:
         return answer_json(MembersBody(self._acceptance.members()))

@@ -63,15 +63,6 @@ class DatabaseReplica(Replica, Protocol):
     @property
     def history(self) -> History: ...
 
-    async def install_with(
-        self, snapshot: tuple[Path, int] | None, read: Callable[[int], Awaitable[Sequence[Commit]]]
-    ) -> None:
-        """Replace the store by a snapshot, or by an empty store if that is None, plus all later commits.
-
-        `read` returns some of the commits after a number, and none at the end. Raises as `install`.
-        """
-        ...
-
     async def quarantine(self, reason: str) -> None:
         """Move the store out of the way, and raise DamagedMetadata. The member must then restart."""
         ...

@@ -71,9 +71,7 @@ _KEPT: Final = 1000
 checkpoint was due to their size.
 """
 _MANY: Final = 1000
-"""A standby this many commits behind builds a new store and syncs once. Syncing each would take about a second."""
-_FEW: Final = 100
-"""The commits that such a new store may still lack: under load it never has all. Near `_MANY`, it would start over."""
+"""A standby that is this many commits behind installs a checkpoint if there is a newer one."""
 _PART: Final = "checkpoint.part"
 NOTE: Final = "shared-log"
 """A file in the store's folder with the log's id, so that an emptied database is not mistaken for a new one."""
@@ -352,9 +350,12 @@ class DatabaseLog:
                     return
                 commits = await self._read(number, current.number)
             is_missing = not commits or commits[0].number != number + 1
-            if is_missing or state.number - number > _MANY:
+            checkpoint = await self._newest_checkpoint() if is_missing or state.number - number > _MANY else None
+            if checkpoint is not None and checkpoint.number > number:
                 self._newest = None
-                await self._start_over(state.number - 1, is_missing=is_missing)  # the last one becomes `_newest`
+                await self._install(checkpoint)
+            elif is_missing:
+                raise InputOutput(f"the log lacks commit {number + 1}: {_ADVICE}")
             else:
                 before = _chain_of(commits[-2]) if len(commits) > 1 else self._replica.history.head.chain
                 await self._replica.apply(commits)
@@ -363,36 +364,13 @@ class DatabaseLog:
     async def _read(self, after: int, last: int) -> list[Commit]:
         return await self._retry(lambda: self._database.read(after, last))
 
-    async def _start_over(self, last: int, *, is_missing: bool) -> None:
-        """Rebuild the store from the newest checkpoint or the current store, plus the commits up to `last`.
-
-        It continues past `last` while more than a few new commits are waiting. It returns early if a newer checkpoint
-        has replaced what it was reading.
-        """
-
-        async def read(after: int) -> list[Commit]:
-            nonlocal last
-            if after >= last and (state := await self._retry(self._database.state)) and state.number - 1 - after > _FEW:
-                last = state.number - 1
-            return await self._read(after, last)
-
-        checkpoint = await self._newest_checkpoint()
+    async def _install(self, checkpoint: Checkpoint) -> None:
+        """Replace the store by a checkpoint. Does nothing if a newer checkpoint replaces that one meanwhile."""
         path = self._folder / _PART
-        if checkpoint is not None and checkpoint.number > self._replica.number:
-            if not await self._fetch(checkpoint, path):
-                if await self._newest_checkpoint() == checkpoint:
-                    raise InputOutput(f"the log lacks a part of its checkpoint {checkpoint.name}: {_ADVICE}")
-                return
-            snapshot = path, checkpoint.number
-        elif is_missing:
-            raise InputOutput(f"the log lacks commit {self._replica.number + 1}: {_ADVICE}")
-        elif self._replica.number:
-            path.unlink(missing_ok=True)
-            snapshot = path, await self._replica.write_snapshot(path)
-        else:
-            snapshot = None
         try:
-            await self._replica.install_with(snapshot, read)
+            if not await self._fetch(checkpoint, path):
+                raise InputOutput(f"the log lacks a part of its checkpoint {checkpoint.name}: {_ADVICE}")
+            await self._replica.install(path, checkpoint.number)
         except InputOutput:
             if await self._newest_checkpoint() == checkpoint:
                 raise
