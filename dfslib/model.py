@@ -105,6 +105,7 @@ class Attr(msgspec.Struct, frozen=True, array_like=True, gc=False):
     `allocated` counts the bytes that extents cover, excluding holes.
     `parent` is set only for directories, and `target` only for symbolic links.
     `immutable`, for files only, forbids all changes to the content and attributes.
+    `btime_ns` is the birth time, or 0 for an inode from before format 8 or in an export.
     """
 
     ino: InodeId
@@ -124,6 +125,7 @@ class Attr(msgspec.Struct, frozen=True, array_like=True, gc=False):
     target: bytes = b""
     replication: int = REPLICATION_DEFAULT
     immutable: bool = False
+    btime_ns: int = 0
 
     @property
     def is_dir(self) -> bool:

@@ -40,9 +40,10 @@ from dfslib.units import parse_duration, parse_size
 if TYPE_CHECKING:
     from dfslib.cli.export import Folder
 
-_OWN_OPTIONS: Final = frozenset(
-    {"allow_other", "uid", "gid", "cache", "names", "timeout", "token_file", "tls_ca", "passthrough", "meta"}
-)
+_OWN_OPTIONS: Final = frozenset({
+    "allow_other", "uid", "gid", "cache", "names", "timeout", "token_file", "tls_ca", "passthrough", "meta",
+    "nohandles",
+})  # fmt: skip
 _SYSLOG: Final = Path("/dev/log")
 _MIB: Final = 1 << 20
 _CACHE_MAX_MIB: Final = 1 << 20
@@ -120,6 +121,8 @@ def parse_settings(args: argparse.Namespace) -> MountSettings:
             settings = settings._replace(allow_other=True)
         elif option == "passthrough":
             settings = settings._replace(unchanging=True)
+        elif option == "nohandles":
+            settings = settings._replace(handles=False)
         elif option in _META:
             settings = settings._replace(completes=_META[option])
         elif name == "meta":

@@ -12,7 +12,15 @@ from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from typing import Final
 
-from dfslib.errors import AccessDenied, DfsError, InvalidArgument, LockLost, NotFound, Stale, Unavailable
+from dfslib.errors import (
+    AccessDenied,
+    DfsError,
+    InvalidArgument,
+    LockLost,
+    NotFound,
+    Stale,
+    Unavailable,
+)
 from dfslib.model import TYPE_BITS, Attr, FileType, InodeId
 from dfslib.mount.revalidate.path_calls import PathCalls
 from dfslib.mount.revalidate.reconnect import Revalidation
@@ -360,6 +368,9 @@ class VFS:
     def is_missing(self, caller: Caller, parent: InodeId, name: bytes) -> bool:
         return self._lookups.is_missing(caller, parent, name)
 
+    async def resolve(self, ino: InodeId) -> Attr:
+        return await self._lookups.resolve(ino)
+
     def forget(self, ino: InodeId) -> None:
         self._lookups.forget(ino)
 
@@ -382,6 +393,18 @@ class VFS:
             return await self._attributes.set(caller, ino, update, handle)
         async with self._path_calls.checked_unless_open(caller, ino):
             return await self._attributes.set(caller, ino, update, None)
+
+    async def set_immutable(self, caller: Caller, ino: InodeId, *, immutable: bool) -> None:
+        if immutable:
+            if self._files.may_be_mapped(ino):
+                await self._kernel.write_back(ino)
+            await self._files.before_changing(ino, None)
+        try:
+            await self._xattrs.set_immutable(caller, ino, immutable=immutable)
+        finally:
+            self._attributes_changed(ino)
+            self._kernel.drop_attributes(ino)  # the kernel does not expect a new ctime
+        await self._kernel.until_invalidated(ino)
 
     async def readlink(self, caller: Caller, ino: InodeId) -> bytes:
         with self._retries.waiting(caller):
@@ -424,7 +447,7 @@ class VFS:
         self, caller: Caller, parent: InodeId, name: bytes, new_parent: InodeId, new_name: bytes, flags: int
     ) -> None:
         await self._revalidation.check_path(caller, (parent, name), (new_parent, new_name))
-        await self._naming.rename(parent, name, new_parent, new_name, flags)
+        await self._naming.rename(caller, parent, name, new_parent, new_name, flags)
 
     # ------------------------------------------------------------------------------------------------- files
 
@@ -433,10 +456,7 @@ class VFS:
     ) -> tuple[Attr, Opened]:
         check_name(name)
         self._passthrough.check(None, writes=writes(flags))
-        since_s, asked = self._retries.since_s(caller, parent), self._retries.resumed.asked(caller)
-        is_suspect = self._names.may_be_stale(parent, since_s=since_s, asked=asked)
-        if is_suspect and self._retries.refuse(caller, parent, OPEN_S, making=True):
-            raise Stale
+        self._require_fresh_path(caller, parent)
         operation = wire.Create(
             parent, name, FileType.FILE, stat.S_IMODE(mode), caller.uid, caller.gid,
             exclusive=bool(flags & os.O_EXCL), open=True, open_mode=open_mode(flags),
@@ -456,6 +476,22 @@ class VFS:
         self._naming.made(parent, name, attr.ino, mark)
         self._retries.done(caller)
         return attr, self._passthrough.answer(number, flags)
+
+    async def create_unnamed(self, caller: Caller, parent: InodeId, mode: int, flags: int) -> tuple[Attr, Opened]:
+        self._passthrough.check(None, writes=True)
+        self._require_fresh_path(caller, parent)
+        operation = wire.CreateUnnamed(parent, stat.S_IMODE(mode), caller.uid, caller.gid, open_mode(flags))
+        attr, number, _ = await self._files.create(caller, operation, flags, kill_privileges=False)
+        self._forgets.keep(attr.ino)
+        self._retries.done(caller)
+        return attr, self._passthrough.answer(number, flags)
+
+    def _require_fresh_path(self, caller: Caller, parent: InodeId) -> None:
+        """Raise Stale if an open that creates a file may have reached its directory by an outdated path."""
+        since_s, asked = self._retries.since_s(caller, parent), self._retries.resumed.asked(caller)
+        may_be_stale = self._names.may_be_stale(parent, since_s=since_s, asked=asked)
+        if may_be_stale and self._retries.refuse(caller, parent, OPEN_S, making=True):
+            raise Stale
 
     def find_open(self, caller: Caller, ino: InodeId, flags: int) -> Opened | None:
         return self._opening.find(caller, ino, flags)

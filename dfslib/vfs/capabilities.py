@@ -15,6 +15,7 @@ from dfslib.vfs.filesystem import Caller
 class Capability(enum.IntEnum):
     DAC_OVERRIDE = 1
     FSETID = 4
+    LINUX_IMMUTABLE = 9
     SYS_ADMIN = 21
 
 

@@ -22,6 +22,10 @@ FLUSH_XATTR: Final = b"system.dfs.flush"
 and with EIO if a change was lost. Unlike syncfs(2), it reports a loss every time.
 """
 
+RENAME_NOREPLACE: Final = 1
+RENAME_EXCHANGE: Final = 2
+RENAME_WHITEOUT: Final = 4
+
 Handle = NewType("Handle", int)
 """Identifies an open file or directory in this process."""
 LockOwner = NewType("LockOwner", int)
@@ -36,7 +40,7 @@ KERNEL_PID: Final = -1
 
 class Caller(Struct, frozen=True, gc=False):
     """The thread that makes a call. `pid` is 0 if the thread is in a PID namespace that is not visible here, and
-    KERNEL_PID if the kernel is writing back mapped pages.
+    KERNEL_PID if the kernel is writing back mapped pages, or opens an inode for its own use.
     """
 
     uid: int
@@ -232,6 +236,13 @@ class FileSystem(Protocol):
         """Return whether the caches show that `lookup` would raise NotFound."""
         ...
 
+    async def resolve(self, ino: InodeId) -> Attr:
+        """Look up an inode by the number in a file handle (open_by_handle_at(2)), which may be from an earlier mount.
+
+        Raises NotFound if it was removed, or if the mount's token is not known to reach it.
+        """
+        ...
+
     def forget(self, ino: InodeId) -> None:
         """Record that the kernel has dropped its last reference to the inode."""
         ...
@@ -242,6 +253,10 @@ class FileSystem(Protocol):
         ...
 
     async def setattr(self, caller: Caller, ino: InodeId, update: AttrUpdate, handle: Handle | None) -> Attr: ...
+    async def set_immutable(self, caller: Caller, ino: InodeId, *, immutable: bool) -> None:
+        """Set or clear a file's immutable flag, as chattr(1) does. Earlier writes are committed first."""
+        ...
+
     async def readlink(self, caller: Caller, ino: InodeId) -> bytes: ...
     async def mknod(self, caller: Caller, parent: InodeId, name: bytes, mode: int, rdev: int) -> Attr:
         """Create a file or special file. `mode` includes the type bits (S_IFREG, S_IFIFO, ...), as in mknod(2)."""
@@ -255,13 +270,17 @@ class FileSystem(Protocol):
     async def rename(
         self, caller: Caller, parent: InodeId, name: bytes, new_parent: InodeId, new_name: bytes, flags: int
     ) -> None:
-        """`flags`: RENAME_NOREPLACE (1), RENAME_EXCHANGE (2); others raise InvalidArgument."""
+        """`flags` are those of renameat2(2). Raises InvalidArgument for an invalid combination."""
         ...
 
     async def create(
         self, caller: Caller, parent: InodeId, name: bytes, mode: int, flags: int, *, kill_privileges: bool = False
     ) -> tuple[Attr, Opened]:
         """Open with O_CREAT a name that the kernel has not cached. With O_EXCL it must be new. See also `open`."""
+        ...
+
+    async def create_unnamed(self, caller: Caller, parent: InodeId, mode: int, flags: int) -> tuple[Attr, Opened]:
+        """Open with O_TMPFILE: create a file that is freed after its last close, unless `link` has given it a name."""
         ...
 
     async def open(self, caller: Caller, ino: InodeId, flags: int, *, kill_privileges: bool = False) -> Opened:

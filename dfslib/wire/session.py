@@ -221,6 +221,19 @@ class Create(msgspec.Struct, frozen=True, array_like=True, tag=5):
     open_mode: OpenMode = OpenMode.READ
 
 
+class CreateUnnamed(msgspec.Struct, frozen=True, array_like=True, tag=50):
+    """Mount to namenode: create and open a file without a name (O_TMPFILE). Returns `Attributes`.
+
+    The file inherits from the directory `parent`. It is freed after its last `Close`, unless `Link` has named it.
+    """
+
+    parent: Inode
+    mode: int
+    uid: int
+    gid: int
+    open_mode: OpenMode
+
+
 class Link(msgspec.Struct, frozen=True, array_like=True, tag=6):
     """Mount to namenode: create a hard link to `ino`. Returns its `Attributes`."""
 
@@ -244,7 +257,10 @@ class Rmdir(msgspec.Struct, frozen=True, array_like=True, tag=8):
 
 
 class Rename(msgspec.Struct, frozen=True, array_like=True, tag=9):
-    """Mount to namenode: rename or exchange entries, as renameat2(2) does. Returns `Done`."""
+    """Mount to namenode: rename or exchange entries, as renameat2(2) does. Returns `Done`.
+
+    `whiteout` is the uid and gid of a whiteout to leave under the old name.
+    """
 
     parent: Inode
     name: bytes
@@ -252,6 +268,7 @@ class Rename(msgspec.Struct, frozen=True, array_like=True, tag=9):
     new_name: bytes
     noreplace: bool = False
     exchange: bool = False
+    whiteout: tuple[int, int] | None = None
 
 
 class Open(msgspec.Struct, frozen=True, array_like=True, tag=10):
@@ -609,7 +626,7 @@ Operation = (
     Lookup | GetAttr | SetAttr | ReadDirectory | Create | Link | Unlink | Rmdir | Rename | Open | Close | GetLayout
     | Allocate | Commit | Write | Abandon | Sync | GetXattr | SetXattr | ListXattrs | RemoveXattr | Punch
     | CopyRange | GetLock | SetLock | CancelLock | GetSpace | Forget | Goodbye | NoteAccess
-    | ReadDeferred | GetExport | GaveBack | Delegate | Reserve | Follow | Probed | Transferred
+    | ReadDeferred | GetExport | GaveBack | Delegate | Reserve | Follow | Probed | Transferred | CreateUnnamed
 )  # fmt: skip
 
 

@@ -7,12 +7,15 @@ off lazily at the end.
 from __future__ import annotations
 
 import os
+import re
 import signal
 import subprocess
 import sys
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Protocol
+
+import pytest
 
 from tests.cluster.real_cluster import LOCAL_SOCKETS, ROOT, wait_until
 from tests.deadline import DEADLINE_S
@@ -132,6 +135,12 @@ class MakeSharedMount(Protocol):
     """Makes a further mount of the module's cluster: make_shared_mount("-o", "ro")."""
 
     def __call__(self, *arguments: str) -> Mount: ...
+
+
+def require_fuse(mount: Mount, minor: int) -> None:
+    """Skip the test unless the mount has agreed on this version of the FUSE protocol, or a later one."""
+    if int(re.findall(r"protocol=7\.(\d+)", mount.log.read_text())[-1]) < minor:
+        pytest.skip(f"needs FUSE 7.{minor}")
 
 
 def run(command: str | Sequence[str], cwd: Path | None = None, timeout_s: float = PROGRAM_S, **variables: str) -> str:

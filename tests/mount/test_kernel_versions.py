@@ -15,7 +15,8 @@ import pytest
 from dfslib.client.namenode import HttpNameNode
 from tests.cluster.real_cluster import wait_until
 from tests.deadline import DEADLINE_S
-from tests.mount.real_mount import attempt, run, waits_for_mount
+from tests.mount.linux_calls import calls
+from tests.mount.real_mount import attempt, require_fuse, run, waits_for_mount
 
 pytestmark = pytest.mark.slow
 as_root = pytest.mark.skipif(os.geteuid() != 0, reason="only root can mount inside a mount")
@@ -135,3 +136,13 @@ def test_privileges_are_cleared_and_appends_of_others_are_seen(cluster, make_mou
     if os.geteuid() == 0:
         run("setpriv --reuid 7 --regid 7 --clear-groups sh -c 'echo four >> f'", b)
         assert run("cat f > /dev/null; stat -c %a f", a) == "777\n"
+
+
+def test_newer_calls_work_or_fail_as_on_that_kernel(cluster, make_mount, top, minor):
+    mount = make_mount(cluster.url)
+    require_fuse(mount, minor)
+    here = mount.path / top
+    assert calls("print(error_of(tmpfile))", here) == ["ok" if minor >= 37 else "ENOTSUP"]
+    assert (run("touch f; stat -c %W f", here) != "0\n") == (minor >= 39)
+    assert ("Inappropriate ioctl" in attempt("lsattr f", here, LC_ALL="C").stderr) == (minor < 34)
+    assert calls("rename2('f', 'g', WHITEOUT); print(stat.S_ISCHR(os.stat('f').st_mode))", here) == ["True"]

@@ -7,6 +7,7 @@ namenode's reply to the first lookup or listing in it.
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Sequence
+from contextlib import suppress
 from functools import partial
 from random import Random
 
@@ -108,6 +109,12 @@ class TreeWithExports:
             return self._exports.is_missing(place, name)
         return not is_exported(parent) and self._vfs.is_missing(caller, parent, name)
 
+    async def resolve(self, ino: InodeId) -> Attr:
+        """Raises Stale for an exported inode, whose number is valid only while the kernel holds it."""
+        if is_exported(ino):
+            raise Stale
+        return await self._vfs.resolve(ino)
+
     def forget(self, ino: InodeId) -> None:
         if is_exported(ino):
             self._exports.forget(ino)
@@ -129,6 +136,11 @@ class TreeWithExports:
         if place is None:
             return await self._vfs.setattr(caller, ino, update, handle)
         return await self._exports.setattr(place, update, is_open=handle is not None)
+
+    async def set_immutable(self, caller: Caller, ino: InodeId, *, immutable: bool) -> None:
+        if is_exported(ino):
+            raise NotSupported("exported files cannot be made immutable")
+        await self._vfs.set_immutable(caller, ino, immutable=immutable)
 
     async def readlink(self, caller: Caller, ino: InodeId) -> bytes:
         place = self._inside(ino)
@@ -191,6 +203,12 @@ class TreeWithExports:
         if place is None:
             return await self._vfs.create(caller, parent, name, mode, flags, kill_privileges=kill_privileges)
         return await self._exports.create(caller, place, name, mode, flags)
+
+    async def create_unnamed(self, caller: Caller, parent: InodeId, mode: int, flags: int) -> tuple[Attr, Opened]:
+        if self._place(parent) is None:
+            with suppress(Exported):
+                return await self._vfs.create_unnamed(caller, parent, mode, flags)
+        raise NotSupported("exports do not support O_TMPFILE")
 
     async def open(self, caller: Caller, ino: InodeId, flags: int, *, kill_privileges: bool = False) -> Opened:
         place = self._inside(ino)

@@ -35,7 +35,17 @@ from dfslib.mount.fuse.stop_signals import stopped_by_signals
 from dfslib.runtime.executor import Executor
 from dfslib.runtime.logs import event
 from dfslib.runtime.tasks import settle
-from dfslib.vfs.filesystem import AttrUpdate, Caller, FileSystem, Handle, Lock, LockKind, LockOwner, Opened
+from dfslib.vfs.filesystem import (
+    RENAME_WHITEOUT,
+    AttrUpdate,
+    Caller,
+    FileSystem,
+    Handle,
+    Lock,
+    LockKind,
+    LockOwner,
+    Opened,
+)
 
 log = logging.getLogger("dfs.fusepy")
 
@@ -279,6 +289,8 @@ class _Operations:
 
     def rename(self, old: str, new: str, flags: int = 0) -> None:
         async def run(parent: InodeId, name: bytes, caller: Caller) -> None:
+            if flags & RENAME_WHITEOUT:  # on macOS this bit is RENAME_EXCL
+                raise InvalidArgument("this binding does not support RENAME_WHITEOUT")
             folder, _, last = new.rpartition("/")
             target = await self._resolve(folder or "/", caller)
             await self._fs.rename(caller, parent, name, target, last.encode(_ENCODING), flags)

@@ -14,12 +14,12 @@ import os
 import select
 import struct
 import threading
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from functools import partial
 from pathlib import Path
 from typing import Final
 
-from dfslib.errors import DfsError
+from dfslib.errors import DfsError, Stale
 from dfslib.model import InodeId
 from dfslib.mount.fuse import protocol as fuse
 from dfslib.mount.fuse.abort_watchdog import AbortWatchdog, open_abort
@@ -58,6 +58,8 @@ _UNINTERRUPTIBLE: Final = frozenset({Op.FLUSH, Op.RELEASE, Op.RELEASEDIR})
 """Never interrupted: these release a program's handles and locks, which matters most when it is killed."""
 _SPECIAL: Final = frozenset({Op.INIT, Op.INTERRUPT, Op.DESTROY})
 """Handled by the binding, without the file system."""
+_OF_ANY_INODE: Final = _UNINTERRUPTIBLE | {Op.SYNCFS}
+"""Served even above a mounted subdirectory. SYNCFS always names the root."""
 _STOP_S: Final = 30.0
 _UNMOUNTED_S: Final = 2.0
 """How long to wait for the kernel to confirm an unmount. It does not while another mount namespace has a copy."""
@@ -88,6 +90,8 @@ class LinuxBinding:
         """`Mounted.device` of this mount."""
         self._references: dict[InodeId, int] = {}
         """The kernel's lookup count of each inode: the references returned to it, minus those it forgot."""
+        self._outside: set[InodeId] = set()
+        """The directories above a mounted subdirectory."""
         self._running: dict[int, asyncio.Task[None]] = {}
         self._writebacks: set[int] = set()
         """Pending WRITE requests that write back dirty pages. No program waits for these."""
@@ -128,6 +132,14 @@ class LinuxBinding:
             await self._finish()
             if watchdog is not None:
                 watchdog.end()
+
+    def confine(self, ancestors: Iterable[InodeId]) -> None:
+        """Refuse requests about the ancestors of a subdirectory that has replaced the mount.
+
+        No path leads to them any more. But the kernel still holds them, and before Linux 6.9 it decodes the file handle
+        of any inode that it holds.
+        """
+        self._outside.update(ancestors)
 
     async def stop(self) -> None:
         """Unmount, lazily if the mount is busy, and make `serve` return."""
@@ -259,6 +271,8 @@ class LinuxBinding:
             if op == Op.FORGET or op == Op.BATCH_FORGET:
                 self._forget(request)
                 return
+            if node in self._outside and op not in _OF_ANY_INODE:
+                raise Stale
             refusal = self._fs.refusal()
             if refusal is not None and self._requests.is_refused(request):
                 self._reply_error(unique, refusal.errno)
@@ -427,6 +441,7 @@ class LinuxBinding:
             return
         for ino in answer.nodes:
             self._references[ino] = self._references.get(ino, 0) + 1
+            self._outside.discard(ino)  # another host has moved it into the subdirectory
         if not self._reply(unique, answer.pieces):
             for ino in answer.nodes:  # the kernel rejected the reply, so it will send no FORGET
                 self._drop(ino, 1)
@@ -468,7 +483,8 @@ class LinuxBinding:
         if (cap := self._options.max_minor) is not None:
             minor, offered = min(minor, cap), fuse.flags_up_to(cap, offered)
         minor = min(minor, fuse.MINOR_MAX)
-        agreed = offered & fuse.WANTED
+        self._requests.limit_to(minor)
+        agreed = offered & (fuse.WANTED | (Init.EXPORT_SUPPORT if self._options.handles else Init.NO_EXPORT_SUPPORT))
         if os.geteuid() != 0:  # passthrough needs root, and would use up a level of file system stacking
             agreed &= ~Init.PASSTHROUGH
         self._reply(unique, [_init_out(minor, max(read_ahead, READ_AHEAD_KIB << 10), agreed)])

@@ -56,12 +56,14 @@ class MountOptions(NamedTuple):
     - `kernel_options`: keys of KERNEL_OPTIONS.
     - `allow_other`: let other users access the mount.
     - `max_minor`: caps the FUSE protocol version and its flags.
+    - `handles`: let programs open files by handle (open_by_handle_at(2)).
     """
 
     source: str
     kernel_options: tuple[str, ...] = ()
     allow_other: bool = False
     max_minor: int | None = None
+    handles: bool = True
 
 
 async def attach(mountpoint: Path, options: MountOptions) -> int:

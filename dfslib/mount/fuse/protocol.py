@@ -61,6 +61,7 @@ class Op:
     CREATE = 35
     INTERRUPT = 36
     DESTROY = 38
+    IOCTL = 39
     BATCH_FORGET = 42
     FALLOCATE = 43
     READDIRPLUS = 44
@@ -68,6 +69,8 @@ class Op:
     LSEEK = 46
     COPY_FILE_RANGE = 47
     SYNCFS = 50
+    TMPFILE = 51
+    STATX = 52
 
 
 class Init(enum.IntFlag):
@@ -76,6 +79,7 @@ class Init(enum.IntFlag):
     ASYNC_READ = 1 << 0
     POSIX_LOCKS = 1 << 1
     ATOMIC_O_TRUNC = 1 << 3
+    EXPORT_SUPPORT = 1 << 4
     BIG_WRITES = 1 << 5
     DONT_MASK = 1 << 6
     FLOCK_LOCKS = 1 << 10
@@ -110,7 +114,6 @@ WANTED: Final = (
     | Init.HANDLE_KILLPRIV_V2  # the namenode clears setuid and setgid with the write, saving a request
     | Init.CACHE_SYMLINKS  # their targets never change
     | Init.PASSTHROUGH  # the kernel reads some files directly; needs root
-    | Init.NO_EXPORT_SUPPORT  # an inode that the kernel has forgotten cannot be looked up by number
     | Init.HAS_SYNCFS  # sync(2) and syncfs(2) reach a mount run by root; offered since 7.47
     | Init.INIT_EXT  # the flags above 32 bits
 )
@@ -119,7 +122,8 @@ WANTED: Final = (
 - WRITEBACK_CACHE: the cluster, not one kernel, decides a file's size and the offset of an append.
 - AUTO_INVAL_DATA: it drops pages whenever the times change, even after our own writes.
 - EXPLICIT_INVAL_DATA: a file that has grown would keep the zeros after its old end in its last page.
-- EXPORT_SUPPORT: re-exporting by NFS is not supported.
+
+The binding adds either EXPORT_SUPPORT, for file handles, or NO_EXPORT_SUPPORT.
 """
 
 _INTRODUCED_IN: Final = {
@@ -137,6 +141,12 @@ def flags_up_to(minor: int, offered: Init) -> Init:
     """Return the offered flags without those that were introduced after the minor version."""
     return Init(int(offered) & ~sum(flag for flag, since in _INTRODUCED_IN.items() if since > minor))
 
+
+OPS_SINCE: Final = {Op.IOCTL: 34, Op.TMPFILE: 37, Op.STATX: 39}
+"""The minor version from which these requests are served: Linux 5.14, 6.1 and 6.6.
+
+IOCTL is older, but earlier kernels pass on FS_IOC_SETFLAGS without checking the owner or whether the mount is writable.
+"""
 
 IN_HEADER: Final = Struct("=IIQQIIIHH")
 """length, opcode, unique, node, uid, gid, pid, length of extensions, padding"""
@@ -166,6 +176,10 @@ LOCK_OUT: Final = Struct("=QQII")
 FALLOCATE_IN: Final = Struct("=QQQII")
 LSEEK_IN: Final = Struct("=QqII")
 COPY_IN: Final = Struct("=QQQQQQQ")
+IOCTL_IN: Final = Struct("=QIIQII")
+"""handle, flags, command, argument, bytes that follow, bytes expected"""
+IOCTL_DONE: Final = bytes(16)
+"""The start of the reply to a successful ioctl(2)."""
 FORGET_ONE: Final = Struct("=QQ")
 BACKING_MAP: Final = Struct("=iIQ")
 """descriptor, flags, padding"""
@@ -177,6 +191,11 @@ INVAL_ENTRY: Final = Struct("=QII")
 STORE: Final = Struct("=QQII")
 EXPIRE_ONLY: Final = 1
 _ATTR: Final = Struct("=QQQqqqIIIIIIIIII")
+_STATX: Final = Struct("=16xIIQIIIH2xQQQQ" + "qI4x" * 4 + "IIII112x")
+"""mask, block size, attributes, links, uid, gid, mode, inode, size, blocks, known attributes, atime, btime, ctime,
+mtime, the device that it is, the device that it is on"""
+_STATX_BASIC_STATS: Final = 0x7FF
+_STATX_BTIME: Final = 0x800
 _TIMEOUT: Final = Struct("=QII")
 _ENTRY: Final = Struct("=QQQQII")
 _DIRENT: Final = Struct("=QQII")
@@ -230,10 +249,27 @@ def pack_attr_out(attr: Attr, valid_s: float) -> bytes:
     return _TIMEOUT.pack(seconds, ns, 0) + pack_attr(attr)
 
 
-def pack_entry(attr: Attr, valid_s: float) -> bytes:
-    """Pack the reply to a lookup or a creation. Inode numbers are never reused, so the generation is 0."""
+def pack_statx_out(attr: Attr, valid_s: float) -> bytes:
     seconds, ns = _parts(valid_s)
-    return _ENTRY.pack(attr.ino, 0, seconds, seconds, ns, ns) + pack_attr(attr)
+    major, minor = attr.rdev >> 8 & 0xFFF, attr.rdev & 0xFF | attr.rdev >> 12 & 0xFFF00  # new_decode_dev in kdev_t.h
+    return _TIMEOUT.pack(seconds, ns, 0) + _STATX.pack(
+        _STATX_BASIC_STATS | (_STATX_BTIME if attr.btime_ns else 0), _BLOCK, 0,
+        attr.nlink, attr.uid, attr.gid, TYPE_BITS[attr.type] | attr.mode,
+        attr.ino, attr.size, (max(attr.allocated, 0) + 511) // 512, 0,
+        *divmod(attr.atime_ns, _NS), *divmod(attr.btime_ns, _NS), *divmod(attr.ctime_ns, _NS),
+        *divmod(attr.mtime_ns, _NS), major, minor, 0, 0,
+    )  # fmt: skip
+
+
+def pack_entry(attr: Attr, valid_s: float) -> bytes:
+    """Pack the reply to a lookup or a creation.
+
+    A file handle consists of the inode number and the generation. Numbers recur after a restore and in other clusters,
+    so the generation is taken from the birth time. The kernel requires 0 for the root.
+    """
+    seconds, ns = _parts(valid_s)
+    generation = 0 if attr.ino == ROOT_ID else attr.btime_ns & 0xFFFFFFFF
+    return _ENTRY.pack(attr.ino, generation, seconds, seconds, ns, ns) + pack_attr(attr)
 
 
 NO_ENTRY: Final = bytes(_ENTRY.size)

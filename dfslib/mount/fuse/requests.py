@@ -8,14 +8,16 @@ from __future__ import annotations
 import errno
 import os
 import stat
+import sys
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Final, NamedTuple
 
 from msgspec import Struct
 from msgspec.structs import replace
 
-from dfslib.errors import InvalidArgument
+from dfslib.errors import InvalidArgument, Unavailable
 from dfslib.model import Attr, FileType, InodeId
+from dfslib.mount.fuse import file_flags
 from dfslib.mount.fuse import protocol as fuse
 from dfslib.mount.fuse.protocol import Op, Valid
 from dfslib.vfs.filesystem import (
@@ -30,6 +32,7 @@ from dfslib.vfs.filesystem import (
     Lock,
     LockKind,
     LockOwner,
+    NotRevalidated,
     Opened,
 )
 from dfslib.vfs.ops.xattrs import require_possible
@@ -73,6 +76,9 @@ _EMPTY: Final = KernelAnswer()
 _NOT_FOUND: Final = KernelAnswer(error=errno.ENOENT)
 _UNKNOWN: Final = KernelAnswer(error=errno.ENOSYS)
 """After ENOSYS the kernel stops sending the operation, or uses a fallback."""
+_NO_SUCH_IOCTL: Final = KernelAnswer(error=errno.ENOTTY)
+_DOTS: Final = (b".", b"..")
+"""The kernel looks these up only to decode a file handle."""
 _ALWAYS_ALLOWED: Final = frozenset({Op.FORGET, Op.BATCH_FORGET, Op.FLUSH, Op.RELEASE, Op.RELEASEDIR})
 
 
@@ -85,7 +91,9 @@ class Requests:
         self._handlers: dict[int, Callable[[KernelRequest], Awaitable[KernelAnswer]]] = {
             Op.LOOKUP: self._lookup,
             Op.GETATTR: self._getattr,
+            Op.STATX: self._getattr,
             Op.SETATTR: self._setattr,
+            Op.IOCTL: self._ioctl,
             Op.READLINK: self._readlink,
             Op.SYMLINK: self._symlink,
             Op.MKNOD: self._mknod,
@@ -97,6 +105,7 @@ class Requests:
             Op.LINK: self._link,
             Op.OPEN: self._open,
             Op.CREATE: self._create,
+            Op.TMPFILE: self._tmpfile,
             Op.READ: self._read,
             Op.WRITE: self._write,
             Op.STATFS: self._statfs,
@@ -122,6 +131,8 @@ class Requests:
         self._finders: dict[int, Callable[[KernelRequest], KernelAnswer | None]] = {
             Op.LOOKUP: self._find_name,
             Op.GETATTR: self._find_attr,
+            Op.STATX: self._find_attr,
+            Op.IOCTL: _refuse_unknown_ioctl,
             Op.OPEN: self._find_open,
             Op.FLUSH: self._find_flushed,
             Op.RELEASE: self._find_released,
@@ -131,6 +142,12 @@ class Requests:
             Op.RELEASEDIR: self._releasedir,
             Op.GETXATTR: self._find_xattr,
         }
+
+    def limit_to(self, minor: int) -> None:
+        """Stop serving the requests that need a later protocol version."""
+        for op, since in fuse.OPS_SINCE.items():
+            if since > minor:
+                self._finders[op] = lambda request: _NO_SUCH_IOCTL if request.op == Op.IOCTL else _UNKNOWN
 
     def at_once(self, request: KernelRequest) -> KernelAnswer | None:
         """Return the reply if it needs no waiting, or None if the request must go to `handle`.
@@ -156,13 +173,15 @@ class Requests:
 
     def _find_name(self, request: KernelRequest) -> KernelAnswer | None:
         (name,) = _names(request.data, 1)
+        if name in _DOTS:
+            return None
         if (attr := self._fs.find_name(request.caller, request.node, name)) is not None:
             return self._entry(attr)
         return _NOT_FOUND if self._fs.is_missing(request.caller, request.node, name) else None
 
     def _find_attr(self, request: KernelRequest) -> KernelAnswer | None:
         attr = self._fs.find_attr(request.node)
-        return None if attr is None else self._attr(attr)
+        return None if attr is None else self._attr(request, attr)
 
     def _find_open(self, request: KernelRequest) -> KernelAnswer | None:
         flags, _ = fuse.TWO.unpack_from(request.data)
@@ -203,19 +222,29 @@ class Requests:
     def _entry(self, attr: Attr) -> KernelAnswer:
         return KernelAnswer([fuse.pack_entry(self._shown(attr), self._fs.cache_s(attr.ino))], [attr.ino])
 
-    def _attr(self, attr: Attr) -> KernelAnswer:
-        return KernelAnswer([fuse.pack_attr_out(self._shown(attr), self._fs.cache_s(attr.ino))])
+    def _attr(self, request: KernelRequest, attr: Attr) -> KernelAnswer:
+        pack = fuse.pack_statx_out if request.op == Op.STATX else fuse.pack_attr_out
+        return KernelAnswer([pack(self._shown(attr), self._fs.cache_s(attr.ino))])
 
     # ------------------------------------------------------------------------------------- names, attributes
 
     async def _lookup(self, request: KernelRequest) -> KernelAnswer:
         (name,) = _names(request.data, 1)
+        if name in _DOTS:
+            return await self._decode_handle(request.node, parent=name == b"..")
         return self._entry(await self._fs.lookup(request.caller, request.node, name))
+
+    async def _decode_handle(self, ino: InodeId, *, parent: bool) -> KernelAnswer:
+        try:
+            attr = await self._fs.resolve(ino)
+            return self._entry(await self._fs.resolve(attr.parent) if parent else attr)
+        except Unavailable as error:  # any other error would become ESTALE, after which a client gives the handle up
+            raise NotRevalidated(error.message) from error
 
     async def _getattr(self, request: KernelRequest) -> KernelAnswer:
         flags, _, handle = fuse.GETATTR_IN.unpack_from(request.data)
         known = Handle(handle) if flags & fuse.GETATTR_FH else None
-        return self._attr(await self._fs.getattr(request.caller, request.node, known))
+        return self._attr(request, await self._fs.getattr(request.caller, request.node, known))
 
     async def _setattr(self, request: KernelRequest) -> KernelAnswer:
         (
@@ -233,7 +262,17 @@ class Requests:
             kill_privileges=bool(valid & Valid.KILL_SUIDGID),
         )
         known = Handle(handle) if valid & Valid.FH else None
-        return self._attr(await self._fs.setattr(request.caller, request.node, update, known))
+        return self._attr(request, await self._fs.setattr(request.caller, request.node, update, known))
+
+    async def _ioctl(self, request: KernelRequest) -> KernelAnswer:
+        _, _, command, _, _, size = fuse.IOCTL_IN.unpack_from(request.data)
+        attr = await self._fs.getattr(request.caller, request.node, None)
+        if command in file_flags.GET:
+            return KernelAnswer([fuse.IOCTL_DONE, file_flags.pack(command, size, immutable=attr.immutable)])
+        immutable = file_flags.wants_immutable(command, request.data[fuse.IOCTL_IN.size :])
+        if immutable != attr.immutable:
+            await self._fs.set_immutable(request.caller, request.node, immutable=immutable)
+        return KernelAnswer([fuse.IOCTL_DONE])
 
     async def _readlink(self, request: KernelRequest) -> KernelAnswer:
         return KernelAnswer([await self._fs.readlink(request.caller, request.node)])
@@ -285,7 +324,7 @@ class Requests:
     async def _open(self, request: KernelRequest) -> KernelAnswer:
         flags, how = fuse.TWO.unpack_from(request.data)
         kill = _kills_privileges(request.caller, how)
-        return KernelAnswer([_opened(await self._fs.open(request.caller, request.node, flags, kill_privileges=kill))])
+        return KernelAnswer([_opened(await self._fs.open(_opener(request), request.node, flags, kill_privileges=kill))])
 
     async def _create(self, request: KernelRequest) -> KernelAnswer:
         flags, mode, umask, how = fuse.FOUR.unpack_from(request.data)
@@ -293,6 +332,14 @@ class Requests:
         mode = stat.S_IMODE(mode & ~umask)
         kill = _kills_privileges(request.caller, how)
         attr, opened = await self._fs.create(request.caller, request.node, name, mode, flags, kill_privileges=kill)
+        return self._created(attr, opened)
+
+    async def _tmpfile(self, request: KernelRequest) -> KernelAnswer:
+        flags, mode, umask, _ = fuse.FOUR.unpack_from(request.data)
+        mode = stat.S_IMODE(mode & ~umask)
+        return self._created(*await self._fs.create_unnamed(request.caller, request.node, mode, flags))
+
+    def _created(self, attr: Attr, opened: Opened) -> KernelAnswer:
         entry = self._entry(attr)
         return KernelAnswer([*entry.pieces, _opened(opened)], entry.nodes)
 
@@ -354,7 +401,7 @@ class Requests:
     # -------------------------------------------------------------------------------------------- directories
 
     async def _opendir(self, request: KernelRequest) -> KernelAnswer:
-        return KernelAnswer([_opened(await self._fs.opendir(request.caller, request.node))])
+        return KernelAnswer([_opened(await self._fs.opendir(_opener(request), request.node))])
 
     async def _readdir(self, request: KernelRequest) -> KernelAnswer:
         handle, cookie, size, *_ = fuse.READ_IN.unpack_from(request.data)
@@ -372,7 +419,7 @@ class Requests:
             size -= len(fuse.NO_ENTRY) + _ATTR_BYTES + len(dirent)
             if size < 0:
                 break
-            if entry.name in (b".", b".."):
+            if entry.name in _DOTS:
                 out += (fuse.NO_ENTRY, fuse.pack_attr(self._shown(entry.attr)), dirent)
             else:
                 out += (fuse.pack_entry(self._shown(entry.attr), self._fs.cache_s(entry.attr.ino)), dirent)
@@ -444,6 +491,22 @@ def _names(data: memoryview, count: int) -> list[bytes]:
     if len(parts) <= count:
         raise Malformed(f"expected {count} names, found {len(parts) - 1}")
     return parts[:count]
+
+
+def _refuse_unknown_ioctl(request: KernelRequest) -> KernelAnswer | None:
+    """Reply ENOTTY without a task. Many programs ask whether each file that they open is a terminal."""
+    command = fuse.IOCTL_IN.unpack_from(request.data)[2]
+    return None if command in file_flags.GET or command in file_flags.SET else _NO_SUCH_IOCTL
+
+
+def _opener(request: KernelRequest) -> Caller:
+    """Return the caller of an OPEN or OPENDIR.
+
+    The kernel opens an inode itself to get or set its flags, or to find a directory's name for a file handle. Only such
+    opens have no flags at all, because on a 64-bit machine open(2) always adds O_LARGEFILE.
+    """
+    flags, _ = fuse.TWO.unpack_from(request.data)
+    return request.caller if flags or sys.maxsize < 1 << 32 else replace(request.caller, pid=KERNEL_PID)
 
 
 def _kills_privileges(caller: Caller, how: int) -> bool:

@@ -43,6 +43,7 @@ class MountSettings(NamedTuple):
     - `token`: see `ShownToken`.
     - `ca`: the value for DFS_TLS_CA.
     - `max_fuse_minor`: the value of DFS_FUSE_MINOR.
+    - `handles`: support file handles. A subdirectory never does, because a handle does not say where its file is.
 
     The cache, timeout and write-back settings are described in vfs/options.py.
     """
@@ -65,6 +66,7 @@ class MountSettings(NamedTuple):
     unchanging: bool = False
     completes: bool = True
     max_fuse_minor: int | None = None
+    handles: bool = True
 
 
 def default_binding() -> str:
@@ -123,8 +125,9 @@ async def _serve(filesystem: FileSystem, settings: MountSettings, ready: Callabl
         )
         return
     options = MountOptions(
-        settings.source or settings.url, settings.kernel_options, settings.allow_other, settings.max_fuse_minor
-    )
+        settings.source or settings.url, settings.kernel_options, settings.allow_other, settings.max_fuse_minor,
+        handles=settings.handles and not narrowing,
+    )  # fmt: skip
     binding = LinuxBinding(
         filesystem, settings.mountpoint, options, Owners(settings.uid, settings.gid), SYSTEM.executor
     )
@@ -141,7 +144,7 @@ async def _serve(filesystem: FileSystem, settings: MountSettings, ready: Callabl
     async def narrow_first() -> None:
         """Replace the mount by its subdirectory. This runs in a thread, because the loop must serve its requests."""
         try:
-            await loop.run_in_executor(None, narrow, settings.mountpoint, settings.subdir)
+            binding.confine(await loop.run_in_executor(None, narrow, settings.mountpoint, settings.subdir))
         except DfsError as error:
             failed.append(error)
             await binding.stop()

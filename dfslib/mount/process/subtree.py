@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import Final
 
 from dfslib.errors import InputOutput, InvalidArgument, NotFound, NotSupported
+from dfslib.model import ROOT, InodeId
 from dfslib.mount.fuse.mounting import unmount
 from dfslib.mount.mount_table import mount_id, mounted
 
@@ -23,8 +24,8 @@ _AT_FDCWD: Final = -100
 _MOVE_MOUNT_F_EMPTY_PATH: Final = 4
 
 
-def narrow(mountpoint: Path, subdir: str) -> None:
-    """Replace the mount at `mountpoint` by a mount of its subdirectory `subdir`. Needs root.
+def narrow(mountpoint: Path, subdir: str) -> list[InodeId]:
+    """Replace the mount at `mountpoint` by a mount of its subdirectory `subdir`, and return its ancestors. Needs root.
 
     Raises NotFound, NotSupported, InputOutput, or InvalidArgument if `subdir` is not a directory or contains a symbolic
     link. After an error the whole tree may still be mounted.
@@ -39,6 +40,7 @@ def narrow(mountpoint: Path, subdir: str) -> None:
         except OSError as error:
             raise InputOutput(f"{subdir}: {error.strerror}") from error
         try:
+            ancestors = _ancestors(directory)
             part = _system_call(_OPEN_TREE, directory, b"", _OPEN_TREE_CLONE | os.O_CLOEXEC | _AT_EMPTY_PATH)
         finally:
             os.close(directory)
@@ -47,6 +49,18 @@ def narrow(mountpoint: Path, subdir: str) -> None:
         _system_call(_MOVE_MOUNT, part, b"", _AT_FDCWD, os.fsencode(mountpoint), _MOVE_MOUNT_F_EMPTY_PATH)
     finally:
         os.close(part)
+    return ancestors
+
+
+def _ancestors(directory: int) -> list[InodeId]:
+    """Return the inode numbers of the directories above an open one. Raises InputOutput."""
+    upwards: list[InodeId] = []
+    try:
+        while ROOT not in upwards:
+            upwards.append(InodeId(os.stat("./" + "../" * len(upwards), dir_fd=directory).st_ino))
+    except OSError as error:
+        raise InputOutput(f"cannot mount the subdirectory: {error.strerror}") from error
+    return upwards[1:]
 
 
 def _system_call(number: int, *arguments: int | bytes) -> int:

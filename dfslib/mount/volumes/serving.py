@@ -45,7 +45,8 @@ def run_plugin(settings: PluginSettings, definitions: SharedFile) -> None:
             tree.mkdir()
         words = [*settings.command, "--log", str(settings.folder / "mount.log")]
         own = [f"token_file={token_file}"] if token_file else []
-        options = ",".join(["allow_other", *settings.options, *own])
+        # A file handle could lead from one volume to another.
+        options = ",".join(["allow_other", "nohandles", *settings.options, *own])
         process = await asyncio.create_subprocess_exec(
             *words, "-o", options, str(tree), settings.url,
             stdin=asyncio.subprocess.DEVNULL, stderr=asyncio.subprocess.PIPE, start_new_session=True,

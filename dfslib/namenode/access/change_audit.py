@@ -110,12 +110,15 @@ class _Recorded(Operation, frozen=True):
             case names.Create(place, new):
                 link = {"target": _text(new.target)} if new.type is FileType.SYMLINK else {}
                 return {"action": _CREATES.get(new.type, "create"), "path": path(place), **link}
+            case names.CreateUnnamed(place):
+                return {"action": "create-unnamed", "path": path(ByNumber(place.parent))}
             case names.MakeDirectories(target):
                 return {"action": "mkdir", "path": _text(target.raw)}
             case names.Remove(place, what):
                 return {"action": "delete-tree" if what is names.RemovalKind.TREE else "delete", "path": path(place)}
             case names.Rename(source, target, _, exchange):
-                return {"action": "exchange" if exchange else "rename", "path": path(source), "to": path(target)}
+                action = "exchange" if exchange else "rename-whiteout" if operation.whiteout else "rename"
+                return {"action": action, "path": path(source), "to": path(target)}
             case names.Link(inode, place):
                 return {"action": "link", "path": path(inode), "to": path(place)}
             case contents.Put(place):

@@ -15,6 +15,7 @@ from dfslib.model import Attr, InodeId, User
 from dfslib.namenode.access.permissions import LIST, READ, SEARCH, WRITE, may, may_read_open_file, require
 from dfslib.namenode.metadata.engine import ReadTxn, Txn, Writes
 from dfslib.namenode.namespace import keys, records
+from dfslib.namenode.namespace.create import LINKABLE
 
 _SETGID: Final = 0o2000
 _STICKY: Final = 0o1000
@@ -141,6 +142,9 @@ class WriteView(ReadView):
             self._change_xattr(key)
         elif key.startswith(keys.DETACHED):
             self._require_removable(InodeId(keys.state_id(key)))
+        elif value == LINKABLE and key.startswith(keys.ORPHANS):  # O_TMPFILE, which adds no entry to check
+            assert self._parent is not None
+            self._require(self._parent, WRITE | SEARCH)
         self._txn.put(key, value)
 
     def delete(self, key: bytes) -> None:

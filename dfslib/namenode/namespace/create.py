@@ -1,19 +1,23 @@
-"""Inode creation: open(2) with O_CREAT, mkdir(2), symlink(2), mknod(2)."""
+"""Inode creation: open(2) with O_CREAT or O_TMPFILE, mkdir(2), symlink(2), mknod(2)."""
 
 from __future__ import annotations
 
 from collections.abc import Sequence
+from typing import Final
 
 import msgspec
 
 from dfslib.errors import Exists, InvalidArgument, NameTooLong, NotADirectory
 from dfslib.model import PATH_MAX, ROOT, Attr, FileType, InodeId
 from dfslib.namenode.metadata.engine import Txn
-from dfslib.namenode.namespace import records
+from dfslib.namenode.namespace import keys, records
 from dfslib.namenode.namespace.attrs import touch_directory
+from dfslib.namenode.namespace.exports import require_entries
 from dfslib.namenode.namespace.lookup import TreePath, resolve
 
 _SETGID = 0o2000
+LINKABLE: Final = records.encode(2)
+"""The value of an orphan's key if the file has never had a name. No other orphan may get one."""
 
 
 class NewInode(msgspec.Struct, frozen=True, kw_only=True):
@@ -44,6 +48,27 @@ def create(txn: Txn, parent: InodeId, name: bytes, new: NewInode, now_ns: int) -
     directory = records.get_directory(txn, parent)
     if not name or records.get_dentry(txn, parent, name) is not None:
         raise Exists
+    attr = _store_inode(txn, directory, new, now_ns, nlink=2 if new.type is FileType.DIRECTORY else 1)
+    records.put_dentry(txn, parent, name, attr.ino, attr.type)
+    touch_directory(txn, directory, now_ns, subdirectories=int(attr.is_dir))
+    return attr
+
+
+def create_unnamed(txn: Txn, parent: InodeId, new: NewInode, now_ns: int) -> Attr:
+    """Create a regular file without a name (O_TMPFILE). It inherits from `parent` as in `create`.
+
+    The file is an orphan: it is freed once nobody has it open, unless it is linked first. Raises InvalidArgument, and
+    NotFound, NotADirectory or Exported for the parent.
+    """
+    directory = records.get_directory(txn, parent)
+    require_entries(txn, parent)
+    attr = _store_inode(txn, directory, new, now_ns, nlink=0)
+    txn.put(keys.orphan(attr.ino), LINKABLE)
+    return attr
+
+
+def _store_inode(txn: Txn, directory: Attr, new: NewInode, now_ns: int, *, nlink: int) -> Attr:
+    """Validate and store a new inode, with what it inherits from `directory`."""
     if not 0 <= new.mode <= 0o7777:
         raise InvalidArgument("the mode must be between 0 and 7777 (octal)")
     numbers = new.uid, new.gid, new.rdev
@@ -61,20 +86,19 @@ def create(txn: Txn, parent: InodeId, name: bytes, new: NewInode, now_ns: int) -
         mode=new.mode | (_SETGID if inherits and is_dir else 0),
         uid=new.uid,
         gid=directory.gid if inherits else new.gid,
-        nlink=2 if is_dir else 1,
+        nlink=nlink,
         size=len(new.target),
         atime_ns=now_ns,
         mtime_ns=now_ns,
         ctime_ns=now_ns,
         version=now_ns // 1000,
         rdev=new.rdev,
-        parent=parent if is_dir else InodeId(0),
+        parent=directory.ino if is_dir else InodeId(0),
         target=new.target,
         replication=directory.replication if new.replication is None else new.replication,
+        btime_ns=now_ns,
     )
     records.put_attr(txn, attr)
-    records.put_dentry(txn, parent, name, attr.ino, attr.type)
-    touch_directory(txn, directory, now_ns, subdirectories=int(is_dir))
     records.add_totals(txn, files=int(not is_dir), directories=int(is_dir))
     return attr
 
@@ -89,8 +113,9 @@ def _reserved(txn: Txn, ino: InodeId) -> InodeId:
 def make_root(txn: Txn, now_ns: int) -> None:
     """Create the root directory of a new file system."""
     root = Attr(
-        ROOT, FileType.DIRECTORY, 0o755, nlink=2, atime_ns=now_ns, mtime_ns=now_ns, ctime_ns=now_ns, parent=ROOT
-    )
+        ROOT, FileType.DIRECTORY, 0o755, nlink=2, atime_ns=now_ns, mtime_ns=now_ns, ctime_ns=now_ns, parent=ROOT,
+        btime_ns=now_ns,
+    )  # fmt: skip
     records.put_attr(txn, root)
 
 

@@ -23,7 +23,7 @@ directories have entries.
 | `sg` block          | 0               | garbage: the block has no live bytes and is deleted after a delay |
 | `sc` block          | 0               | sparse: 0 < live < half of its size, so it will be compacted |
 | `st` ino            | 0               | a detached directory: removed from the tree, its contents not yet freed |
-| `so` ino            | 0 or 1          | an orphan: a regular file with nlink 0, kept while open; 1 if partly freed |
+| `so` ino            | 0, 1 or 2       | an orphan: a file with nlink 0, kept while open; 1: part freed; 2: linkable |
 | `su` ino            | digest          | the orphan is an unfinished upload and must be kept (uploads.py) |
 | `sr` ino            | chunk           | the file's replication changed; queue its blocks in `u` from this chunk on |
 | `si` ino            | 0               | present exactly if the file is immutable |

@@ -1,4 +1,4 @@
-"""rename(2), including RENAME_NOREPLACE and RENAME_EXCHANGE."""
+"""rename(2), including RENAME_NOREPLACE, RENAME_EXCHANGE and RENAME_WHITEOUT."""
 
 from __future__ import annotations
 
@@ -7,10 +7,11 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from dfslib.errors import Exists, InvalidArgument, IsADirectory, NotADirectory, NotEmpty, NotFound
-from dfslib.model import Attr, InodeId
+from dfslib.model import Attr, FileType, InodeId
 from dfslib.namenode.metadata.engine import Txn
 from dfslib.namenode.namespace import keys, records
 from dfslib.namenode.namespace.attrs import touch_parent
+from dfslib.namenode.namespace.create import NewInode, create
 from dfslib.namenode.namespace.immutable import require_mutable
 from dfslib.namenode.namespace.lookup import is_in_tree, is_within
 from dfslib.namenode.namespace.unlink import rmdir, unlink
@@ -23,8 +24,14 @@ class Name(NamedTuple):
     name: bytes
 
 
-def rename(txn: Txn, source: Name, target: Name, now_ns: int, *, noreplace: bool = False) -> Attr:
+def rename(
+    txn: Txn, source: Name, target: Name, now_ns: int, *, noreplace: bool = False,
+    whiteout: tuple[int, int] | None = None,
+) -> Attr:  # fmt: skip
     """Rename `source` to `target`, atomically replacing an existing target, and return the moved inode.
+
+    `whiteout` is the uid and gid of a whiteout to leave at `source`: the character device 0:0, with which overlayfs
+    hides a name of a lower layer.
 
     Raises NotFound; InvalidArgument for the root or a directory moved into itself; Exists with `noreplace`; and
     IsADirectory, NotADirectory or NotEmpty if the target cannot be replaced.
@@ -45,6 +52,9 @@ def rename(txn: Txn, source: Name, target: Name, now_ns: int, *, noreplace: bool
         _remove_target(txn, target, moved, replaced, now_ns)
     moved = _move(txn, moved, source, target, now_ns)
     records.delete_dentry(txn, *source)
+    if whiteout is not None:
+        txn.end_step()  # a separate event
+        create(txn, *source, NewInode(type=FileType.CHARACTER, mode=0, uid=whiteout[0], gid=whiteout[1]), now_ns)
     return moved
 
 

@@ -45,6 +45,7 @@ def begin_upload(txn: Txn, digest: bytes, replication: int, now_ns: int) -> Attr
         ctime_ns=now_ns,
         version=now_ns // 1000,
         replication=replication,
+        btime_ns=now_ns,
     )
     records.put_attr(txn, attr)
     records.add_totals(txn, files=1)

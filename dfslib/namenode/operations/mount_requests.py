@@ -16,7 +16,7 @@ from dfslib.namenode.namespace.create import NewInode
 from dfslib.namenode.namespace.lookup import is_in_tree
 from dfslib.namenode.operations.attributes import SetAttributes
 from dfslib.namenode.operations.contents import Deferred, Write
-from dfslib.namenode.operations.names import Create, Link, RemovalKind, Remove, Rename
+from dfslib.namenode.operations.names import Create, CreateUnnamed, Link, RemovalKind, Remove, Rename
 from dfslib.namenode.operations.operation import Done, Operation
 from dfslib.namenode.operations.places import ByNumber, Named
 from dfslib.wire import session as wire
@@ -210,6 +210,11 @@ def _create(request: wire.Create, ino: InodeId) -> Operation:
     return Create(_new_name(request.parent, request.name), new, request.exclusive)
 
 
+def _create_unnamed(request: wire.CreateUnnamed, _: InodeId) -> Operation:
+    new = NewInode(type=FileType.FILE, mode=request.mode, uid=request.uid, gid=request.gid)
+    return CreateUnnamed(Named(request.parent, b""), new)
+
+
 def _link(request: wire.Link, _: InodeId) -> Operation:
     return Link(ByNumber(request.ino), _new_name(request.parent, request.name))
 
@@ -223,8 +228,10 @@ def _rmdir(request: wire.Rmdir, _: InodeId) -> Operation:
 
 
 def _rename(request: wire.Rename, _: InodeId) -> Operation:
+    if request.exchange and request.whiteout is not None:
+        raise InvalidArgument("an exchange cannot leave a whiteout")
     target = _new_name(request.new_parent, request.new_name)
-    return Rename(Named(request.parent, request.name), target, request.noreplace, request.exchange)
+    return Rename(Named(request.parent, request.name), target, request.noreplace, request.exchange, request.whiteout)
 
 
 def _set_attributes(request: wire.SetAttr, _: InodeId) -> Operation:
@@ -243,6 +250,7 @@ def _new_name(parent: InodeId, name: bytes) -> Named:
 
 _OPERATIONS: Final[Mapping[type, Callable[[Any, InodeId], Operation]]] = {
     wire.Create: _create,
+    wire.CreateUnnamed: _create_unnamed,
     wire.Link: _link,
     wire.Unlink: _unlink,
     wire.Rmdir: _rmdir,

@@ -7,7 +7,7 @@ import enum
 from dfslib.errors import Exists, NotADirectory
 from dfslib.model import FileType
 from dfslib.namenode.metadata.engine import Txn
-from dfslib.namenode.namespace.create import NewInode, create, make_directories
+from dfslib.namenode.namespace.create import NewInode, create, create_unnamed, make_directories
 from dfslib.namenode.namespace.link import link
 from dfslib.namenode.namespace.lookup import Location
 from dfslib.namenode.namespace.rename import Name, exchange, rename
@@ -31,6 +31,16 @@ class Create(Operation, frozen=True):
         if self.exclusive:
             raise Exists
         return Done(attr)
+
+
+class CreateUnnamed(Operation, frozen=True):
+    """Create a regular file without a name, for O_TMPFILE. `place` is its directory, with an empty name."""
+
+    place: Named
+    new: NewInode
+
+    def run(self, txn: Txn, now_ns: int) -> Done:
+        return Done(create_unnamed(txn, self.place.entry(txn).parent, self.new, now_ns), created=True)
 
 
 class MakeDirectories(Operation, frozen=True):
@@ -90,6 +100,7 @@ class Rename(Operation, frozen=True):
     target: Place
     noreplace: bool = False
     exchange: bool = False
+    whiteout: tuple[int, int] | None = None
 
     def run(self, txn: Txn, now_ns: int) -> Done:
         if isinstance(self.source, Named) and isinstance(self.target, Named):  # no path to resolve
@@ -107,7 +118,7 @@ class Rename(Operation, frozen=True):
         if self.exchange:
             exchange(txn, *names, now_ns)
             return Done(None)
-        return Done(rename(txn, *names, now_ns, noreplace=self.noreplace))
+        return Done(rename(txn, *names, now_ns, noreplace=self.noreplace, whiteout=self.whiteout))
 
 
 class Link(Operation, frozen=True):

@@ -8,7 +8,7 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
-from dfslib.errors import BadHandle, NotEmpty, NotFound, WouldBlock
+from dfslib.errors import BadHandle, NotEmpty, NotFound, Stale, WouldBlock
 from dfslib.model import Attr, FileType, InodeId
 from dfslib.namenode.access.reclaim_tokens import ReclaimTokens
 from dfslib.namenode.operations import attributes
@@ -78,6 +78,7 @@ class Requests:
             wire.Open: self._open_shared,
             wire.SetAttr: self._set_attr,
             wire.Create: self._create,
+            wire.CreateUnnamed: self._create_unnamed,
             wire.Link: self._link,
             wire.Unlink: self._remove,
             wire.Rmdir: self._remove,
@@ -284,6 +285,22 @@ class Requests:
             self._sessions.opened(session, answer.attr.ino)
             return answer
         return replace(opened, created=answer.created, directories=answer.directories)
+
+    async def _create_unnamed(self, session: Session, seq: int, request: wire.CreateUnnamed) -> wire.Attributes:
+        """Create and open a file without a name. Raises Stale if this is a retry and the file was freed meanwhile."""
+        with self._sessions.keeping_new_files():
+            outcome = await self._service.run(operation_of(request), self._contexts.context(session, seq))
+            assert outcome.done.attr is not None
+            ino = outcome.done.attr.ino
+            self._sessions.opened(session, ino)
+        try:
+            if outcome.repeated:  # nothing has kept it since the first attempt, so it may be about to be freed
+                await self._service.until_replicated()
+            return replace(self._open(session, wire.Open(ino, open_mode=request.open_mode), is_new=True), created=True)
+        except NotFound:
+            raise Stale("the new file was freed before it could be opened") from None
+        finally:
+            self._sessions.closed(session, ino, 1)
 
     async def _link(self, session: Session, seq: int, request: wire.Link) -> wire.Attributes:
         answer = await self._attributes(session, seq, operation_of(request), request.parent)

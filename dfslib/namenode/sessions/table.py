@@ -11,6 +11,7 @@ import asyncio
 import logging
 from collections import Counter, deque
 from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
 from functools import partial
 from random import Random
 from typing import Final
@@ -21,7 +22,7 @@ from dfslib.namenode.blocks.moving import MOVING
 from dfslib.namenode.blocks.write import BlockWriter
 from dfslib.namenode.membership.registry import Registry
 from dfslib.namenode.metadata.engine import MetadataEngine, ReadTxn, Txn, Writes, prefix_end
-from dfslib.namenode.namespace import keys
+from dfslib.namenode.namespace import keys, records
 from dfslib.namenode.operations.principal import Principal
 from dfslib.namenode.sessions.connection import Connection
 from dfslib.namenode.sessions.delegations import Delegations, read_grants
@@ -79,6 +80,8 @@ class Sessions:
         self._ending: list[Session] = []
         """Ended sessions that may still be in the metadata. What they hold is not released yet."""
         self._opens: Counter[InodeId] = Counter()
+        self._kept_above: list[InodeId] = []
+        """For each `keeping_new_files` in progress, the last inode number at its start. The lowest comes first."""
         self._last_update = Nodes([])
         self._unsent: deque[tuple[object, Writes]] = deque()
         """Committed transactions whose invalidations have not been sent yet."""
@@ -305,8 +308,22 @@ class Sessions:
     # --------------------------------------------------------------------------------------------- open files
 
     def __contains__(self, ino: object) -> bool:
-        """Return whether a file may be open on any mount."""
+        """Return whether a file may be open on any mount. The garbage collector calls this from another thread."""
+        # The order matters: a new file is added to `_opens` before it stops being kept.
+        if isinstance(ino, int) and any(ino > last for last in self._kept_above[:1]):
+            return True
         return self._loop is None or self._waiting_for_old or ino in self._opens or ino in self.unreported_opens
+
+    @contextmanager
+    def keeping_new_files(self) -> Iterator[None]:
+        """Count all files that are created during the block as open. An unnamed one could otherwise be freed between
+        its commit and its first open."""
+        last = self._engine.read(records.last_inode)
+        self._kept_above.append(last)
+        try:
+            yield
+        finally:
+            self._kept_above.remove(last)
 
     def opened(self, session: Session, ino: InodeId) -> None:
         session.opens[ino] += 1

@@ -82,7 +82,7 @@ class OpenFiles:
     # -------------------------------------------------------------------------------------- open and release
 
     async def create(
-        self, caller: Caller, operation: wire.Create, flags: int, *, kill_privileges: bool
+        self, caller: Caller, operation: wire.Create | wire.CreateUnnamed, flags: int, *, kill_privileges: bool
     ) -> tuple[Attr, Handle, list[Attr]]:
         """Create and open a file. Return its attributes, the handle, and the directory's attributes.
 
@@ -153,7 +153,7 @@ class OpenFiles:
                 self.release(number)
 
     async def _request_open(
-        self, operation: wire.Open | wire.Create, refuse: Callable[[wire.Attributes], bool]
+        self, operation: wire.Open | wire.Create | wire.CreateUnnamed, refuse: Callable[[wire.Attributes], bool]
     ) -> tuple[wire.Attributes, int]:
         """Send an open. Return the reply and the invalidation sequence number from before the request.
 

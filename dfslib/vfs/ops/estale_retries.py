@@ -18,7 +18,7 @@ from typing import Final, NamedTuple
 
 from dfslib.model import Attr, InodeId
 from dfslib.vfs.cache.dentries import NOW, SETTLING_S, Name
-from dfslib.vfs.filesystem import Caller, Handle
+from dfslib.vfs.filesystem import KERNEL_PID, Caller, Handle
 from dfslib.vfs.ops.resumed_walks import ResumedWalks
 
 OPEN_S: Final = 60.0
@@ -113,6 +113,8 @@ class Retries:
 
         `is_open`: the inode is open on this mount. `making`: the call creates a name in it.
         """
+        if caller.pid == KERNEL_PID:  # it has used no path, and would not retry
+            return False
         self._waited.pop(caller, None)
         retry = self._find(caller)
         if retry is not None and self._is_second(retry, caller, ino, is_open=is_open, making=making):

@@ -305,6 +305,14 @@ class Lookups:
                 return removed
             raise
 
+    async def resolve(self, ino: InodeId) -> Attr:
+        """See `FileSystem.resolve`."""
+        attr = await self.ask(wire.GetAttr(ino), self._invalidations.now())
+        if not attr.nlink and not self._files.is_open(ino):
+            self._forgets.add(ino)
+            raise NotFound
+        return attr
+
     async def call(self, ino: InodeId, operation: wire.Operation) -> wire.Result:
         """Send a request about an inode. On NotFound, look the inode up by name and retry once."""
         try:

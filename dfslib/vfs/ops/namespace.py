@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping
-from typing import Final
 
 from dfslib.errors import InvalidArgument, NameTooLong
 from dfslib.model import NAME_MAX, Attr, InodeId
@@ -12,13 +11,11 @@ from dfslib.vfs.cache.invalidations import Invalidations
 from dfslib.vfs.cache.kernel import KernelCache
 from dfslib.vfs.cache.tree import TreeCache
 from dfslib.vfs.data.open_files import OpenFiles
+from dfslib.vfs.filesystem import RENAME_EXCHANGE, RENAME_NOREPLACE, RENAME_WHITEOUT, Caller
 from dfslib.vfs.ops.lookup import Lookups
 from dfslib.vfs.session.client import SessionClient
 from dfslib.vfs.writeback.metadata import MetadataWriteback
 from dfslib.wire import session as wire
-
-_RENAME_NOREPLACE: Final = 1
-_RENAME_EXCHANGE: Final = 2
 
 
 class NamespaceOps:
@@ -85,18 +82,21 @@ class NamespaceOps:
         if removed is not None:
             self._tree.forget_names(removed)
 
-    async def rename(self, parent: InodeId, name: bytes, new_parent: InodeId, new_name: bytes, flags: int) -> None:
-        if flags & ~(_RENAME_NOREPLACE | _RENAME_EXCHANGE) or flags == _RENAME_NOREPLACE | _RENAME_EXCHANGE:
-            raise InvalidArgument("rename supports either RENAME_NOREPLACE or RENAME_EXCHANGE, and no other flag")
+    async def rename(
+        self, caller: Caller, parent: InodeId, name: bytes, new_parent: InodeId, new_name: bytes, flags: int
+    ) -> None:
+        exchange = flags == RENAME_EXCHANGE
+        if flags & ~(RENAME_NOREPLACE | RENAME_WHITEOUT) and not exchange:
+            raise InvalidArgument("rename supports RENAME_NOREPLACE and RENAME_WHITEOUT, or RENAME_EXCHANGE alone")
         check_name(new_name)
-        exchange = bool(flags & _RENAME_EXCHANGE)
+        whiteout = (caller.uid, caller.gid) if flags & RENAME_WHITEOUT else None
         old, new = (parent, name), (new_parent, new_name)
         moves = {old: new, new: old} if exchange else {old: new}
         dentries = {source: self._names.dentry(source) for source in moves}
         began = self._invalidations.now()
         for source in moves:
             await self._files.before_renaming(*source)
-        operation = wire.Rename(parent, name, new_parent, new_name, bool(flags & _RENAME_NOREPLACE), exchange)
+        operation = wire.Rename(parent, name, new_parent, new_name, bool(flags & RENAME_NOREPLACE), exchange, whiteout)
         mark = self._invalidations.now()
         moved = {source: self._lookups.leads_to(source) for source in moves}
         await self._change_names(operation, old, new)

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Awaitable, Callable
+from contextlib import suppress
 from typing import Final
 
 from dfslib.errors import NoAttribute, NotPermitted, NotSupported
@@ -26,7 +28,7 @@ class Xattrs:
 
     async def get(self, caller: Caller, ino: InodeId, name: bytes) -> bytes:
         require_possible(name)
-        if name.startswith(_TRUSTED) and not has_capability(caller, Capability.SYS_ADMIN):
+        if _is_forbidden(caller, name):
             raise NoAttribute
         answer = await self._call(caller, ino, wire.GetXattr(ino, name))
         assert isinstance(answer, wire.Value)
@@ -50,6 +52,14 @@ class Xattrs:
         _check_change(caller, name)
         await self._call(caller, ino, wire.RemoveXattr(ino, name))
 
+    async def set_immutable(self, caller: Caller, ino: InodeId, *, immutable: bool) -> None:
+        """Set or clear the immutable flag, which the namenode exposes as an attribute."""
+        if not has_capability(caller, Capability.LINUX_IMMUTABLE):
+            raise NotPermitted("changing the immutable flag needs CAP_LINUX_IMMUTABLE")
+        operation = wire.SetXattr(ino, _IMMUTABLE, b"") if immutable else wire.RemoveXattr(ino, _IMMUTABLE)
+        with suppress(NoAttribute):  # another client has cleared it
+            await self._call(caller, ino, operation)
+
 
 def require_possible(name: bytes) -> None:
     """Raise NoAttribute or NotSupported for a name that no file can have.
@@ -65,8 +75,17 @@ def require_possible(name: bytes) -> None:
 
 def _check_change(caller: Caller, name: bytes) -> None:
     _check(name)
-    if name.startswith(_TRUSTED) and not has_capability(caller, Capability.SYS_ADMIN):
+    if _is_forbidden(caller, name):
         raise NotPermitted
+
+
+def _is_forbidden(caller: Caller, name: bytes) -> bool:
+    """Return whether the caller lacks the privilege for a `trusted.` name.
+
+    Linux has already checked that, and knows better: overlayfs calls with its mounter's privileges, which /proc does
+    not show.
+    """
+    return name.startswith(_TRUSTED) and sys.platform != "linux" and not has_capability(caller, Capability.SYS_ADMIN)
 
 
 def _check(name: bytes) -> None:

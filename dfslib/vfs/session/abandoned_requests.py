@@ -106,7 +106,9 @@ class AbandonedRequests:
 
 
 def _opens(operation: wire.Operation) -> bool:
-    return isinstance(operation, wire.Open) or (isinstance(operation, wire.Create) and operation.open)
+    return (
+        operation.open if isinstance(operation, wire.Create) else isinstance(operation, wire.Open | wire.CreateUnnamed)
+    )
 
 
 def _changed_by(operation: wire.Operation) -> wire.Invalidate | None:

@@ -494,6 +494,8 @@ class MetadataWriteback:
         return now_ns
 
     def _remove_or_rename(self, request: wire.Unlink | wire.Rmdir | wire.Rename) -> wire.Result:
+        if isinstance(request, wire.Rename) and request.whiteout is not None:
+            raise NotDelegated  # a queued operation has no room for the number of a second inode
         directories = _directories(request)
         self._directories.require_quiet(directories)
         self._keys.require_exclusive(directories)
