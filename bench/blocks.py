@@ -161,7 +161,7 @@ async def death(folder: Path) -> None:
     while not namenode.repair.progress.running:  # noqa: ASYNC110 - repair has no event to wait for
         await asyncio.sleep(0)
     print(f"first copy ordered {time.perf_counter() - began_s:.3f} s after the death")
-    urgent, urgent_s = namenode.repair._looking._urgent, None
+    urgent, urgent_s = namenode.repair._scanner._urgent, None
     while time.perf_counter() - began_s < LOOK_S:
         if repairing.done():
             await repairing

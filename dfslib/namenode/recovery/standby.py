@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import threading
 from collections import deque
 from collections.abc import Awaitable, Callable
 from contextlib import closing, suppress
@@ -198,7 +199,7 @@ class Standby:
 
     async def _feed(self, node: Datanode) -> None:
         """Send the log to a datanode until that fails."""
-        wake = partial(_set_from_thread, asyncio.get_running_loop(), self._more)
+        wake = partial(_set_from_any_thread, asyncio.get_running_loop(), threading.get_ident(), self._more)
         with closing(self._open_stream(self._chance.randbytes(4).hex(), wake)) as stream:
             async with open_log(self._session, node.url, _TIMEOUT_S) as connection:
                 while self.node is None:
@@ -291,6 +292,9 @@ class Standby:
             self._timer = None
 
 
-def _set_from_thread(loop: asyncio.AbstractEventLoop, more: asyncio.Event) -> None:
-    with suppress(RuntimeError):  # the loop has ended
-        loop.call_soon_threadsafe(more.set)
+def _set_from_any_thread(loop: asyncio.AbstractEventLoop, loop_thread: int, more: asyncio.Event) -> None:
+    if threading.get_ident() == loop_thread:
+        more.set()  # one turn of the loop sooner
+    else:
+        with suppress(RuntimeError):  # the loop has ended
+            loop.call_soon_threadsafe(more.set)

@@ -1,7 +1,7 @@
 """Turns the log into the batches that one connection sends to a standby datanode (wire/log.py).
 
-The datanode keeps the commits in files that each start with a `LogHeader`. A new file starts per timeline and whenever
-the archive has advanced, so that whole files can be deleted once they are archived.
+The datanode keeps the commits in files that each start with a `LogHeader`. A new file starts with each timeline,
+and after 1 MiB if the archive has advanced. Whole files are deleted once they are archived.
 """
 
 from __future__ import annotations
@@ -22,6 +22,9 @@ from dfslib.version import FORMAT_VERSION
 from dfslib.wire.log import BATCH_BYTES, Append, Batch, Change, Keep
 from dfslib.wire.positions import Position
 
+_FILE_BYTES: Final = 1 << 20
+"""Starting a file slows several commits, because their syncs must also record its name and its growth."""
+
 
 @dataclass
 class _File:
@@ -30,6 +33,7 @@ class _File:
     archived: int
     """The archive's position when the file was started."""
     last: int
+    size_bytes: int = 0
 
 
 class StandbyStream:
@@ -84,26 +88,34 @@ class StandbyStream:
             changes += self._appends(records)
             self._cursor.advance(records[-1].head.number)
         if self._may_delete():
-            self._files = [file for file in self._files if file.last > self._archive.position]
+            self._files = [file for file in self._files if not self._is_obsolete(file)]
             self._has_replaced_older = True
             changes.append(Keep([file.name for file in self._files]))
         return Batch(self.epoch, changes) if changes else None
 
     def _may_delete(self) -> bool:
         if self._has_replaced_older:
-            return bool(self._files) and self._files[0].last <= self._archive.position
+            return bool(self._files) and self._is_obsolete(self._files[0])
         return self.is_current  # until then, files of earlier connections may have later commits
+
+    def _is_finished(self, file: _File) -> bool:
+        """The commits of a restore stay in one file, because the archive cannot advance before they are complete."""
+        return file.size_bytes >= _FILE_BYTES and file.archived != self._archive.position
+
+    def _is_obsolete(self, file: _File) -> bool:
+        return file.last <= self._archive.position and (file is not self._files[-1] or self._is_finished(file))
 
     def _appends(self, records: list[Record]) -> list[Append]:
         by_name: dict[str, tuple[list[bytes], Record]] = {}
         for record in records:
             head, file = record.head, self._files[-1] if self._files else None
-            if file is None or (file.run, file.archived) != (head.run, self._archive.position):
+            if file is None or file.run != head.run or self._is_finished(file):
                 name = f"{self.epoch:06}-{head.number:020}-{self._connection}"
                 self._files.append(file := _File(name, head.run, self._archive.position, head.number))
                 by_name[name] = [self._header(head.number)], record
             payloads = by_name[file.name][0] if file.name in by_name else []
             payloads.append(encode_commit(record))
+            file.size_bytes += len(record.data)
             by_name[file.name], file.last = (payloads, record), head.number
         return [Append(name, payloads, self._position_of(last)) for name, (payloads, last) in by_name.items()]
 

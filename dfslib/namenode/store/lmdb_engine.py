@@ -47,8 +47,6 @@ T = TypeVar("T")
 
 _GROUP_BYTES: Final = 8 << 20
 """A commit takes no further transaction once it has written this much."""
-_SHORT_GROUP_BYTES: Final = 1 << 20
-"""The same on the event loop, which also hashes and encodes the commit."""
 _SHORT_READS: Final = 300
 """Keys that a transaction may read on the event loop. A large value counts as several; a create reads about 20."""
 
@@ -396,8 +394,6 @@ class LmdbEngine:
             with self._applier.draft() as draft, contextlib.suppress(TooLong):
                 for request in group:
                     outcomes.append(self._run(draft, request, _SHORT_READS))
-                    if draft.size > _SHORT_GROUP_BYTES:
-                        break
         except (OSError, *DAMAGE):  # `commit` meets it again, and handles it
             return False
 

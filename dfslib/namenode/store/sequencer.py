@@ -1,8 +1,8 @@
 """Orders transactions into groups, and commits one group at a time.
 
-The event loop dispatches a group at the end of its turn, or when the previous one is finished. It runs `Short`
-transactions itself and leaves only the wait for the log to another thread, because each wake-up of a thread costs more
-than such a transaction. All other groups, and the periodic flush, run in the commit thread.
+The event loop dispatches a group at the end of its turn, or when the previous one is finished. It runs one or
+two `Short` transactions itself, and leaves only the wait for the log to another thread, because waking a thread costs
+more than such a transaction. All other groups, and the periodic flush, run in the commit thread.
 """
 
 from __future__ import annotations
@@ -12,7 +12,6 @@ import logging
 import queue
 from collections.abc import Callable, Sequence
 from functools import partial
-from itertools import takewhile
 from typing import Any, Final, NamedTuple, Protocol, TypeVar
 
 from dfslib.namenode.metadata.engine import Short, Txn
@@ -24,10 +23,11 @@ log = logging.getLogger("dfs.metadata")
 
 T = TypeVar("T")
 
+
 _GROUP_MAX: Final = 256
 """Transactions in one commit. It bounds the first one's wait, and the work of one turn of the event loop, to 20 ms."""
-_SHORT_GROUP_MAX: Final = 32
-"""The same on the event loop, which serves nobody else meanwhile."""
+_SHORT_GROUP_MAX: Final = 2
+"""With more waiting, the thread is faster: they share its wake-ups, and it hashes and writes while the loop serves."""
 _BUSY_S: Final = 0.005
 """How soon the commit thread tries again if it has work of its own while the event loop is committing."""
 
@@ -79,12 +79,13 @@ class Sequencer:
         self._target = target
         self._jobs: queue.SimpleQueue[Callable[[], None] | None] = executor.queue()
         self._lock = executor.lock()
-        """Guards the next four fields."""
+        """Guards the fields below."""
         self._waiting: list[Queued] = []
         self._scheduled: set[asyncio.AbstractEventLoop] = set()
         """The event loops that are about to call `_dispatch`."""
         self._is_busy = False
         self._is_ending = False
+        self._deferred: Callable[[], None] | None = None
         self.thread: Final = executor.thread(self._run, "metadata-writer", daemon=True)
         """The commit thread, which the caller starts."""
 
@@ -103,6 +104,7 @@ class Sequencer:
         """Make the commit thread exit once everything is committed and flushed. This needs no running event loop."""
         with self._lock:
             self._is_ending = True
+        self._queue_deferred()
         self._jobs.put(None)
 
     def _dispatch(self, loop: asyncio.AbstractEventLoop) -> None:
@@ -111,9 +113,24 @@ class Sequencer:
             if self._is_busy or self._is_ending or not self._waiting:
                 return
             self._is_busy = True
-            short = list(takewhile(lambda one: isinstance(one.fn, Short), self._waiting[:_SHORT_GROUP_MAX]))
-        if not short or not self._target.start(short, self._jobs.put, self._finish):
+            is_short = len(self._waiting) <= _SHORT_GROUP_MAX and all(
+                isinstance(one.fn, Short) for one in self._waiting
+            )
+            short = list(self._waiting) if is_short else []
+        if not short or not self._target.start(short, partial(self._defer, loop), self._finish):
             self._jobs.put(self._commit_waiting)
+
+    def _defer(self, loop: asyncio.AbstractEventLoop, job: Callable[[], None]) -> None:
+        """Queue a job for the thread once the loop has sent the commit to the standby, which has the longer way."""
+        with self._lock:
+            self._deferred = job
+        loop.call_soon(self._queue_deferred)
+
+    def _queue_deferred(self) -> None:
+        with self._lock:
+            job, self._deferred = self._deferred, None
+        if job is not None:
+            self._jobs.put(job)
 
     def _commit_waiting(self) -> None:
         self._flush_if_due()
@@ -139,9 +156,7 @@ class Sequencer:
                     loop.call_soon_threadsafe(self._continue, loop, answers.get(loop))
                 except RuntimeError:  # nobody waits on a closed loop
                     if loop in ready:
-                        log.warning(
-                            event("transactions were committed for a closed event loop", count=len(ready[loop]))
-                        )
+                        log.warning(event("committed for a closed event loop", count=len(ready[loop])))
             self._is_busy = False
 
     def _continue(self, loop: asyncio.AbstractEventLoop, answer: Callable[[], object] | None) -> None:

@@ -90,6 +90,8 @@ class UnconfirmedStore:
     """Whether the namenode's group guarantees that no later commit exists."""
     has_standby: bool = False
     """Whether a single datanode may be the only one with the last acknowledged commits."""
+    lacks_log: bool = False
+    """Whether the local log lacks the store's last commit, so that the store may have lost its list of datanodes."""
     reports: dict[NodeId, Report] = field(default_factory=dict)
     unverified_claim: str = ""
     """The first report of an unverified datanode that it is ahead."""
@@ -205,7 +207,13 @@ def _for_unconfirmed(store: UnconfirmedStore, now_s: float) -> Decision:
         for node, since_s in store.ahead_s.items():
             if node not in store.reports and now_s - since_s < AHEAD_S:
                 return Wait(f"recovering the last commit from datanode {node[:8]}")
-        if absent and store.has_standby and store.confirmed_s is not None and now_s - store.confirmed_s < STANDBY_S:
+        may_be_more = absent or (store.lacks_log and not store.voters)
+        if (
+            may_be_more
+            and store.has_standby
+            and store.confirmed_s is not None
+            and now_s - store.confirmed_s < STANDBY_S
+        ):
             return Wait(
                 "half of the datanodes have confirmed the metadata; waiting briefly for the rest, which may have "
                 "later changes"

@@ -124,6 +124,7 @@ class Recovery:
         self._on_open = on_open
         self._session = session
         self._engine = engine
+        self._tail = tail
         self._gate = gate
         self._registry = registry
         self._folder = folder
@@ -177,6 +178,9 @@ class Recovery:
             self._load_datanodes()
             records_deaths = self._engine.history.head.run != UNKNOWN_TIMELINE
             stored.voters = self._engine.read(partial(_voters, records_deaths=records_deaths))
+            stored.lacks_log = self._tail.start == self._tail.committed
+            if stored.is_confirmed:  # there are no voters
+                stored.confirmed_s = self._clock.monotonic_s()
         await self._step()
 
     async def _clear(self, restoring: RestoringRecord) -> None:
