@@ -170,6 +170,15 @@ class GetAttr(msgspec.Struct, frozen=True, array_like=True, tag=2):
     ino: Inode
 
 
+class Resolve(msgspec.Struct, frozen=True, array_like=True, tag=51):
+    """Mount to namenode: like `GetAttr`, for an inode number from a file handle.
+
+    No lookup has led to the inode, so the namenode first recalls the exclusive leases that may cover it.
+    """
+
+    ino: Inode
+
+
 class SetAttr(msgspec.Struct, frozen=True, array_like=True, tag=3):
     """Mount to namenode: change attributes; None leaves one unchanged. Returns `Attributes`.
 
@@ -626,7 +635,7 @@ Operation = (
     Lookup | GetAttr | SetAttr | ReadDirectory | Create | Link | Unlink | Rmdir | Rename | Open | Close | GetLayout
     | Allocate | Commit | Write | Abandon | Sync | GetXattr | SetXattr | ListXattrs | RemoveXattr | Punch
     | CopyRange | GetLock | SetLock | CancelLock | GetSpace | Forget | Goodbye | NoteAccess
-    | ReadDeferred | GetExport | GaveBack | Delegate | Reserve | Follow | Probed | Transferred | CreateUnnamed
+    | ReadDeferred | GetExport | GaveBack | Delegate | Reserve | Follow | Probed | Transferred | CreateUnnamed | Resolve
 )  # fmt: skip
 
 

@@ -3,9 +3,14 @@
 from __future__ import annotations
 
 import os
+import struct
 
 import pytest
+from msgspec.structs import astuple
 
+from dfslib.model import Attr, FileType
+from dfslib.mount.fuse.protocol import pack_statx_out
+from dfslib.namenode.namespace import records
 from tests.mount.real_mount import require_fuse, run
 
 
@@ -32,6 +37,12 @@ def test_the_other_fields_agree_with_stat(folder):
     assert [line.split("|")[0] for line in with_birth] == run(
         f"stat --cached=never -c '{fields}' *", folder
     ).splitlines()
+
+
+def test_an_inode_from_an_earlier_format_has_none():
+    stored = records.decode_attr(records.encode(astuple(Attr(2, FileType.FILE, 0o644, btime_ns=5))[:17]))
+    (mask,) = struct.unpack_from("=I", pack_statx_out(stored, 0), 32)
+    assert mask == 0x7FF  # STATX_BASIC_STATS
 
 
 def test_exported_files_have_none(mount, exporter):

@@ -42,6 +42,21 @@ def test_handles_survive_a_restart_and_renames(cluster, make_mount, monkeypatch,
     assert calls(code, mount.path) == ["one", "two", "target", f"{mount.path}/{minor}/moved/c", "f", "new", file]
 
 
+def test_a_handle_shows_what_another_host_has_not_flushed_yet(folder, other_mount):
+    code = f"""
+        os.chdir("{other_mount.path}")
+        for turn in range(5):
+            os.mkdir(directory := f"{folder}/{{turn}}")
+            for name in range(20):  # until the directory is delegated
+                with open(path := f"{{directory}}/{{name}}", "w") as file: file.write("first")
+            handle = handle_of(path)
+            print(read_handle(handle))
+            with open(path, "w") as file: file.write("second")
+            print(read_handle(handle))
+    """
+    assert calls(code, folder) == ["first", "second"] * 5
+
+
 def test_handles_of_removed_files_are_stale(cluster, folder, make_mount):
     run("mkdir -p empty tree/below; touch file replaced new open", folder)
     removed = handles(folder, "empty", "tree/below", "file", "replaced")

@@ -76,6 +76,7 @@ class Requests:
         self._changes: Mapping[type, Callable[[Session, int, Any], Awaitable[wire.Result]]] = {
             wire.GetLayout: lambda session, seq, request: reading.long_layout(session, request),
             wire.Open: self._open_shared,
+            wire.Resolve: self._resolve,
             wire.SetAttr: self._set_attr,
             wire.Create: self._create,
             wire.CreateUnnamed: self._create_unnamed,
@@ -216,6 +217,28 @@ class Requests:
 
     def _get_attr(self, session: Session, request: wire.GetAttr) -> wire.Attributes:
         return self._with_receipt(session, self._reading.get_attr(session, request))
+
+    async def _resolve(self, session: Session, seq: int, request: wire.Resolve) -> wire.Attributes:
+        """Return the attributes of a file handle's inode, once no other mount treats it as private.
+
+        A mount changes the files that it has created locally while it holds their directory. An inode does not record
+        its directory, so all leases of the mounts that may have created it are recalled.
+        """
+        ino, delegations = request.ino, self._sessions.delegations
+        if session.who.is_bound:  # it can reach only files that it has looked up, which has recalled their directories
+            return self._get_attr(session, wire.GetAttr(ino))
+        try:
+            answer = self._get_attr(session, wire.GetAttr(ino))
+            if answer.attr.is_dir:  # its own lease has been recalled
+                return answer
+            makers = [one for one in self._sessions.all() if ino in one.inodes or one.known_before]
+        except NotFound:  # its creation may not be flushed yet
+            makers = [one for one in self._sessions.all() if one.has_reserved(ino) or one.known_before]
+        makers = [one for one in makers if one is not session]
+        for _ in range(2 if makers else 0):  # the first flush may create subdirectories, which inherit leases
+            held = [one for one in delegations.directories() if any(delegations.has(maker, one) for maker in makers)]
+            await delegations.recall(held, session)
+        return self._get_attr(session, wire.GetAttr(ino))
 
     def _has_receipt(self, session: Session, request: wire.Open) -> bool:
         now_s = self._service.now_ns() / 1e9

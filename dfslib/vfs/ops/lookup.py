@@ -307,7 +307,7 @@ class Lookups:
 
     async def resolve(self, ino: InodeId) -> Attr:
         """See `FileSystem.resolve`."""
-        attr = await self.ask(wire.GetAttr(ino), self._invalidations.now())
+        attr = await self.ask(wire.Resolve(ino), self._invalidations.now())
         if not attr.nlink and not self._files.is_open(ino):
             self._forgets.add(ino)
             raise NotFound

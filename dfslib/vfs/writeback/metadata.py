@@ -495,7 +495,7 @@ class MetadataWriteback:
 
     def _remove_or_rename(self, request: wire.Unlink | wire.Rmdir | wire.Rename) -> wire.Result:
         if isinstance(request, wire.Rename) and request.whiteout is not None:
-            raise NotDelegated  # a queued operation has no room for the number of a second inode
+            raise NotDelegated  # a queued operation carries only one new inode number
         directories = _directories(request)
         self._directories.require_quiet(directories)
         self._keys.require_exclusive(directories)
