@@ -49,6 +49,8 @@ REPLICATION_ALL: Final = -1
 REPLICATION_MAX: Final = 64
 """The largest numeric replication factor; anything higher is probably a mistake. `all` has no limit."""
 
+CAPABILITY_XATTR: Final = b"security.capability"
+"""A program's capabilities (capabilities(7)). A change of its content, owner or group removes them."""
 
 EXPORTER: Final = "e0e0e0e0"
 """The suffix of exporters' node ids. A key is valid for one id, so an approved exporter cannot join as a datanode."""
@@ -106,6 +108,8 @@ class Attr(msgspec.Struct, frozen=True, array_like=True, gc=False):
     `parent` is set only for directories, and `target` only for symbolic links.
     `immutable`, for files only, forbids all changes to the content and attributes.
     `btime_ns` is the birth time, or 0 for an inode from before format 8 or in an export.
+    `acl` (see namespace/acls.py), `default_acl` and `capability` (`security.capability`) are empty if absent. They are
+    stored here because permission checks and writes need them without another request.
     """
 
     ino: InodeId
@@ -126,6 +130,9 @@ class Attr(msgspec.Struct, frozen=True, array_like=True, gc=False):
     replication: int = REPLICATION_DEFAULT
     immutable: bool = False
     btime_ns: int = 0
+    acl: bytes = b""
+    default_acl: bytes = b""
+    capability: bytes = b""
 
     @property
     def is_dir(self) -> bool:
@@ -138,6 +145,17 @@ class Attr(msgspec.Struct, frozen=True, array_like=True, gc=False):
         Setuid is cleared, and so is setgid if the group may execute. Directories keep both bits.
         """
         return self.mode if self.is_dir else self.mode & ~(0o6000 if self.mode & 0o010 else 0o4000)
+
+
+class AclChange(msgspec.Struct, frozen=True, array_like=True):
+    """A new access or `default` ACL, as the value of its extended attribute. An empty value removes the ACL.
+
+    `clear_setgid` is set if the caller is not in the file's group and lacks CAP_FSETID.
+    """
+
+    default: bool
+    value: bytes
+    clear_setgid: bool = False
 
 
 def clamped_time(time_ns: int) -> int:

@@ -43,6 +43,7 @@ class WriteOptions(msgspec.Struct, frozen=True):
     """Options for writing a file. None and False select the namenode's default.
 
     - `mode`, `mtime_ns`: permission bits and modification time.
+    - `umask`: bits to remove from `mode`, unless the directory has a default ACL, which then limits it instead.
     - `uid`, `gid`: the owner, applied to a replaced file too.
     - `parents`: create missing directories.
     - `replication`: `all` or a number of replicas.
@@ -58,10 +59,12 @@ class WriteOptions(msgspec.Struct, frozen=True):
     if_match: str | None = None
     uid: int | None = None
     gid: int | None = None
+    umask: int | None = None
 
     def query(self) -> str:
         return query(
             mode=self.mode if self.mode is None else format_mode(self.mode),
+            umask=None if self.mode is None or self.umask is None else format_mode(self.umask),
             uid=self.uid,
             gid=self.gid,
             mtime=self.mtime_ns if self.mtime_ns is None else format_time(self.mtime_ns),

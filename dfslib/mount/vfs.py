@@ -196,7 +196,7 @@ class VFS:
         self._path_calls = PathCalls(
             self._session, self._files, self._open_directories, self._leases, self._names, self._retries
         )
-        self._xattrs = Xattrs(self._lookups.attribute)
+        self._xattrs = Xattrs(self._lookups, self._files, self._kernel)
         self._attributes = AttributeSetter(
             clock, self._files, self._kernel, self._invalidations, self._lookups, self._opening, self._has_changed
         )
@@ -414,11 +414,13 @@ class VFS:
         kind = _TYPES.get(stat.S_IFMT(mode))
         if kind is None:
             raise InvalidArgument("mknod can create only files, FIFOs, devices and sockets")
-        new = wire.Create(parent, name, kind, stat.S_IMODE(mode), caller.uid, caller.gid, rdev)
+        new = wire.Create(parent, name, kind, stat.S_IMODE(mode), caller.uid, caller.gid, rdev, umask=caller.umask)
         return await self._make(caller, new)
 
     async def mkdir(self, caller: Caller, parent: InodeId, name: bytes, mode: int) -> Attr:
-        new = wire.Create(parent, name, FileType.DIRECTORY, stat.S_IMODE(mode), caller.uid, caller.gid)
+        new = wire.Create(
+            parent, name, FileType.DIRECTORY, stat.S_IMODE(mode), caller.uid, caller.gid, umask=caller.umask
+        )
         return await self._make(caller, new)
 
     async def symlink(self, caller: Caller, parent: InodeId, name: bytes, target: bytes) -> Attr:
@@ -459,7 +461,7 @@ class VFS:
         self._require_fresh_path(caller, parent)
         operation = wire.Create(
             parent, name, FileType.FILE, stat.S_IMODE(mode), caller.uid, caller.gid,
-            exclusive=bool(flags & os.O_EXCL), open=True, open_mode=open_mode(flags),
+            exclusive=bool(flags & os.O_EXCL), open=True, open_mode=open_mode(flags), umask=caller.umask,
         )  # fmt: skip
         mark = self._naming.making(parent, name)
         try:
@@ -480,7 +482,9 @@ class VFS:
     async def create_unnamed(self, caller: Caller, parent: InodeId, mode: int, flags: int) -> tuple[Attr, Opened]:
         self._passthrough.check(None, writes=True)
         self._require_fresh_path(caller, parent)
-        operation = wire.CreateUnnamed(parent, stat.S_IMODE(mode), caller.uid, caller.gid, open_mode(flags))
+        operation = wire.CreateUnnamed(
+            parent, stat.S_IMODE(mode), caller.uid, caller.gid, open_mode(flags), caller.umask
+        )
         attr, number, _ = await self._files.create(caller, operation, flags, kill_privileges=False)
         self._forgets.keep(attr.ino)
         self._retries.done(caller)
@@ -625,7 +629,13 @@ class VFS:
     # --------------------------------------------------------------------------- extended attributes, locks
 
     async def getxattr(self, caller: Caller, ino: InodeId, name: bytes) -> bytes:
-        return await (self._syncing.flush() if name == FLUSH_XATTR else self._xattrs.get(caller, ino, name))
+        if name == FLUSH_XATTR:
+            return await self._syncing.flush()
+        with self._retries.waiting(caller):  # a path walk waits for ACLs
+            return await self._xattrs.get(caller, ino, name)
+
+    def find_xattr(self, ino: InodeId, name: bytes) -> bytes | None:
+        return None if name == FLUSH_XATTR else self._xattrs.find(ino, name)
 
     async def setxattr(self, caller: Caller, ino: InodeId, name: bytes, value: bytes, flags: int) -> None:
         try:

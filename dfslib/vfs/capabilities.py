@@ -7,8 +7,9 @@ import os
 import signal
 from pathlib import Path
 
-from dfslib.model import Attr
-from dfslib.security.modes import READ, WRITE
+from dfslib.model import Attr, User
+from dfslib.security import acl
+from dfslib.security.modes import READ, WRITE, may
 from dfslib.vfs.filesystem import Caller
 
 
@@ -34,22 +35,25 @@ def has_capability(caller: Caller, capability: Capability) -> bool:
 
 
 def may_open(caller: Caller, attr: Attr, flags: int) -> bool:
-    """Return whether the file's mode allows the caller to open it with these flags.
+    """Return whether the file's mode and ACL allow the caller to open it with these flags.
 
     The kernel skips this check for a file that it asked to create, even if another host created it first. If the
-    thread's supplementary groups are unknown, both the group bits and the other bits must allow the access.
+    thread's supplementary groups are unknown, the access must be allowed whichever they are.
     """
     access = flags & os.O_ACCMODE
     wanted = (READ if access != os.O_WRONLY else 0) | (WRITE if access != os.O_RDONLY or flags & os.O_TRUNC else 0)
-    if caller.uid == attr.uid:
-        allowed = attr.mode >> 6
-    elif caller.gid == attr.gid:
-        allowed = attr.mode >> 3
-    elif (groups := _groups(caller)) is None:
-        allowed = attr.mode >> 3 & attr.mode
+    groups = [] if caller.uid == attr.uid else _groups(caller)
+    if groups is None:  # a second group never takes away what one group allows
+        possible = [(), (attr.gid,), *((entry.id,) for entry in acl.unpack(attr.acl) if entry.tag == acl.GROUP)]
     else:
-        allowed = attr.mode >> 3 if attr.gid in groups else attr.mode
-    return allowed & wanted == wanted or has_capability(caller, Capability.DAC_OVERRIDE)
+        possible = [tuple(groups)]
+    is_allowed = all(may(User(caller.uid, caller.gid, one), attr, wanted) for one in possible)
+    return is_allowed or has_capability(caller, Capability.DAC_OVERRIDE)
+
+
+def may_keep_setgid(caller: Caller, attr: Attr) -> bool:
+    """Return whether the caller is known to be in the file's group or to have CAP_FSETID (chmod(2))."""
+    return attr.gid in (caller.gid, *(_groups(caller) or ())) or has_capability(caller, Capability.FSETID)
 
 
 def is_killed(thread: int) -> bool:

@@ -15,7 +15,7 @@ from typing import Final, NamedTuple, NewType, Protocol
 from msgspec import Struct
 
 from dfslib.errors import DfsError, Unavailable
-from dfslib.model import Attr, InodeId
+from dfslib.model import AclChange, Attr, InodeId
 
 FLUSH_XATTR: Final = b"system.dfs.flush"
 """Reading this attribute waits until the namenode has all changes made on the mount. It fails with ETXTBSY on a timeout
@@ -40,12 +40,14 @@ KERNEL_PID: Final = -1
 
 class Caller(Struct, frozen=True, gc=False):
     """The thread that makes a call. `pid` is 0 if the thread is in a PID namespace that is not visible here, and
-    KERNEL_PID if the kernel is writing back mapped pages, or opens an inode for its own use.
+    KERNEL_PID if the kernel is writing back mapped pages, or opens an inode for its own use. `umask` is set only
+    for calls that create an inode, and only if it has not been applied to the mode yet.
     """
 
     uid: int
     gid: int
     pid: int
+    umask: int = 0
 
 
 class AttrUpdate(NamedTuple):
@@ -61,6 +63,8 @@ class AttrUpdate(NamedTuple):
     now_mtime: bool = False
     kill_privileges: bool = False
     """Also clear setuid, and setgid if the group may execute, as an unprivileged write or a chown does."""
+    acl: AclChange | None = None
+    """Excludes all other changes."""
 
 
 class Opened(NamedTuple):
@@ -393,8 +397,12 @@ class FileSystem(Protocol):
         """Raises NoAttribute."""
         ...
 
+    def find_xattr(self, ino: InodeId, name: bytes) -> bytes | None:
+        """Return the result of `getxattr` if it is cached, or raise its error."""
+        ...
+
     async def setxattr(self, caller: Caller, ino: InodeId, name: bytes, value: bytes, flags: int) -> None:
-        """`flags`: XATTR_CREATE (1), XATTR_REPLACE (2)."""
+        """`flags`: XATTR_CREATE (1), XATTR_REPLACE (2). ACLs are set and removed by `setattr` instead."""
         ...
 
     async def listxattr(self, caller: Caller, ino: InodeId) -> Sequence[bytes]: ...

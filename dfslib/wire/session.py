@@ -33,7 +33,7 @@ from typing import Annotated, Final
 
 import msgspec
 
-from dfslib.model import BlockId, BlockRef, Extent, FileType, InodeId, NodeId, Rights
+from dfslib.model import AclChange, BlockId, BlockRef, Extent, FileType, InodeId, NodeId, Rights
 from dfslib.wire.answers import (
     Attributes,
     Content,
@@ -183,7 +183,7 @@ class SetAttr(msgspec.Struct, frozen=True, array_like=True, tag=3):
     """Mount to namenode: change attributes; None leaves one unchanged. Returns `Attributes`.
 
     `kill_privileges` clears setuid, and setgid if the group may execute. With `size`, `generation` is checked as in
-    `Commit`, and `grow` leaves a longer file unchanged.
+    `Commit`, and `grow` leaves a longer file unchanged. `acl` excludes all other changes.
     """
 
     ino: Inode
@@ -196,6 +196,7 @@ class SetAttr(msgspec.Struct, frozen=True, array_like=True, tag=3):
     kill_privileges: bool = False
     generation: int = 0
     grow: bool = False
+    acl: AclChange | None = None
 
 
 class ReadDirectory(msgspec.Struct, frozen=True, array_like=True, tag=4):
@@ -214,7 +215,8 @@ class Create(msgspec.Struct, frozen=True, array_like=True, tag=5):
     """Mount to namenode: create an inode. Returns `Attributes`, whose `created` says whether it is new.
 
     If the name is taken, an `exclusive` request fails with Exists and any other returns the existing file. Only regular
-    files may be non-exclusive. With `open`, the file is also opened in `open_mode`, atomically.
+    files may be non-exclusive. With `open`, the file is also opened in `open_mode`, atomically. `umask` applies
+    unless the directory has a default ACL.
     """
 
     parent: Inode
@@ -228,6 +230,7 @@ class Create(msgspec.Struct, frozen=True, array_like=True, tag=5):
     exclusive: bool = True
     open: bool = False
     open_mode: OpenMode = OpenMode.READ
+    umask: int = 0
 
 
 class CreateUnnamed(msgspec.Struct, frozen=True, array_like=True, tag=50):
@@ -241,6 +244,7 @@ class CreateUnnamed(msgspec.Struct, frozen=True, array_like=True, tag=50):
     uid: int
     gid: int
     open_mode: OpenMode
+    umask: int = 0
 
 
 class Link(msgspec.Struct, frozen=True, array_like=True, tag=6):

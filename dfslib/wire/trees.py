@@ -13,6 +13,7 @@ import msgspec
 from msgspec import Meta
 
 from dfslib.model import FILE_SIZE_MAX, Attr, FileType
+from dfslib.security.acl import ACCESS_XATTR
 
 CONTENT_TYPE: Final = "application/msgpack"
 CHANGES_MAX: Final = 512
@@ -42,13 +43,22 @@ class Action(enum.IntEnum):
 
 
 class Metadata(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """Attributes to set; None leaves one unchanged. `xattrs`: a value of None removes the attribute."""
+    """Attributes to set; None leaves one unchanged. `xattrs`: a value of None removes the attribute.
+
+    With `umask`, which is only for a WRITE, `mode` is limited as in open(2): by the directory's default ACL if it has
+    one, and otherwise by `umask`.
+    """
 
     mode: int | None = None
     uid: int | None = None
     gid: int | None = None
     mtime_ns: int | None = None
     xattrs: dict[bytes, bytes | None] | None = None
+    umask: Annotated[int, Meta(ge=0, le=0o7777)] | None = None
+
+    def xattrs_in_order(self) -> list[tuple[bytes, bytes | None]]:
+        """Return `xattrs` with the access ACL last: it may take away the write permission that the others need."""
+        return sorted((self.xattrs or {}).items(), key=lambda one: one[0] == ACCESS_XATTR)
 
 
 class Change(msgspec.Struct, frozen=True, array_like=True, gc=False):

@@ -15,7 +15,7 @@ from dfslib.namenode.access.clients import Clients
 from dfslib.namenode.metadata.engine import ReadTxn
 from dfslib.namenode.namespace import records
 from dfslib.namenode.namespace.attrs import AttrChange
-from dfslib.namenode.namespace.create import NewInode, make_root
+from dfslib.namenode.namespace.create import DEFAULT_DIRECTORY, NewInode, make_root
 from dfslib.namenode.namespace.tokens import TokenRecord, put_token
 from dfslib.namenode.operations.attributes import RemoveXattr, SetAttributes, SetXattr, Touch
 from dfslib.namenode.operations.contents import Copy, Put, Write
@@ -61,7 +61,7 @@ def any_operation(random: Random) -> Operation | Query[object]:
         Create(ByPath(one, name_itself), DIRECTORY),
         Create(ByPath(one, new_link), link),
         Create(ByPath(one, new_link), link),
-        MakeDirectories(one, 0o755),
+        MakeDirectories(one, DEFAULT_DIRECTORY),
         Remove(ByPath(one, entry_itself), random.choice(list(RemovalKind))),
         Rename(ByPath(one, entry_itself), ByPath(other, name_itself)),
         Link(ByPath(one, unfollowed), ByPath(other, new_link)),
@@ -100,7 +100,7 @@ def test_nothing_of_the_other_changes_or_is_told() -> None:
         for path in map(parse_target, YOURS):
             new = Put(ByPath(path, file_or_new), 0, [], [], parents=path.path.names[:-1])
             await service.run(new, Context(who=THE_CLUSTER))
-        await service.run(MakeDirectories(parse_target("/mine"), 0o755), Context(who=THE_CLUSTER))
+        await service.run(MakeDirectories(parse_target("/mine"), DEFAULT_DIRECTORY), Context(who=THE_CLUSTER))
         token = TokenRecord("00000001", b"", Rights.WRITE, (b"mine",), 1)
         await engine.transact(lambda txn: put_token(txn, token))
         context = Context(who=Principal(token.id, token.rights, token.path))

@@ -377,7 +377,7 @@ class Carrier:
         if not path and special_files.is_special(place := special_files.resolved(source)):
             source = place
         if not self._run.options.archive:
-            options = WriteOptions(mode=metadata.mode, uid=metadata.uid, gid=metadata.gid)
+            options = WriteOptions(mode=metadata.mode, uid=metadata.uid, gid=metadata.gid, umask=metadata.umask)
             return put_file(b.operations, source, b.place(path), options, self._tally)
         # Private until it has its owner. The owner may be refused, which must not fail the upload.
         size = put_file(b.operations, source, b.place(path), WriteOptions(mode=0o600), self._tally)

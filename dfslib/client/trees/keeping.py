@@ -12,6 +12,8 @@ from dfslib.client.owners import Owner, own_umask, own_user
 from dfslib.client.transfers import TransferOptions
 from dfslib.client.trees.local_side import LocalSide
 from dfslib.client.trees.sides import Side, Status, Xattrs, is_directory
+from dfslib.model import CAPABILITY_XATTR
+from dfslib.security.acl import ACCESS_XATTR, ACL_XATTRS
 from dfslib.wire.trees import Metadata
 
 _WITHOUT_SET_ID: Final = 0o1777
@@ -27,28 +29,33 @@ class Keeping:
         self._is_upload = isinstance(a, LocalSide)
         self._is_download = isinstance(b, LocalSide)
         self._mask = 0o7777
+        self._umask: int | None = None
         if self._is_download and not options.archive:
             self._mask = _WITHOUT_SET_ID  # the owner changes, so cp(1) clears these bits too
         elif self._is_upload and not (options.keep_modes or options.archive):
-            self._mask = 0o777 & ~own_umask()
+            self._umask = own_umask()
+            self._mask = 0o777 & ~self._umask
 
     def of_copy(self, path: str, source: Status, present: Status | None) -> Metadata:
         """Return the attributes to set on a new copy. `present` is the DFS file that it overwrites, if any."""
         options, is_link = self._options, stat.S_ISLNK(source.st_mode)
         mode = None if is_link else source.st_mode & self._mask
         if options.archive:
-            return Metadata(mode, source.st_uid, source.st_gid, source.st_mtime_ns, self._xattrs(path, source, present))
+            return self._archived(path, source, present, is_rewritten=True)
         if not options.keep_times and present is not None:
             return Metadata()
         uid, gid = self._owner(source, is_new=present is None)
         mtime_ns = source.st_mtime_ns if options.keep_times and not is_link else None
-        metadata = Metadata(mode, uid, gid, mtime_ns, self._xattrs(path, source, None) if options.checked else None)
+        xattrs = self._differences(self._a.xattrs(path, source), self._inherited(source)) if options.checked else None
+        metadata = Metadata(mode, uid, gid, mtime_ns, xattrs)
+        if self._umask is not None and stat.S_ISREG(source.st_mode):  # a default ACL overrides the umask
+            return replace(metadata, mode=source.st_mode & 0o777, umask=self._umask)
         return self._without_foreign_set_id(metadata, source, present)
 
     def of_existing(self, path: str, source: Status, present: Status) -> Metadata:
         """Return the attributes to set on a destination entry whose content is already up to date."""
         if self._options.archive:
-            return self.of_copy(path, source, present)
+            return self._archived(path, source, present, is_rewritten=False)
         if not self._options.keep_times or stat.S_ISLNK(source.st_mode):
             return Metadata()
         metadata = Metadata(source.st_mode & self._mask, mtime_ns=source.st_mtime_ns)
@@ -87,20 +94,28 @@ class Keeping:
             return Owner(source.st_uid, source.st_gid) if is_kept else self._user
         return Owner(source.st_uid, source.st_gid) if is_new and not self._is_download else Owner()
 
-    def _xattrs(self, path: str, source: Status, present: Status | None) -> dict[bytes, bytes | None] | None:
+    def _archived(self, path: str, source: Status, present: Status | None, *, is_rewritten: bool) -> Metadata:
+        """Return all attributes of the source, without the extended attributes that `present` already has."""
         wanted = self._a.xattrs(path, source)
         had = self._inherited(source) if present is None else self._b.xattrs(path, present)
+        mode = None if stat.S_ISLNK(source.st_mode) else source.st_mode & self._mask
+        metadata = Metadata(mode, source.st_uid, source.st_gid, source.st_mtime_ns, self._differences(wanted, had))
+        if present is None or CAPABILITY_XATTR not in had:
+            return metadata
+        # A write drops capabilities, and so does the chown(2) that comes with any other change.
+        if is_rewritten or (CAPABILITY_XATTR in wanted and not self.is_met(metadata, present)):
+            had = {name: value for name, value in had.items() if name != CAPABILITY_XATTR}
+        return replace(metadata, xattrs=self._differences(wanted, had))
+
+    def _differences(self, wanted: Xattrs, had: Xattrs) -> dict[bytes, bytes | None] | None:
         names = (name for name in wanted.keys() | had.keys() if self._b.may_set_xattr(name))
-        # A change of the owner clears capabilities, so all are set again.
-        is_chowned = present is not None and (present.st_uid, present.st_gid) != (source.st_uid, source.st_gid)
-        return {name: wanted.get(name) for name in names if is_chowned or wanted.get(name) != had.get(name)} or None
+        return {name: wanted.get(name) for name in names if wanted.get(name) != had.get(name)} or None
 
     def _inherited(self, source: Status) -> Xattrs:
-        """Return placeholders for the ACLs that a new local entry may inherit from its directory.
+        """Return placeholders for the ACLs that a new entry may inherit from its directory.
 
         Their values match no source, so the copy always overwrites or removes these ACLs.
         """
-        if not self._is_download or not hasattr(os, "removexattr") or stat.S_ISLNK(source.st_mode):
+        if (self._is_download and not hasattr(os, "removexattr")) or stat.S_ISLNK(source.st_mode):
             return {}
-        kinds = (b"access", b"default") if is_directory(source) else (b"access",)
-        return {b"system.posix_acl_" + kind: b"" for kind in kinds}
+        return dict.fromkeys(ACL_XATTRS if is_directory(source) else [ACCESS_XATTR], b"")

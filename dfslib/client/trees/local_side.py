@@ -152,7 +152,7 @@ def set_local_metadata(file: str | int, metadata: Metadata, *, is_link: bool = F
             raise OSError(errno.ENOTSUP, "cannot set extended attributes on this operating system", file)
         if not is_link and metadata.mode is not None and not os.stat(file).st_mode & stat.S_IWUSR:
             os.chmod(file, metadata.mode & 0o777 | stat.S_IWUSR)  # xattr(7) requires write permission
-        for name, value in metadata.xattrs.items():
+        for name, value in metadata.xattrs_in_order():
             if value is None:
                 _remove_xattr(file, name, follow=not is_link)
             else:

@@ -22,7 +22,8 @@ from dfslib.client.operations import AttributeChange, Operations, query
 from dfslib.client.results import FileInfo, info_of_attr
 from dfslib.client.transport import HttpRequest, Repeat, Transport
 from dfslib.client.trees.sides import Status, Xattrs, changed, is_portable
-from dfslib.model import TYPE_BITS, FileType
+from dfslib.model import CAPABILITY_XATTR, TYPE_BITS, FileType
+from dfslib.security.acl import ACCESS_XATTR, ACL_XATTRS
 from dfslib.wire import routes
 from dfslib.wire.trees import CONTENT_TYPE, Action, Batch, Change, Listed, Metadata, Scan
 from dfslib.wire.undecodable import UNDECODABLE
@@ -174,10 +175,10 @@ class RemoteSide:
         elif metadata.xattrs and not is_link:
             if mode is not None and not mode & stat.S_IWUSR:  # xattr(7) requires write permission
                 self._set(place, AttributeChange(mode=mode & 0o777 | stat.S_IWUSR), is_link)
-            for name, value in metadata.xattrs.items():
+            for name, value in metadata.xattrs_in_order():
                 if value is None:
-                    self.operations.remove_extended_attribute(place, os.fsdecode(name))
-                else:
+                    self._remove_xattr(place, name)
+                elif name != CAPABILITY_XATTR:
                     self.operations.set_extended_attribute(place, os.fsdecode(name), value)
         try:
             self._set(place, AttributeChange(mode, metadata.uid, metadata.gid, mtime_ns=metadata.mtime_ns), is_link)
@@ -187,7 +188,16 @@ class RemoteSide:
             mode = mode and mode & ~(stat.S_ISUID | stat.S_ISGID)
             self._set(place, AttributeChange(mode, mtime_ns=metadata.mtime_ns), is_link)
             return False
+        if not is_link and (capability := (metadata.xattrs or {}).get(CAPABILITY_XATTR)):  # a new owner would drop it
+            self.operations.set_extended_attribute(place, os.fsdecode(CAPABILITY_XATTR), capability)
         return True
+
+    def _remove_xattr(self, place: str, name: bytes) -> None:
+        try:
+            self.operations.remove_extended_attribute(place, os.fsdecode(name))
+        except OSError as error:
+            if name not in ACL_XATTRS or error.errno != errno.ENOTSUP:  # an exported file has no ACL to remove
+                raise
 
     def _set(self, place: str, change: AttributeChange, is_link: bool) -> None:
         if change != AttributeChange():
@@ -214,7 +224,7 @@ class RemoteSide:
         copy = posixpath.join(posixpath.dirname(path), f".{secrets.token_hex(8)}.dfs-part")
         copy_file(self.operations, self.place(path), self.place(copy))
         try:
-            self.set_metadata(copy, Metadata(xattrs={**self.xattrs(path, found)}))
+            self.set_metadata(copy, Metadata(xattrs={ACCESS_XATTR: None, **self.xattrs(path, found)}))
             self.rename(copy, path)
         except BaseException:
             with contextlib.suppress(FileNotFoundError):  # the rename succeeded after all

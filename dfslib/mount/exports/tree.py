@@ -11,7 +11,7 @@ from contextlib import suppress
 from functools import partial
 from random import Random
 
-from dfslib.errors import DfsError, Exported, InvalidArgument, NotSupported, Stale
+from dfslib.errors import DfsError, Exported, InvalidArgument, NoAttribute, NotSupported, Stale
 from dfslib.model import Attr, FileType, InodeId
 from dfslib.mount.exports.files import ExportedFiles
 from dfslib.mount.exports.places import ExportedInode, is_exported
@@ -30,6 +30,7 @@ from dfslib.vfs.filesystem import (
     ReadDone,
     Space,
 )
+from dfslib.vfs.ops.xattrs import require_supported
 from dfslib.wire.exports import Removal
 
 
@@ -135,6 +136,8 @@ class TreeWithExports:
         place = self._inside(ino)
         if place is None:
             return await self._vfs.setattr(caller, ino, update, handle)
+        if update.acl is not None:  # cp(1) then uses chmod(2)
+            raise NotSupported("exported files cannot have ACLs")
         return await self._exports.setattr(place, update, is_open=handle is not None)
 
     async def set_immutable(self, caller: Caller, ino: InodeId, *, immutable: bool) -> None:
@@ -150,13 +153,13 @@ class TreeWithExports:
         place = self._place(parent)
         if place is None:
             return await self._vfs.mknod(caller, parent, name, mode, rdev)
-        return await self._exports.mknod(caller, place, name, mode)
+        return await self._exports.mknod(caller, place, name, mode & ~caller.umask)
 
     async def mkdir(self, caller: Caller, parent: InodeId, name: bytes, mode: int) -> Attr:
         place = self._place(parent)
         if place is None:
             return await self._vfs.mkdir(caller, parent, name, mode)
-        return await self._exports.make(caller, place, name, FileType.DIRECTORY, mode, b"")
+        return await self._exports.make(caller, place, name, FileType.DIRECTORY, mode & ~caller.umask, b"")
 
     async def symlink(self, caller: Caller, parent: InodeId, name: bytes, target: bytes) -> Attr:
         place = self._place(parent)
@@ -202,7 +205,7 @@ class TreeWithExports:
         place = self._place(parent)
         if place is None:
             return await self._vfs.create(caller, parent, name, mode, flags, kill_privileges=kill_privileges)
-        return await self._exports.create(caller, place, name, mode, flags)
+        return await self._exports.create(caller, place, name, mode & ~caller.umask, flags)
 
     async def create_unnamed(self, caller: Caller, parent: InodeId, mode: int, flags: int) -> tuple[Attr, Opened]:
         if self._place(parent) is None:
@@ -327,6 +330,14 @@ class TreeWithExports:
     async def getxattr(self, caller: Caller, ino: InodeId, name: bytes) -> bytes:
         place = self._inside(ino)
         return await (self._vfs.getxattr(caller, ino, name) if place is None else self._exports.getxattr(place, name))
+
+    def find_xattr(self, ino: InodeId, name: bytes) -> bytes | None:
+        if not is_exported(ino):
+            return self._vfs.find_xattr(ino, name)
+        require_supported(name)
+        if not name.startswith(b"user."):
+            raise NoAttribute
+        return None
 
     async def setxattr(self, caller: Caller, ino: InodeId, name: bytes, value: bytes, flags: int) -> None:
         place = self._inside(ino)

@@ -27,7 +27,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any, Final, TypeVar
 
-from dfslib.errors import DfsError, InputOutput, InvalidArgument, Stale
+from dfslib.errors import DfsError, InputOutput, InvalidArgument, NotSupported, Stale
 from dfslib.model import ROOT, TYPE_BITS, Attr, InodeId
 from dfslib.mount.fuse import libfuse
 from dfslib.mount.fuse.mounting import unmount
@@ -36,6 +36,7 @@ from dfslib.runtime.executor import Executor
 from dfslib.runtime.logs import event
 from dfslib.runtime.tasks import settle
 from dfslib.vfs.filesystem import (
+    FLUSH_XATTR,
     RENAME_WHITEOUT,
     AttrUpdate,
     Caller,
@@ -56,6 +57,8 @@ _ENCODING: Final = "latin-1"
 _UTIME_NOW: Final = (1 << 30) - 1
 _UTIME_OMIT: Final = (1 << 30) - 2
 _NO_ID: Final = (1 << 32) - 1
+_XATTR_PREFIXES: Final = (b"user.", b"trusted.")
+"""Under libfuse 2, no kernel enforces ACLs, and not every kernel checks who sets them or `security.` attributes."""
 _ALWAYS_ALLOWED: Final = frozenset({"init", "destroy", "flush", "release", "releasedir"})
 """Operations that run even while the mount refuses service."""
 _LOCK_KINDS: Final = {
@@ -372,19 +375,20 @@ class _Operations:
         }
 
     def getxattr(self, path: str, name: str, _position: int = 0) -> bytes:
-        caller = self._caller()
-        return self._with(path, lambda ino, _: self._fs.getxattr(caller, ino, name.encode(_ENCODING)))
+        caller, raw = self._caller(), _xattr_name(name)
+        return self._with(path, lambda ino, _: self._fs.getxattr(caller, ino, raw))
 
     def setxattr(self, path: str, name: str, value: bytes, flags: int, _position: int = 0) -> None:
-        caller, raw = self._caller(), name.encode(_ENCODING)
+        caller, raw = self._caller(), _xattr_name(name)
         self._with(path, lambda ino, _: self._fs.setxattr(caller, ino, raw, value, flags))
 
     def listxattr(self, path: str) -> list[str]:
         caller = self._caller()
-        return [name.decode(_ENCODING) for name in self._with(path, lambda ino, _: self._fs.listxattr(caller, ino))]
+        names = self._with(path, lambda ino, _: self._fs.listxattr(caller, ino))
+        return [name.decode(_ENCODING) for name in names if name.startswith(_XATTR_PREFIXES)]
 
     def removexattr(self, path: str, name: str) -> None:
-        caller, raw = self._caller(), name.encode(_ENCODING)
+        caller, raw = self._caller(), _xattr_name(name)
         self._with(path, lambda ino, _: self._fs.removexattr(caller, ino, raw))
 
     def lock(self, _: str | None, fi: Any, command: int, pointer: Any) -> None:
@@ -465,6 +469,13 @@ class _Operations:
 
     def _wait(self, call: Coroutine[Any, Any, T]) -> T:
         return asyncio.run_coroutine_threadsafe(call, self._loop).result()
+
+
+def _xattr_name(name: str) -> bytes:
+    raw = name.encode(_ENCODING)
+    if not raw.startswith(_XATTR_PREFIXES) and raw != FLUSH_XATTR:
+        raise NotSupported("a libfuse mount supports only user.* and trusted.* attributes")
+    return raw
 
 
 def _stat(attr: Attr) -> dict[str, int]:

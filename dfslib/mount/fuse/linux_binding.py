@@ -487,6 +487,7 @@ class LinuxBinding:
         agreed = offered & (fuse.WANTED | (Init.EXPORT_SUPPORT if self._options.handles else Init.NO_EXPORT_SUPPORT))
         if os.geteuid() != 0:  # passthrough needs root, and would use up a level of file system stacking
             agreed &= ~Init.PASSTHROUGH
+        self._requests.has_setxattr_flags = Init.SETXATTR_EXT in agreed
         self._reply(unique, [_init_out(minor, max(read_ahead, READ_AHEAD_KIB << 10), agreed)])
         backings = KernelBackings(self._device) if Init.PASSTHROUGH in agreed else None
         self._notifier = KernelNotifier(

@@ -87,11 +87,13 @@ class Init(enum.IntFlag):
     READDIRPLUS_AUTO = 1 << 14
     ASYNC_DIO = 1 << 15
     PARALLEL_DIROPS = 1 << 18
+    POSIX_ACL = 1 << 20
     ABORT_ERROR = 1 << 21
     MAX_PAGES = 1 << 22
     CACHE_SYMLINKS = 1 << 23
     EXPLICIT_INVAL_DATA = 1 << 25
     HANDLE_KILLPRIV_V2 = 1 << 28
+    SETXATTR_EXT = 1 << 29
     INIT_EXT = 1 << 30
     HAS_EXPIRE_ONLY = 1 << 35
     PASSTHROUGH = 1 << 37
@@ -110,7 +112,9 @@ WANTED: Final = (
     | Init.ATOMIC_O_TRUNC  # open and truncate in one request, so no other open comes between
     | Init.POSIX_LOCKS  # the namenode keeps fcntl(2) locks, so they hold across mounts
     | Init.FLOCK_LOCKS  # flock(2) as well
-    | Init.DONT_MASK  # the kernel sends the umask, and the mount applies it
+    | Init.DONT_MASK  # the kernel sends the umask, which a default ACL overrides
+    | Init.POSIX_ACL  # the kernel enforces and caches ACLs; inheritance and the mode are left to the file system
+    | Init.SETXATTR_EXT  # the kernel says whether setting an ACL must clear setgid
     | Init.HANDLE_KILLPRIV_V2  # the namenode clears setuid and setgid with the write, saving a request
     | Init.CACHE_SYMLINKS  # their targets never change
     | Init.PASSTHROUGH  # the kernel reads some files directly; needs root
@@ -128,6 +132,7 @@ The binding adds either EXPORT_SUPPORT, for file handles, or NO_EXPORT_SUPPORT.
 
 _INTRODUCED_IN: Final = {
     Init.HANDLE_KILLPRIV_V2: 33,
+    Init.SETXATTR_EXT: 33,
     Init.INIT_EXT: 36,
     Init.HAS_EXPIRE_ONLY: 38,
     Init.PASSTHROUGH: 40,
@@ -213,6 +218,7 @@ FSYNC_FDATASYNC: Final = 1
 WRITE_CACHE: Final = 1
 WRITE_KILL_SUIDGID: Final = 4
 LOCK_FLOCK: Final = 1
+SETXATTR_ACL_KILL_SGID: Final = 1
 
 
 class Valid:

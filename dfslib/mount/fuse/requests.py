@@ -16,10 +16,12 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from dfslib.errors import InvalidArgument, Unavailable
-from dfslib.model import Attr, FileType, InodeId
+from dfslib.model import AclChange, Attr, FileType, InodeId
 from dfslib.mount.fuse import file_flags
 from dfslib.mount.fuse import protocol as fuse
 from dfslib.mount.fuse.protocol import Op, Valid
+from dfslib.security.acl import ACCESS_XATTR, ACL_XATTRS, DEFAULT_XATTR
+from dfslib.vfs.capabilities import may_keep_setgid
 from dfslib.vfs.filesystem import (
     FLUSH_XATTR,
     KERNEL_PID,
@@ -35,7 +37,6 @@ from dfslib.vfs.filesystem import (
     NotRevalidated,
     Opened,
 )
-from dfslib.vfs.ops.xattrs import require_possible
 
 _NS: Final = 1_000_000_000
 _LOCK_KINDS: Final = {0: LockKind.READ, 1: LockKind.WRITE, 2: LockKind.UNLOCK}
@@ -88,6 +89,8 @@ class Requests:
     def __init__(self, filesystem: FileSystem, owners: Owners) -> None:
         self._fs = filesystem
         self._owners = owners
+        self.has_setxattr_flags = False
+        """Whether SETXATTR_EXT was negotiated (Linux 5.13), which lengthens the request."""
         self._handlers: dict[int, Callable[[KernelRequest], Awaitable[KernelAnswer]]] = {
             Op.LOOKUP: self._lookup,
             Op.GETATTR: self._getattr,
@@ -208,8 +211,10 @@ class Requests:
         self._fs.releasedir(fuse.RELEASE_IN.unpack_from(request.data)[0])
         return _EMPTY
 
-    def _find_xattr(self, request: KernelRequest) -> None:
-        require_possible(*_names(request.data[fuse.TWO.size :], 1))
+    def _find_xattr(self, request: KernelRequest) -> KernelAnswer | None:
+        (name,) = _names(request.data[fuse.TWO.size :], 1)
+        value = self._fs.find_xattr(request.node, name)
+        return None if value is None else _sized(value, fuse.TWO.unpack_from(request.data)[0])
 
     # ------------------------------------------------------------------------------------------------ answers
 
@@ -284,13 +289,12 @@ class Requests:
     async def _mknod(self, request: KernelRequest) -> KernelAnswer:
         mode, rdev, umask, _ = fuse.FOUR.unpack_from(request.data)
         (name,) = _names(request.data[fuse.FOUR.size :], 1)
-        return self._entry(await self._fs.mknod(request.caller, request.node, name, mode & ~umask, rdev))
+        return self._entry(await self._fs.mknod(_creator(request, umask), request.node, name, mode, rdev))
 
     async def _mkdir(self, request: KernelRequest) -> KernelAnswer:
         mode, umask = fuse.TWO.unpack_from(request.data)
         (name,) = _names(request.data[fuse.TWO.size :], 1)
-        mode = stat.S_IMODE(mode & ~umask)
-        return self._entry(await self._fs.mkdir(request.caller, request.node, name, mode))
+        return self._entry(await self._fs.mkdir(_creator(request, umask), request.node, name, stat.S_IMODE(mode)))
 
     async def _unlink(self, request: KernelRequest) -> KernelAnswer:
         (name,) = _names(request.data, 1)
@@ -329,15 +333,15 @@ class Requests:
     async def _create(self, request: KernelRequest) -> KernelAnswer:
         flags, mode, umask, how = fuse.FOUR.unpack_from(request.data)
         (name,) = _names(request.data[fuse.FOUR.size :], 1)
-        mode = stat.S_IMODE(mode & ~umask)
-        kill = _kills_privileges(request.caller, how)
-        attr, opened = await self._fs.create(request.caller, request.node, name, mode, flags, kill_privileges=kill)
+        caller, mode = _creator(request, umask), stat.S_IMODE(mode)
+        kill = _kills_privileges(caller, how)
+        attr, opened = await self._fs.create(caller, request.node, name, mode, flags, kill_privileges=kill)
         return self._created(attr, opened)
 
     async def _tmpfile(self, request: KernelRequest) -> KernelAnswer:
         flags, mode, umask, _ = fuse.FOUR.unpack_from(request.data)
-        mode = stat.S_IMODE(mode & ~umask)
-        return self._created(*await self._fs.create_unnamed(request.caller, request.node, mode, flags))
+        caller, mode = _creator(request, umask), stat.S_IMODE(mode)
+        return self._created(*await self._fs.create_unnamed(caller, request.node, mode, flags))
 
     def _created(self, attr: Attr, opened: Opened) -> KernelAnswer:
         entry = self._entry(attr)
@@ -442,11 +446,25 @@ class Requests:
 
     async def _setxattr(self, request: KernelRequest) -> KernelAnswer:
         size, flags = fuse.TWO.unpack_from(request.data)
-        rest = bytes(request.data[fuse.TWO.size :])
+        rest = bytes(request.data[(fuse.FOUR if self.has_setxattr_flags else fuse.TWO).size :])
         name, _, value = rest.partition(b"\0")
         if len(value) < size:
             raise Malformed("an extended attribute is shorter than its declared size")
+        if name in ACL_XATTRS:
+            clear_setgid = name == ACCESS_XATTR and await self._must_clear_setgid(request)
+            return await self._set_acl(request, AclChange(name == DEFAULT_XATTR, value[:size], clear_setgid))
         await self._fs.setxattr(request.caller, request.node, name, value[:size], flags)
+        return _EMPTY
+
+    async def _must_clear_setgid(self, request: KernelRequest) -> bool:
+        if self.has_setxattr_flags:
+            return bool(fuse.FOUR.unpack_from(request.data)[2] & fuse.SETXATTR_ACL_KILL_SGID)
+        attr = self._shown(await self._fs.getattr(request.caller, request.node, None))
+        return bool(attr.mode & stat.S_ISGID) and not may_keep_setgid(request.caller, attr)
+
+    async def _set_acl(self, request: KernelRequest, change: AclChange) -> KernelAnswer:
+        """Set an ACL like a mode, so that it is written back like one: `cp -p` uses it instead of chmod(2)."""
+        await self._fs.setattr(request.caller, request.node, AttrUpdate(acl=change), None)
         return _EMPTY
 
     async def _getxattr(self, request: KernelRequest) -> KernelAnswer:
@@ -461,6 +479,8 @@ class Requests:
 
     async def _removexattr(self, request: KernelRequest) -> KernelAnswer:
         (name,) = _names(request.data, 1)
+        if name in ACL_XATTRS:
+            return await self._set_acl(request, AclChange(name == DEFAULT_XATTR, b""))
         await self._fs.removexattr(request.caller, request.node, name)
         return _EMPTY
 
@@ -497,6 +517,10 @@ def _refuse_unknown_ioctl(request: KernelRequest) -> KernelAnswer | None:
     """Reply ENOTTY without a task. Many programs ask whether each file that they open is a terminal."""
     command = fuse.IOCTL_IN.unpack_from(request.data)[2]
     return None if command in file_flags.GET or command in file_flags.SET else _NO_SUCH_IOCTL
+
+
+def _creator(request: KernelRequest, umask: int) -> Caller:
+    return replace(request.caller, umask=umask)
 
 
 def _opener(request: KernelRequest) -> Caller:

@@ -141,6 +141,8 @@ class _Recorded(Operation, frozen=True):
                 return {"action": "touch", "path": path(place)}
             case attributes.SetXattr(inode, name):
                 return {"action": "setxattr", "path": path(inode), "name": _text(name)}
+            case attributes.SetAcl(inode, name, value):
+                return {"action": "setxattr" if value else "removexattr", "path": path(inode), "name": _text(name)}
             case attributes.RemoveXattr(inode, name):
                 return {"action": "removexattr", "path": path(inode), "name": _text(name)}
         return {"action": type(operation).__name__}
@@ -169,7 +171,8 @@ def _describe_change(batch: ApplyBatch, change: Change) -> _Fields:
         link = {"target": _text(change.data)} if change.type is FileType.SYMLINK else {}
         fields = {"action": _CREATES.get(change.type, "create"), "path": place, **link}
     xattrs = ",".join(map(_text, metadata.xattrs)) if metadata.xattrs else None
-    values = asdict(metadata) | {"mode": None if metadata.mode is None else f"{metadata.mode:04o}", "xattrs": xattrs}
+    mode = None if metadata.mode is None else f"{metadata.mode & ~(metadata.umask or 0):04o}"
+    values = asdict(metadata) | {"mode": mode, "xattrs": xattrs, "umask": None}
     return fields | {name: value for name, value in values.items() if value is not None}
 
 

@@ -217,9 +217,11 @@ class WriteView(ReadView):
             # An upload names the owner that the file had on the client. Only a supplementary group is a choice.
             is_chosen = self._owns(old) and new.gid != self._user.gid and new.gid in self._user.groups
             new = replace(new, uid=old.uid, gid=new.gid if is_chosen else old.gid)
+        if new.capability and new.capability != old.capability:
+            raise NotPermitted("only root can give a file capabilities")
         if ino not in self._made:
             self._require_change(old, new)
-        if new.mode != old.mode:
+        if (new.mode, new.acl) != (old.mode, old.acl):
             if new.gid not in self._user.all_groups:
                 new = replace(new, mode=new.mode & ~_SETGID)  # chmod(2)
         elif new.gid != old.gid or new.version != old.version:
@@ -239,6 +241,11 @@ class WriteView(ReadView):
         is_as_by_write = new.mode == old.unprivileged_mode and self._may_write(old)
         if new.mode != old.mode and not (owns or is_as_by_write):
             raise NotPermitted("only the owner can change a file's mode")
+        if (new.acl, new.default_acl) != (old.acl, old.default_acl) and not owns:
+            raise NotPermitted("only the owner can change a file's ACL")
+        drops_capability = old.capability != new.capability  # the kernel requests this before a write or a chown
+        if drops_capability and not (owns or self._may_write(old)):
+            raise NotPermitted("only the owner and users who may write a file can remove its capabilities")
         if new.immutable != old.immutable:
             raise NotPermitted("only root can set or clear the immutable flag")
         if new.parent != old.parent:  # its `..`
@@ -250,7 +257,7 @@ class WriteView(ReadView):
             self._written.add(ino)
         keeps_times = (new.ctime_ns, new.mtime_ns) == (old.ctime_ns, old.mtime_ns)
         follows = ino in self._written or ino in self._renamed or new.nlink != old.nlink or keeps_times
-        if not follows and not owns:  # an explicit request, even if it changes only the ctime
+        if not (follows or owns or drops_capability):  # an explicit request, even if it changes only the ctime
             if new.mtime_ns != new.ctime_ns:
                 raise NotPermitted("only the owner can set a file's times")
             if not self._may_write(old):

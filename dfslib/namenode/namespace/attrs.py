@@ -31,10 +31,15 @@ class AttrChange(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def set_attrs(txn: Txn, ino: InodeId, change: AttrChange, now_ns: int) -> Attr:
-    """Apply `change` to an inode and update its ctime. Raises NotFound, InvalidArgument, NotPermitted."""
+    """Apply `change` to an inode and update its ctime. Raises NotFound, InvalidArgument, NotPermitted.
+
+    A file that gets another owner or group loses its capabilities.
+    """
     change.check()
     attr = records.get_attr(txn, ino)
     require_mutable(attr)
+    if attr.capability and not attr.is_dir and not (change.uid in (None, attr.uid) and change.gid in (None, attr.gid)):
+        attr = replace(attr, capability=b"")
     values = {name: getattr(change, name) for name in change.__struct_fields__}
     for name in ("atime_ns", "mtime_ns"):
         if values[name] is not None:

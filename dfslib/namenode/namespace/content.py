@@ -228,6 +228,10 @@ def _finish_change(txn: Txn, file: Attr, freed: int, grown: int, now_ns: int) ->
 
 
 def _with_new_version(file: Attr, now_ns: int) -> Attr:
-    """Return the attributes with a new mtime, ctime and version. Raises NotPermitted if the file is immutable."""
+    """Return the attributes with a new mtime, ctime and version. Raises NotPermitted if the file is immutable.
+
+    Capabilities were granted to the old content, so they are dropped even if root writes, as in Linux.
+    """
     require_mutable(file)
-    return replace(file, mtime_ns=now_ns, ctime_ns=now_ns, version=max(file.version + 1, now_ns // 1000))
+    version = max(file.version + 1, now_ns // 1000)
+    return replace(file, mtime_ns=now_ns, ctime_ns=now_ns, version=version, capability=b"")

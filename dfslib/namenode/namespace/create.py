@@ -11,6 +11,7 @@ from dfslib.errors import Exists, InvalidArgument, NameTooLong, NotADirectory
 from dfslib.model import PATH_MAX, ROOT, Attr, FileType, InodeId
 from dfslib.namenode.metadata.engine import Txn
 from dfslib.namenode.namespace import keys, records
+from dfslib.namenode.namespace.acls import inherit
 from dfslib.namenode.namespace.attrs import touch_directory
 from dfslib.namenode.namespace.exports import require_entries
 from dfslib.namenode.namespace.lookup import TreePath, resolve
@@ -24,10 +25,12 @@ class NewInode(msgspec.Struct, frozen=True, kw_only=True):
     """The attributes of an inode to create.
 
     If `replication` is None, it is inherited from the directory. `ino` is a reserved number, or 0 to allocate one.
+    `umask` is removed from `mode`, unless the directory has a default ACL.
     """
 
     type: FileType
     mode: int
+    umask: int = 0
     uid: int = 0
     gid: int = 0
     rdev: int = 0
@@ -36,7 +39,9 @@ class NewInode(msgspec.Struct, frozen=True, kw_only=True):
     ino: InodeId = InodeId(0)
 
 
-_DIRECTORY = NewInode(type=FileType.DIRECTORY, mode=0o755)
+DEFAULT_FILE: Final = NewInode(type=FileType.FILE, mode=0o666, umask=0o022)
+DEFAULT_DIRECTORY: Final = NewInode(type=FileType.DIRECTORY, mode=0o777, umask=0o022)
+"""What a request without a mode creates: the same as a shell with the usual umask."""
 
 
 def create(txn: Txn, parent: InodeId, name: bytes, new: NewInode, now_ns: int) -> Attr:
@@ -80,10 +85,11 @@ def _store_inode(txn: Txn, directory: Attr, new: NewInode, now_ns: int, *, nlink
         raise InvalidArgument("a symbolic link needs a non-empty target without NUL; other file types take no target")
     is_dir = new.type is FileType.DIRECTORY
     inherits = bool(directory.mode & _SETGID)
+    mode, acl = (new.mode, b"") if new.type is FileType.SYMLINK else inherit(directory, new.mode, new.umask)
     attr = Attr(
         ino=_reserved(txn, new.ino) if new.ino else records.next_inode(txn),
         type=new.type,
-        mode=new.mode | (_SETGID if inherits and is_dir else 0),
+        mode=mode | (_SETGID if inherits and is_dir else 0),
         uid=new.uid,
         gid=directory.gid if inherits else new.gid,
         nlink=nlink,
@@ -97,6 +103,8 @@ def _store_inode(txn: Txn, directory: Attr, new: NewInode, now_ns: int, *, nlink
         target=new.target,
         replication=directory.replication if new.replication is None else new.replication,
         btime_ns=now_ns,
+        acl=acl,
+        default_acl=directory.default_acl if is_dir else b"",
     )
     records.put_attr(txn, attr)
     records.add_totals(txn, files=int(not is_dir), directories=int(is_dir))
@@ -134,7 +142,7 @@ def make_directories(txn: Txn, names: Sequence[bytes], now_ns: int) -> InodeId:
         found = records.named_attr(txn, dentry.ino) if dentry else None
         if found and found.type is FileType.SYMLINK:
             parent, name, found = resolve(txn, TreePath(names[:depth]))  # the link's target
-        directory = found or create(txn, parent, name, _DIRECTORY, now_ns)
+        directory = found or create(txn, parent, name, DEFAULT_DIRECTORY, now_ns)
         if not directory.is_dir:
             raise NotADirectory
     return directory.ino

@@ -16,7 +16,7 @@ directories have entries.
 | `h` node block      | (empty)         | present exactly if the block's record lists the datanode (holders.py) |
 | `u` replicas block  | commit number   | repair queue; the block is in use and has this many holders |
 | `p` block           | (empty)         | replaces `u` if the block has enough replicas in too few failure domains |
-| `x` ino name        | bytes           | an extended attribute; the inode exists |
+| `x` ino name        | bytes           | an extended attribute, unless it is in Attr (xattr.py); the inode exists |
 | `n` node            | NodeRecord      | a datanode that has joined |
 | `a` node            | AdmittedRecord  | that datanode's most recently admitted process |
 | `v` node            | ApprovalRecord  | an operator has approved or revoked the datanode (approvals.py) |

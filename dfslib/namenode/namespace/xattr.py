@@ -1,4 +1,8 @@
-"""Extended attributes (xattr(7)). `user.dfs.replication` and `trusted.dfs.immutable` expose fields of the inode."""
+"""Extended attributes (xattr(7)).
+
+The ACLs, `security.capability`, `user.dfs.replication` and `trusted.dfs.immutable` expose fields of the inode. Every
+other attribute has its own key.
+"""
 
 from __future__ import annotations
 
@@ -6,14 +10,18 @@ from msgspec.structs import replace
 
 from dfslib.config import parse_replication
 from dfslib.errors import Exists, InvalidArgument, NameTooLong, NoAttribute, NoSpace
-from dfslib.model import REPLICATION_ALL, REPLICATION_DEFAULT, Attr, InodeId
+from dfslib.model import CAPABILITY_XATTR, REPLICATION_ALL, REPLICATION_DEFAULT, Attr, InodeId
 from dfslib.namenode.metadata.engine import ReadTxn, Txn, prefix_end
 from dfslib.namenode.namespace import keys, records
+from dfslib.namenode.namespace.acls import with_acl
 from dfslib.namenode.namespace.immutable import require_mutable, with_immutable
+from dfslib.security.acl import ACL_XATTRS, PERMISSION_XATTRS, permission_xattr
 
 REPLICATION = b"user.dfs.replication"
 IMMUTABLE = b"trusted.dfs.immutable"
 """Setting it to any value makes the file immutable."""
+_CAPABILITY_BYTES = {1: 12, 2: 20, 3: 24}
+"""The length of each revision of the value (linux/capability.h). The revision is its fourth byte."""
 _NAMESPACES = (b"user.", b"trusted.", b"security.", b"system.")
 _NAME_MAX = 255
 _VALUE_MAX = 64 << 10
@@ -30,7 +38,19 @@ def list_xattrs(txn: ReadTxn, ino: InodeId) -> dict[bytes, bytes]:
         found[REPLICATION] = _replication_value(attr)
     if attr.immutable:
         found[IMMUTABLE] = b""
+    found.update((name, value) for name in PERMISSION_XATTRS if (value := permission_xattr(attr, name)))
     return dict(sorted(found.items()))
+
+
+def set_acl(txn: Txn, ino: InodeId, name: bytes, value: bytes, now_ns: int, *, clear_setgid: bool = False) -> Attr:
+    """Set or remove an ACL (`acls.with_acl`). As on ext4, removing one that does not exist succeeds."""
+    old = records.get_attr(txn, ino)
+    require_mutable(old)
+    attr = with_acl(old, name, value, clear_setgid=clear_setgid)
+    if value or attr != old:
+        attr = replace(attr, ctime_ns=now_ns)
+        records.put_attr(txn, attr)
+    return attr
 
 
 def set_xattr(
@@ -42,6 +62,8 @@ def set_xattr(
     limit, Exists with `create`, NoAttribute with `replace_only`, and NotPermitted for an immutable file.
     """
     _check(name, value)
+    if name in ACL_XATTRS:  # Linux ignores the flags for these
+        return set_acl(txn, ino, name, value, now_ns)
     present = list_xattrs(txn, ino)
     if create and name in present:
         raise Exists(f"extended attribute {name.decode('utf-8', 'replace')!r} exists")
@@ -59,6 +81,10 @@ def set_xattr(
         except ValueError as error:
             raise InvalidArgument(f"user.dfs.replication {error}") from None
         _queue_replication_change(txn, attr)
+    elif name == CAPABILITY_XATTR:
+        if len(value) < 4 or len(value) != _CAPABILITY_BYTES.get(value[3]):
+            raise InvalidArgument("security.capability must be in Linux's binary format: set it with setcap(8)")
+        attr = replace(attr, capability=value)
     else:
         others = sum(len(key) + len(data) for key, data in present.items() if key != name)
         if others + len(name) + len(value) > _TOTAL_MAX:
@@ -70,6 +96,8 @@ def set_xattr(
 
 def remove_xattr(txn: Txn, ino: InodeId, name: bytes, now_ns: int) -> Attr:
     """Remove an extended attribute. Raises NotFound, NoAttribute, NotPermitted."""
+    if name in ACL_XATTRS:
+        return set_acl(txn, ino, name, b"", now_ns)
     attr = replace(records.get_attr(txn, ino), ctime_ns=now_ns)
     if name not in list_xattrs(txn, ino):
         raise NoAttribute
@@ -81,6 +109,8 @@ def remove_xattr(txn: Txn, ino: InodeId, name: bytes, now_ns: int) -> Attr:
     if name == REPLICATION:
         attr = replace(attr, replication=REPLICATION_DEFAULT)
         _queue_replication_change(txn, attr)
+    elif name == CAPABILITY_XATTR:
+        attr = replace(attr, capability=b"")
     else:
         txn.delete(keys.xattr(ino, name))
     records.put_attr(txn, attr)

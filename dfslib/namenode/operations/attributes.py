@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from dfslib.model import FileType, InodeId
+from dfslib.model import InodeId
 from dfslib.namenode.metadata.engine import Txn
 from dfslib.namenode.namespace import content, records
 from dfslib.namenode.namespace.attrs import AttrChange, kill_privileges, note_access, set_attrs
-from dfslib.namenode.namespace.create import NewInode, create
-from dfslib.namenode.namespace.xattr import remove_xattr, set_xattr
+from dfslib.namenode.namespace.create import DEFAULT_FILE, create
+from dfslib.namenode.namespace.xattr import remove_xattr, set_acl, set_xattr
 from dfslib.namenode.operations.operation import Done, Operation
 from dfslib.namenode.operations.places import Inode, Place
 
@@ -47,8 +47,7 @@ class Touch(Operation, frozen=True):
     def run(self, txn: Txn, now_ns: int) -> Done:
         parent, name, attr = self.place.entry(txn)
         if attr is None:
-            new = NewInode(type=FileType.FILE, mode=0o644)
-            return Done(create(txn, parent, name, new, now_ns), created=True)
+            return Done(create(txn, parent, name, DEFAULT_FILE, now_ns), created=True)
         return Done(set_attrs(txn, attr.ino, AttrChange(atime_ns=now_ns, mtime_ns=now_ns), now_ns))
 
 
@@ -75,6 +74,18 @@ class SetXattr(Operation, frozen=True):
     def run(self, txn: Txn, now_ns: int) -> Done:
         ino = self.inode.number(txn)
         return Done(set_xattr(txn, ino, self.name, self.value, now_ns, create=self.create, replace_only=self.replace))
+
+
+class SetAcl(Operation, frozen=True):
+    """Set the ACL `name` for a mount, or remove it if `value` is empty. See `model.AclChange`."""
+
+    inode: Inode
+    name: bytes
+    value: bytes
+    clear_setgid: bool
+
+    def run(self, txn: Txn, now_ns: int) -> Done:
+        return Done(set_acl(txn, self.inode.number(txn), self.name, self.value, now_ns, clear_setgid=self.clear_setgid))
 
 
 class RemoveXattr(Operation, frozen=True):

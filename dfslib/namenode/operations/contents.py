@@ -11,9 +11,10 @@ from dfslib.errors import ConditionFailed, DfsError, InvalidArgument, IsADirecto
 from dfslib.model import Attr, BlockId, BlockRef, Extent, FileType, InodeId
 from dfslib.namenode.metadata.engine import Txn
 from dfslib.namenode.namespace import content, extents, records
+from dfslib.namenode.namespace.acls import limited_mode
 from dfslib.namenode.namespace.attrs import AttrChange, kill_privileges, set_attrs
 from dfslib.namenode.namespace.copy import copy
-from dfslib.namenode.namespace.create import NewInode, create, make_directories
+from dfslib.namenode.namespace.create import DEFAULT_FILE, create, make_directories
 from dfslib.namenode.namespace.deferred import add_deferred
 from dfslib.namenode.operations.operation import Done, Operation
 from dfslib.namenode.operations.places import Inode, Place
@@ -43,7 +44,7 @@ class Deferred(NamedTuple):
 class Put(Operation, frozen=True):
     """Create a file or replace its content. The directory path `parents` is created first if it is missing.
 
-    Raises NotDeferred if `deferred` is refused.
+    `umask` applies to the mode in `change` (`acls.limited_mode`). Raises NotDeferred if `deferred` is refused.
     """
 
     place: Place
@@ -54,6 +55,7 @@ class Put(Operation, frozen=True):
     change: AttrChange = AttrChange()
     parents: Sequence[bytes] = ()
     deferred: Deferred | None = None
+    umask: int | None = None
 
     def run(self, txn: Txn, now_ns: int) -> Done:
         if self.parents:
@@ -61,8 +63,7 @@ class Put(Operation, frozen=True):
         parent, name, attr = self.place.entry(txn)
         created = attr is None
         if attr is None:
-            new = NewInode(type=FileType.FILE, mode=0o644, replication=self.replication)
-            attr = create(txn, parent, name, new, now_ns)
+            attr = create(txn, parent, name, replace(DEFAULT_FILE, replication=self.replication), now_ns)
         elif attr.type is not FileType.FILE:
             raise not_a_file(attr)
         elif self.replication is not None and attr.replication != self.replication:
@@ -77,7 +78,8 @@ class Put(Operation, frozen=True):
         if self.deferred is not None:
             self.deferred.require(attr)
         if self.change != AttrChange():
-            attr = set_attrs(txn, attr.ino, self.change, now_ns)
+            mode = limited_mode(txn, parent, self.change.mode, self.umask)
+            attr = set_attrs(txn, attr.ino, replace(self.change, mode=mode), now_ns)
         return Done(attr, created)
 
 

@@ -14,11 +14,12 @@ from dfslib.namenode.namespace import keys, records
 from dfslib.namenode.namespace.attrs import AttrChange
 from dfslib.namenode.namespace.create import NewInode
 from dfslib.namenode.namespace.lookup import is_in_tree
-from dfslib.namenode.operations.attributes import SetAttributes
+from dfslib.namenode.operations.attributes import SetAcl, SetAttributes
 from dfslib.namenode.operations.contents import Deferred, Write
 from dfslib.namenode.operations.names import Create, CreateUnnamed, Link, RemovalKind, Remove, Rename
 from dfslib.namenode.operations.operation import Done, Operation
 from dfslib.namenode.operations.places import ByNumber, Named
+from dfslib.security.acl import ACCESS_XATTR, DEFAULT_XATTR
 from dfslib.wire import session as wire
 from dfslib.wire.paths import check_name
 
@@ -205,13 +206,13 @@ def _create(request: wire.Create, ino: InodeId) -> Operation:
         raise InvalidArgument("only regular files can be created without the exclusive flag")
     new = NewInode(
         type=request.kind, mode=request.mode, uid=request.uid, gid=request.gid, rdev=request.rdev,
-        target=request.target, ino=ino,
+        target=request.target, ino=ino, umask=request.umask,
     )  # fmt: skip
     return Create(_new_name(request.parent, request.name), new, request.exclusive)
 
 
 def _create_unnamed(request: wire.CreateUnnamed, _: InodeId) -> Operation:
-    new = NewInode(type=FileType.FILE, mode=request.mode, uid=request.uid, gid=request.gid)
+    new = NewInode(type=FileType.FILE, mode=request.mode, umask=request.umask, uid=request.uid, gid=request.gid)
     return CreateUnnamed(Named(request.parent, b""), new)
 
 
@@ -235,6 +236,12 @@ def _rename(request: wire.Rename, _: InodeId) -> Operation:
 
 
 def _set_attributes(request: wire.SetAttr, _: InodeId) -> Operation:
+    if (acl := request.acl) is not None:
+        if request != wire.SetAttr(request.ino, acl=acl):
+            raise InvalidArgument("a request that sets an ACL cannot change other attributes")
+        return SetAcl(
+            ByNumber(request.ino), DEFAULT_XATTR if acl.default else ACCESS_XATTR, acl.value, acl.clear_setgid
+        )
     change = AttrChange(
         mode=request.mode, uid=request.uid, gid=request.gid, atime_ns=request.atime_ns, mtime_ns=request.mtime_ns
     )

@@ -5,7 +5,6 @@ from __future__ import annotations
 import enum
 
 from dfslib.errors import Exists, NotADirectory
-from dfslib.model import FileType
 from dfslib.namenode.metadata.engine import Txn
 from dfslib.namenode.namespace.create import NewInode, create, create_unnamed, make_directories
 from dfslib.namenode.namespace.link import link
@@ -47,14 +46,13 @@ class MakeDirectories(Operation, frozen=True):
     """Create a directory and its missing ancestors (mkdir -p). Raises Exists if the path is not a directory."""
 
     target: RequestPath
-    mode: int
+    new: NewInode
 
     def run(self, txn: Txn, now_ns: int) -> Done:
         make_directories(txn, self.target.path.names[:-1], now_ns)
         parent, name, attr = name_itself(txn, self.target)
         if attr is None:
-            new = NewInode(type=FileType.DIRECTORY, mode=self.mode)
-            return Done(create(txn, parent, name, new, now_ns), created=True)
+            return Done(create(txn, parent, name, self.new, now_ns), created=True)
         found = followed(txn, self.target).attr
         if found is None or not found.is_dir:
             raise Exists

@@ -10,13 +10,16 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from typing import Final
 
+from msgspec.structs import replace
+
 from dfslib.errors import AccessDenied, Exists, Exported, InvalidArgument, NameTooLong, NotADirectory, NotFound
-from dfslib.model import PATH_MAX, Attr, BlockRef, Extent, FileType, InodeId, format_etag
+from dfslib.model import CAPABILITY_XATTR, PATH_MAX, Attr, BlockRef, Extent, FileType, InodeId, format_etag
 from dfslib.namenode.metadata.engine import ReadTxn, Txn
 from dfslib.namenode.namespace import content, extents, records
+from dfslib.namenode.namespace.acls import limited_mode
 from dfslib.namenode.namespace.attrs import AttrChange, set_attrs
 from dfslib.namenode.namespace.copy import copy
-from dfslib.namenode.namespace.create import NewInode, create
+from dfslib.namenode.namespace.create import DEFAULT_DIRECTORY, DEFAULT_FILE, create
 from dfslib.namenode.namespace.exports import require_entries
 from dfslib.namenode.namespace.link import link
 from dfslib.namenode.namespace.lookup import Location
@@ -35,7 +38,6 @@ _SCAN_ENTRIES: Final = 1000
 _XATTR_BYTES_PER_ENTRY: Final = 2048
 """Extended attributes of this size count as one more entry, which keeps an answer near 2 MiB."""
 _RANGES_MAX: Final = 5000
-_NEW_FILE: Final = NewInode(type=FileType.FILE, mode=0o644)
 
 
 class _Tree:
@@ -99,12 +101,15 @@ class ApplyBatch(Operation, frozen=True):
             if len(txn.writes) > _WRITES_MAX:
                 raise InvalidArgument("the batch is too large for one transaction: send fewer changes")
             attr: Attr | None
+            metadata = change.metadata
             if change.action is Action.SET:
                 attr = tree.attr(change.path)
                 if attr.type is not change.type:
                     raise Exists("cannot set attributes: the path was replaced by a file of another type")
             elif change.action is Action.WRITE:
-                attr = self._write(txn, _vacate(txn, tree.place(change.path), change, now_ns), index, now_ns)
+                place = _vacate(txn, tree.place(change.path), change, now_ns)
+                attr = self._write(txn, place, index, now_ns)
+                metadata = replace(metadata, mode=limited_mode(txn, place.parent, metadata.mode, metadata.umask))
             elif change.action is Action.COPY:
                 if source is None:
                     raise InvalidArgument("a copy needs the parameter 'source'")
@@ -116,11 +121,11 @@ class ApplyBatch(Operation, frozen=True):
             else:
                 attr = _make(txn, tree, change, now_ns)
             if attr is not None:
-                _set_metadata(txn, attr, change.metadata, now_ns)
+                _set_metadata(txn, attr, metadata, now_ns)
         return Done(None)
 
     def _write(self, txn: Txn, place: Location, index: int, now_ns: int) -> Attr:
-        attr = place.attr or create(txn, place.parent, place.name, _NEW_FILE, now_ns)
+        attr = place.attr or create(txn, place.parent, place.name, DEFAULT_FILE, now_ns)
         size, pieces = len(self.changes[index].data), []
         if size:
             ref, offset = self.stored[index]
@@ -161,20 +166,21 @@ def _make(txn: Txn, tree: _Tree, change: Change, now_ns: int) -> Attr | None:
         _vacate(txn, place, change, now_ns)
     elif (present := place.entry(txn).attr) is not None and present.is_dir:
         return None
-    mode = 0o777 if change.type is FileType.SYMLINK else 0o755
-    new = NewInode(type=change.type, mode=mode, rdev=change.rdev, target=change.data)
+    new = replace(DEFAULT_DIRECTORY, type=change.type, rdev=change.rdev, target=change.data)
     return create(txn, place.parent, place.name, new, now_ns)
 
 
 def _set_metadata(txn: Txn, attr: Attr, metadata: Metadata, now_ns: int) -> None:
-    for name, value in (metadata.xattrs or {}).items():  # first: the new mode may forbid it
+    for name, value in metadata.xattrs_in_order():  # first: the new mode may forbid it
         if value is None:
             remove_xattr(txn, attr.ino, name, now_ns)
-        else:
+        elif name != CAPABILITY_XATTR:
             set_xattr(txn, attr.ino, name, value, now_ns)
     if (metadata.mode, metadata.uid, metadata.gid, metadata.mtime_ns) != (None, None, None, None):
         change = AttrChange(mode=metadata.mode, uid=metadata.uid, gid=metadata.gid, mtime_ns=metadata.mtime_ns)
         set_attrs(txn, attr.ino, change, now_ns)
+    if (capability := (metadata.xattrs or {}).get(CAPABILITY_XATTR)) is not None:  # last: a new owner would drop it
+        set_xattr(txn, attr.ino, CAPABILITY_XATTR, capability, now_ns)
 
 
 class FindReplication(Query[list[Attr]], frozen=True):

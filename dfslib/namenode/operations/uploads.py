@@ -85,6 +85,7 @@ class CommitUpload(Operation, frozen=True):
     replication: int | None
     change: AttrChange
     parents: Sequence[bytes]
+    umask: int | None = None
 
     def run(self, txn: Txn, now_ns: int) -> Done:
         parts = get_upload(txn, self.upload)
@@ -94,7 +95,9 @@ class CommitUpload(Operation, frozen=True):
                 f"and ends at {parts.size}; send the missing parts, or start the upload again"
             )
         pieces = content.read_extents(txn, parts.ino)
-        operation: Operation = Put(self.place, self.size, pieces, (), self.replication, self.change, self.parents)
+        operation: Operation = Put(
+            self.place, self.size, pieces, (), self.replication, self.change, self.parents, umask=self.umask
+        )
         if self.append:
             operation = Write(self.place, pieces, append=True)
         done = operation.run(txn, now_ns)

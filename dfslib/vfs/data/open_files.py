@@ -207,6 +207,13 @@ class OpenFiles:
         file = self._files.get(ino)
         return file is not None and file.may_be_mapped
 
+    def attr_while_writable(self, ino: InodeId) -> Attr | None:
+        """Return the last known attributes of a file that is open for writing here. They may be outdated."""
+        file = self._files.get(ino)
+        if file is None or all(handle.mode in (OpenMode.READ, OpenMode.EXECUTE) for handle in file.handles):
+            return None
+        return file.attr
+
     def has_descriptor(self, ino: InodeId) -> bool:
         file = self._files.get(ino)
         return file is not None and any(handle.is_descriptor for handle in file.handles)

@@ -1,4 +1,4 @@
-"""chmod(2), chown(2), truncate(2) and utimensat(2), ordered after this mount's buffered writes."""
+"""chmod(2), chown(2), truncate(2), utimensat(2) and changes of ACLs, ordered after this mount's buffered writes."""
 
 from __future__ import annotations
 
@@ -77,8 +77,9 @@ class AttributeSetter:
         mark = self._invalidations.now()
         self._has_changed()
         operation = wire.SetAttr(
-            ino, update.mode, update.uid, update.gid, update.size, atime_ns, mtime_ns, update.kill_privileges
-        )
+            ino, update.mode, update.uid, update.gid, update.size, atime_ns, mtime_ns, update.kill_privileges,
+            acl=update.acl,
+        )  # fmt: skip
 
         def under(generation: int) -> wire.SetAttr:
             return operation if update.size is None else replace(operation, generation=generation)

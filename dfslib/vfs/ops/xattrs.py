@@ -1,48 +1,81 @@
-"""Extended attributes on a mount: the supported namespaces, and which callers may use them."""
+"""Extended attributes on a mount: the supported names, and which callers may use them.
+
+Linux checks the caller's rights for every namespace (xattr(7)), except in listings. The attributes that it reads by
+itself are part of `Attr`, so the attribute cache answers them.
+"""
 
 from __future__ import annotations
 
 import sys
-from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from typing import Final
 
 from dfslib.errors import NoAttribute, NotPermitted, NotSupported
-from dfslib.model import InodeId
+from dfslib.model import CAPABILITY_XATTR, Attr, InodeId
+from dfslib.security.acl import ACL_XATTRS, PERMISSION_XATTRS, permission_xattr
+from dfslib.vfs.cache.kernel import KernelCache
 from dfslib.vfs.capabilities import Capability, has_capability
-from dfslib.vfs.filesystem import FLUSH_XATTR, Caller
+from dfslib.vfs.data.open_files import OpenFiles
+from dfslib.vfs.filesystem import Caller
+from dfslib.vfs.ops.lookup import Lookups
 from dfslib.wire import session as wire
 
 _CREATE: Final = 1
 _REPLACE: Final = 2
 _TRUSTED: Final = b"trusted."
-"""Hidden without CAP_SYS_ADMIN (xattr(7)). In listings, the kernel leaves that to the file system."""
+"""Hidden without CAP_SYS_ADMIN."""
 _IMMUTABLE: Final = b"trusted.dfs.immutable"
 """Never listed: `cp -a` and `rsync -X` would set it on a copy that they have not finished."""
+_SELINUX: Final = b"security.selinux"
+"""Not supported, because ls(1) would request it from the namenode for every file."""
 
 
 class Xattrs:
-    def __init__(self, call: Callable[[Caller, InodeId, wire.Operation], Awaitable[wire.Result]]) -> None:
-        """`call` sends a request about an inode."""
-        self._call = call
+    def __init__(self, lookups: Lookups, files: OpenFiles, kernel: KernelCache) -> None:
+        self._lookups = lookups
+        self._files = files
+        self._kernel = kernel
+
+    def find(self, ino: InodeId, name: bytes) -> bytes | None:
+        """See `FileSystem.find_xattr`."""
+        if name not in PERMISSION_XATTRS:
+            require_supported(name)
+            return None
+        if (attr := self._lookups.find_attr(ino)) is not None:
+            return _value(attr, name)
+        # The kernel asks before a write, which must not wait even if other hosts keep changing the file. The namenode
+        # drops capabilities with the write anyway, and a file that is open for writing cannot be executed.
+        if (
+            name == CAPABILITY_XATTR
+            and (attr := self._files.attr_while_writable(ino)) is not None
+            and not attr.capability
+        ):
+            raise NoAttribute
+        return None
 
     async def get(self, caller: Caller, ino: InodeId, name: bytes) -> bytes:
-        require_possible(name)
+        if name in PERMISSION_XATTRS:
+            return _value(await self._lookups.getattr(caller, ino), name)
+        require_supported(name)
         if _is_forbidden(caller, name):
             raise NoAttribute
-        answer = await self._call(caller, ino, wire.GetXattr(ino, name))
+        answer = await self._lookups.attribute(caller, ino, wire.GetXattr(ino, name))
         assert isinstance(answer, wire.Value)
         return answer.value
 
     async def set(self, caller: Caller, ino: InodeId, name: bytes, value: bytes, flags: int) -> None:
         _check_change(caller, name)
+        if name == CAPABILITY_XATTR:  # a later commit of earlier writes would drop it
+            if self._files.may_be_mapped(ino):
+                await self._kernel.write_back(ino)
+            await self._files.before_changing(ino, None)
         operation = wire.SetXattr(ino, name, value, bool(flags & _CREATE), bool(flags & _REPLACE))
-        await self._call(caller, ino, operation)
+        await self._lookups.attribute(caller, ino, operation)
 
     async def list(self, caller: Caller, ino: InodeId) -> list[bytes]:
-        answer = await self._call(caller, ino, wire.ListXattrs(ino))
+        answer = await self._lookups.attribute(caller, ino, wire.ListXattrs(ino))
         assert isinstance(answer, wire.Names)
-        names = [name for name in answer.names if name != _IMMUTABLE]
+        names = [name for name in answer.names if name != _IMMUTABLE and _is_supported(name)]
         trusted = [name for name in names if name.startswith(_TRUSTED)]
         if not trusted or has_capability(caller, Capability.SYS_ADMIN):
             return names
@@ -50,7 +83,7 @@ class Xattrs:
 
     async def remove(self, caller: Caller, ino: InodeId, name: bytes) -> None:
         _check_change(caller, name)
-        await self._call(caller, ino, wire.RemoveXattr(ino, name))
+        await self._lookups.attribute(caller, ino, wire.RemoveXattr(ino, name))
 
     async def set_immutable(self, caller: Caller, ino: InodeId, *, immutable: bool) -> None:
         """Set or clear the immutable flag, which the namenode exposes as an attribute."""
@@ -58,23 +91,27 @@ class Xattrs:
             raise NotPermitted("changing the immutable flag needs CAP_LINUX_IMMUTABLE")
         operation = wire.SetXattr(ino, _IMMUTABLE, b"") if immutable else wire.RemoveXattr(ino, _IMMUTABLE)
         with suppress(NoAttribute):  # another client has cleared it
-            await self._call(caller, ino, operation)
+            await self._lookups.attribute(caller, ino, operation)
 
 
-def require_possible(name: bytes) -> None:
-    """Raise NoAttribute or NotSupported for a name that no file can have.
+def require_supported(name: bytes) -> None:
+    """Raise NotSupported for a name that no file on a mount can have."""
+    if not _is_supported(name):
+        raise NotSupported("only ACLs and user.*, trusted.* and security.* attributes are supported, without SELinux")
 
-    The kernel requests one on every write, and ls(1) one per file until it learns that labels are unsupported.
-    """
-    if name == FLUSH_XATTR:
-        return
-    if name.startswith(b"security.") and name != b"security.selinux":
+
+def _is_supported(name: bytes) -> bool:
+    return name in ACL_XATTRS or (name.startswith((b"user.", _TRUSTED, b"security.")) and name != _SELINUX)
+
+
+def _value(attr: Attr, name: bytes) -> bytes:
+    if not (value := permission_xattr(attr, name)):
         raise NoAttribute
-    _check(name)
+    return value
 
 
 def _check_change(caller: Caller, name: bytes) -> None:
-    _check(name)
+    require_supported(name)
     if _is_forbidden(caller, name):
         raise NotPermitted
 
@@ -86,8 +123,3 @@ def _is_forbidden(caller: Caller, name: bytes) -> bool:
     not show.
     """
     return name.startswith(_TRUSTED) and sys.platform != "linux" and not has_capability(caller, Capability.SYS_ADMIN)
-
-
-def _check(name: bytes) -> None:
-    if not name.startswith((b"user.", _TRUSTED)):
-        raise NotSupported("only user.* and trusted.* attributes are supported")

@@ -8,6 +8,7 @@ from functools import partial
 from typing import Final
 
 from aiohttp import web
+from msgspec.structs import replace
 
 from dfslib.errors import Exported, InvalidArgument, IsADirectory, NotADirectory, NotFound, Unavailable
 from dfslib.model import FILE_SIZE_MAX, Attr, FileType, InodeId, Origin
@@ -19,9 +20,9 @@ from dfslib.namenode.content.fetching import Fetcher
 from dfslib.namenode.content.receive import ReceivedBody
 from dfslib.namenode.content.storing import BodyStore
 from dfslib.namenode.content.uploads import IDLE_S, Uploads, digest_of, format_id, parse_id
-from dfslib.namenode.http.files.parsing import answer_change, change_of, open_path, to_of
+from dfslib.namenode.http.files.parsing import answer_change, change_of, open_path, to_of, umask_of
 from dfslib.namenode.namespace.attrs import AttrChange
-from dfslib.namenode.namespace.create import NewInode
+from dfslib.namenode.namespace.create import DEFAULT_DIRECTORY, NewInode
 from dfslib.namenode.namespace.immutable import require_mutable
 from dfslib.namenode.operations import attributes, names
 from dfslib.namenode.operations.by_path.exported import XATTR_BYTES_MAX, ExportedEntry, ExportUpload
@@ -111,7 +112,7 @@ class ChangeRoutes:
     async def _put(self, request: web.Request, path: ClientPath, params: Params) -> web.StreamResponse:
         target = path.target
         parents = target.path.names[:-1] if params.flag("parents") else ()
-        replication, change = params.replication("replication"), change_of(params)
+        replication, change, umask = params.replication("replication"), change_of(params), umask_of(params)
         place = ByPath(target, file_or_new)
         identified = _identified(request, target, params)
         context = _context(request, target, identified)
@@ -122,7 +123,7 @@ class ChangeRoutes:
         origin = Origin(target.raw, found.present.ino if found.present else InodeId(0), 0, 0)
 
         def put(new: ReceivedBody) -> Put:
-            return Put(place, new.size, new.pieces, new.blocks, replication, change, parents, new.deferred)
+            return Put(place, new.size, new.pieces, new.blocks, replication, change, parents, new.deferred, umask)
 
         with naming(target.text):
             body = self._body(request, identified)
@@ -191,10 +192,10 @@ class ChangeRoutes:
     async def _mkdir(self, request: web.Request, path: ClientPath, params: Params) -> web.StreamResponse:
         target = path.target
         mode = params.mode("mode")
-        mode = 0o755 if mode is None else mode
-        operation: Operation = names.MakeDirectories(target, mode)
+        new = DEFAULT_DIRECTORY if mode is None else NewInode(type=FileType.DIRECTORY, mode=mode)
+        operation: Operation = names.MakeDirectories(target, new)
         if not params.flag("parents"):
-            operation = names.Create(ByPath(target, name_itself), NewInode(type=FileType.DIRECTORY, mode=mode))
+            operation = names.Create(ByPath(target, name_itself), new)
         return answer_change(await self._run(request, path, params, operation), target.raw)
 
     async def _rename(self, request: web.Request, path: ClientPath, params: Params) -> web.StreamResponse:
@@ -340,6 +341,7 @@ class ChangeRoutes:
             replication=params.replication("replication"),
             change=change_of(params),
             parents=target.path.names[:-1] if params.flag("parents") else (),
+            umask=umask_of(params),
         )
         sets_more = operation.replication is not None or operation.change != AttrChange() or operation.parents
         if operation.append and (operation.holes or sets_more):
@@ -354,7 +356,10 @@ class ChangeRoutes:
         self, request: web.Request, path: ClientPath, params: Params, entry: ExportedEntry, *, append: bool = False
     ) -> Done:
         body, conditions = self._body(request, None), parse_conditions(request.headers)
-        upload = ExportUpload(body, request.content_length, payer_of(request), conditions, change_of(params), append)
+        change, umask = change_of(params), umask_of(params)
+        if change.mode is not None and umask is not None:
+            change = replace(change, mode=change.mode & ~umask)
+        upload = ExportUpload(body, request.content_length, payer_of(request), conditions, change, append)
         return await entry.write(upload, _export_context(request, path, params), parents=params.flag("parents"))
 
     async def _append_in_export(

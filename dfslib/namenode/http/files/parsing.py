@@ -61,6 +61,13 @@ def change_of(params: Params) -> AttrChange:
     return change
 
 
+def umask_of(params: Params) -> int | None:
+    umask = params.mode("umask")
+    if umask is not None and params.mode("mode") is None:
+        raise InvalidArgument("the parameter 'umask' needs 'mode'")
+    return umask
+
+
 def answer_change(done: Done, path: bytes, replicas: int | None = None) -> web.Response:
     """Return the response to a change: 201 with a new inode's attributes, 200 with an existing one's, or else 204."""
     if done.attr is None:

@@ -8,7 +8,7 @@ from typing import Final, NamedTuple, NoReturn, Protocol
 
 from crc32c import crc32c
 
-from dfslib.errors import Exists, Exported, IsADirectory, NotADirectory, NotFound
+from dfslib.errors import Exists, Exported, IsADirectory, NotADirectory, NotFound, NotSupported
 from dfslib.model import Attr, Entry, FileType, InodeId, NodeId
 from dfslib.namenode.namespace.attrs import AttrChange
 from dfslib.namenode.operations.attributes import RemoveXattr, SetAttributes, SetXattr, Touch
@@ -18,6 +18,7 @@ from dfslib.namenode.operations.operation import Done, Operation
 from dfslib.namenode.operations.places import ByPath, followed
 from dfslib.namenode.operations.principal import Principal
 from dfslib.namenode.operations.targets import RequestPath, naming
+from dfslib.security.acl import ACL_XATTRS
 from dfslib.wire import exports as wire
 from dfslib.wire.conditions import NO_CONDITIONS, Conditions, validators
 
@@ -113,9 +114,10 @@ class ExportedEntry:
         await self._require_conditions(who, conditions)
         match operation:
             case Create(new=new, exclusive=True):
-                return await self._send(wire.Create(path, new.type, new.mode, target=new.target), context, created=True)
-            case MakeDirectories(mode=mode):
-                return await self._make_directories(mode, context)
+                create = wire.Create(path, new.type, new.mode & ~new.umask, target=new.target)
+                return await self._send(create, context, created=True)
+            case MakeDirectories(new=new):
+                return await self._make_directories(new.mode & ~new.umask, context)
             case Remove(what=what):
                 return await self._send(wire.Remove(path, _REMOVALS[what]), context)
             case Rename(target=ByPath(to), noreplace=noreplace, exchange=False):
@@ -125,6 +127,8 @@ class ExportedEntry:
             case SetAttributes(inode=ByPath(look=look), change=new, size=size, grow=False, kill_privileges=False):
                 values = new.mode, new.uid, new.gid, new.atime_ns, new.mtime_ns
                 return await self._send(wire.SetAttr(path, look is followed, *values, size=size), context)
+            case SetXattr(name=name) | RemoveXattr(name=name) if name in ACL_XATTRS:
+                raise NotSupported("exported files cannot have ACLs")
             case SetXattr(name=name, value=value, create=create, replace=replace):
                 return await self._send(wire.SetXattr(path, name, value, create, replace), context)
             case RemoveXattr(name=name):

@@ -15,10 +15,10 @@ from dfslib.namenode.metadata.engine import KEY_MAX, ReadTxn, Txn
 from dfslib.namenode.metadata.hash_chain import OWN_KEYS
 from dfslib.namenode.namespace.attrs import AttrChange
 from dfslib.namenode.namespace.content import Range
-from dfslib.namenode.namespace.create import NewInode, make_root
+from dfslib.namenode.namespace.create import DEFAULT_DIRECTORY, NewInode, make_root
 from dfslib.namenode.namespace.uploads import Upload
 from dfslib.namenode.operations import places
-from dfslib.namenode.operations.attributes import NoteAccess, RemoveXattr, SetAttributes, SetXattr, Touch
+from dfslib.namenode.operations.attributes import NoteAccess, RemoveXattr, SetAcl, SetAttributes, SetXattr, Touch
 from dfslib.namenode.operations.contents import Copy, CopyRange, Deferred, Punch, Put, Write
 from dfslib.namenode.operations.context import Context
 from dfslib.namenode.operations.fingerprints import Identity
@@ -33,8 +33,10 @@ from dfslib.namenode.operations.targets import parse_target
 from dfslib.namenode.operations.trees import ApplyBatch
 from dfslib.namenode.operations.uploads import AbortUpload, BeginUpload, CommitUpload, WritePart
 from dfslib.runtime.system import EXECUTOR
+from dfslib.security.acl import ACCESS_XATTR
 from dfslib.wire import session as wire
 from dfslib.wire import trees
+from tests.acls import acl_value
 from tests.fixtures.memory_engine import MemoryEngine
 
 T = TypeVar("T")
@@ -53,7 +55,7 @@ PREPARED = [
 ]
 EXAMPLES: dict[type[Operation], Operation] = {
     Create: Create(Named(ROOT, b"new"), FILE),
-    MakeDirectories: MakeDirectories(parse_target("/a/b"), 0o755),
+    MakeDirectories: MakeDirectories(parse_target("/a/b"), DEFAULT_DIRECTORY),
     Remove: Remove(Named(ROOT, b"one"), RemovalKind.FILE),
     Rename: Rename(Named(ROOT, b"one"), Named(ROOT, b"other")),
     Link: Link(ByNumber(ONE), Named(ROOT, b"link")),
@@ -61,6 +63,7 @@ EXAMPLES: dict[type[Operation], Operation] = {
     Touch: Touch(Named(ROOT, b"one")),
     NoteAccess: NoteAccess([(ONE, 12345)]),
     SetXattr: SetXattr(ByNumber(ONE), b"user.a", b"2"),
+    SetAcl: SetAcl(ByNumber(ONE), ACCESS_XATTR, acl_value("u::rw-,g::---,o::---"), clear_setgid=False),
     RemoveXattr: RemoveXattr(ByNumber(ONE), b"user.a"),
     Put: Put(
         ByPath(parse_target("/d/new"), file_or_new),
