@@ -34,11 +34,10 @@ from dfslib.runtime.tls import ClientTls
 from dfslib.transfer.block_client import BlockClient
 from dfslib.vfs.cache.file import File, open_mode
 from dfslib.vfs.cache.forget import ForgetQueue
-from dfslib.vfs.cache.invalidations import Invalidations
+from dfslib.vfs.cache.inodes import InodeCache
 from dfslib.vfs.cache.kernel import CACHE_S, KernelCache
+from dfslib.vfs.cache.leases import LeaseTable
 from dfslib.vfs.cache.open_directories import OpenDirectories
-from dfslib.vfs.cache.read_leases import ReadLeases
-from dfslib.vfs.cache.tree import TreeCache
 from dfslib.vfs.data.block_cache import BlockCache
 from dfslib.vfs.data.block_fetches import BlockFetches
 from dfslib.vfs.data.budget import Budget
@@ -70,11 +69,11 @@ from dfslib.vfs.locks.manager import Locks
 from dfslib.vfs.locks.sharing import Sharing
 from dfslib.vfs.ops.allocation import Allocation
 from dfslib.vfs.ops.estale_retries import OPEN_S, Retries
-from dfslib.vfs.ops.foreign_delegations import ForeignDelegations
 from dfslib.vfs.ops.lookup import Lookups
 from dfslib.vfs.ops.namespace import NamespaceOps, check_name
 from dfslib.vfs.ops.open import Opener
 from dfslib.vfs.ops.readdir import DirectoryReader
+from dfslib.vfs.ops.recalls import Recalls
 from dfslib.vfs.ops.setattr import AttributeSetter
 from dfslib.vfs.ops.syncfs import Syncer
 from dfslib.vfs.ops.xattrs import Xattrs
@@ -117,12 +116,10 @@ class VFS:
             url, name, self, options.timeout_s, ports.chance, ports.lease_clock.monotonic_s, options.token, tls,
             DeadSessions(options.local_folders, url), options.on_session, clock.wall_ns,
         )  # fmt: skip
-        self._tree = TreeCache(options.names, self._queue_forget)
+        self._leases = LeaseTable(InodeCache(options.names, self._queue_forget))
         self._open_directories = OpenDirectories()
         self._kernel = KernelCache(self._tasks, clock.monotonic_s, options.names, self._open_directories.forget)
         self._names = self._kernel.names
-        self._leases = ReadLeases(self._session, self._tree, self._names)
-        self._invalidations = Invalidations(self._leases.changed)
         self._client = BlockClient(tls)
         parts = Parts()
         self._local = LocalBlocks(options.local_folders, clock.monotonic_s, ports.disk, ports.executor)
@@ -133,17 +130,14 @@ class VFS:
         reader = Reader(
             self._session,
             parts,
-            self._invalidations,
+            self._leases,
             self._cache,
             self._local,
             half,
             options.timeout_s,
             clock.monotonic_s,
         )
-        self._files = OpenFiles(
-            self._session, reader, parts, self._invalidations, self._tree, self._leases, self._kernel, self._tasks,
-            clock,
-        )  # fmt: skip
+        self._files = OpenFiles(self._session, reader, parts, self._leases, self._kernel, self._tasks, clock)
         self._files.accesses.are_noted = options.notes_accesses
         self._locks = Locks(self._session, self._files, self._tasks, options.timeout_s)
         budget = Budget(half, options.timeout_s, self._files.seal, self._resize_read_cache)
@@ -159,61 +153,57 @@ class VFS:
             self._session, self._files, self._writeback, self._salvage, self._tasks, options.timeout_s
         )
         outlets = WriterContext(
-            self._session, self._datanodes, budget, options.timeout_s, clock, self._invalidations, self._committed,
+            self._session, self._datanodes, budget, options.timeout_s, clock, self._leases, self._committed,
             self._files.states.invalidate_pages, self._locks, self._syncing.lost, self._salvage.add,
         )  # fmt: skip
         self._files.use(outlets)
-        self._allocation = Allocation(self._session, self._files, self._invalidations, self._kernel)
+        self._allocation = Allocation(self._session, self._files, self._leases, self._kernel)
         self._passthrough = Passthrough(
             self._session, self._files, self._kernel, parts, self._local, self._tasks, clock.monotonic_s,
             options.unchanging,
         )  # fmt: skip
         self._retries = Retries(clock.monotonic_s, self._files.release)
         self._forgets = ForgetQueue(
-            self._session, self._tree, self._kernel, self._invalidations, self._tasks,
+            self._session, self._kernel, self._leases, self._tasks,
             lambda ino: self._files.is_open(ino) or self._writeback.is_asking_for(ino),
         )  # fmt: skip
         self._lookups = Lookups(
-            self._session, self._files, self._open_directories, self._tree, self._leases, self._invalidations,
-            self._kernel, self._retries, self._forgets,
-        )  # fmt: skip
+            self._session, self._files, self._open_directories, self._leases, self._kernel, self._retries, self._forgets
+        )
         self._revalidation = Revalidation(
-            self._session, self._kernel, self._lookups, self._retries, self._tasks, self.invalidated
+            self._session, self._kernel, self._lookups, self._retries, self._tasks, self.recalled
         )
-        ahead = Prefetcher(
-            self._tasks, self._names, self._invalidations, self._leases, reader, self._lookups.files_after
-        )
+        ahead = Prefetcher(self._tasks, self._names, reader, self._lookups.files_after)
         self._opening = Opener(
-            self._session, self._files, self._tree, self._leases, self._invalidations, self._kernel, self._retries,
-            ahead, self._passthrough, self._tasks,
-        )  # fmt: skip
+            self._session, self._files, self._lookups, self._kernel, self._retries, ahead, self._passthrough
+        )
         self._reading_directories = DirectoryReader(
             self._open_directories, self._lookups, self._names, self._retries, lambda: self._changes,
-            self._invalidations,
+            self._leases,
         )  # fmt: skip
-        self._foreign = ForeignDelegations(self._session, self._tree, self._files, self._invalidations, self._kernel)
+        self._recalls = Recalls(self._session, self._leases, self._files, self._writeback, self._kernel, self._tasks)
         self._sharing = Sharing(self._session, self._files, self._locks, self._kernel)
         self._path_calls = PathCalls(
-            self._session, self._files, self._open_directories, self._leases, self._names, self._retries
+            self._session, self._files, self._open_directories, self._lookups, self._names, self._retries
         )
         self._xattrs = Xattrs(self._lookups, self._files, self._kernel)
         self._attributes = AttributeSetter(
-            clock, self._files, self._kernel, self._invalidations, self._lookups, self._opening, self._has_changed
+            clock, self._files, self._kernel, self._leases, self._lookups, self._opening, self._has_changed
         )
         self._naming = NamespaceOps(
-            self._session, self._files, self._tree, self._kernel, self._invalidations, self._lookups, self._writeback,
+            self._session, self._files, self._kernel, self._leases, self._lookups, self._writeback,
             self._has_changed,
         )  # fmt: skip
 
     def _queue_forget(self, ino: InodeId) -> None:
-        """Break a cycle: the tree cache and the write-back feed the forget queue, which consults both of them."""
+        """Break a cycle: the inode cache and the write-back feed the forget queue, which consults both of them."""
         self._forgets.add(ino)
 
     def _has_changed(self) -> None:
         self._changes += 1
 
-    def _committed(self, file: File, answer: wire.Attributes, mark: int) -> None:
-        self._files.states.committed(file, answer, mark)
+    def _committed(self, file: File, answer: wire.Attributes, epoch: int) -> None:
+        self._files.states.committed(file, answer, epoch)
         if not answer.synced:
             self._syncing.committed(file.ino)
 
@@ -268,34 +258,16 @@ class VFS:
 
     # --------------------------------------------------------------------------------- events of the session
 
-    def invalidated(self, push: wire.Invalidate) -> None:
-        self._changes += 1
-        self._writeback.others_changed([*push.attributes, *push.contents])
-        for ino in push.attributes:
-            self._invalidations.changed_by_others(ino)
-            self._files.states.attributes_changed(ino)
-        for ino in push.contents:
-            self._invalidations.changed_by_others(ino)
-            self._files.states.content_changed(ino)
-            self._passthrough.changed(ino)
-        for parent, name in push.names:
-            self._invalidations.name_changed(parent, name)
-            self._tree.name_changed(parent, name)
-        self._kernel.others_changed(push)
-
-    def may_have_changed(self, named: wire.Invalidate) -> None:
-        led_to = filter(None, self._naming.where(named.names))
-        self.invalidated(wire.Invalidate([*named.attributes, *led_to], named.contents, named.names))
-        self._files.states.names_changed_here()
-
     def recalled(self, recall: wire.Recall) -> None:
         self._changes += 1
-        if not recall.directories:
-            self._opening.recalled(recall)
-        elif recall.number:
-            self._tasks.spawn(self._foreign.forget(recall), "forget directories")
-        else:
-            self._tasks.spawn(self._writeback.return_delegations(recall.directories), "return delegations")
+        self._recalls.handle(recall)
+        for ino in recall.contents:
+            self._passthrough.changed(ino)
+
+    def may_have_changed(self, named: wire.Recall) -> None:
+        led_to = filter(None, self._naming.where(named.names))
+        self.recalled(wire.Recall(named.to, [*named.inodes, *led_to], named.names, named.contents))
+        self._files.states.names_changed_here()
 
     def probed(self, probe: Probe) -> None:
         self._tasks.spawn(self._sharing.answer(probe), "answer probe")
@@ -310,10 +282,8 @@ class VFS:
     def disconnected(self) -> None:
         self._changes += 1
         self._writeback.disconnected()
-        self._tree.clear()
-        self._leases.clear()
         self._tasks.spawn(self._files.unreported.report(), "report opens")
-        self._invalidations.all_changed()
+        self._leases.disconnected()
         self._files.everything_changed()
         self._revalidation.disconnected()
 
@@ -326,7 +296,7 @@ class VFS:
         await self._files.recover(call, lost=lost)
         await self._locks.reclaim(call, lost=lost)
         self._files.recovered()
-        await call(wire.Forget([]))  # any other kind of request ends the recovery
+        await call(wire.RENEW)  # any other kind of request ends the recovery
 
     # -------------------------------------------------------------------------------------- names, attributes
 
@@ -463,19 +433,19 @@ class VFS:
             parent, name, FileType.FILE, stat.S_IMODE(mode), caller.uid, caller.gid,
             exclusive=bool(flags & os.O_EXCL), open=True, open_mode=open_mode(flags), umask=caller.umask,
         )  # fmt: skip
-        mark = self._naming.making(parent, name)
+        epoch = self._naming.making(parent, name)
         try:
-            with self._tree.changing:
+            with self._leases.changing_names:
                 made = await self._files.create(caller, operation, flags, kill_privileges=kill_privileges)
         except Stale:
             self._retries.refuse(caller, parent, OPEN_S, making=True)
             raise
         attr, number, directories = made
         self._forgets.keep(attr.ino)
-        if self._invalidations.others_have_changed(attr.ino, mark):
+        if self._leases.others_have_changed(attr.ino, epoch):
             self._kernel.attributes_are_old(attr.ino)
-        self._lookups.learn(directories, mark)
-        self._naming.made(parent, name, attr.ino, mark)
+        self._lookups.learn(directories, epoch)
+        self._naming.made(parent, name, attr.ino, epoch)
         self._retries.done(caller)
         return attr, self._passthrough.answer(number, flags)
 
@@ -647,7 +617,7 @@ class VFS:
     def _attributes_changed(self, ino: InodeId) -> None:
         """Invalidate attributes after a change whose reply lacks them. Replies in flight may predate it."""
         self._changes += 1
-        self._invalidations.changed(ino)
+        self._leases.changed_here(ino)
         self._files.states.attributes_changed(ino)
 
     async def listxattr(self, caller: Caller, ino: InodeId) -> Sequence[bytes]:

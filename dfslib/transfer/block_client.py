@@ -22,7 +22,7 @@ from dfslib.wire import messages, routes
 from dfslib.wire.grants import encode_grant
 from dfslib.wire.messages import BlockBody, GrantedBody
 from dfslib.wire.reads import READ_BYTES_MAX, BlockRange
-from dfslib.wire.session import Grant
+from dfslib.wire.session import BlockGrant
 
 _CONNECT_TIMEOUT_S: Final = 5.0
 _PROBE_TIMEOUT_S: Final = 5.0
@@ -141,7 +141,7 @@ class BlockClient:
             connection.close_unless_used(_STREAM_IDLE_S)
         return messages.decode(_stored(answer), BlockBody)
 
-    async def put_granted(self, url: str, grant: Grant, pieces: Sequence[Buffer], *, sync: bool) -> GrantedBody:
+    async def put_granted(self, url: str, grant: BlockGrant, pieces: Sequence[Buffer], *, sync: bool) -> GrantedBody:
         """Send a new block to the datanode at `url`, which replicates it to all datanodes listed in `grant`.
 
         Raises NoSpace, NotEnoughDatanodes or Unavailable. Some datanodes may have stored the block even then.

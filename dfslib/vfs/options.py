@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from dfslib.runtime.shown_token import TokenSource
-from dfslib.vfs.cache.tree import DEFAULT_NAMES
+from dfslib.vfs.cache.inodes import DEFAULT_NAMES
 
 
 class Options(NamedTuple):

@@ -5,6 +5,7 @@ from __future__ import annotations
 import msgspec
 
 from dfslib.model import Attr, BlockId, Entry, Extent, InodeId, NodeId
+from dfslib.wire.leases import Grant
 
 
 class Done(msgspec.Struct, frozen=True, array_like=True, tag=1):
@@ -43,6 +44,11 @@ class Attributes(msgspec.Struct, frozen=True, array_like=True, tag=2):
     passes: list[str] = []
     receipt: str = ""
     direct: bool = False
+
+    @property
+    def content(self) -> Content | None:
+        """The file's layout, if it is included."""
+        return None if self.extents is None else Content(self.extents, self.holders, self.deferred)
 
 
 class Content(msgspec.Struct, frozen=True, array_like=True):
@@ -94,7 +100,7 @@ class Target(msgspec.Struct, frozen=True, array_like=True):
     writing: str = ""
 
 
-class Grant(msgspec.Struct, frozen=True, array_like=True):
+class BlockGrant(msgspec.Struct, frozen=True, array_like=True):
     """Permission to write a new block. Any datanode that gets it in X-DFS-Grant stores the block on the `targets`.
 
     The write fails unless `required` replicas are stored. `sending` is the access token for the datanode that forwards
@@ -107,10 +113,10 @@ class Grant(msgspec.Struct, frozen=True, array_like=True):
     sending: str = ""
 
 
-class Grants(msgspec.Struct, frozen=True, array_like=True, tag=5):
+class BlockGrants(msgspec.Struct, frozen=True, array_like=True, tag=5):
     """Namenode to mount: the new blocks requested by `Allocate`."""
 
-    grants: list[Grant]
+    grants: list[BlockGrant]
 
 
 class Value(msgspec.Struct, frozen=True, array_like=True, tag=6):
@@ -158,19 +164,6 @@ class Exporter(msgspec.Struct, frozen=True, array_like=True, tag=10):
     url: str
 
 
-class Delegation(msgspec.Struct, frozen=True, array_like=True, tag=11):
-    """Namenode to mount: grants an exclusive lease on a directory, valid until the namenode recalls it.
-
-    `attr` is None if the lease is refused. If `whole`, `entries` is the complete listing; otherwise it is empty and the
-    mount looks names up. If `has_room`, the mount may buffer writes instead of sending each one immediately.
-    """
-
-    attr: Attr | None
-    entries: list[Entry] = []
-    has_room: bool = False
-    whole: bool = True
-
-
 class Numbers(msgspec.Struct, frozen=True, array_like=True, tag=12):
     """Namenode to mount: the inode numbers [first, end), reserved for this mount."""
 
@@ -188,7 +181,7 @@ class Followed(msgspec.Struct, frozen=True, array_like=True, tag=13):
 
 
 Result = (
-    Done | Attributes | Entries | Layout | Grants | Value | Names | LockAnswer | SpaceAnswer | Exporter | Delegation
+    Done | Attributes | Entries | Layout | BlockGrants | Value | Names | LockAnswer | SpaceAnswer | Exporter | Grant
     | Numbers | Followed
 )  # fmt: skip
 

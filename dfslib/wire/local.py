@@ -23,7 +23,7 @@ import msgspec
 from dfslib.errors import DfsError, ShortWrite, from_code
 from dfslib.model import BLOCK_SIZE, BlockId, NodeId
 from dfslib.wire.messages import GrantedBody
-from dfslib.wire.session import Grant
+from dfslib.wire.session import BlockGrant
 
 PACKET_MAX: Final = 64 << 10
 """Large enough for a grant with 64 datanodes."""
@@ -75,7 +75,7 @@ class Put(msgspec.Struct, frozen=True, array_like=True, tag=3):
     """
 
     number: _Number
-    grant: Grant
+    grant: BlockGrant
     size: _Position
     sync: bool
 

@@ -1,10 +1,10 @@
-"""The messages that the namenode pushes to a mount, in order with its replies (session.py)."""
+"""The messages that the namenode pushes to a mount, in order with its replies. leases.py has `Recall`."""
 
 from __future__ import annotations
 
 import msgspec
 
-from dfslib.model import InodeId, NodeId
+from dfslib.model import NodeId
 
 
 class Node(msgspec.Struct, frozen=True, array_like=True):
@@ -20,18 +20,6 @@ class Node(msgspec.Struct, frozen=True, array_like=True):
     drained: bool = False
 
 
-class Invalidate(msgspec.Struct, frozen=True, array_like=True, tag=3):
-    """Namenode to mount: others have changed data that this session caches.
-
-    It lists inodes whose `attributes` changed, inodes whose `contents` (and attributes) changed, and `names` as
-    (parent, name). The namenode no longer counts those attributes and names as cached.
-    """
-
-    attributes: list[InodeId]
-    contents: list[InodeId]
-    names: list[tuple[InodeId, bytes]]
-
-
 class Nodes(msgspec.Struct, frozen=True, array_like=True, tag=4):
     """Namenode to mount: the readable datanodes or their free space have changed.
 
@@ -41,20 +29,6 @@ class Nodes(msgspec.Struct, frozen=True, array_like=True, tag=4):
 
     nodes: list[Node]
     reserve: int | None = None
-
-
-class Recall(msgspec.Struct, frozen=True, array_like=True, tag=6):
-    """Namenode to mount: release the read leases on these files and names, which another client is about to change.
-
-    The mount confirms with `GaveBack` and this `number`; 0 means that no confirmation is awaited. `directories` are
-    exclusive leases to flush and release. With a `number`, the mount must also drop them from its cache, because
-    another mount will get them.
-    """
-
-    number: int
-    files: list[InodeId]
-    names: list[tuple[InodeId, bytes]]
-    directories: list[InodeId] = []
 
 
 class Waiting(msgspec.Struct, frozen=True, array_like=True, tag=16):

@@ -5,7 +5,7 @@
       │ ◄──────────────────────────────────────── Welcome│   or Failure, and the connection ends
       │ Request(seq, operation) ───────────────────────► │   many at a time
       │ ◄──────────────────────── Answer / Failure (seq) │   in any order
-      │ ◄──────────────────────────────── Invalidate ... │   pushes, in order with the answers
+      │ ◄──────────────────────────────────── Recall ... │   pushes, in order with the answers
 
 **Ordering.** Every change that any client committed before an answer was computed is pushed before that answer is
 sent. So an answer is never newer than the invalidations that precede it.
@@ -15,14 +15,13 @@ unanswered requests with their original numbers; `Request.seq` and the session i
 disconnected mount receives no invalidations, so it drops all its caches.
 
 A restarted namenode (`Welcome.restarted`) knows the session, but not its open files and locks. The mount first reopens
-its files and reclaims its locks (`SetLock.reclaim`). Its first other request, which may be an empty `Forget`, ends the
+its files and reclaims its locks (`SetLock.reclaim`). Its first other request, which may be `RENEW`, ends the
 recovery. After the grace period, `Hello.session` is refused with Stale. The mount then starts a new session and
 recovers in the same way, but others may have taken its locks meanwhile. Writes under a lost lock are refused
 (`Commit.generation`).
 
-**Read leases.** A mount that has received a file and the names that lead to it may open it without a request, until
-`Welcome.leave_s` after the start of its last answered request. Before the file or one of those names changes, the
-namenode sends `Recall`, and waits for `GaveBack` or for the lease to expire.
+**Leases.** leases.py has the messages that keep a mount's caches coherent. A read lease is valid until
+`Welcome.lease_s` after the start of the mount's last answered request.
 
 Messages are arrays. Within one protocol version (version.py) they change only by appending fields with defaults.
 """
@@ -36,14 +35,13 @@ import msgspec
 from dfslib.model import AclChange, BlockId, BlockRef, Extent, FileType, InodeId, NodeId, Rights
 from dfslib.wire.answers import (
     Attributes,
+    BlockGrant,
+    BlockGrants,
     Content,
-    Delegation,
     Done,
     Entries,
     Exporter,
     Followed,
-    Grant,
-    Grants,
     Layout,
     LockAnswer,
     Names,
@@ -53,28 +51,33 @@ from dfslib.wire.answers import (
     Target,
     Value,
 )
+from dfslib.wire.leases import ALL_OF_THEM, RENEW, Acquire, Grant, Inode, Level, Recall, Release
 from dfslib.wire.open_modes import OpenMode, OpenModes, Probe, Probed
-from dfslib.wire.pushes import Invalidate, Node, Nodes, Recall, Waiting
+from dfslib.wire.pushes import Node, Nodes, Waiting
 from dfslib.wire.versions import Version
 
 __all__ = [
+    "ALL_OF_THEM",
+    "RENEW",
+    "Acquire",
     "Attributes",
+    "BlockGrant",
+    "BlockGrants",
     "Content",
-    "Delegation",
     "Done",
     "Entries",
     "Exporter",
     "Followed",
     "Grant",
-    "Grants",
-    "Invalidate",
     "Layout",
+    "Level",
     "LockAnswer",
     "Names",
     "Node",
     "Nodes",
     "Numbers",
     "Recall",
+    "Release",
     "Result",
     "SpaceAnswer",
     "Target",
@@ -91,12 +94,9 @@ INLINE_MAX: Final = 128 << 10
 """The most data in a `Write`. Larger writes go to the datanodes first, followed by `Commit`."""
 RequestNames = Annotated[list[Annotated[str, msgspec.Meta(max_length=128)]], msgspec.Meta(max_length=64)]
 """Request ids, each in the form `session:seq`."""
-Inode = Annotated[InodeId, msgspec.Meta(ge=0)]
-"""An inode number from a mount, limited to what fits in a metadata key. msgpack has no integers above 64 bits."""
 Block = Annotated[BlockId, msgspec.Meta(ge=0)]
 NOTHING: Final = InodeId(0)
 """No inode has this number."""
-ALL_OF_THEM: Final = NOTHING
 LOCK_END: Final = (1 << 63) - 1
 """The last byte of a lock that extends to the end of the file, whatever its size."""
 
@@ -136,7 +136,7 @@ class Welcome(msgspec.Struct, frozen=True, array_like=True, tag=0):
     """Namenode to mount: the session is open.
 
     If `restarted`, the namenode has lost the session's open files and locks, and the mount must reclaim them first.
-    `rights` are those of the mount's token. `leave_s` is the duration of read leases, or 0 if there are none. `reserve`
+    `rights` are those of the mount's token. `lease_s` is the duration of read leases, or 0 if there are none. `reserve`
     is the space grant, as in `Nodes`.
     """
 
@@ -146,7 +146,7 @@ class Welcome(msgspec.Struct, frozen=True, array_like=True, tag=0):
     nodes: list[Node]
     restarted: bool = False
     rights: Rights = Rights.WRITE
-    leave_s: float = 0.0
+    lease_s: float = 0.0
     reserve: int | None = None
 
 
@@ -319,7 +319,7 @@ class GetLayout(msgspec.Struct, frozen=True, array_like=True, tag=12):
 
 
 class Allocate(msgspec.Struct, frozen=True, array_like=True, tag=13):
-    """Mount to namenode: allocate `count` blocks for a file. Returns `Grants`.
+    """Mount to namenode: allocate `count` blocks for a file. Returns `BlockGrants`.
 
     The session holds them until `Commit` or `Abandon`. `near` lists the datanodes on the mount's host, one of which
     should get the first replica. `full` lists datanodes to avoid because they have just run out of space, which the
@@ -512,12 +512,6 @@ class GetSpace(msgspec.Struct, frozen=True, array_like=True, tag=27):
     """Mount to namenode: get the capacity and free space. Returns `SpaceAnswer`."""
 
 
-class Forget(msgspec.Struct, frozen=True, array_like=True, tag=28):
-    """Mount to namenode: the session no longer caches these inodes. Returns `Done`."""
-
-    inodes: list[Inode]
-
-
 class Goodbye(msgspec.Struct, frozen=True, array_like=True, tag=29):
     """Mount to namenode: end the session, which releases its locks and open files. Returns `Done`."""
 
@@ -548,33 +542,6 @@ class GetExport(msgspec.Struct, frozen=True, array_like=True, tag=32):
     """
 
     ino: Inode
-
-
-class GaveBack(msgspec.Struct, frozen=True, array_like=True, tag=33):
-    """Mount to namenode: confirm that the leases in the `Recall` with this `number` are released. Returns `Done`.
-
-    The mount has stopped serving the recalled files and names from its cache. It has already sent `Open` for those
-    files that programs have open.
-
-    - `directories`: exclusive leases that it has flushed and released. ALL_OF_THEM means all of its leases.
-    - `idle`: exclusive leases that it has flushed and downgraded to read leases. `Delegate` with `resume` upgrades one.
-    - `refused`: it could not drop the recalled directories from its cache.
-    """
-
-    number: int
-    directories: list[Inode] = []
-    idle: list[Inode] = []
-    refused: bool = False
-
-
-class Delegate(msgspec.Struct, frozen=True, array_like=True, tag=34):
-    """Mount to namenode: request an exclusive lease on a directory, for metadata write-back. Returns `Delegation`.
-
-    With `resume`, the mount still has the entries under an idle lease, so the result omits them.
-    """
-
-    ino: Inode
-    resume: bool = False
 
 
 class Reserve(msgspec.Struct, frozen=True, array_like=True, tag=35):
@@ -638,8 +605,8 @@ class Transferred(msgspec.Struct, frozen=True, array_like=True, tag=40):
 Operation = (
     Lookup | GetAttr | SetAttr | ReadDirectory | Create | Link | Unlink | Rmdir | Rename | Open | Close | GetLayout
     | Allocate | Commit | Write | Abandon | Sync | GetXattr | SetXattr | ListXattrs | RemoveXattr | Punch
-    | CopyRange | GetLock | SetLock | CancelLock | GetSpace | Forget | Goodbye | NoteAccess
-    | ReadDeferred | GetExport | GaveBack | Delegate | Reserve | Follow | Probed | Transferred | CreateUnnamed | Resolve
+    | CopyRange | GetLock | SetLock | CancelLock | GetSpace | Goodbye | NoteAccess
+    | ReadDeferred | GetExport | Release | Acquire | Reserve | Follow | Probed | Transferred | CreateUnnamed | Resolve
 )  # fmt: skip
 
 
@@ -685,7 +652,7 @@ class Failure(msgspec.Struct, frozen=True, array_like=True, tag=2):
     message: str = ""
 
 
-FromNamenode = Welcome | Answer | Failure | Invalidate | Nodes | Recall | Waiting | Probe
+FromNamenode = Welcome | Answer | Failure | Nodes | Recall | Waiting | Probe
 
 encode: Final = msgspec.msgpack.Encoder().encode
 decode_greeting: Final = msgspec.msgpack.Decoder(Greeting).decode

@@ -6,7 +6,7 @@ import ast
 from pathlib import Path
 
 NAMENODE = Path(__file__).resolve().parents[2] / "dfslib/namenode"
-ITS_OWN = {"content/uploads.py", "sessions/delegated.py", "sessions/delegations.py", "sessions/table.py"}
+ITS_OWN = {"content/uploads.py", "sessions/delegated.py", "sessions/leases.py", "sessions/table.py"}
 """They expire uploads, reserve inode numbers, clear returned leases, and begin and end sessions. None of these is part
 of the tree."""
 

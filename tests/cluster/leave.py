@@ -12,7 +12,7 @@ from dfslib.security import access_tokens
 from dfslib.security.key_file import NAME, decode_keys
 from dfslib.security.keys import ROOT_FILE, root_key_of
 from dfslib.wire import routes
-from dfslib.wire.session import Grant
+from dfslib.wire.session import BlockGrant
 from tests.cluster.real_cluster import Cluster, Server
 from tests.cluster.stranger import Stranger
 
@@ -42,7 +42,7 @@ def reading_key(cluster: Cluster) -> bytes:
     return root_key_of((cluster.folder / "namenode" / ROOT_FILE).read_bytes().strip()).of_reading()
 
 
-def granted(cluster: Cluster, grant: Grant) -> Grant:
+def granted(cluster: Cluster, grant: BlockGrant) -> BlockGrant:
     """With the passes that belong to it."""
     now = time.time()
     keys = {f"{datanode.url}/": key_of(datanode) for datanode in cluster.datanodes}

@@ -42,7 +42,7 @@ from tests.deadline import DEADLINE_S
 TIMES: Final = 340
 """Each operation is tried."""
 SMALL, LARGE = b"theirs", b"t" * 300_000
-OF_THE_SESSION_ALONE = wire.Forget | wire.Close | wire.Abandon | wire.CancelLock | wire.GetSpace | wire.NoteAccess
+OF_THE_SESSION_ALONE = wire.Release | wire.Close | wire.Abandon | wire.CancelLock | wire.GetSpace | wire.NoteAccess
 """Tell and change nothing of the tree, whatever numbers they have."""
 
 
@@ -444,7 +444,7 @@ def test_what_is_open_outlives_the_secret(tmp_path: Path, monkeypatch: pytest.Mo
 
 
 def names(push: Push) -> list[bytes]:
-    return [name for _, name in push.names] if isinstance(push, wire.Invalidate) else []
+    return [name for _, name in push.names] if isinstance(push, wire.Recall) else []
 
 
 @pytest.mark.parametrize("limit", [{"path": "/homes/mine"}, {"uid": 1000}], ids=["directory", "user"])

@@ -56,7 +56,7 @@ async def test_a_small_write_is_seen_before_and_after_it_is_on_datanodes(
     after = await layout(b, ino)
     assert sum(extent.length for extent in after.extents) == 12
     assert {len(holders) for holders in after.holders.values()} == {await asyncio.to_thread(cluster.alive)}
-    assert [push for push in b.pushes if isinstance(push, wire.Invalidate)] == [], "nobody's bytes have changed"
+    assert [push for push in b.pushes if isinstance(push, wire.Recall)] == [], "nobody's bytes have changed"
     assert await b(wire.ReadDeferred(block)) == "ENOENT"
     assert await asyncio.to_thread(get, cluster, one) == b"first second"
     health = await asyncio.to_thread(lambda: requests.get(f"{cluster.url}cluster/fsck", timeout=DEADLINE_S).json())

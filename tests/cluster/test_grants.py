@@ -16,7 +16,7 @@ from dfslib.model import BlockId, NodeId
 from dfslib.runtime.ids import BlockIds
 from dfslib.wire import routes
 from dfslib.wire.grants import encode_grant
-from dfslib.wire.session import Grant, Target
+from dfslib.wire.session import BlockGrant, Target
 from tests.cluster.leave import granted, leaves
 from tests.cluster.real_cluster import Cluster, MakeCluster, Server, wait_until
 from tests.deadline import DEADLINE_S
@@ -47,7 +47,7 @@ def all_three(cluster: Cluster) -> list[Target]:
 
 
 def put(
-    cluster: Cluster, by: int, block: BlockId, data: bytes | Iterator[bytes], grant: Grant | str, **headers: str
+    cluster: Cluster, by: int, block: BlockId, data: bytes | Iterator[bytes], grant: BlockGrant | str, **headers: str
 ) -> requests.Response:
     """By way of the datanode with this number."""
     url = cluster.datanode_urls[by]
@@ -73,7 +73,7 @@ def held(datanodes: list[Server], block: BlockId, data: bytes) -> int:
 @pytest.mark.parametrize("sync", ["true", "false"])
 def test_one_put_reaches_every_target(cluster: Cluster, all_three: list[Target], data: bytes, sync: str) -> None:
     block = new_id()
-    answer = put(cluster, 0, block, data, Grant(block, all_three, 2), X_DFS_Sync=sync)
+    answer = put(cluster, 0, block, data, BlockGrant(block, all_three, 2), X_DFS_Sync=sync)
     assert answer.status_code == 201, answer.text
     body = answer.json()
     assert sorted(body["nodes"]) == sorted(target.node for target in all_three)
@@ -85,7 +85,7 @@ def test_one_put_reaches_every_target(cluster: Cluster, all_three: list[Target],
 
 def test_a_datanode_relays_blocks_that_it_does_not_get_itself(cluster: Cluster, all_three: list[Target]) -> None:
     block, others = new_id(), all_three[1:]
-    answer = put(cluster, 0, block, SMALL, Grant(block, others, 2))
+    answer = put(cluster, 0, block, SMALL, BlockGrant(block, others, 2))
     assert answer.status_code == 201, answer.text
     assert held(cluster.datanodes[:1], block, SMALL) == 0
     assert held(cluster.datanodes[1:], block, SMALL) == 2
@@ -93,7 +93,7 @@ def test_a_datanode_relays_blocks_that_it_does_not_get_itself(cluster: Cluster, 
 
 def test_what_is_sent_twice_is_stored_once(cluster: Cluster, all_three: list[Target]) -> None:
     block = new_id()
-    grant = Grant(block, all_three, 2)
+    grant = BlockGrant(block, all_three, 2)
     for sync in ("false", "true"):
         assert put(cluster, 1, block, SMALL, grant, X_DFS_Sync=sync).status_code == 201
     assert held(cluster.datanodes, block, SMALL) == 3
@@ -104,15 +104,15 @@ def test_bad_grants_change_nothing(cluster: Cluster, all_three: list[Target]) ->
     for grant in (
         "nonsense",
         "",
-        Grant(block, [], 0),
-        Grant(block, [all_three[0], all_three[0]], 1),
-        Grant(new_id(), all_three, 2),
+        BlockGrant(block, [], 0),
+        BlockGrant(block, [all_three[0], all_three[0]], 1),
+        BlockGrant(new_id(), all_three, 2),
     ):
         answer = put(cluster, 0, block, SMALL, grant)
         assert (answer.status_code, answer.json()["error"]) == (400, "EINVAL"), answer.text
-    answer = put(cluster, 0, block, SMALL, Grant(block, all_three, 2), X_DFS_Sync="perhaps")
+    answer = put(cluster, 0, block, SMALL, BlockGrant(block, all_three, 2), X_DFS_Sync="perhaps")
     assert (answer.status_code, answer.json()["error"]) == (400, "EINVAL")
-    answer = put(cluster, 0, block, SMALL, Grant(block, all_three, 2), X_DFS_CRC32C="00000000")
+    answer = put(cluster, 0, block, SMALL, BlockGrant(block, all_three, 2), X_DFS_CRC32C="00000000")
     assert (answer.status_code, answer.json()["error"]) == (400, "EBADMSG")
     assert held(cluster.datanodes[:1], block, SMALL) == 0
 
@@ -128,7 +128,9 @@ def test_a_datanode_that_dies_in_the_middle_is_left_out(make_cluster: MakeCluste
         yield LARGE[5 << 20 :]
 
     answers: list[requests.Response] = []
-    sender = threading.Thread(target=lambda: answers.append(put(cluster, 0, block, body(), Grant(block, all_three, 2))))
+    sender = threading.Thread(
+        target=lambda: answers.append(put(cluster, 0, block, body(), BlockGrant(block, all_three, 2)))
+    )
     sender.start()
     victim = cluster.datanodes[2]
     temporary = cluster.folder / "data3" / "tmp"
@@ -141,8 +143,8 @@ def test_a_datanode_that_dies_in_the_middle_is_left_out(make_cluster: MakeCluste
     assert sorted(body_json["nodes"]) == sorted(target.node for target in all_three[:2])
     assert body_json["failed"] == [all_three[2].node]
     assert held(cluster.datanodes[:2], block, LARGE) == 2
-    too_few = put(cluster, 0, new_id(), SMALL, Grant(BlockId(1), all_three, 3))
+    too_few = put(cluster, 0, new_id(), SMALL, BlockGrant(BlockId(1), all_three, 3))
     assert too_few.status_code == 400
     other = new_id()
-    too_few = put(cluster, 0, other, SMALL, Grant(other, all_three, 3))
+    too_few = put(cluster, 0, other, SMALL, BlockGrant(other, all_three, 3))
     assert (too_few.status_code, too_few.json()["error"]) == (503, "ENODATANODES")

@@ -111,8 +111,8 @@ def test_any_frame_of_a_session_is_done_or_refused(cluster: Cluster) -> None:
             operation = msgspec.structs.replace(operation, wait=False)
         before, names = (call(cluster.url, "GET", path).json() for path in ("/cluster/df", "/fs/"))
         answer = peer.ask(operation)
-        if isinstance(operation, wire.Delegate):  # who keeps a directory that others ask for is cut off
-            peer.ask(wire.GaveBack(0, [wire.ALL_OF_THEM]))
+        if isinstance(operation, wire.Acquire):  # who keeps a directory that others ask for is cut off
+            peer.ask(wire.Release(wire.Level.READ, [wire.ALL_OF_THEM]))
         if isinstance(answer, wire.Failure):
             assert "namenode's log" not in answer.message and "damaged" not in answer.message, (operation, answer)
             after = call(cluster.url, "GET", "/cluster/df").json()

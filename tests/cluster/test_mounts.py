@@ -32,8 +32,8 @@ async def mounted(cluster: Cluster, name: str) -> AsyncIterator[Client]:
 
 async def own_directory(mount: Client, name: bytes) -> InodeId:
     made = await mount.attributes(wire.Create(ROOT, name, FileType.DIRECTORY, 0o755, 0, 0))
-    given = await mount(wire.Delegate(made.attr.ino))
-    assert isinstance(given, wire.Delegation)
+    given = await mount(wire.Acquire(made.attr.ino))
+    assert isinstance(given, wire.Grant)
     assert given.attr is not None
     return made.attr.ino
 
@@ -58,7 +58,7 @@ def test_each_mount_is_listed_with_what_it_has_to_itself(cluster: Cluster) -> No
             metrics = (await asyncio.to_thread(call, cluster.url, "GET", "/metrics")).body
             assert b"\ndfs_delegation_lost 2.0\n" in metrics
             assert b"\ndfs_delegation_untold 0.0\n" in metrics
-            await b(wire.GaveBack(0, [directory]))
+            await b(wire.Release(wire.Level.READ, [directory]))
             assert (await asyncio.to_thread(listed))["b:/mnt"].directories == 0
 
     asyncio.run(run())
@@ -83,7 +83,7 @@ def test_each_mount_has_metrics_whatever_it_calls_itself(cluster: Cluster) -> No
             asking = asyncio.create_task(a(wire.GetAttr(directory)))
             while not any(one.get("recalls_total") for one in (await asyncio.to_thread(scraped, cluster)).values()):
                 assert not asking.done()
-            await b(wire.GaveBack(0, [directory]))
+            await b(wire.Release(wire.Level.READ, [directory]))
             await asking
             await own_directory(a, b"kept")
             await a(wire.Follow([], lost=2))

@@ -117,7 +117,7 @@ def test_numbers_that_no_block_and_no_inode_has_are_refused(tree: Tree) -> None:
     async def work(client: Client) -> None:
         ino = (await client.attributes(wire.Lookup(tree.ino("/a"), b"own"))).attr.ino
         grants = await client(wire.Allocate(ino))
-        assert isinstance(grants, wire.Grants)
+        assert isinstance(grants, wire.BlockGrants)
         block, node = grants.grants[0].block, grants.grants[0].targets[0].node
         right, extent = BlockRef(block, 100, 0, (node,)), Extent(0, 100, block)
         wrong = ([replace(right, size=1 << 39)], [replace(right, nodes=(node, node))], [replace(right, size=1), right])

@@ -30,7 +30,13 @@ def greeting(name: str, session: str = "") -> wire.Hello:
     return wire.Hello(PROTOCOL_VERSION, name, session)
 
 
-Push = wire.Invalidate | wire.Nodes | wire.Recall
+Push = wire.Nodes | wire.Recall
+
+
+def is_notification(push) -> bool:
+    return isinstance(push, wire.Recall) and push.to is wire.Level.NONE
+
+
 Outcome = wire.Result | str
 """What an operation came to, or the code of its error."""
 
@@ -182,16 +188,16 @@ async def test_what_others_change_is_told_before_it_is_seen(cluster: Cluster, a:
     seen = await b.attributes(wire.GetAttr(ino))
     assert seen.attr.size == 7
     (push,) = b.pushes
-    assert isinstance(push, wire.Invalidate)
+    assert is_notification(push)
     assert push.contents == [ino]
     b.pushes.clear()
     await a(wire.SetAttr(ino, mode=0o600))
     await a(wire.Rename(ROOT, one, ROOT, one + b"2"))
     assert (await b(wire.Lookup(ROOT, one))) == "ENOENT"
-    told = [push for push in b.pushes if isinstance(push, wire.Invalidate)]
-    assert ino in [found for push in told for found in push.attributes]
+    told = [push for push in b.pushes if is_notification(push)]
+    assert ino in [found for push in told for found in push.inodes]
     assert {(ROOT, one), (ROOT, one + b"2")} <= {entry for push in told for entry in push.names}
-    assert not [push for push in a.pushes if isinstance(push, wire.Invalidate)], "nobody is told of what it did itself"
+    assert not [push for push in a.pushes if is_notification(push)], "nobody is told of what it did itself"
 
 
 @scenario
@@ -206,8 +212,8 @@ async def test_a_cache_kept_by_pushes_is_never_behind(cluster: Cluster, a: Clien
         if what == "look":
             fresh = await b.attributes(wire.GetAttr(ino))
             for push in b.pushes:
-                if isinstance(push, wire.Invalidate):
-                    for gone in (*push.attributes, *push.contents):
+                if is_notification(push):
+                    for gone in (*push.inodes, *push.contents):
                         cache.pop(gone, None)
             b.pushes.clear()
             if ino in cache:
@@ -271,7 +277,7 @@ def test_a_namenode_that_is_killed_does_what_it_is_sent_again_once(make_cluster:
             assert isinstance(welcome, wire.Welcome)
             assert welcome.restarted
             await a(wire.Open(ino))
-            await a(wire.Forget([]))
+            await a(wire.RENEW)
             a.answers.clear()
             await a(operation, seq)
             lines.append(b"%04d\n" % number)
@@ -290,7 +296,7 @@ def test_blocks_that_come_with_a_repetition_are_given_up_and_those_of_the_first_
 
     async def stored(client: Client, ino: InodeId) -> BlockRef:
         answered = await client(wire.Allocate(ino))
-        assert isinstance(answered, wire.Grants), answered
+        assert isinstance(answered, wire.BlockGrants), answered
         (grant,) = answered.grants
         for target in grant.targets:
             url = f"{target.url.rstrip('/')}/blocks/{format_block(grant.block)}"
@@ -318,7 +324,7 @@ def test_blocks_that_come_with_a_repetition_are_given_up_and_those_of_the_first_
         await asyncio.to_thread(cluster.wait_alive)
         await a.connect()
         await a(wire.Open(ino))
-        await a(wire.Forget([]))
+        await a(wire.RENEW)
         second = await stored(a, ino)
         assert await a(commit(ino, second), seq) == before
         await a.close()

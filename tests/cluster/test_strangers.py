@@ -24,7 +24,7 @@ from dfslib.wire import local, routes
 from dfslib.wire.api import DATANODE, INTERNAL_ENDPOINTS, Endpoint, Who
 from dfslib.wire.grants import encode_grant
 from dfslib.wire.messages import ClusterBody, decode
-from dfslib.wire.session import Grant, Target
+from dfslib.wire.session import BlockGrant, Target
 from tests.cluster.leave import granted, key_of, leave, reading_key
 from tests.cluster.plain_http import Answer, address_of, call, read_file
 from tests.cluster.real_cluster import LOCAL_SOCKETS, Cluster, MakeCluster, wait_until
@@ -142,7 +142,7 @@ def test_a_grant_that_the_namenode_did_not_give_sends_nothing(cluster: Cluster, 
     nodes = decode(call(cluster.url, "GET", "/cluster").body, ClusterBody).nodes
     targets = [Target(node.id, node.url) for node in nodes]  # type: ignore[arg-type]
     block = int(known.block, 16) + 1
-    right = granted(cluster, Grant(block, targets, 1))  # type: ignore[arg-type]
+    right = granted(cluster, BlockGrant(block, targets, 1))  # type: ignore[arg-type]
     before = stored(cluster)
     replace = msgspec.structs.replace
     elsewhere = [replace(right.targets[0], url="http://127.0.0.9:9/admin?x="), *right.targets[1:]]
@@ -163,7 +163,7 @@ def test_a_grant_that_the_namenode_did_not_give_sends_nothing(cluster: Cluster, 
     assert ask_granted(cluster, right).status == 201
 
 
-def ask_granted(cluster: Cluster, grant: Grant, **headers: str) -> Answer:
+def ask_granted(cluster: Cluster, grant: BlockGrant, **headers: str) -> Answer:
     path = f"/blocks/{grant.block:016x}"
     return call(cluster.datanode_urls[0], "PUT", path, b"x", X_DFS_Grant=encode_grant(grant), **headers)
 
@@ -173,7 +173,7 @@ def test_the_datanodes_socket_gives_nobody_a_file_without_the_pass(cluster: Clus
     nodes = {node.url: node for node in decode(call(cluster.url, "GET", "/cluster").body, ClusterBody).nodes}
     node = nodes[f"{cluster.datanode_urls[0]}/"]
     block, before = BlockId(int(known.block, 16)), stored(cluster)
-    unasked = Grant(BlockId(block + 1), [Target(node.id, node.url)], 1)  # type: ignore[arg-type]
+    unasked = BlockGrant(BlockId(block + 1), [Target(node.id, node.url)], 1)  # type: ignore[arg-type]
 
     def ask(packet: bytes, *descriptors: int) -> tuple[local.FromDatanode | None, list[int]]:
         """On a connection of its own; None where that ends."""

@@ -21,7 +21,8 @@ from dfslib.mount.process.watchdog import report_death
 from dfslib.mount.vfs import VFS
 from dfslib.namenode.group.member import GroupMember
 from dfslib.namenode.node import NameNode
-from dfslib.namenode.sessions.session import LEASE_WAIT_S, Session
+from dfslib.namenode.sessions.lease_table import LEASE_WAIT_S
+from dfslib.namenode.sessions.session import Session
 from dfslib.namenode.sessions.table import Sessions
 from dfslib.runtime.ports import Ports
 from dfslib.runtime.serving import RestartProcess, serve_in_loop

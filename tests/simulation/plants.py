@@ -29,8 +29,9 @@ from dfslib.namenode.operations.operation import Done
 from dfslib.namenode.recovery.standby import Standby
 from dfslib.namenode.recovery.startup import decision
 from dfslib.namenode.recovery.startup.comparison import Comparison
-from dfslib.namenode.sessions.delegations import Delegations
-from dfslib.namenode.sessions.session import LEASE_WAIT_S, Session
+from dfslib.namenode.sessions.lease_table import LEASE_WAIT_S, LeaseTable
+from dfslib.namenode.sessions.leases import Leases
+from dfslib.namenode.sessions.session import Session
 from dfslib.runtime.shared_syncs import FilesystemSync
 from dfslib.transfer import open_block
 from dfslib.vfs.cache.file import File
@@ -43,7 +44,7 @@ from dfslib.vfs.writeback import metadata
 from dfslib.vfs.writeback.delegations import HeldDelegations
 from dfslib.vfs.writeback.replay import Replay
 from dfslib.wire.messages import JoinRequest
-from dfslib.wire.session import Attributes, GaveBack, Invalidate
+from dfslib.wire.session import Attributes, Level, Recall, Release
 from tests.simulation.ports import DiskPort
 
 _DROPPED: Final = 5
@@ -61,7 +62,8 @@ def dropped_push() -> None:
     pushes = iter(range(1 << 60))
 
     def sent(session: Session, message: Any) -> None:
-        if not isinstance(message, Invalidate) or next(pushes) % _DROPPED:
+        is_notification = isinstance(message, Recall) and message.to is Level.NONE and not message.number
+        if not is_notification or next(pushes) % _DROPPED:
             send(session, message)
 
     Session.send = sent  # type: ignore[method-assign,assignment]
@@ -135,7 +137,7 @@ def endless_lease() -> None:
 
 def early_grant() -> None:
     """A directory is given to a mount while others still know what is in it."""
-    Delegations._sessions_caching = lambda delegations, directory, but: []  # type: ignore[method-assign,assignment]
+    LeaseTable.caching = lambda *_: []  # type: ignore[method-assign]
 
 
 def early_return() -> None:
@@ -143,7 +145,7 @@ def early_return() -> None:
     tell_all = HeldDelegations._flush_and_return
 
     async def tell_late(owner: HeldDelegations, directories: Collection[InodeId]) -> None:
-        await owner._session.ask(GaveBack(0, list(directories)))
+        await owner._session.ask(Release(Level.READ, list(directories)))
         await tell_all(owner, directories)
 
     HeldDelegations._flush_and_return = tell_late  # type: ignore[method-assign,assignment]
@@ -152,19 +154,19 @@ def early_return() -> None:
 def early_fence() -> None:
     """Others go on without a mount that has not returned a directory within a read lease's time."""
 
-    async def recall(delegations: Delegations, directories: Any, by: object = None, until_s: object = None) -> None:
+    async def recall(leases: Leases, directories: Any, by: object = None, until_s: object = None) -> None:
         directories = list(directories)
-        for holder, returned in delegations._send_recalls(directories):
+        for holder, returned in leases._send_recalls(directories):
             with suppress(TimeoutError):
                 await asyncio.wait_for(returned.wait(), LEASE_WAIT_S)
-            delegations.release(holder, directories)
+            leases.release(holder, directories)
 
-    Delegations.recall = recall  # type: ignore[method-assign,assignment]
+    Leases.recall_directories = recall  # type: ignore[method-assign,assignment]
 
 
 def forgotten_grants() -> None:
     """A namenode that starts does not know which directories mounts hold."""
-    Delegations.load = lambda *_: None  # type: ignore[method-assign]
+    Leases.load = lambda *_: None  # type: ignore[method-assign]
 
 
 def discarded_conflicts() -> None:
@@ -214,7 +216,7 @@ def overtaken_commit() -> None:
     committed = FileStates.committed
 
     def unmarked(states: FileStates, file: File, answer: Attributes, _: int) -> None:
-        committed(states, file, answer, states._invalidations.now())
+        committed(states, file, answer, states._leases.epoch)
 
     FileStates.committed = unmarked  # type: ignore[method-assign,assignment]
 

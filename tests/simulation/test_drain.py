@@ -14,7 +14,7 @@ from dfslib.namenode.operations.service import Service
 from dfslib.namenode.repair.scanner import Scanner
 from dfslib.namenode.store.lmdb_engine import LmdbEngine
 from dfslib.vfs.data.delivery import Delivery
-from dfslib.vfs.data.grants import Grants
+from dfslib.vfs.data.grants import BlockGrants
 from tests.simulation.clients import MountFiles
 from tests.simulation.cluster import Mount, Server
 from tests.simulation.scenario import scenario
@@ -88,7 +88,7 @@ async def test_a_drain_waits_for_a_commit_that_has_begun(scene: Scene) -> None:
 @scenario(2, DFS_REPLICATION="1")
 async def test_a_drain_does_not_wait_for_a_commit_that_was_refused(scene: Scene) -> None:
     """Also where the mount never gives its block up."""
-    with patch.object(Write, "run", side_effect=NoSpace), patch.object(Grants, "abandon"):
+    with patch.object(Write, "run", side_effect=NoSpace), patch.object(BlockGrants, "abandon"):
         writing, holder = await begin_to_write(scene)
         assert any(await gather(writing, return_exceptions=True))
     to_move = await drain(scene, holder)

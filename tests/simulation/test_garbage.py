@@ -82,7 +82,7 @@ async def test_a_block_goes_that_comes_behind_the_order_to_delete_it(scene: Scen
     await sleep(30)
     await client.connect()
     granted = await client(wire.Allocate((await client.attributes(file(b"f"))).attr.ino))
-    assert isinstance(granted, wire.Grants)
+    assert isinstance(granted, wire.BlockGrants)
     (grant,) = granted.grants
     await client(wire.Abandon([grant.block]))
     await sleep(3)
@@ -103,7 +103,7 @@ async def test_no_file_gets_a_block_that_was_given_up_while_its_commit_waited(sc
     await scene.write("/file", b"old")
     ino = (await client.attributes(wire.Lookup(ROOT, b"file"))).attr.ino
     granted = await client(wire.Allocate(ino))
-    assert isinstance(granted, wire.Grants)
+    assert isinstance(granted, wire.BlockGrants)
     ((block, (target,)),) = ((grant.block, grant.targets) for grant in granted.grants)
     await scene.call("PUT", routes.block(block), b"new", server=scene.datanodes[0], X_DFS_Pass=target.writing)
     await MountFiles(scene.world, reader).get("file")

@@ -13,7 +13,7 @@ import pytest
 
 from dfslib.errors import NotFound
 from dfslib.model import ROOT, InodeId
-from dfslib.namenode.sessions.read_leases import ReadLeases
+from dfslib.namenode.sessions.leases import Leases
 from dfslib.vfs.filesystem import AttrUpdate, Lock, LockKind, LockOwner
 from dfslib.wire import session as wire
 from tests.simulation.cluster import Mount
@@ -224,7 +224,7 @@ async def test_a_file_grows_behind_what_a_killed_program_cuts_off(scene: Scene) 
 async def test_what_is_synced_stays_though_a_killed_truncate_has_waited_for_another_mount(scene: Scene) -> None:
     """The other one gives its leave back: the write need not wait for it, as the truncate has."""
     mount, directory = await mount_with_files(scene, "f")
-    vfs, recall = mount.vfs, ReadLeases.recall
+    vfs, recall = mount.vfs, Leases.recall
     other = Mount(scene.world, 5, completes=False)
     await other.start()
     await scene.world.run(other.process, other.kernel.read(other.vfs, (directory, b"f")))
@@ -240,7 +240,7 @@ async def test_what_is_synced_stays_though_a_killed_truncate_has_waited_for_anot
         await vfs.write(caller(), handle, 0, b"later", append=False)
         await vfs.fsync(handle, data_only=False)
 
-    with patch.object(ReadLeases, "recall", go_on_late):
+    with patch.object(Leases, "recall", go_on_late):
         await scene.world.run(mount.process, programs())
     await sleep(5)
     assert await scene.read("/d/f") == b"later"

@@ -127,7 +127,7 @@ async def test_a_mount_hears_of_a_change_before_an_answer_shows_it(scene: Scene)
         changing = scene.call("POST", "/fs/file?op=setattr&mode=600")
         await gather(changing, scene.world.run(mount.process, ask_until_changed(mount.vfs)))
     frames = [call.args[1] for call in send.call_args_list]
-    earlier = frames[: frames.index(wire.Invalidate([before.ino], [], []))]
+    earlier = frames[: frames.index(wire.Recall(wire.Level.NONE, [before.ino]))]
     results = [frame.result for frame in earlier if isinstance(frame, wire.Answer)]
     assert {result.attr.mode for result in results if isinstance(result, wire.Attributes)} <= {before.mode}
 

@@ -71,7 +71,7 @@ async def test_a_name_from_before_an_exchange_is_not_believed_behind_it(scene: S
 
 def forget(mount: Mount, directory: InodeId) -> None:
     """Another mount is to be given the directory. A rename there has the dentries already."""
-    mount.vfs._tree.forget_names(directory)
+    mount.vfs._leases.cache.forget_names(directory)
     with mount.vfs._names.forgetting_below(directory):
         pass
 
@@ -122,7 +122,7 @@ async def test_a_name_is_not_opened_once_it_has_gone_however_long_the_kernel_tak
     with answered_late(2 * _FORGOTTEN_S):
         renaming = world.start(mount.process, mount.kernel.rename(vfs, directory, b"x", b"y"))
         await sleep(0.3)
-        vfs._tree.forget_names(directory)
+        vfs._leases.cache.forget_names(directory)
         forgetting = world.start(mount.process, vfs._kernel.forget_directory(directory))
         await sleep(_FORGOTTEN_S + 1)
         assert (await scene.call("POST", "/fs/d/a?op=rename&to=/d/b")).status < 300

@@ -67,5 +67,5 @@ async def hold_something(client: Client) -> InodeId:
     await client(wire.Write(ino, [wire.Piece(0, b"kept")]))
     await client(wire.Unlink(ROOT, b"f"))
     assert isinstance(await client(wire.SetLock(ino, 1, 1, 0, 100)), wire.Done)
-    assert isinstance(await client(wire.Allocate(ino, 2)), wire.Grants)
+    assert isinstance(await client(wire.Allocate(ino, 2)), wire.BlockGrants)
     return ino

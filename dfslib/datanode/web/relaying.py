@@ -18,14 +18,14 @@ from dfslib.model import format_block
 from dfslib.security.access_tokens import of_grant
 from dfslib.transfer.fan_out import Delivery, FanOut, FanOutResult, LocalTarget, Recipient, WriteTimeouts
 from dfslib.wire.messages import BlockBody, GrantedBody
-from dfslib.wire.session import Grant
+from dfslib.wire.session import BlockGrant
 
 _STALL_TIMEOUT_S: Final = 10.0
 """The same as the namenode's default. The waiting mount has its own timeout."""
 
 
 async def relay_block(
-    services: Services, new: NewBlock, grant: Grant, pieces: AsyncIterator[bytes], length: int | None
+    services: Services, new: NewBlock, grant: BlockGrant, pieces: AsyncIterator[bytes], length: int | None
 ) -> GrantedBody:
     """Stream a block to every datanode that its write grant lists, which may include this datanode.
 
@@ -72,7 +72,7 @@ async def relay_block(
     return _granted(await fan.finish(), grant)
 
 
-def _granted(result: FanOutResult, grant: Grant) -> GrantedBody:
+def _granted(result: FanOutResult, grant: BlockGrant) -> GrantedBody:
     if len(result.stored) < grant.required:
         reasons = "; ".join(f"{node}: {error}" for node, error in result.failures.items())
         message = f"only {len(result.stored)} of the required {grant.required} datanodes stored the block: {reasons}"

@@ -40,7 +40,8 @@ from dfslib.runtime.clocks import Clock
 from dfslib.runtime.tasks import Tasks
 from dfslib.runtime.tls import ClientTls
 from dfslib.transfer.peer_session import open_peer_session
-from dfslib.vfs.cache.invalidations import Invalidations
+from dfslib.vfs.cache.inodes import InodeCache
+from dfslib.vfs.cache.leases import LeaseTable
 from dfslib.vfs.cache.open_directories import OpenDirectories, OpenDirectory
 from dfslib.vfs.capabilities import may_open
 from dfslib.vfs.filesystem import (
@@ -592,8 +593,8 @@ class ExportedFiles:
         async def fetch(_: InodeId, after: bytes, limit: int) -> tuple[list[Entry], bool]:
             return self._listed(place, after, limit) or await self._list(place, after, limit)
 
-        # this listing needs no invalidations
-        directory = OpenDirectory(ino, fetch, lambda: self._changes, Invalidations())
+        # this listing has no leases
+        directory = OpenDirectory(ino, fetch, lambda: self._changes, LeaseTable(InodeCache()))
         await directory.begin()
         return Opened(Handle(FIRST_EXPORT_INODE | self._directories.add(directory)))
 

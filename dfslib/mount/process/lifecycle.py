@@ -26,7 +26,7 @@ from dfslib.runtime.logs import event
 from dfslib.runtime.serving import tune_malloc
 from dfslib.runtime.shown_token import TokenSource
 from dfslib.runtime.system import SYSTEM
-from dfslib.vfs.cache.tree import DEFAULT_NAMES
+from dfslib.vfs.cache.inodes import DEFAULT_NAMES
 from dfslib.vfs.filesystem import FileSystem
 from dfslib.vfs.options import Options
 

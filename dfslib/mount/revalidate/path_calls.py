@@ -16,10 +16,10 @@ from dfslib.errors import NotFound, Stale
 from dfslib.model import FileType, InodeId
 from dfslib.vfs.cache.dentries import Dentries
 from dfslib.vfs.cache.open_directories import OpenDirectories
-from dfslib.vfs.cache.read_leases import ReadLeases
 from dfslib.vfs.data.open_files import OpenFiles
 from dfslib.vfs.filesystem import Caller
 from dfslib.vfs.ops.estale_retries import OPEN_S, Retries
+from dfslib.vfs.ops.lookup import Lookups
 from dfslib.vfs.session.client import SessionClient
 from dfslib.wire import session as wire
 
@@ -29,13 +29,13 @@ _KNOWN_OPENS: Final = (FileType.FILE, FileType.DIRECTORY, FileType.SYMLINK)
 
 class PathCalls:
     def __init__(
-        self, session: SessionClient, files: OpenFiles, directories: OpenDirectories, leases: ReadLeases,
+        self, session: SessionClient, files: OpenFiles, directories: OpenDirectories, lookups: Lookups,
         names: Dentries, retries: Retries,
     ) -> None:  # fmt: skip
         self._session = session
         self._files = files
         self._directories = directories
-        self._leases = leases
+        self._lookups = lookups
         self._names = names
         self._retries = retries
 
@@ -58,10 +58,10 @@ class PathCalls:
             self._retries.done(caller)
 
     async def _require_current(self, caller: Caller, ino: InodeId, has_path: bool) -> None:
-        if self._leases.cover(ino):  # a read lease covers every name on the path
+        if self._lookups.is_leased(ino):  # a read lease covers every name on the path
             return
         since_s, asked = self._retries.since_s(caller, ino), self._retries.resumed.asked(caller)
-        await self._session.call(wire.Forget([]))  # invalidations of earlier changes arrive before any answer
+        await self._session.call(wire.RENEW)  # invalidations of earlier changes arrive before any answer
         if not self._names.may_be_stale(ino, since_s=since_s, asked=asked):
             return
         if (has_path or await self._may_refuse(ino)) and self._retries.refuse(caller, ino, OPEN_S):

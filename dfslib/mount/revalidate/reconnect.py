@@ -29,7 +29,7 @@ from dfslib.vfs.filesystem import Caller
 from dfslib.vfs.ops.estale_retries import Retries
 from dfslib.vfs.ops.lookup import Lookups
 from dfslib.vfs.session.client import SessionClient
-from dfslib.wire.session import Forget, Invalidate
+from dfslib.wire.leases import RENEW, Level, Recall
 
 log = logging.getLogger("dfs.mount")
 
@@ -45,7 +45,7 @@ class Revalidation:
 
     def __init__(
         self, session: SessionClient, kernel: KernelCache, lookups: Lookups, retries: Retries, tasks: Tasks,
-        invalidate: Callable[[Invalidate], None],
+        invalidate: Callable[[Recall], None],
     ) -> None:  # fmt: skip
         self._session = session
         self._kernel = kernel
@@ -94,7 +94,7 @@ class Revalidation:
         """Wait for the invalidations that were sent until a moment ago: the mount may have been paused or cut off."""
         now_s = asyncio.get_running_loop().time()
         if not self._session.has_lease and (self._session.grants_leases or now_s >= self._current_until_s):
-            await self._session.call(Forget([]))  # changes nothing, and is answered after them
+            await self._session.call(RENEW)  # changes nothing, and is answered after them
             self._current_until_s = max(self._current_until_s, now_s + _CURRENT_S)
 
     async def _revalidate(self) -> None:
@@ -130,4 +130,4 @@ class Revalidation:
         except Exported:  # the directory has become an export, which hides its entries
             is_correct = False
         if not is_correct and self._names.find_recent(*name) == ino:
-            self._invalidate(Invalidate([], [], [name]))
+            self._invalidate(Recall(Level.NONE, names=[name]))

@@ -15,7 +15,7 @@ from dfslib.runtime.linux_calls import memfd_create
 from dfslib.vfs.filesystem import Buffer
 from dfslib.wire import local
 from dfslib.wire.messages import GrantedBody
-from dfslib.wire.session import Grant
+from dfslib.wire.session import BlockGrant
 
 _PIECES_MAX: Final = 1024
 """The most buffers in one writev(2)."""
@@ -35,11 +35,11 @@ class LocalWrites:
         """Return the usable local datanodes."""
         return self._datanodes.usable()
 
-    def nearest(self, grant: Grant) -> NodeId | None:
+    def nearest(self, grant: BlockGrant) -> NodeId | None:
         """Return a usable local datanode among the grant's targets, or None."""
         return self._datanodes.nearest([target.node for target in grant.targets])
 
-    async def put(self, node: NodeId, grant: Grant, pieces: Sequence[Buffer], *, sync: bool) -> GrantedBody:
+    async def put(self, node: NodeId, grant: BlockGrant, pieces: Sequence[Buffer], *, sync: bool) -> GrantedBody:
         """Store a block through the local datanode `node`, like `BlockClient.put_granted`.
 
         Cancellation waits for the result: the datanode continues, and a block abandoned before it is stored would leak.

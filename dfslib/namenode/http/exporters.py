@@ -27,7 +27,7 @@ from dfslib.namenode.namespace.export_places import find_placed, place_export
 from dfslib.namenode.namespace.exports import ExportRecord
 from dfslib.namenode.operations.service import Service
 from dfslib.namenode.operations.targets import naming, parse_target
-from dfslib.namenode.sessions.delegations import Delegations
+from dfslib.namenode.sessions.leases import Leases
 from dfslib.runtime.audit import log_request
 from dfslib.runtime.logs import event
 from dfslib.server_urls import server_url
@@ -55,7 +55,7 @@ class ExporterRoutes:
         probe_exporter: Callable[[str, str], Awaitable[str]],
         monotonic: Callable[[], float],
         service: Service,
-        delegations: Delegations,
+        leases: Leases,
     ) -> None:
         """Set up the handling of exporters' heartbeats.
 
@@ -70,7 +70,7 @@ class ExporterRoutes:
         self._tunnels = tunnels
         self._probe_exporter = probe_exporter
         self._monotonic = monotonic
-        self._delegations = delegations
+        self._leases = leases
         self._service = service
         self._now_ns = service.now_ns
         self._stopping = asyncio.Event()
@@ -183,7 +183,7 @@ class ExporterRoutes:
         except Exported:
             raise Exists("cannot create an export inside another export: choose another path") from None
         log_request("exported", request, by.node, paths=",".join(paths))
-        await self._delegations.evict_from_caches(places)  # mounts may have cached them as empty directories
+        await self._leases.recall_caches(places)  # mounts may have cached them as empty directories
         return places
 
 

@@ -35,7 +35,7 @@ class Metrics:
         self._registry.register(GroupCollector(group, leads=True))
         self._registry.register(_ClusterCollector(facts, df))
         self._registry.register(_ArchiveCollector(metadata, shipper))
-        self._registry.register(DelegationsCollector(sessions.delegations))
+        self._registry.register(DelegationsCollector(sessions))
         self._registry.register(MountsCollector(sessions))
         self._registry.register(traffic)
         self.traffic = traffic

@@ -18,7 +18,7 @@ _NAMES_MAX: Final = 8
 _INODES_MAX: Final = 1 << 18
 """Inodes remembered, at about 300 bytes each. The oldest is evicted first.
 
-A mount's `Forget` removes none, because it may cross a reply that gives the mount the same inode again.
+A mount's `Release` removes none, because it may cross a reply that gives the mount the same inode again.
 """
 
 Name = tuple[InodeId, bytes]

@@ -115,7 +115,7 @@ class ControlPlane:
             partial(probe_exporter, peers.to_exporters),
             monotonic_s,
             files.service,
-            files.sessions.delegations,
+            files.sessions.leases,
         )
         self.metrics: Final = Metrics(
             monitor.facts,

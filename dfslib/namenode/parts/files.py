@@ -95,7 +95,7 @@ class Files:
             reclaiming.assess,
         )
         audit = ChangeAudit() if settings["DFS_AUDIT"] == "changes" else None
-        service = Service(engine, wall_ns, stamp, clients, self.sessions.read_leases, self.sessions.sharing, audit)
+        service = Service(engine, wall_ns, stamp, clients, self.sessions.leases, self.sessions.sharing, audit)
         self.service = service
         exported = ExportedFiles(engine, peers.to_exporters, peers.tunnels.session, peers.exporters, trust, monotonic_s)
         packer, contexts, entries = (
@@ -128,7 +128,7 @@ class Files:
             is_one_disk_enough = context.relies_on_own_disk and context.settings["DFS_MIN_REPLICAS"] is None
             return context.works_without_datanodes or is_one_disk_enough or durability.standby.node is not None
 
-        paths = Paths(engine, service, self.sessions.delegations, exported, entries)
+        paths = Paths(engine, service, self.sessions.leases, exported, entries)
         changes = ChangeRoutes(
             service,
             paths,

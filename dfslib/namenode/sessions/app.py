@@ -27,10 +27,11 @@ from dfslib.namenode.access.limits import Limits
 from dfslib.namenode.cluster import Cluster
 from dfslib.namenode.metadata.engine import Undecided
 from dfslib.namenode.sessions.connection import Connection
+from dfslib.namenode.sessions.lease_table import LEASE_S
 from dfslib.namenode.sessions.locking.waits import UNLOCK
 from dfslib.namenode.sessions.mounts import mounts_of
 from dfslib.namenode.sessions.requests import Requests
-from dfslib.namenode.sessions.session import LEASE_S, Session
+from dfslib.namenode.sessions.session import Session
 from dfslib.namenode.sessions.table import Sessions, seen_by
 from dfslib.runtime.audit import ANONYMOUS, audit
 from dfslib.runtime.clocks import Clock
@@ -178,7 +179,7 @@ class SessionRoutes:
         session.version = hello.version
         self._note_time(session, hello.time_ms)
         session.who, session.payer, session.address = who, payer, request.remote or ""
-        session.may_rely = who.user is None and not who.is_bound
+        session.leases.may_read = who.user is None and not who.is_bound
         restarted, update = session.known_before, self._sessions.send_nodes()
         connection.send(
             Welcome(
@@ -188,7 +189,7 @@ class SessionRoutes:
                 seen_by(who, update.nodes),
                 restarted,
                 who.rights,
-                LEASE_S if session.may_rely else 0.0,
+                LEASE_S if session.leases.may_read else 0.0,
                 update.reserve,
             )
         )
@@ -206,7 +207,7 @@ class SessionRoutes:
             except UNDECODABLE as error:
                 session.send(Failure(-1, InvalidArgument.code, f"invalid session frame: {error}"))
                 return
-            self._sessions.read_leases.renew(session)
+            self._sessions.leases.renew(session)
             self._note_time(session, request.time_ms)
             if isinstance(request.operation, Goodbye):
                 self._sessions.disconnected(session, connection)
@@ -257,7 +258,7 @@ class SessionRoutes:
             return
         if result is not None:
             directories = (attr.ino for attr in attrs_in(result) if attr.is_dir)
-            if others := self._sessions.delegations.held_by_others(session, directories):
+            if others := self._sessions.leases.held_by_others(session, directories):
                 self._postpone(session, request, others)
                 return
             answer = Answer(seq, result)
@@ -280,7 +281,7 @@ class SessionRoutes:
     async def _handle_after_recall(self, session: Session, request: Request, directories: list[InodeId]) -> None:
         try:
             with session.changing(), suppress(Unavailable):  # `_handle` then leaves it to the next namenode
-                await self._sessions.delegations.recall(directories, session)
+                await self._sessions.leases.recall_directories(directories, session)
         finally:
             session.running.pop(request.seq, None)
         self._handle(session, request)
@@ -312,7 +313,7 @@ class SessionRoutes:
         The mount then retries at the next leader, which knows whether the request was applied. An answer from here
         would renew the mount's leases on data that the next leader may have changed.
         """
-        if self._may_answer() and not self._sessions.delegations.is_stopping:
+        if self._may_answer() and not self._sessions.leases.is_stopping:
             return False
         if session.connection is not None:
             session.connection.abort(b"this namenode has stopped serving")

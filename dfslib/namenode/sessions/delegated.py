@@ -29,28 +29,28 @@ _TARGETS_BYTES: Final = wire.FRAME_MAX // 2
 """Nor are the entries sent if their symbolic links total more than this, because they would not fit in a frame."""
 
 
-def _describe(txn: ReadTxn, ino: InodeId, *, with_names: bool) -> wire.Delegation:
+def _describe(txn: ReadTxn, ino: InodeId, *, with_names: bool) -> wire.Grant:
     """Return the attributes and, if `with_names`, the entries to send with a directory delegation.
 
     The result has no attributes if the directory cannot be delegated.
     """
     attr = records.get_directory(txn, ino)
     if txn.get(keys.export(ino)) is not None or not is_in_tree(txn, ino):  # reaping a detached tree recalls nothing
-        return wire.Delegation(None)
+        return wire.Grant(None)
     if not with_names:
-        return wire.Delegation(attr)
+        return wire.Grant(attr)
     found = list(islice(records.scan_entries(txn, ino), _NAMES_MAX + 1))
     if len(found) > _NAMES_MAX or sum(len(entry.attr.target) for entry in found) > _TARGETS_BYTES:
-        return wire.Delegation(attr, whole=False)
-    return wire.Delegation(attr, found)
+        return wire.Grant(attr, whole=False)
+    return wire.Grant(attr, found)
 
 
-def _grant(session_id: str, request: wire.Delegate, txn: Txn) -> wire.Delegation:
+def _grant(session_id: str, request: wire.Acquire, txn: Txn) -> wire.Grant:
     ino = request.ino
-    delegation = _describe(txn, ino, with_names=not request.resume)
-    if delegation.attr is not None:
+    grant = _describe(txn, ino, with_names=not request.resume)
+    if grant.attr is not None:
         txn.put(keys.lease(ino), session_id.encode())
-    return delegation
+    return grant
 
 
 class Delegated:
@@ -63,35 +63,25 @@ class Delegated:
         self._sessions = sessions
         self._contexts = contexts
 
-    async def delegate(self, session: Session, seq: int, request: wire.Delegate) -> wire.Delegation:
-        """Delegate a directory to the session if possible.
+    async def acquire(self, session: Session, seq: int, request: wire.Acquire) -> wire.Grant:
+        """Grant the session an exclusive lease on a directory if possible.
 
         Its entries are read in a transaction, so a concurrent change is either included or waits for a recall.
         """
         _require_unscoped(session)
-        delegations = self._sessions.delegations
-        if request.resume:
-            is_free = delegations.resume(session, request.ino)
-        else:
-            is_free = session.may_rely and await delegations.grant(session, request.ino)
-        if not is_free:
-            return wire.Delegation(None)
-        delegation = wire.Delegation(None)
+        leases, holder, directory = self._sessions.leases, session.leases, request.ino
+        if not (leases.table.resume(holder, directory) if request.resume else await leases.acquire(holder, directory)):
+            return wire.Grant(None)
+        grant = wire.Grant(None)
         try:
-            delegation = await self._engine.transact(partial(_grant, session.id, request), session)
+            grant = await self._engine.transact(partial(_grant, session.id, request), session)
         finally:
-            if delegation.attr is None:  # a mount that fails to resume a lease relies on it until it has the answer
-                (delegations.downgrade if request.resume else delegations.release)(session, [request.ino])
-        self._mark_cached(session, request.ino)
+            if grant.attr is None:  # a mount that fails to resume a lease relies on it until it has the answer
+                leases.release(holder, [directory], wire.Level.IDLE if request.resume else wire.Level.READ)
+        _grant_listing(session, directory)
         if self._service.audit is not None:
-            self._service.audit.observe_listing(request.ino, delegation.entries)
-        return replace(delegation, has_room=self._deferral.allows_write_back)
-
-    def _mark_cached(self, session: Session, directory: InodeId) -> None:
-        """Record that the mount may cache the directory's present and absent names, even after returning it."""
-        session.note_listing(directory)
-        session.pages.add(directory)
-        session.inodes.add(directory)
+            self._service.audit.observe_listing(directory, grant.entries)
+        return replace(grant, has_room=self._deferral.allows_write_back)
 
     async def reserve(self, session: Session, seq: int, request: wire.Reserve) -> wire.Numbers:
         _require_unscoped(session)
@@ -110,7 +100,7 @@ class Delegated:
             return wire.Followed(self._deferral.allows_write_back)
         session.unflushed = len(request.steps) + request.untold
         size = _written_bytes(request.steps)
-        operation = followed(request.steps, self._deferral.new_id, partial(self._sessions.delegations.has, session))
+        operation = followed(request.steps, self._deferral.new_id, partial(self._owns, session))
         made = self._claim(session, request.steps)
         operation = replace(operation, inherited=made, holder=session.id)
         opened = [step.ino for step in request.steps if step.opens > 0]
@@ -120,38 +110,47 @@ class Delegated:
                 self._sessions.sharing.record(session, step.ino, step.operation.open_mode)
         try:
             context = self._contexts.context(session, seq, repeats=request.repeats)
-            with self._deferral.admit_acknowledged(size), self._sessions.delegations.flushing(session):
+            with self._deferral.admit_acknowledged(size), self._sessions.leases.flushing(session.leases):
                 await self._service.run(operation, context)
         except DfsError:
-            self._sessions.delegations.release(session, made)
+            self._sessions.leases.release(session.leases, made)
             for ino in opened:
                 self._sessions.closed(session, ino, 1)
             raise
         session.unflushed = request.untold
-        session.files.update(step.ino for step in request.steps if isinstance(step.operation, wire.Create | wire.Open))
+        readable = (step.ino for step in request.steps if isinstance(step.operation, wire.Create | wire.Open))
+        session.leases.grant(readable, wire.Level.READ)
         for step in request.steps:
             if step.opens < 0:
                 self._sessions.closed(session, step.ino, -step.opens)
-        self._sessions.delegations.release(session, list(_removed(request.steps)))
+        self._sessions.leases.release(session.leases, list(_removed(request.steps)))
         return wire.Followed(self._deferral.allows_write_back)
+
+    def _owns(self, session: Session, directory: InodeId) -> bool:
+        return self._sessions.leases.table.owners.get(directory) is session.leases
 
     def _claim(self, session: Session, steps: Sequence[wire.Step]) -> list[InodeId]:
         """Delegate to the session the subdirectories that its flushed operations create, and return them.
 
         This happens before other clients can see them.
         """
-        delegations = self._sessions.delegations
         made: list[InodeId] = []
         for step in steps:
             operation = step.operation
             if (
                 isinstance(operation, wire.Create) and operation.kind is FileType.DIRECTORY
-                and delegations.has(session, operation.parent) and session.has_reserved(step.ino)
+                and self._owns(session, operation.parent) and session.has_reserved(step.ino)
             ):  # fmt: skip
-                delegations.inherit(session, step.ino)
-                self._mark_cached(session, step.ino)
+                self._sessions.leases.table.assign(session.leases, step.ino)
+                _grant_listing(session, step.ino)
                 made.append(step.ino)
         return made
+
+
+def _grant_listing(session: Session, directory: InodeId) -> None:
+    """Grant the leases on a directory and its names that remain when the exclusive lease is released."""
+    session.leases.grant([directory])
+    session.leases.grant_entries(directory, is_complete=True)
 
 
 def _removed(steps: Sequence[wire.Step]) -> Iterator[InodeId]:

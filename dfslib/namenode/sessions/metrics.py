@@ -8,7 +8,6 @@ from typing import Final
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily
 from prometheus_client.registry import Collector
 
-from dfslib.namenode.sessions.delegations import Delegations
 from dfslib.namenode.sessions.mounts import in_order
 from dfslib.namenode.sessions.session import Session
 from dfslib.namenode.sessions.table import Sessions
@@ -21,24 +20,24 @@ _LABELS: Final = ("mount", "id")
 class DelegationsCollector(Collector):
     """Exports Prometheus metrics of directory delegations and unflushed operations, summed over all mounts."""
 
-    def __init__(self, delegations: Delegations) -> None:
-        self._delegations = delegations
+    def __init__(self, sessions: Sessions) -> None:
+        self._sessions = sessions
 
     def describe(self) -> list[GaugeMetricFamily]:
         return []
 
     def collect(self) -> list[GaugeMetricFamily | CounterMetricFamily]:
-        delegations = self._delegations
+        leases, mounts = self._sessions.leases, self._sessions.all()
         recalls = "Recalls of delegated directories"
         fences = "Directory delegations revoked from evicted mounts"
         unflushed = "Operations that mounts have applied locally and not yet flushed"
         lost = "Files with write-back errors not yet reported to any program"
         return [
-            GaugeMetricFamily("dfs_delegations", "Exclusive leases on directories", value=delegations.counts().total()),
-            CounterMetricFamily("dfs_delegation_recalls", recalls, value=delegations.recalls),
-            CounterMetricFamily("dfs_delegation_fences", fences, value=delegations.fences),
-            GaugeMetricFamily("dfs_delegation_untold", unflushed, value=delegations.unflushed),
-            GaugeMetricFamily("dfs_delegation_lost", lost, value=delegations.lost),
+            GaugeMetricFamily("dfs_delegations", "Exclusive leases on directories", value=leases.counts().total()),
+            CounterMetricFamily("dfs_delegation_recalls", recalls, value=leases.recalls),
+            CounterMetricFamily("dfs_delegation_fences", fences, value=leases.fences),
+            GaugeMetricFamily("dfs_delegation_untold", unflushed, value=sum(one.unflushed for one in mounts)),
+            GaugeMetricFamily("dfs_delegation_lost", lost, value=sum(one.lost for one in mounts)),
         ]
 
 
@@ -60,7 +59,7 @@ class MountsCollector(Collector):
             GaugeMetricFamily("dfs_mount_untold", "Operations that the mount has not flushed", labels=_LABELS),
             GaugeMetricFamily("dfs_mount_lost", "The mount's files with unreported write-back errors", labels=_LABELS),
         ]
-        mounts, directories = in_order(self._sessions), self._sessions.delegations.counts()
+        mounts, directories = in_order(self._sessions), self._sessions.leases.counts()
         fences = {name: one.directories for name, one in self._sessions.evictions.recent().items()}
         for one in mounts[:MOUNTS_MAX]:
             labels = mount_labels(one)

@@ -9,8 +9,11 @@ from dfslib.wire.mounts import MountBody, MountsBody
 
 def in_order(sessions: Sessions) -> list[Session]:
     """Return the sessions in display order: blocking others, then with write-back errors, then connected."""
-    is_overdue = sessions.delegations.is_overdue
-    return sorted(sessions.all(), key=lambda one: (not is_overdue(one), not one.lost, one.connection is None, one.name))
+
+    def rank(one: Session) -> tuple[bool, bool, bool, str]:
+        return not sessions.leases.overdue_s(one.leases), not one.lost, one.connection is None, one.name
+
+    return sorted(sessions.all(), key=rank)
 
 
 def mounts_of(sessions: Sessions, limit: int | None) -> MountsBody:
@@ -19,8 +22,8 @@ def mounts_of(sessions: Sessions, limit: int | None) -> MountsBody:
     Raises the errors of `Sessions.load`.
     """
     sessions.load()  # include the sessions from before a restart
-    delegations, evictions = sessions.delegations, sessions.evictions.recent()
-    found, directories = in_order(sessions), delegations.counts()
+    leases, evictions = sessions.leases, sessions.evictions.recent()
+    found, directories = in_order(sessions), leases.counts()
 
     def body(session: Session) -> MountBody:
         eviction = evictions.get(session.name)
@@ -34,7 +37,7 @@ def mounts_of(sessions: Sessions, limit: int | None) -> MountsBody:
             fences=0 if eviction is None else eviction.directories,
             untold=session.unflushed,
             lost=session.lost,
-            blocking_s=round(delegations.stalled_s(session), 1) if delegations.is_overdue(session) else 0.0,
+            blocking_s=round(leases.overdue_s(session.leases), 1),
             evicted="" if eviction is None else eviction.reason,
         )
 

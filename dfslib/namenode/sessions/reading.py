@@ -125,9 +125,9 @@ class Reading:
     def lookup(self, session: Session, request: wire.Lookup) -> wire.Attributes:
         session.note_lookup(request.parent, request.name)
         attr = self._look(session, GetAttr(Named(request.parent, request.name)))
-        session.inodes.add(attr.ino)
+        session.leases.grant([attr.ino])
         session.learn(request.parent, request.name, attr.ino)
-        if request.file and session.may_rely and _is_small_file(attr):
+        if request.file and session.leases.may_read and _is_small_file(attr):
             found = self._look(session, ReadFiles([attr.ino], _EXTENTS_WITH_OPEN, _DEFERRED_WITH_LOOKUP))
             for extents, where in found.values():
                 return wire.Attributes(attr, extents=extents, holders=where.holders, deferred=where.deferred)
@@ -135,7 +135,7 @@ class Reading:
 
     def get_attr(self, session: Session, request: wire.GetAttr) -> wire.Attributes:
         attr = self._look(session, GetAttr(ByNumber(request.ino)))
-        session.inodes.add(attr.ino)
+        session.leases.grant([attr.ino])
         return wire.Attributes(attr)
 
     def read_directory(self, session: Session, request: wire.ReadDirectory) -> wire.Entries:
@@ -143,11 +143,12 @@ class Reading:
         page = self._look(session, ReadDirectory(request.ino, request.after, limit))
         if session.who.path and (leading := self._entries.ancestor_entries(request.ino, session.who)) is not None:
             page = Page([entry for entry in leading if entry.name > request.after], more=False)
-        session.note_listing(request.ino)
-        session.inodes.update(entry.attr.ino for entry in page.entries)
+        session.leases.grant(entry.attr.ino for entry in page.entries)
         for entry in page.entries if session.who.is_bound else ():
             session.learn(request.ino, entry.name, entry.attr.ino)
-        return wire.Entries(*page, self._files(session, page.entries) if request.files and session.may_rely else {})
+        return wire.Entries(
+            *page, self._files(session, page.entries) if request.files and session.leases.may_read else {}
+        )
 
     def _files(self, session: Session, entries: Sequence[Entry]) -> dict[InodeId, wire.Content]:
         """Return the layouts of the small files among `entries`, as many as fit in a frame with them."""
@@ -166,7 +167,7 @@ class Reading:
     def layout(self, session: Session, request: wire.GetLayout) -> wire.Layout | None:
         """Return the extents of a file range, or None if there are too many and `long_layout` must read them."""
         attr, extents, where = self._look(session, ReadLayout(request.ino, request.start, request.end, EXTENTS))
-        session.inodes.add(attr.ino)
+        session.leases.grant([attr.ino])
         if extents is None:
             return None
         deferred, passes = self._narrowed(session, attr, extents, where.deferred)
@@ -212,7 +213,7 @@ class Reading:
             if found is not None:
                 break
         assert found is not None
-        session.inodes.add(request.ino)
+        session.leases.grant([request.ino])
         answer = layout.answer(found[0])
         if answer.cut_at is not None and not request.may_cut:
             raise InputOutput(
@@ -227,7 +228,7 @@ class Reading:
         """
         kept = session.opens[ino] > 1 or session.recovering  # this open counts already
         attr, extents, where = self._look(session, OpenFile(ino, kept, _SMALL_FILE, _EXTENTS_WITH_OPEN))
-        session.inodes.add(ino)
+        session.leases.grant([ino])
         deferred, passes = self._narrowed(session, attr, extents or (), where.deferred)
         return wire.Attributes(attr, extents=extents, holders=where.holders, deferred=deferred, passes=passes)
 

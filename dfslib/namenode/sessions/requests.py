@@ -65,8 +65,7 @@ class Requests:
             wire.ReadDeferred: reading.read_deferred,
             wire.GetExport: reading.get_export,
             wire.GetSpace: lambda _, request: replace(reading.space(), reserve=sessions.send_nodes().reserve),
-            wire.Forget: self._forget,
-            wire.GaveBack: self._gave_back,
+            wire.Release: self._release,
             Probed: self._probed,
             wire.Open: self._open_at_once,
             wire.Close: self._close,
@@ -94,7 +93,7 @@ class Requests:
             wire.Sync: self._sync,
             wire.GetLock: self._get_lock,
             wire.SetLock: self._set_lock,
-            wire.Delegate: self._delegated.delegate,
+            wire.Acquire: self._delegated.acquire,
             wire.Reserve: self._delegated.reserve,
             wire.Follow: self._delegated.follow,
         }
@@ -112,15 +111,15 @@ class Requests:
 
         Directories outside the session's scope are omitted.
         """
-        if isinstance(operation, wire.Delegate):  # it is refused: the mount's own returns may be waiting for the answer
+        if isinstance(operation, wire.Acquire):  # it is refused: the mount's own returns may be waiting for the answer
             return []
-        others = self._sessions.delegations.held_by_others(session, wire.named_in(operation))
+        others = self._sessions.leases.held_by_others(session, wire.named_in(operation))
         return others if not session.who.is_bound else [one for one in others if self._reading.has(session, one)]
 
     async def change(self, session: Session, seq: int, operation: wire.Operation) -> wire.Result:
         """Handle a request that may wait or needs a transaction. A change is applied once, however often it is sent."""
         if isinstance(operation, _MAY_CHANGE_NOTHING):
-            session.inodes.update(ino for ino in wire.named_in(operation) if self._reading.has(session, ino))
+            session.leases.grant(ino for ino in wire.named_in(operation) if self._reading.has(session, ino))
         try:
             return await self._changes[type(operation)](session, seq, operation)
         finally:  # as in `look`
@@ -128,22 +127,8 @@ class Requests:
 
     # ------------------------------------------------------------------------------------------- held by a session
 
-    def _forget(self, session: Session, request: wire.Forget) -> wire.Result:
-        for ino in request.inodes:
-            if not session.opens[ino]:
-                session.inodes.discard(ino)
-                session.directories.discard(ino)
-                session.files.discard(ino)
-                session.pages.discard(ino)
-        return self.done
-
-    def _gave_back(self, session: Session, request: wire.GaveBack) -> wire.Result:
-        if request.directories:
-            self._sessions.delegations.release(session, request.directories)
-        if request.idle:
-            self._sessions.delegations.downgrade(session, request.idle)
-        elif not session.acknowledge(request.number, refused=request.refused):
-            self._sessions.unreported_opens.returned(session)
+    def _release(self, session: Session, request: wire.Release) -> wire.Result:
+        self._sessions.leases.handle(session, request)
         return self.done
 
     def _probed(self, session: Session, request: Probed) -> wire.Result:
@@ -160,16 +145,13 @@ class Requests:
             answer = self._reading.lookup(session, request)
             if answer.extents is not None:
                 files.append(answer.attr.ino)
-                session.files.update(files)
             return answer
         finally:  # a mount also caches the absence of a name
-            self._sessions.read_leases.before_answer(session, files, name=(request.parent, request.name))
+            self._sessions.leases.grant_read(session, files, name=(request.parent, request.name))
 
     def _read_directory(self, session: Session, request: wire.ReadDirectory) -> wire.Entries:
         answer = self._reading.read_directory(session, request)
-        session.files.update(answer.files)
-        session.pages.add(request.ino)
-        self._sessions.read_leases.before_answer(session, answer.files, directory=request.ino)
+        self._sessions.leases.grant_read(session, answer.files, listing=request.ino)
         return answer
 
     def _open_at_once(self, session: Session, request: wire.Open) -> wire.Attributes | None:
@@ -204,8 +186,7 @@ class Requests:
         except BaseException:
             self._sessions.closed(session, request.ino, 1)
             raise
-        session.files.add(request.ino)
-        self._sessions.read_leases.before_answer(session, [request.ino])
+        self._sessions.leases.grant_read(session, [request.ino])
         return self._with_receipt(session, answer)
 
     def _must_be_direct(self, session: Session, request: wire.Open, attr: Attr, is_new: bool) -> bool:
@@ -224,20 +205,20 @@ class Requests:
         A mount changes the files that it has created locally while it holds their directory. An inode does not record
         its directory, so all leases of the mounts that may have created it are recalled.
         """
-        ino, delegations = request.ino, self._sessions.delegations
+        ino, leases = request.ino, self._sessions.leases
         if session.who.is_bound:  # it can reach only files that it has looked up, which has recalled their directories
             return self._get_attr(session, wire.GetAttr(ino))
         try:
             answer = self._get_attr(session, wire.GetAttr(ino))
             if answer.attr.is_dir:  # its own lease has been recalled
                 return answer
-            makers = [one for one in self._sessions.all() if ino in one.inodes or one.known_before]
+            makers = [one for one in self._sessions.all() if one.leases.has(ino) or one.known_before]
         except NotFound:  # its creation may not be flushed yet
             makers = [one for one in self._sessions.all() if one.has_reserved(ino) or one.known_before]
-        makers = [one for one in makers if one is not session]
-        for _ in range(2 if makers else 0):  # the first flush may create subdirectories, which inherit leases
-            held = [one for one in delegations.directories() if any(delegations.has(maker, one) for maker in makers)]
-            await delegations.recall(held, session)
+        holders = {one.leases for one in makers if one is not session}
+        for _ in range(2 if holders else 0):  # the first flush may create subdirectories, which inherit leases
+            held = [one for one, holder in leases.table.owners.items() if holder in holders]
+            await leases.recall_directories(held, session)
         return self._get_attr(session, wire.GetAttr(ino))
 
     def _has_receipt(self, session: Session, request: wire.Open) -> bool:
@@ -346,10 +327,10 @@ class Requests:
         try:
             return await change()
         except NotEmpty:
-            delegations = self._sessions.delegations
-            if not (held := delegations.held_by_others(session, self._reading.leads_to(session, removed))):
+            leases = self._sessions.leases
+            if not (held := leases.held_by_others(session, self._reading.leads_to(session, removed))):
                 raise
-            await delegations.recall(held, session)
+            await leases.recall_directories(held, session)
             return await change()
 
     async def _rename(self, session: Session, seq: int, request: wire.Rename) -> wire.Done:
@@ -385,13 +366,15 @@ class Requests:
     async def _attributes(
         self, session: Session, seq: int, operation: Operation, *directories: InodeId, fence: Fence | None = None
     ) -> wire.Attributes:
-        session.directories.update(directories)  # the mount has a lease on a new entry as soon as it exists
+        for one in directories:  # the mount has a lease on a new entry as soon as it exists
+            session.leases.grant_entries(one)
         context = self._contexts.context(session, seq, *directories, fence=fence)
         done, _, after = await self._service.run(operation, context)
         assert done.attr is not None
         return wire.Attributes(done.attr, done.created, directories=after)
 
     async def _done(self, session: Session, seq: int, operation: Operation, *directories: InodeId) -> wire.Done:
-        session.directories.update(directories)
+        for one in directories:
+            session.leases.grant_entries(one)
         outcome = await self._service.run(operation, self._contexts.context(session, seq, *directories))
         return wire.Done(outcome.directories)

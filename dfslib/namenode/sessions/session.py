@@ -1,11 +1,11 @@
-"""One mount's session: what it holds on the namenode, and what the mount has cached."""
+"""One mount's session: its connection, its requests, and what it holds on the namenode."""
 
 from __future__ import annotations
 
 import asyncio
 from collections import Counter, OrderedDict, deque
-from collections.abc import AsyncIterator, Callable, Container, Iterator, Sequence
-from contextlib import asynccontextmanager, contextmanager, suppress
+from collections.abc import Callable, Container, Iterator, Sequence
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from typing import Final
 
@@ -18,16 +18,11 @@ from dfslib.namenode.namespace import keys, records
 from dfslib.namenode.operations.context import Context
 from dfslib.namenode.operations.learned import Learned, Name
 from dfslib.namenode.operations.principal import ANYBODY, Principal
-from dfslib.namenode.operations.recalls import Leased
 from dfslib.namenode.sessions.connection import Connection
+from dfslib.namenode.sessions.lease_table import Holder, Written
 from dfslib.runtime.clock_offset import ClockOffset
-from dfslib.wire.session import Answer, Attributes, Failure, Invalidate, Nodes, Recall, Waiting, encode
+from dfslib.wire.session import Answer, Attributes, Failure, Level, Nodes, Recall, Waiting, encode
 
-LEASE_S: Final = 1.0
-"""For this long after a request that was answered, a mount may rely on its read leases and apply changes under its
-exclusive ones. A mount that hangs delays a change to what it has read for as long."""
-LEASE_WAIT_S: Final = LEASE_S * 1.25
-"""`LEASE_S` with a margin, because the clock of the mount may run slower than this one."""
 _ANSWERS_BYTES: Final = 32 << 20
 """The limit on answers kept for retries. The oldest go first: so much was sent after them that they have arrived."""
 _OVERHEAD_BYTES: Final = 200
@@ -94,16 +89,7 @@ class Session:
         self._answers: OrderedDict[int, bytes] = OrderedDict()
         """Encoded answers, oldest first, kept until the mount acknowledges them."""
         self._answers_bytes = 0
-        self.last_request_s = now_s
-        """The monotonic time of its last request."""
-        self.may_rely = known_before
-        """Whether it may hold read leases (read_leases.py)."""
-        self._has_unknown_leases = known_before
-        """Whether it may hold leases from an earlier process, in which case they may cover anything."""
-        self.files: set[InodeId] = set()
-        """The files whose attributes and layout it was sent."""
-        self.pages: set[InodeId] = set()
-        """The directories that it has listed, so that it also knows which names are absent."""
+        self.leases: Final = Holder(session_id, name, now_s, is_unknown=known_before)
         self.reserved: Final[deque[range]] = deque(maxlen=_RESERVED_MAX)
         """The latest ranges of inode numbers reserved for files that it creates locally."""
         self.tally: Final = Tally()
@@ -113,30 +99,10 @@ class Session:
         """It is about to end, and cannot be resumed."""
         self.unflushed = self.lost = 0
         """Its unflushed operations, and its files with errors that no program has received, as last reported."""
-        self.flushing = 0
-        """The number of its flushes that are being applied."""
-        self._recalls: dict[int, asyncio.Future[bool]] = {}
-        """By number. The result is False if the mount refused."""
-        self._recalled = 0
-        self.inodes: set[InodeId] = set()
-        """The inodes that the mount may have cached."""
-        self.directories: set[InodeId] = set()
-        """The directories in which it may have cached entries."""
-        self.listed: set[InodeId] = set()
-        """Those of `directories` that it has listed. Kept only for a user's mount."""
         self.looked_up: dict[Name, None] = {}
         """The entries that a user's mount has looked up, oldest first. It gets their invalidations even if the user may
         not list the directory.
         """
-        self._forgetting: list[InodeId] = []
-        """The directories that it was asked to forget, once per request. They count as cached until it acknowledges."""
-        self._forgetting_listed: list[InodeId] = []
-        """Those of `_forgetting` that were in `listed`."""
-
-    @property
-    def relies_until_s(self) -> float:
-        """The monotonic time by which all of the mount's current read leases will have expired."""
-        return self.last_request_s + LEASE_WAIT_S
 
     @property
     def looking(self) -> Context:
@@ -189,7 +155,7 @@ class Session:
     def may_ask_for_locks(self) -> bool:
         return len(self.running) - self._changes < _LOCKS_MAX
 
-    def send(self, message: Answer | Failure | Invalidate | Nodes | Recall | Waiting) -> None:
+    def send(self, message: Answer | Failure | Nodes | Recall | Waiting) -> None:
         if self.connection is not None:
             self.connection.send(message)
 
@@ -227,148 +193,48 @@ class Session:
 
     def note_lookup(self, parent: InodeId, name: bytes) -> None:
         """Record that the mount may cache this entry or its absence."""
-        self.directories.add(parent)
+        self.leases.grant_entries(parent)
         if self.who.user is None:
             return
         self.looked_up[parent, name] = None
         if len(self.looked_up) > _LOOKED_UP_MAX:
             first = next(iter(self.looked_up))
             del self.looked_up[first]
-            self.send(Invalidate([], [], [first]))
-
-    def note_listing(self, directory: InodeId) -> None:
-        """Record that the mount may cache all entries of a directory."""
-        self.directories.add(directory)
-        if self.who.user is not None:
-            self.listed.add(directory)
+            self.send(Recall(Level.NONE, names=[first]))
 
     def attach(self, connection: Connection) -> None:
         """Attach a new connection. The mount has dropped all of its caches."""
         self.connection, self.gone_s = connection, None
-        for cached in (self.inodes, self.directories, self.listed, self.looked_up, self.files, self.pages):
-            cached.clear()
-        self._has_unknown_leases = False
-        for recall in self._recalls.values():
-            if not recall.done():
-                recall.set_result(True)
+        self.looked_up.clear()
 
-    def relies_on(self, leased: Leased, *, is_new: bool) -> bool:
-        """Return whether the mount may hold a read lease on a file or directory entry.
-
-        With `is_new` the entry is being created, so the lease in question is on its absence.
-        """
-        if self._has_unknown_leases:
-            return True
-        if isinstance(leased, tuple):
-            # The order matters: this runs in another thread, and a directory is added to `_forgetting` before it is
-            # removed from the other sets.
-            return leased[0] in (self.pages if is_new else self.directories) or leased[0] in self._forgetting
-        return leased in self.files
-
-    async def forget_directory(self, directory: InodeId) -> None:
-        """Ask the mount to drop a directory and its entries from its cache, and wait for its reply.
-
-        The directory still counts as cached if the mount refuses, or if a later answer includes it.
-        """
-        known = [one for one in (self.inodes, self.directories, self.listed, self.pages) if directory in one]
-        pending = [self._forgetting, self._forgetting_listed] if directory in self.listed else [self._forgetting]
-        for directories in pending:
-            directories.append(directory)
-        for cached in known:
-            cached.discard(directory)
-        is_forgotten = False
-        try:
-            async with self._recalling() as (number, forgotten):
-                self.send(Recall(number, [], [], [directory]))
-                is_forgotten = await forgotten
-        finally:
-            if not is_forgotten:
-                for cached in known:
-                    cached.add(directory)
-            for directories in pending:
-                directories.remove(directory)
+    def detach(self) -> Connection | None:
+        """Remove the connection, and return it."""
+        connection, self.connection, self.leases.is_connected = self.connection, None, False
+        return connection
 
     def has_reserved(self, ino: InodeId) -> bool:
         return any(ino in numbers for numbers in self.reserved)
 
-    def may_know(self, directory: InodeId) -> bool:
-        """Return whether the mount may have cached the directory or entries in it."""
-        if self.connection is None:
-            return self._has_unknown_leases
-        return any(directory in cached for cached in (self.inodes, self.directories, self.pages, self._forgetting))
+    def changed_itself(self, writes: Writes, written: Written) -> None:
+        """Grant leases on the inodes and entries that the mount itself has written."""
+        self.leases.grant(ino for ino in written.inodes if writes[keys.inode(ino)] is not None)
+        for name in written.names:
+            self.note_lookup(*name)
 
-    async def recall(self, files: list[InodeId], names: list[Name], within_s: float) -> bool:
-        """Recall read leases, and return whether the mount acknowledged within `within_s`.
-
-        After a timeout, `acknowledge` returns False for the late reply. Do not wrap this call in a timeout: that could
-        cancel it after `acknowledge` has returned True.
-        """
-        try:
-            async with self._recalling() as (number, acknowledged):
-                self.send(Recall(number, files, names))
-                await asyncio.wait([acknowledged], timeout=within_s)
-                return acknowledged.done()
-        finally:
-            self.pages.difference_update(parent for parent, _ in names)
-
-    @asynccontextmanager
-    async def _recalling(self) -> AsyncIterator[tuple[int, asyncio.Future[bool]]]:
-        """Yield a number for a `Recall`, and a future for the mount's reply."""
-        self._recalled = number = self._recalled + 1
-        self._recalls[number] = reply = asyncio.get_running_loop().create_future()
-        try:
-            yield number, reply
-        finally:
-            del self._recalls[number]
-
-    def acknowledge(self, number: int, *, refused: bool = False) -> bool:
-        """Record the mount's reply to a recall. Return False if nothing waits for it any more."""
-        if (recall := self._recalls.get(number)) is None:
-            return False
-        if not recall.done():
-            recall.set_result(not refused)
-        return True
-
-    def changed_itself(self, writes: Writes) -> None:
-        """Record the inodes and entries that the mount itself has written as possibly cached by it."""
-        for key, value in writes.items():
-            kind = key[:1]
-            if kind == keys.INODES and value is not None:
-                self.inodes.add(keys.inode_of(key))
-            elif kind == keys.DENTRIES:
-                self.note_lookup(keys.parent_of(key), keys.name_of(key))
-
-    def others_changed(self, writes: Writes, name_filter: NameFilter) -> None:
-        """Send invalidations for the changes that affect the mount's cache, and mark those items as no longer cached.
+    def others_changed(self, writes: Writes, written: Written, name_filter: NameFilter) -> None:
+        """Recall the leases that another client's commit has outdated.
 
         `name_filter` removes the entries that the client may not learn of: it may have looked up a name outside its
         scope, or the directory may have been moved out of it.
         """
-        attributes: list[InodeId] = []
-        contents: list[InodeId] = []
-        names: list[Name] = []
-        for key, value in writes.items():
-            kind = key[:1]
-            if kind == keys.INODES:
-                if (ino := keys.inode_of(key)) in self.inodes or ino in self._forgetting:
-                    attributes.append(ino)
-                if (ino in self.listed or ino in self._forgetting_listed) and value is not None:
-                    self._require_list(records.decode_attr(value))
-            elif kind == keys.CHUNKS:
-                if (ino := InodeId(keys.owner(key))) in self.inodes and ino not in contents:
-                    contents.append(ino)
-            elif kind == keys.DENTRIES and self._may_have_names_of(parent := keys.parent_of(key)):
-                names.append((parent, keys.name_of(key)))
-        visible = list(name_filter(self.who, names, self.looked_up)) if names else []
-        if attributes or contents or visible:
-            # The kernel keeps an open file's pages after an attribute change, without requesting them again.
-            closed = [ino for ino in attributes if ino not in self.opens and ino not in self.files]
-            self.inodes.difference_update(closed, contents)
-            self.files.difference_update(attributes, contents)
-            self.send(Invalidate([ino for ino in attributes if ino not in contents], contents, visible))
-
-    def _may_have_names_of(self, directory: InodeId) -> bool:
-        return directory in self.directories or directory in self._forgetting
+        for ino in written.inodes if self.who.user is not None else ():
+            if self.leases.has_listed(ino) and (value := writes[keys.inode(ino)]) is not None:
+                self._require_list(records.decode_attr(value))
+        recall = self.leases.changed(written, self.opens)
+        if recall.names:
+            recall = replace(recall, names=list(name_filter(self.who, recall.names, self.looked_up)))
+        if recall.inodes or recall.contents or recall.names:
+            self.send(recall)
 
     def _require_list(self, directory: Attr) -> None:
         """Disconnect the mount, so that it drops its caches, if its user may no longer list the directory.

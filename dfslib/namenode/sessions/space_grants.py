@@ -21,6 +21,6 @@ def space_grant(free_bytes: int | None, sessions: Iterable[Session], now_s: floa
     """
     if free_bytes is None:
         return None
-    active = sum(one.connection is not None and now_s - one.last_request_s < _ACTIVE_S for one in sessions)
+    active = sum(one.connection is not None and now_s - one.leases.renewed_s < _ACTIVE_S for one in sessions)
     share = min(_GRANT_MAX, free_bytes // (2 * max(1, active)))
     return (1 << share.bit_length()) >> 1

@@ -25,19 +25,19 @@ from dfslib.namenode.metadata.engine import MetadataEngine, ReadTxn, Txn, Writes
 from dfslib.namenode.namespace import keys, records
 from dfslib.namenode.operations.principal import Principal
 from dfslib.namenode.sessions.connection import Connection
-from dfslib.namenode.sessions.delegations import Delegations, read_grants
 from dfslib.namenode.sessions.evictions import Evictions
+from dfslib.namenode.sessions.lease_table import LeaseTable
+from dfslib.namenode.sessions.leases import Leases, read_grants, written_by
 from dfslib.namenode.sessions.locking.generations import new_session_id
 from dfslib.namenode.sessions.locking.waits import LockWaits
 from dfslib.namenode.sessions.probes import Probes
-from dfslib.namenode.sessions.read_leases import ReadLeases
 from dfslib.namenode.sessions.session import NameFilter, Session
 from dfslib.namenode.sessions.sharing import Sharing
 from dfslib.namenode.sessions.space_grants import space_grant
 from dfslib.namenode.sessions.unreported_opens import UnreportedOpens
 from dfslib.runtime.executor import Executor
 from dfslib.runtime.logs import event
-from dfslib.wire.session import Node, Nodes
+from dfslib.wire.session import ALL_OF_THEM, Node, Nodes
 
 log = logging.getLogger("dfs.sessions")
 
@@ -91,12 +91,10 @@ class Sessions:
         self.probes = Probes(self._sessions, stamp)
         self.sharing = Sharing(self.probes, monotonic)
         self.unreported_opens = UnreportedOpens(monotonic)
-        self.delegations = Delegations(engine, self._sessions, monotonic, self.unreported_opens.went_silent)
+        table = LeaseTable(executor.lock(), stamp)
+        self.leases = Leases(table, engine, self._sessions, self.unreported_opens, monotonic)
         self.evictions = Evictions(monotonic)
         self._ticked_s = 0.0
-        self.read_leases = ReadLeases(
-            self._sessions, self.delegations, monotonic, self.unreported_opens.went_silent, executor
-        )
 
     def load(self) -> None:
         """Load the stored sessions and start their grace period. The metadata must be open.
@@ -110,14 +108,17 @@ class Sessions:
         self._loop = asyncio.get_running_loop()
         self._ticked_s = now = self._monotonic()
         for session_id, name in found:
-            self._sessions[session_id] = Session(session_id, name, now, known_before=True)
-        self.delegations.load(grants)
+            self._add(Session(session_id, name, now, known_before=True))
+        self.leases.load(grants)
         self._waiting_for_old = bool(self._sessions)
         self.sharing.expect_reclaims()
         if not self._waiting_for_old:
             self.locks.end_reclaims()
             self.sharing.end_reclaims()
         self._engine.watch(self._committed)
+
+    def _add(self, session: Session) -> None:
+        self._sessions[session.id], self.leases.table.holders[session.id] = session, session.leases
 
     def all(self) -> list[Session]:
         return list(self._sessions.values())
@@ -132,7 +133,7 @@ class Sessions:
         except BaseException:
             self._ending.append(session)  # it may have been committed anyway
             raise
-        self._sessions[session.id] = session
+        self._add(session)
         log.info(event("session began", mount=session.name))
         return session
 
@@ -151,10 +152,11 @@ class Sessions:
 
     def connected(self, session: Session, connection: Connection) -> None:
         session.attach(connection)
+        self.leases.connected(session)
         if session.known_before:  # it reopens all of its files, and nothing is freed until then
             for ino, count in list(session.opens.items()):
                 self.closed(session, ino, count)
-        self.unreported_opens.returned(session)
+        self.unreported_opens.returned(session.leases)
 
     def reclaimed(self, session: Session) -> None:
         """Record that the session has reclaimed its open files and locks."""
@@ -164,8 +166,9 @@ class Sessions:
     def disconnected(self, session: Session, connection: Connection) -> None:
         """Record the loss of a connection. The mount drops its caches as soon as it notices."""
         if session.connection is connection:
-            session.connection, session.gone_s = None, self._monotonic()
-            self.unreported_opens.went_silent(session)
+            session.detach()
+            session.gone_s = self._monotonic()
+            self.unreported_opens.went_silent(session.leases)
 
     async def end(self, session: Session) -> None:
         """End a session. It becomes unresumable at once, so it cannot acquire anything more.
@@ -174,9 +177,8 @@ class Sessions:
         """
         if self._sessions.get(session.id) is not session:
             return
-        del self._sessions[session.id]
-        connection, session.connection = session.connection, None
-        if connection is not None:  # its requests are ignored from now on, so it must learn why
+        del self._sessions[session.id], self.leases.table.holders[session.id]
+        if (connection := session.detach()) is not None:  # its requests are ignored from now on, so it must learn why
             connection.abort(b"the session has ended")
         for task in session.running.values():
             if task is not asyncio.current_task():
@@ -200,15 +202,15 @@ class Sessions:
         """
         if not session.is_evicted:
             session.is_evicted = True
-            held = self.delegations.counts()[session.id]
-            self.delegations.fences += held
+            held = self.leases.counts()[session.id]
+            self.leases.fences += held
             log.warning(event("mount evicted", mount=session.name, reason=reason, directories=held))
             if held or is_reported:
                 self.evictions.add(session.name, reason, session.version, held)
         if (connection := session.connection) is not None:
             self.disconnected(session, connection)
             connection.abort(b"evicted")
-        if (left_s := session.relies_until_s - self._monotonic()) > 0:
+        if (left_s := session.leases.expires_s - self._monotonic()) > 0:
             await asyncio.sleep(left_s)
         await self.end(session)
 
@@ -218,7 +220,7 @@ class Sessions:
             return "by an operator"
         if session.gone_s is not None and now_s - session.gone_s > self.grace_s:
             return f"no connection for {self.grace_s:g} s"
-        if self.delegations.stalled_s(session) > self.grace_s:
+        if session.leases.stalled_s(now_s) > self.grace_s:
             return f"no answer to a recall for {self.grace_s:g} s"
         if session.known_before and now_s - session.since_s > self.grace_s + RECOVERY_S:
             return "open files and locks not reclaimed in time"
@@ -236,8 +238,8 @@ class Sessions:
         self.sharing.ended(session)
         for ino in list(session.opens):
             self.closed(session, ino, session.opens[ino])
-        self.unreported_opens.ended(session)
-        self.delegations.ended(session)
+        self.unreported_opens.ended(session.leases)
+        self.leases.release(session.leases, [ALL_OF_THEM])
         for block in list(session.blocks):
             self.drop_block(session, block, used=False)
         if session.is_old:
@@ -254,12 +256,12 @@ class Sessions:
         now_s = self._monotonic()
         lost_s, self._ticked_s = now_s - self._ticked_s - _ROUND_MAX_S, now_s
         if lost_s > 0:
-            self.delegations.discount(lost_s)
             for session in self._sessions.values():
                 session.since_s = min(now_s, session.since_s + lost_s)
+                session.leases.progress_s = min(now_s, session.leases.progress_s + lost_s)
                 if session.gone_s is not None:
                     session.gone_s = min(now_s, session.gone_s + lost_s)
-        self.delegations.report_waits()
+        self.leases.report_waits()
         await self.run_once()
 
     async def run_once(self) -> None:
@@ -276,7 +278,7 @@ class Sessions:
         self.unreported_opens.expire()
         self._settle()
         self.send_nodes()
-        await self.delegations.clear_returned()
+        await self.leases.clear_stale_keys()
 
     def send_nodes(self) -> Nodes:
         """Notify all mounts if the datanodes or the space grant have changed, and return both."""
@@ -296,7 +298,7 @@ class Sessions:
 
     async def close_connections(self) -> None:
         """Close all connections at shutdown, so that mounts look for the next namenode."""
-        self.delegations.stop()
+        self.leases.stop()
         connections = [session.connection for session in self.all() if session.connection is not None]
         await asyncio.gather(*(connection.close() for connection in connections), return_exceptions=True)
 
@@ -364,14 +366,15 @@ class Sessions:
             by, writes = self._unsent.popleft()
             if by is MOVING:
                 continue
+            written = written_by(writes)
             for session in self._sessions.values():
                 try:
                     if session is by:
-                        session.changed_itself(writes)
+                        session.changed_itself(writes, written)
                         continue
                     session.follow(writes)
                     if session.connection is not None:
-                        session.others_changed(writes, self._name_filter)
+                        session.others_changed(writes, written, self._name_filter)
                 except Exception:
                     log.exception(event("invalidation failed", mount=session.name, action="disconnect"))
                     if session.connection is not None:

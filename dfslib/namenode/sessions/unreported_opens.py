@@ -1,6 +1,6 @@
 """Tracks files that a mount may have open without having reported it, so that they survive being unlinked.
 
-A mount opens a file under a read lease and reports that a moment later (read_leases.py). If it is disconnected or hangs
+A mount opens a file under a read lease and reports that a moment later. If it is disconnected or hangs
 in between, it reports the open only when it returns, and others may have removed the file by then.
 """
 
@@ -11,7 +11,7 @@ from math import inf
 from typing import Final
 
 from dfslib.model import InodeId
-from dfslib.namenode.sessions.session import Session
+from dfslib.namenode.sessions.lease_table import Holder
 
 _REPORT_S: Final = 5.0
 """A mount reports its opens within this time after it returns."""
@@ -28,19 +28,19 @@ class UnreportedOpens:
         """Return whether a mount may have this inode open without having reported it. Safe from any thread."""
         return any(ino in files for files in list(self._files.values()))
 
-    def went_silent(self, session: Session) -> None:
+    def went_silent(self, holder: Holder) -> None:
         """Record that a session has gone silent. It may have open any file on which it had a lease."""
-        if session.may_rely and session.files:
-            self._files[session.id] = session.files | self._files.get(session.id, set())
-            self._until_s[session.id] = inf
+        if files := holder.readable():
+            self._files[holder.id] = files | self._files.get(holder.id, set())
+            self._until_s[holder.id] = inf
 
-    def returned(self, session: Session) -> None:
-        if session.id in self._files:
-            self._until_s[session.id] = self._monotonic() + _REPORT_S
+    def returned(self, holder: Holder) -> None:
+        if holder.id in self._files:
+            self._until_s[holder.id] = self._monotonic() + _REPORT_S
 
-    def ended(self, session: Session) -> None:
-        self._files.pop(session.id, None)
-        self._until_s.pop(session.id, None)
+    def ended(self, holder: Holder) -> None:
+        self._files.pop(holder.id, None)
+        self._until_s.pop(holder.id, None)
 
     def expire(self) -> None:
         """Forget the files of mounts that have had time to report their opens."""

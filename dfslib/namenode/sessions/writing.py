@@ -52,19 +52,19 @@ class Writing:
         self._deferral = deferral
         self._unsynced = unsynced
 
-    def allocate(self, session: Session, request: wire.Allocate) -> wire.Grants:
+    def allocate(self, session: Session, request: wire.Allocate) -> wire.BlockGrants:
         """Grant new blocks and their datanodes. Raises AccessDenied, NotEnoughDatanodes, NoSpace."""
         require_writing(session.who)
         if not 0 < request.count <= _GRANTS_MAX:
             raise InvalidArgument(f"a request must allocate 1 to {_GRANTS_MAX} blocks")
         copies = self._copies(session, request.ino)
-        grants: list[wire.Grant] = []
+        grants: list[wire.BlockGrant] = []
         for _ in range(request.count):
             block, targets = self._writer.grant(copies, request.near, request.full)
             session.blocks[block] = [target.node for target in targets]
             wanted, required = [wire.Target(*target) for target in targets], self._writer.required(copies)
-            grants.append(wire.Grant(block, wanted, required, self._sending(block, required, targets)))
-        return wire.Grants(grants)
+            grants.append(wire.BlockGrant(block, wanted, required, self._sending(block, required, targets)))
+        return wire.BlockGrants(grants)
 
     def abandon(self, session: Session, request: wire.Abandon) -> wire.Done:
         for block in request.blocks:

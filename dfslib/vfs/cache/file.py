@@ -113,17 +113,17 @@ class File:
     `attr` holds the namenode's latest attributes; `fresh` is False if they may have changed since. `watched` is False
     after an invalidation or a disconnect: the namenode reports no further change, even of the content, until the next
     request. `opens` is the number of opens that the namenode counts, and `closing` the number of closes in flight.
-    `receipt` is the latest reclaim token (see wire.Open), received at `receipt_s`. `next_mark` is
-    `Invalidations.advance`.
+    `receipt` is the latest reclaim token (see wire.Open), received at `receipt_s`. `next_epoch` is
+    `LeaseTable.advance`.
     """
 
-    def __init__(self, ino: InodeId, attr: Attr, next_mark: Callable[[], int]) -> None:
+    def __init__(self, ino: InodeId, attr: Attr, next_epoch: Callable[[], int]) -> None:
         self.ino = ino
         self.receipt = ""
         self.receipt_s = 0.0
         self.attr = attr
-        self._next_mark = next_mark
-        self._version_mark = next_mark()
+        self._next_epoch = next_epoch
+        self._version_epoch = next_epoch()
         """When the version in `attr` was learned."""
         self.fresh = True
         self.watched = True
@@ -140,23 +140,23 @@ class File:
         self.has_closed_writer = False
         """A handle that could write was released. What it wrote may not be committed yet."""
 
-    def is_overtaken(self, version: int, mark: int) -> bool:
-        """Return whether a later version was learned while a reply with this one, requested at `mark`, was in flight.
+    def is_overtaken(self, version: int, epoch: int) -> bool:
+        """Return whether a later version was learned while a reply with this one, requested in `epoch`, was in flight.
 
         A later version that was known before the request no longer exists: the namenode was restored, or rejected this
         mount's write-back.
         """
-        return self.attr.version > version and self._version_mark > mark
+        return self.attr.version > version and self._version_epoch > epoch
 
-    def learn(self, attr: Attr, mark: int, *, fresh: bool) -> None:
-        """Store attributes that were requested at `mark`. `fresh` is False if they may have changed since.
+    def learn(self, attr: Attr, epoch: int, *, fresh: bool) -> None:
+        """Store attributes that were requested in `epoch`. `fresh` is False if they may have changed since.
 
         In that case attributes that have overtaken them are kept, because a read that waited for those takes the end of
         the file from their size.
         """
-        if fresh or not self.is_overtaken(attr.version, mark):
+        if fresh or not self.is_overtaken(attr.version, epoch):
             if attr.version != self.attr.version:
-                self._version_mark = self._next_mark()
+                self._version_epoch = self._next_epoch()
             self.attr = attr
         self.fresh = fresh
         self.watched = self.watched or fresh

@@ -1,4 +1,4 @@
-"""Unsubscribes from invalidations of inodes that neither the kernel nor this mount has cached."""
+"""Releases the leases on inodes that neither the kernel nor this mount has cached."""
 
 from __future__ import annotations
 
@@ -7,9 +7,8 @@ from typing import Final
 
 from dfslib.model import InodeId
 from dfslib.runtime.tasks import Tasks
-from dfslib.vfs.cache.invalidations import Invalidations
 from dfslib.vfs.cache.kernel import KernelCache
-from dfslib.vfs.cache.tree import TreeCache
+from dfslib.vfs.cache.leases import LeaseTable
 from dfslib.vfs.session.client import SessionClient
 from dfslib.wire import session as wire
 
@@ -18,15 +17,14 @@ _FLUSH_AT: Final = 1000
 
 class ForgetQueue:
     def __init__(
-        self, session: SessionClient, tree: TreeCache, kernel: KernelCache, invalidations: Invalidations, tasks: Tasks,
+        self, session: SessionClient, kernel: KernelCache, leases: LeaseTable, tasks: Tasks,
         is_in_use: Callable[[InodeId], bool],
     ) -> None:  # fmt: skip
         """`is_in_use` returns whether the mount itself needs an inode. Such an inode is forgotten later."""
         self._is_in_use = is_in_use
         self._session = session
-        self._tree = tree
         self._kernel = kernel
-        self._invalidations = invalidations
+        self._leases = leases
         self._tasks = tasks
         self._forgotten: set[InodeId] = set()
 
@@ -41,11 +39,11 @@ class ForgetQueue:
         self._forgotten.discard(ino)
 
     async def flush(self) -> None:
-        """Send the queue. No more invalidations arrive for these inodes, so replies in flight become outdated."""
-        unknown = [ino for ino in self._forgotten if ino not in self._tree and not self._kernel.knows(ino)]
+        """Release the leases on the queued inodes, including those granted by replies in flight."""
+        unknown = [ino for ino in self._forgotten if ino not in self._leases.cache and not self._kernel.knows(ino)]
         self._forgotten = set(filter(self._is_in_use, unknown))
         forgotten = [ino for ino in unknown if ino not in self._forgotten]
         for ino in forgotten:
-            self._invalidations.forgotten(ino)
+            self._leases.release(ino)
         if forgotten:
-            await self._session.call(wire.Forget(forgotten))
+            await self._session.call(wire.Release(wire.Level.NONE, forgotten))

@@ -9,10 +9,10 @@ from typing import Final
 from dfslib.model import InodeId
 from dfslib.runtime.tasks import Tasks
 from dfslib.vfs.cache.dentries import Dentries, Name, PendingDrop
-from dfslib.vfs.cache.directory_attributes import DirectoryAttributes
 from dfslib.vfs.cache.file import File, OpenFile
+from dfslib.vfs.cache.last_attributes import LastAttributes
 from dfslib.vfs.filesystem import Notifier
-from dfslib.wire.session import Invalidate
+from dfslib.wire.leases import Recall
 
 CACHE_S: Final = 60.0
 """How long the kernel caches attributes and names. It can be long because the namenode pushes changes. A kernel that
@@ -34,8 +34,8 @@ class KernelCache:
         names: int = 0,
         on_forgotten: Callable[[InodeId, bytes], None] = lambda parent, name: None,
     ) -> None:
-        self.directories = DirectoryAttributes(self.knows)
-        self.names = Dentries(monotonic, self.directories.has, names, on_forgotten, self._begin_eviction)
+        self.attributes = LastAttributes(self.knows)
+        self.names = Dentries(monotonic, self.attributes.is_directory, names, on_forgotten, self._begin_eviction)
         self._tasks = tasks
         self._monotonic = monotonic
         self._notifier: Notifier | None = None
@@ -63,19 +63,19 @@ class KernelCache:
 
     # Changes by other clients.
 
-    def others_changed(self, push: Invalidate) -> None:
-        for ino in (*push.contents, *push.attributes):  # no content invalidation need follow one of attributes
+    def others_changed(self, recall: Recall) -> None:
+        for ino in (*recall.contents, *recall.inodes):  # no content invalidation need follow one of attributes
             self.doubt_end(ino)
-        for ino in push.contents:
+        for ino in recall.contents:
             if self.knows(ino):  # the kernel forgets most removed files before they are freed
                 self.drop_inode(ino)
             else:
                 self._forget_pages(ino)
-        for ino in push.attributes:
+        for ino in recall.inodes:
             if ino in self._pages:
                 self._unwatched.add(ino)
             self.drop_attributes(ino)
-        for parent, name in push.names:
+        for parent, name in recall.names:
             drop = self.names.changed(parent, name)
             if self._notifier is None:
                 self.names.dropped(drop)
@@ -162,7 +162,7 @@ class KernelCache:
         others: list[tuple[Name, InodeId]] = []
         for entry in self.names.cached():
             if self.knows(entry[1]):
-                (directories if self.directories.has(entry[1]) else others).append(entry)
+                (directories if self.attributes.is_directory(entry[1]) else others).append(entry)
         return directories + others
 
     async def until_notified(self) -> None:
@@ -281,7 +281,7 @@ class KernelCache:
     def forget(self, ino: InodeId) -> None:
         self._forget_pages(ino)
         self._doubted_ends.discard(ino)
-        self.directories.forget(ino)
+        self.attributes.forget(ino)
         self.names.forget(ino)
 
     def _forget_pages(self, ino: InodeId) -> None:

@@ -10,7 +10,7 @@ from typing import Final
 
 from dfslib.errors import BadHandle, InvalidArgument
 from dfslib.model import Attr, Entry, FileType, InodeId
-from dfslib.vfs.cache.invalidations import Invalidations
+from dfslib.vfs.cache.leases import LeaseTable
 from dfslib.vfs.filesystem import DirectoryEntry, Handle
 
 _PAGE_FIRST: Final = 64
@@ -53,14 +53,14 @@ class OpenDirectory:
     """The listing of one directory handle.
 
     `changes` counts the events that may outdate fetched entries. Entries are fetched again after such an event, and
-    when `invalidations` shows that their changes are no longer reported.
+    when `leases` shows that their leases were released.
     """
 
-    def __init__(self, ino: InodeId, fetch: Fetch, changes: Callable[[], int], invalidations: Invalidations) -> None:
+    def __init__(self, ino: InodeId, fetch: Fetch, changes: Callable[[], int], leases: LeaseTable) -> None:
         self.ino = ino
         self._fetch = fetch
         self._changes = changes
-        self._invalidations = invalidations
+        self._leases = leases
         self._names = _Names()
         self._page: list[Entry] = []
         self._page_at = 0
@@ -69,8 +69,8 @@ class OpenDirectory:
         """The last name in the page that the mount has evicted."""
         self._more = True
         self._fetched_at = -1
-        self._mark = 0
-        """The invalidation sequence number from before the page was requested."""
+        self._epoch = 0
+        """The epoch from before the page was requested."""
         self._limit = _PAGE_FIRST
         self._lock = asyncio.Lock()
 
@@ -81,7 +81,7 @@ class OpenDirectory:
     def begin_with(self, entries: list[Entry]) -> None:
         """Like `begin`, with the complete listing already known."""
         self._page, self._more, self._fetched_at = entries, False, self._changes()
-        self._mark = self._invalidations.now()
+        self._epoch = self._leases.epoch
 
     async def read(self, cookie: int, own: Attr) -> list[DirectoryEntry]:
         """Return some entries after the cookie, or none at the end. `own` holds the directory's attributes.
@@ -130,15 +130,15 @@ class OpenDirectory:
             return None
         entries = self._page[offset : offset + _ANSWER]
         inodes = chain([self.ino], (entry.attr.ino for entry in entries))
-        return None if self._invalidations.was_any_forgotten(inodes, self._mark) else entries
+        return None if self._leases.was_any_released(inodes, self._epoch) else entries
 
     async def _fetch_from(self, index: int) -> list[Entry]:
-        changes, mark = self._changes(), self._invalidations.now()
+        changes, epoch = self._changes(), self._leases.epoch
         self._limit = min(_PAGE_MAX, self._limit * 4) if self._fetched_at == changes else _PAGE_FIRST
         after = self._names.last_before(index)
         entries, more = await self._fetch(self.ino, after, self._limit)
         self._page, self._page_at, self._more, self._fetched_at = entries, index, more, changes
-        self._forgotten, self._mark = b"", mark
+        self._forgotten, self._epoch = b"", epoch
         return entries
 
 

@@ -15,8 +15,7 @@ from dfslib.model import Attr, InodeId
 from dfslib.runtime.clocks import Clock
 from dfslib.runtime.logs import event
 from dfslib.vfs.cache.file import File, OpenFile
-from dfslib.vfs.cache.invalidations import Invalidations
-from dfslib.vfs.cache.tree import TreeCache
+from dfslib.vfs.cache.leases import LeaseTable
 from dfslib.vfs.session.client import SessionClient
 from dfslib.wire import session as wire
 
@@ -33,14 +32,14 @@ class AccessTimes:
     """`files` holds the open files. `is_unsure` is called for a file whose attributes must be requested again."""
 
     def __init__(
-        self, session: SessionClient, clock: Clock, files: Mapping[InodeId, File], invalidations: Invalidations,
-        tree: TreeCache, is_unsure: Callable[[InodeId], None],
+        self, session: SessionClient, clock: Clock, files: Mapping[InodeId, File], leases: LeaseTable,
+        is_unsure: Callable[[InodeId], None],
     ) -> None:  # fmt: skip
         self._session = session
         self._clock = clock
         self._files = files
-        self._invalidations = invalidations
-        self._tree = tree
+        self._leases = leases
+        self._cache = leases.cache
         self._is_unsure = is_unsure
         self._times: dict[InodeId, int] = {}
         """The access times that have not been sent yet."""
@@ -92,7 +91,7 @@ class AccessTimes:
                     await self._send(times)
 
     async def _send(self, times: list[tuple[InodeId, int]]) -> None:
-        mark = self._invalidations.now()
+        epoch = self._leases.epoch
         is_sent = True
         try:
             await self._session.call(wire.NoteAccess(times))
@@ -100,13 +99,13 @@ class AccessTimes:
             log.info(event("access times not noted", files=len(times), reason=error))
             is_sent = False
         for ino, atime_ns in times:
-            if is_sent and not self._invalidations.has_changed(ino, mark):
-                self._tree.accessed(ino, atime_ns)
+            if is_sent and not self._leases.has_changed(ino, epoch):
+                self._cache.accessed(ino, atime_ns)
                 if (file := self._files.get(ino)) is not None:
                     file.attr = replace(file.attr, atime_ns=atime_ns)
             else:  # another mount may have sent an earlier time afterwards
-                self._tree.changed(ino)
+                self._cache.changed(ino)
                 self._is_unsure(ino)
-            self._invalidations.outdate_answers(ino)
+            self._leases.outdate_answers(ino)
             if self._times.get(ino) == atime_ns:  # until now the namenode's replies had the old time
                 del self._times[ino]

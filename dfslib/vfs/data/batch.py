@@ -55,8 +55,8 @@ class Batch:
         self.first_part_s: float | None = None
         """The time of the last write, if it may be the first half of a split append."""
         self.attempts = Attempts()
-        self.mark: int | None = None
-        """The invalidation sequence number from before the first commit attempt: a retry may get that attempt's reply.
+        self.epoch: int | None = None
+        """The epoch from before the first commit attempt: a retry may get that attempt's reply.
         """
         self.outcome: asyncio.Future[DfsError | None] = asyncio.get_running_loop().create_future()
         """None once committed, or the error by which the batch was lost."""

@@ -18,7 +18,7 @@ from dfslib.vfs.data.parts import Parts, is_part
 from dfslib.vfs.filesystem import Buffer
 from dfslib.wire.messages import GrantedBody
 from dfslib.wire.reads import BlockRange
-from dfslib.wire.session import NEAR_MAX, Grant, Node
+from dfslib.wire.session import NEAR_MAX, BlockGrant, Node
 
 log = logging.getLogger("dfs.datanodes")
 
@@ -245,7 +245,7 @@ class Datanodes:
         """Return the datanodes on this host that accept blocks through shared memory."""
         return [] if self._local is None else self._local.near()[:NEAR_MAX]
 
-    async def put(self, grant: Grant, pieces: Sequence[Buffer], *, sync: bool) -> GrantedBody:
+    async def put(self, grant: BlockGrant, pieces: Sequence[Buffer], *, sync: bool) -> GrantedBody:
         """Store a block on the grant's targets through one of them.
 
         Raises NoSpace, Unavailable or another error of the datanode. The caller then requests a new grant.

@@ -25,10 +25,10 @@ from dfslib.model import BlockRef, Extent, InodeId, NodeId, parse_block
 from dfslib.runtime.clocks import Clock
 from dfslib.runtime.logs import event
 from dfslib.vfs.cache.file import File
-from dfslib.vfs.cache.invalidations import Invalidations
+from dfslib.vfs.cache.leases import LeaseTable
 from dfslib.vfs.data.batch import Batch
 from dfslib.vfs.data.datanodes import Datanodes
-from dfslib.vfs.data.grants import Grants
+from dfslib.vfs.data.grants import BlockGrants
 from dfslib.vfs.session.client import SessionClient
 from dfslib.wire import session as wire
 
@@ -53,11 +53,11 @@ class Stored(NamedTuple):
 
 
 class Delivered(NamedTuple):
-    """A committed batch. `stored` is None if the bytes were sent inline. For `mark`, see `Batch.mark`."""
+    """A committed batch. `stored` is None if the bytes were sent inline. For `epoch`, see `Batch.epoch`."""
 
     answer: wire.Attributes
     stored: Stored | None
-    mark: int
+    epoch: int
 
 
 class OutcomeUnknown(Exception):
@@ -84,7 +84,7 @@ class Delivery:
 
     def __init__(
         self, file: File, locks: Generations, clock: Clock, session: SessionClient, datanodes: Datanodes,
-        invalidations: Invalidations, refused: Callable[[Batch], None],
+        leases: LeaseTable, refused: Callable[[Batch], None],
     ) -> None:  # fmt: skip
         self._file = file
         self._ino = file.ino
@@ -92,9 +92,9 @@ class Delivery:
         self._clock = clock
         self._session = session
         self._datanodes = datanodes
-        self._invalidations = invalidations
+        self._leases = leases
         self._refused = refused
-        self._grants = Grants(file.ino, session, datanodes)
+        self._grants = BlockGrants(file.ino, session, datanodes)
         self.last_error: DfsError | None = None
         """The error that delays the current write."""
 
@@ -131,7 +131,7 @@ class Delivery:
         operation = self._operation(batch, None, self._locks.generation(self._ino), 0)
         answer = self._session.at_once(operation)
         assert answer is None or isinstance(answer, wire.Attributes)
-        return None if answer is None else Delivered(answer, None, self._invalidations.now())
+        return None if answer is None else Delivered(answer, None, self._leases.epoch)
 
     async def close(self) -> None:
         await self._grants.close()
@@ -146,11 +146,11 @@ class Delivery:
                 await asyncio.wait([before])  # awaiting it directly would pass a cancellation on to its other waiters
                 if (lost := before.result()) is not None:
                     raise lost
-            if batch.mark is None:
-                batch.mark = self._invalidations.now()
+            if batch.epoch is None:
+                batch.epoch = self._leases.epoch
             answer = await self._commit(batch, stored)
             committed = True
-            return Delivered(answer, stored, batch.mark)
+            return Delivered(answer, stored, batch.epoch)
         finally:
             if stored is not None and not committed:
                 self._grants.abandon(stored.ref.block)

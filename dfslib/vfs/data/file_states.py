@@ -13,9 +13,8 @@ from msgspec.structs import replace
 from dfslib.model import Attr, InodeId
 from dfslib.runtime.clocks import Clock
 from dfslib.vfs.cache.file import File
-from dfslib.vfs.cache.invalidations import Invalidations
 from dfslib.vfs.cache.kernel import KernelCache
-from dfslib.vfs.cache.tree import TreeCache
+from dfslib.vfs.cache.leases import LeaseTable
 from dfslib.vfs.data.atimes import AccessTimes
 from dfslib.vfs.data.writer import Writer
 from dfslib.vfs.session.client import SessionClient
@@ -27,15 +26,15 @@ class FileStates:
 
     def __init__(
         self, session: SessionClient, files: Mapping[InodeId, File], writers: Mapping[InodeId, Writer],
-        invalidations: Invalidations, tree: TreeCache, kernel: KernelCache, clock: Clock,
+        leases: LeaseTable, kernel: KernelCache, clock: Clock,
     ) -> None:  # fmt: skip
         self._session = session
         self._files = files
         self._writers = writers
-        self._invalidations = invalidations
-        self._tree = tree
+        self._leases = leases
+        self._cache = leases.cache
         self._kernel = kernel
-        self.accesses: Final = AccessTimes(session, clock, files, invalidations, tree, self.attributes_changed)
+        self.accesses: Final = AccessTimes(session, clock, files, leases, self.attributes_changed)
 
     def present(self, attr: Attr) -> Attr:
         """Return the namenode's attributes with this mount's uncommitted writes applied."""
@@ -68,48 +67,48 @@ class FileStates:
         file = self._files.get(attr.ino)
         return file.attr if file is not None and file.attr.version > attr.version else attr
 
-    def learn(self, attr: Attr, mark: int) -> None:
-        """Store attributes from a reply that was requested at `mark`."""
+    def learn(self, attr: Attr, epoch: int) -> None:
+        """Store attributes from a reply that was requested in `epoch`."""
         if (file := self._files.get(attr.ino)) is not None:
-            self._learn(file, attr, mark)
+            self._learn(file, attr, epoch)
 
-    def _learn(self, file: File, attr: Attr, mark: int) -> None:
+    def _learn(self, file: File, attr: Attr, epoch: int) -> None:
         if attr.version != file.attr.version:
             self._doubt_content(file)  # even if the reply is outdated: no later one would reveal the change
-        file.learn(attr, mark, fresh=not self._invalidations.has_changed(file.ino, mark))
+        file.learn(attr, epoch, fresh=not self._leases.has_changed(file.ino, epoch))
         if (writer := self._writers.get(file.ino)) is not None:
             writer.follow_end()
 
-    def changed_here(self, attr: Attr, mark: int) -> None:
+    def changed_here(self, attr: Attr, epoch: int) -> None:
         """Store the reply to a content change by this mount other than a commit, such as a truncation."""
         ino = attr.ino
-        fresh = not self._invalidations.has_changed(ino, mark)
-        self._invalidations.changed(ino)
+        fresh = not self._leases.has_changed(ino, epoch)
+        self._leases.changed_here(ino)
         if (file := self._files.get(ino)) is not None:
             if not file.watched:
                 self._doubt_content(file)
-            file.learn(attr, mark, fresh=fresh)
+            file.learn(attr, epoch, fresh=fresh)
             file.layouts.forget()
         if (writer := self._writers.get(ino)) is not None:
             writer.follow_end()
         if fresh:
-            self._tree.learn(attr)
+            self._cache.learn(attr)
             self._kernel.changed_here(ino, attr.version)
 
-    def committed(self, file: File, answer: wire.Attributes, mark: int) -> None:
-        """Store the reply to a commit that was first requested at `mark`. The writer updates the layouts."""
-        has_changed = self._invalidations.has_changed(file.ino, mark)
+    def committed(self, file: File, answer: wire.Attributes, epoch: int) -> None:
+        """Store the reply to a commit that was first requested in `epoch`. The writer updates the layouts."""
+        has_changed = self._leases.has_changed(file.ino, epoch)
         if has_changed:  # the cached state may be newer than the commit
             file.fresh = False
             file.layouts.forget()
-        if file.is_overtaken(answer.attr.version, mark):  # reads showed the batch on top of later changes
+        if file.is_overtaken(answer.attr.version, epoch):  # reads showed the batch on top of later changes
             self.invalidate_pages(file)
-        self._invalidations.changed(file.ino)
+        self._leases.changed_here(file.ino)
         if answer.attr.ctime_ns < file.attr.ctime_ns:  # `present` has shown a later ctime than the write's
             self._kernel.drop_attributes(file.ino)
-        file.learn(answer.attr, mark, fresh=file.fresh)
+        file.learn(answer.attr, epoch, fresh=file.fresh)
         if file.fresh:
-            self._tree.learn(answer.attr)
+            self._cache.learn(answer.attr)
         if not file.watched:  # the version may include other clients' writes
             self._doubt_content(file)
             file.watched = not has_changed  # after one invalidation, the namenode sends no more
@@ -148,9 +147,9 @@ class FileStates:
 
     async def refresh(self, file: File) -> None:
         while not file.fresh:
-            mark = self._invalidations.now()
+            epoch = self._leases.epoch
             answer = await self._session.call(wire.GetAttr(file.ino))
             assert isinstance(answer, wire.Attributes)
-            self._learn(file, answer.attr, mark)
+            self._learn(file, answer.attr, epoch)
             if file.attr.version == answer.attr.version:  # otherwise the newer cached version may predate a restore
                 return

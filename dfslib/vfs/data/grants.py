@@ -20,7 +20,7 @@ _AHEAD_MAX: Final = 8
 """The limit of batches that get a block before their turn. Later ones benefit from newer datanode state."""
 
 
-class Grants:
+class BlockGrants:
     def __init__(self, ino: InodeId, session: SessionClient, datanodes: Datanodes) -> None:
         self._ino = ino
         self._session = session
@@ -28,14 +28,14 @@ class Grants:
         self._uploads = asyncio.Semaphore(_UPLOADS)
         self._waiting = 0
         """How many batches wait for their turn."""
-        self._ready: deque[wire.Grant] = deque()
+        self._ready: deque[wire.BlockGrant] = deque()
         """Grants for those batches, at most one each."""
         self._coming = 0
         """How many extra grants have been requested and not yet received."""
         self._abandoning: set[asyncio.Task[None]] = set()
 
     @contextlib.asynccontextmanager
-    async def turn(self, full: Collection[NodeId]) -> AsyncIterator[wire.Grant]:
+    async def turn(self, full: Collection[NodeId]) -> AsyncIterator[wire.BlockGrant]:
         """Wait for an upload slot, and yield a grant that avoids the `full` datanodes.
 
         The block is abandoned if the body raises; otherwise the caller must commit or `abandon` it. Raises the
@@ -67,7 +67,7 @@ class Grants:
         finally:
             self._waiting -= 1
 
-    async def _allocate(self, full: Collection[NodeId]) -> wire.Grant:
+    async def _allocate(self, full: Collection[NodeId]) -> wire.BlockGrant:
         """Request grants. If the caller is cancelled, they are abandoned, since the session owns them until then."""
         # Other batches do not get blocks that avoid datanodes which only this one has found full.
         more = 0 if full else max(0, min(self._waiting, _AHEAD_MAX) - self._coming)
@@ -81,7 +81,7 @@ class Grants:
             raise
         finally:
             self._coming -= more
-        assert isinstance(answer, wire.Grants)
+        assert isinstance(answer, wire.BlockGrants)
         self._ready.extend(answer.grants[1:])
         self._keep(self._waiting)
         return answer.grants[0]
@@ -93,7 +93,7 @@ class Grants:
     async def _abandon_unused(self, allocation: asyncio.Future[wire.Result]) -> None:
         with contextlib.suppress(DfsError):
             answer = await allocation
-            assert isinstance(answer, wire.Grants)
+            assert isinstance(answer, wire.BlockGrants)
             for grant in answer.grants:
                 self.abandon(grant.block)
 

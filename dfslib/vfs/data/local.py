@@ -9,7 +9,7 @@ from dfslib.model import BlockId, NodeId
 from dfslib.vfs.data.block_cache import Fetching
 from dfslib.vfs.filesystem import Buffer
 from dfslib.wire.messages import GrantedBody
-from dfslib.wire.session import Grant
+from dfslib.wire.session import BlockGrant
 
 Found = Callable[[Buffer | None], None]
 """Receives the bytes, or None if they must be fetched over HTTP."""
@@ -40,8 +40,8 @@ class LocalWriter(Protocol):
     def near(self) -> list[NodeId]:
         """Return the usable datanodes on this host."""
 
-    def nearest(self, grant: Grant) -> NodeId | None:
+    def nearest(self, grant: BlockGrant) -> NodeId | None:
         """Return a target of the grant that is on this host, if there is one."""
 
-    async def put(self, node: NodeId, grant: Grant, pieces: Sequence[Buffer], *, sync: bool) -> GrantedBody:
+    async def put(self, node: NodeId, grant: BlockGrant, pieces: Sequence[Buffer], *, sync: bool) -> GrantedBody:
         """Store a block through `node`, like `BlockClient.put_granted`."""

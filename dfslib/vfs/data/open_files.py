@@ -17,10 +17,8 @@ from dfslib.runtime.clocks import Clock
 from dfslib.runtime.logs import event
 from dfslib.runtime.tasks import Tasks
 from dfslib.vfs.cache.file import File, OpenFile, open_mode
-from dfslib.vfs.cache.invalidations import Invalidations
 from dfslib.vfs.cache.kernel import KernelCache
-from dfslib.vfs.cache.read_leases import ReadLeases
-from dfslib.vfs.cache.tree import TreeCache
+from dfslib.vfs.cache.leases import LeaseTable
 from dfslib.vfs.capabilities import may_open
 from dfslib.vfs.data.file_states import FileStates
 from dfslib.vfs.data.parts import Parts
@@ -47,16 +45,14 @@ class OpenFiles:
     """The table of open files and handles. `use` must be called before the first write."""
 
     def __init__(
-        self, session: SessionClient, reader: Reader, parts: Parts, invalidations: Invalidations, tree: TreeCache,
-        leases: ReadLeases, kernel: KernelCache, tasks: Tasks, clock: Clock,
+        self, session: SessionClient, reader: Reader, parts: Parts, leases: LeaseTable,
+        kernel: KernelCache, tasks: Tasks, clock: Clock,
     ) -> None:  # fmt: skip
         self._session = session
         self._reader = reader
         self.read_bytes = 0
         """Bytes read since the last report to the namenode."""
         self._parts = parts
-        self._invalidations = invalidations
-        self._tree = tree
         self._leases = leases
         self._kernel = kernel
         self._tasks = tasks
@@ -67,7 +63,7 @@ class OpenFiles:
         self.unreported: Final = UnreportedOpens(session, tasks, self._files, self.unclaimed.close)
         self._handles: dict[Handle, OpenFile] = {}
         self._next_handle = 1
-        self.states: Final = FileStates(session, self._files, self._writers, invalidations, tree, kernel, clock)
+        self.states: Final = FileStates(session, self._files, self._writers, leases, kernel, clock)
         self.accesses: Final = self.states.accesses
         self._outlets: WriterContext | None = None
         self.writeback: MetadataWriteback | None = None
@@ -93,8 +89,8 @@ class OpenFiles:
             is_file = answer.attr.type is FileType.FILE
             return not answer.created and not (is_file and may_open(caller, answer.attr, flags))
 
-        answer, mark = await self._request_open(operation, refuse)
-        file, _, number = self._opened(answer, mark, flags)
+        answer, epoch = await self._request_open(operation, refuse)
+        file, _, number = self._opened(answer, epoch, flags)
         if answer.created:
             file.synced(file.begin_sync())
         elif flags & os.O_TRUNC:
@@ -109,8 +105,8 @@ class OpenFiles:
         `refuse` is called once the invalidations of all earlier changes have arrived.
         """
         operation = wire.Open(ino, open_mode=open_mode(flags))
-        answer, mark = await self._request_open(operation, lambda answer: refuse(answer.attr))
-        file, handle, number = self._opened(answer, mark, flags)
+        answer, epoch = await self._request_open(operation, lambda answer: refuse(answer.attr))
+        file, handle, number = self._opened(answer, epoch, flags)
         if flags & os.O_TRUNC:
             await self._truncate(file, number, kill_privileges)
         elif (flags & os.O_ACCMODE) == os.O_RDONLY and answer.attr.size <= _FETCH_AT_OPEN:
@@ -126,7 +122,7 @@ class OpenFiles:
         file = self._files.get(answer.attr.ino)
         if file is not None and (file.was_fenced or not file.fresh):
             return None
-        file, handle, number = self._opened(answer, self._invalidations.now(), flags, is_reported=False)
+        file, handle, number = self._opened(answer, self._leases.epoch, flags, is_reported=False)
         if answer.attr.size <= _FETCH_AT_OPEN:
             self._reader.fetch_small(file)
         return handle, number
@@ -139,12 +135,12 @@ class OpenFiles:
         cut = False
         try:
             await self.written(file.ino)  # a loss does not matter here
-            mark = self._invalidations.now()
+            epoch = self._leases.epoch
             answer = await self.change(
                 file.ino,
                 lambda held: wire.SetAttr(file.ino, size=0, kill_privileges=kill_privileges, generation=held),
             )
-            self.states.changed_here(answer.attr, mark)
+            self.states.changed_here(answer.attr, epoch)
             if kill_privileges:
                 self._kernel.drop_attributes(file.ino)
             cut = True
@@ -155,38 +151,36 @@ class OpenFiles:
     async def _request_open(
         self, operation: wire.Open | wire.Create | wire.CreateUnnamed, refuse: Callable[[wire.Attributes], bool]
     ) -> tuple[wire.Attributes, int]:
-        """Send an open. Return the reply and the invalidation sequence number from before the request.
+        """Send an open. Return the reply and the epoch from before the request.
 
         Raises Stale if `refuse` returns True. On any error, the file is closed again.
         """
-        mark = self._invalidations.now()
+        epoch = self._leases.epoch
         answer = await self._session.call(operation)
         assert isinstance(answer, wire.Attributes)
         with self.unclaimed.holding(answer.attr.ino):
             await self._until_clean(answer.attr.ino)
             if refuse(answer):
                 raise Stale
-        return answer, mark
+        return answer, epoch
 
     def _opened(
-        self, answer: wire.Attributes, mark: int, flags: int, *, is_reported: bool = True
+        self, answer: wire.Attributes, epoch: int, flags: int, *, is_reported: bool = True
     ) -> tuple[File, OpenFile, Handle]:
         ino = answer.attr.ino
-        changed = self._invalidations.has_changed(ino, mark)
-        if self._invalidations.others_have_changed(ino, mark):  # possibly while invalidations were not arriving
+        changed = self._leases.has_changed(ino, epoch)
+        if self._leases.others_have_changed(ino, epoch):  # possibly while invalidations were not arriving
             self._kernel.doubt_end(ino)
         if is_reported and not changed:
-            self._tree.learn(answer.attr)
-            if answer.extents is not None and self._invalidations.may_rely(mark):
-                self._leases.learn(answer.attr, wire.Content(answer.extents, answer.holders, answer.deferred))
+            self._leases.learn(answer.attr, epoch, answer.content if self._session.grants_leases else None)
         file = self._files.get(ino)
         if file is None:
-            file = self._files[ino] = File(ino, answer.attr, self._invalidations.advance)
+            file = self._files[ino] = File(ino, answer.attr, self._leases.advance)
             file.fresh = file.watched = not changed
             if self._durable.pop(ino, None) == answer.attr.version:
                 file.synced(file.begin_sync())
         else:
-            self.states.learn(answer.attr, mark)
+            self.states.learn(answer.attr, epoch)
         file.keep_receipt(answer.receipt, self._clock.monotonic_s())
         if answer.extents is not None and not changed:
             file.layouts.learn_whole(self._parts.layout(answer))

@@ -15,9 +15,7 @@ from dfslib.model import Attr, InodeId
 from dfslib.runtime.logs import event
 from dfslib.runtime.tasks import Tasks
 from dfslib.vfs.cache.dentries import Dentries
-from dfslib.vfs.cache.invalidations import Invalidations
 from dfslib.vfs.cache.layout import KnownExtents
-from dfslib.vfs.cache.read_leases import ReadLeases
 from dfslib.vfs.data.reader import Reader
 from dfslib.wire.session import Content, Entries
 
@@ -57,15 +55,11 @@ class Prefetcher:
         self,
         tasks: Tasks,
         names: Dentries,
-        invalidations: Invalidations,
-        leases: ReadLeases,
         reader: Reader,
         fetch: Fetch,
     ) -> None:
         self._tasks = tasks
         self._names = names
-        self._invalidations = invalidations
-        self._leases = leases
         self._reader = reader
         self._fetch = fetch
         self._runs: OrderedDict[InodeId, _Run] = OrderedDict()
@@ -96,7 +90,6 @@ class Prefetcher:
             self._tasks.spawn(self._prefetch(directory, run), "read ahead")
 
     async def _prefetch(self, directory: InodeId, run: _Run) -> None:
-        mark = self._invalidations.now()
         try:
             answer = await self._fetch(directory, max(run.last, run.known_to), run.limit)
         except DfsError as error:
@@ -109,11 +102,9 @@ class Prefetcher:
         run.next_at = names[len(names) // 2] if answer.more and names else None
         for entry in answer.entries:
             if (content := answer.files.get(entry.attr.ino)) is not None:
-                self._expect(entry.attr, content, mark)
+                self._expect(entry.attr, content)
 
-    def _expect(self, attr: Attr, content: Content, mark: int) -> None:
-        if self._invalidations.may_rely(mark) and not self._invalidations.has_changed(attr.ino, mark):
-            self._leases.learn(attr, content)
+    def _expect(self, attr: Attr, content: Content) -> None:
         if attr.size <= _BYTES_MAX:
             layout = KnownExtents(attr.size, attr.version, content.extents, content.holders, content.deferred)
             self._reader.expect(layout)

@@ -13,8 +13,8 @@ from dfslib.errors import DfsError, InputOutput, NotEnoughDatanodes, NotFound, S
 from dfslib.model import Extent, InodeId
 from dfslib.runtime.logs import event
 from dfslib.vfs.cache.file import File, OpenFile
-from dfslib.vfs.cache.invalidations import Invalidations
 from dfslib.vfs.cache.layout import WINDOW, KnownExtents, start_after, window_of
+from dfslib.vfs.cache.leases import LeaseTable
 from dfslib.vfs.data.block_cache import PAGE, UNIT, BlockCache, CachedPiece
 from dfslib.vfs.data.local import LocalReader
 from dfslib.vfs.data.parts import Parts
@@ -51,13 +51,13 @@ class _Part(NamedTuple):
 
 class Reader:
     def __init__(
-        self, session: SessionClient, parts: Parts, invalidations: Invalidations, cache: BlockCache, local: LocalReader,
+        self, session: SessionClient, parts: Parts, leases: LeaseTable, cache: BlockCache, local: LocalReader,
         limit_bytes: int, timeout_s: float, monotonic: Callable[[], float],
     ) -> None:  # fmt: skip
         """`timeout_s` is how long a read waits for the holders of a block."""
         self._session = session
         self._parts = parts
-        self._invalidations = invalidations
+        self._leases = leases
         self._cache = cache
         self._local = local
         self._window_max = min(_WINDOW_MAX, limit_bytes // 4)
@@ -252,7 +252,7 @@ class Reader:
 
     async def _ask(self, file: File, start: int) -> tuple[KnownExtents, range]:
         """Request the layout from `start`, and return it with its range. It is cached unless the file has changed."""
-        mark, end = self._invalidations.now(), window_of(start) + WINDOW
+        epoch, end = self._leases.epoch, window_of(start) + WINDOW
         request = wire.GetLayout(file.ino, start, end, may_cut=True)
         with self._asking(file.ino, start):
             try:
@@ -263,7 +263,7 @@ class Reader:
         layout, span = self._parts.layout(answer), range(start, answer.cut_at or end)
         if answer.version > file.attr.version:  # possibly by this mount's own change, whose reply is still in flight
             file.fresh = False  # the next read must not use the old size or cached spans
-        if self._invalidations.has_changed(file.ino, mark):
+        if self._leases.has_changed(file.ino, epoch):
             return layout, span  # it may lack a local commit that has already left the write buffer
         if start == 0 and answer.size <= span.stop:
             file.layouts.learn_whole(layout)

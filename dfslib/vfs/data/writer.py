@@ -31,8 +31,8 @@ from dfslib.model import FILE_SIZE_MAX, Attr, Extent, InodeId
 from dfslib.runtime.clocks import Clock
 from dfslib.runtime.logs import event
 from dfslib.vfs.cache.file import File, Loss, OpenFile
-from dfslib.vfs.cache.invalidations import Invalidations
 from dfslib.vfs.cache.layout import KnownExtents
+from dfslib.vfs.cache.leases import LeaseTable
 from dfslib.vfs.data.batch import Attempts, Batch
 from dfslib.vfs.data.budget import Budget
 from dfslib.vfs.data.datanodes import Datanodes
@@ -85,7 +85,7 @@ class WriterContext(NamedTuple):
     budget: Budget
     timeout_s: float
     clock: Clock
-    invalidations: Invalidations
+    leases: LeaseTable
     committed: Callable[[File, wire.Attributes, int], None]
     invalidate_pages: Callable[[File], None]
     locks: Generations
@@ -98,7 +98,7 @@ class Writer:
         self.file = file
         self._context = outlets
         self._delivery = Delivery(
-            file, outlets.locks, outlets.clock, outlets.session, outlets.datanodes, outlets.invalidations, self._refused
+            file, outlets.locks, outlets.clock, outlets.session, outlets.datanodes, outlets.leases, self._refused
         )
         self._current: Batch | None = None
         self._written_s = 0.0
@@ -147,7 +147,7 @@ class Writer:
     @property
     def is_committing(self) -> bool:
         """Whether a commit has been requested and may have been applied."""
-        return bool(self._queue) and self._queue[0].mark is not None
+        return bool(self._queue) and self._queue[0].epoch is not None
 
     @property
     def _is_committing_append(self) -> bool:
@@ -407,14 +407,14 @@ class Writer:
     def _refused(self, batch: Batch) -> None:
         """Reset a batch whose commit was rejected, so that `stat` and reads do not wait for its new upload."""
         batch.attempts.refused.set_result(None)
-        batch.mark, batch.attempts = None, Attempts()
+        batch.epoch, batch.attempts = None, Attempts()
         self.follow_end()
 
     def _committed(self, batch: Batch, delivered: Delivered) -> None:
         file, answer, stored = self.file, delivered.answer, delivered.stored
         if not batch.sync and not answer.synced:
             file.committed_unsynced()
-        self._context.committed(file, answer, delivered.mark)
+        self._context.committed(file, answer, delivered.epoch)
         if stored is None or batch.attempts.lost:  # after a lost attempt, the committed block may be that attempt's
             file.layouts.forget()
         else:

@@ -12,9 +12,9 @@ from msgspec.structs import replace
 from dfslib.errors import ConditionFailed, FileTooLarge, InvalidArgument, NoSpace, NoSuchOffset, NotSupported
 from dfslib.model import FILE_SIZE_MAX, InodeId
 from dfslib.vfs.cache.file import File
-from dfslib.vfs.cache.invalidations import Invalidations
 from dfslib.vfs.cache.kernel import KernelCache
 from dfslib.vfs.cache.layout import WINDOW, window_of
+from dfslib.vfs.cache.leases import LeaseTable
 from dfslib.vfs.capabilities import Capability, has_capability
 from dfslib.vfs.data.open_files import OpenFiles
 from dfslib.vfs.filesystem import Caller, Handle
@@ -31,12 +31,10 @@ _REACH_GROWTH: Final = 64
 
 
 class Allocation:
-    def __init__(
-        self, session: SessionClient, files: OpenFiles, invalidations: Invalidations, kernel: KernelCache
-    ) -> None:
+    def __init__(self, session: SessionClient, files: OpenFiles, leases: LeaseTable, kernel: KernelCache) -> None:
         self._session = session
         self._files = files
-        self._invalidations = invalidations
+        self._leases = leases
         self._kernel = kernel
 
     async def fallocate(self, caller: Caller, number: Handle, mode: int, offset: int, length: int) -> None:
@@ -82,9 +80,9 @@ class Allocation:
         self._kernel.drop_attributes(file.ino)
 
     async def _change(self, ino: InodeId, make: Callable[[int], wire.Operation]) -> None:
-        mark = self._invalidations.now()
+        epoch = self._leases.epoch
         answer = await self._files.change(ino, make)
-        self._files.states.changed_here(answer.attr, mark)
+        self._files.states.changed_here(answer.attr, epoch)
 
     async def seek(self, number: Handle, offset: int, whence: int) -> int:
         if whence not in (os.SEEK_DATA, os.SEEK_HOLE):

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+from collections import deque
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from typing import Final
@@ -13,11 +14,9 @@ from dfslib.errors import AccessDenied, InvalidArgument, NotFound, Stale, Unavai
 from dfslib.model import NAME_MAX, Attr, Entry, FileType, InodeId
 from dfslib.vfs.cache.dentries import Name, Walk
 from dfslib.vfs.cache.forget import ForgetQueue
-from dfslib.vfs.cache.invalidations import Invalidations
 from dfslib.vfs.cache.kernel import KernelCache
+from dfslib.vfs.cache.leases import LeaseTable
 from dfslib.vfs.cache.open_directories import OpenDirectories
-from dfslib.vfs.cache.read_leases import ReadLeases
-from dfslib.vfs.cache.tree import TreeCache
 from dfslib.vfs.data.open_files import OpenFiles
 from dfslib.vfs.filesystem import Caller, Handle
 from dfslib.vfs.ops.estale_retries import LOOK_S, Found, Retries
@@ -27,16 +26,17 @@ from dfslib.wire import session as wire
 _KNOWN_ENTRIES: Final = 4096
 """Sorting a larger cached directory takes too long, so it is requested in pages."""
 _LISTINGS: Final = 16
+_LOOKED_UP: Final = 64
+"""How many programs may be between a lookup and its open at once."""
 _FINDS_MAX: Final = 1000
 """The limit of attempts for a name that keeps being replaced between its lookup and the following open."""
 
 
 class _Listing:
-    """The names of a listing received so far. `mark` and `seen` were taken before its first request."""
+    """The names of a listing received so far. `epoch` is that of its first request."""
 
-    def __init__(self, mark: int, seen: int) -> None:
-        self.mark = mark
-        self.seen = seen
+    def __init__(self, epoch: int) -> None:
+        self.epoch = epoch
         self.names: list[bytes] = []
 
     @property
@@ -46,37 +46,49 @@ class _Listing:
 
 class Lookups:
     def __init__(
-        self, session: SessionClient, files: OpenFiles, directories: OpenDirectories, tree: TreeCache,
-        leases: ReadLeases, invalidations: Invalidations, kernel: KernelCache, retries: Retries,
+        self, session: SessionClient, files: OpenFiles, directories: OpenDirectories,
+        leases: LeaseTable, kernel: KernelCache, retries: Retries,
         forgetting: ForgetQueue,
     ) -> None:  # fmt: skip
         self._session = session
         self._files = files
         self._directories = directories
-        self._tree = tree
+        self._cache = leases.cache
         self._leases = leases
-        self._invalidations = invalidations
         self._kernel = kernel
         self._names = kernel.names
         self._retries = retries
         self._forgets = forgetting
         self._listings: dict[InodeId, _Listing] = {}
         """The listings that have more pages to come."""
-        self._targets: dict[InodeId, bytes] = {}
-        """The targets of the symbolic links that the kernel holds. They never change, and a removed link stays readable
-        for a program that has already found it.
-        """
-        self._specials: dict[InodeId, Attr] = {}
-        """The FIFOs, sockets and devices that the kernel holds. It does not report opening them."""
+        self._looked_up: deque[InodeId] = deque(maxlen=_LOOKED_UP)
+        """The latest files whose layout came with a lookup."""
 
     # Answers from the caches.
+
+    def is_leased(self, ino: InodeId) -> bool:
+        """Return whether the read leases are valid now, and cover the kernel's path to the inode."""
+        if not self._session.has_lease or self._session.has_abandoned:  # no recall comes before this mount's changes
+            return False
+        return self._names.leads_to(ino, self._cache.find)
+
+    def find_file(self, ino: InodeId) -> wire.Attributes | None:
+        """Return the reply that an open would get from the namenode, or None if a request is needed."""
+        answer = self._cache.file(ino)
+        return answer if answer is not None and self.is_leased(ino) else None
+
+    def was_just_looked_up(self, ino: InodeId) -> bool:
+        """Return whether this is the first open of the file since a recent lookup request."""
+        if found := ino in self._looked_up:
+            self._looked_up.remove(ino)
+        return found
 
     def find_name(self, caller: Caller, parent: InodeId, name: bytes) -> Attr | None:
         """See `FileSystem.find_name`. An ESTALE retry needs fresh names, so it never uses the cache.
 
         An open checks its path again once all earlier invalidations have arrived.
         """
-        ino = self._tree.find(parent, name)
+        ino = self._cache.find(parent, name)
         if ino is None or self._retries.must_ask(caller, (parent, name)) or (attr := self.find_attr(ino)) is None:
             return None
         self._record_for_kernel(attr)
@@ -85,24 +97,22 @@ class Lookups:
 
     def is_missing(self, caller: Caller, parent: InodeId, name: bytes) -> bool:
         """See `FileSystem.is_missing`."""
-        if len(name) > NAME_MAX or self._retries.must_ask(caller, (parent, name)) or not self._leases.cover(parent):
+        if len(name) > NAME_MAX or self._retries.must_ask(caller, (parent, name)) or not self.is_leased(parent):
             return False
         writeback = self._session.writeback
-        return self._tree.is_missing(parent, name) or (writeback is not None and writeback.is_missing(parent, name))
+        return self._cache.is_missing(parent, name) or (writeback is not None and writeback.is_missing(parent, name))
 
     def find_attr(self, ino: InodeId) -> Attr | None:
         """See `FileSystem.find_attr`."""
         if (known := self._files.states.known(ino)) is not None:
             return known
-        if self._files.is_open(ino) or (attr := self._tree.attr(ino)) is None:
+        if self._files.is_open(ino) or (attr := self._cache.attr(ino)) is None:
             return None
         return self._files.states.present(attr)
 
     def forget(self, ino: InodeId) -> None:
         """Drop an inode that the kernel has forgotten."""
         self._kernel.forget(ino)
-        self._targets.pop(ino, None)
-        self._specials.pop(ino, None)
         self._forgets.add(ino)
 
     # Requests to the namenode.
@@ -112,11 +122,11 @@ class Lookups:
         self._retries.resumed.looks_into(caller, parent)
         since_s = self._retries.since_s(caller, parent)
         for _ in range(_FINDS_MAX):
-            mark = self._invalidations.now()
+            epoch = self._leases.epoch
             try:
                 return await self._find(caller, parent, name)
             except NotFound:
-                is_missing = await self._is_missing_for(caller, parent, name, mark, since_s)
+                is_missing = await self._is_missing_for(caller, parent, name, epoch, since_s)
                 if is_missing is None:
                     continue
                 if not is_missing and self._retries.refuse(caller, parent, LOOK_S):
@@ -126,7 +136,7 @@ class Lookups:
         raise Unavailable("cannot look up the name: its parent directories keep being renamed")
 
     async def _is_missing_for(
-        self, caller: Caller, parent: InodeId, name: bytes, mark: int, since_s: float
+        self, caller: Caller, parent: InodeId, name: bytes, epoch: int, since_s: float
     ) -> bool | None:
         """Like `_is_missing_on_all_walks`, for any directory.
 
@@ -136,7 +146,7 @@ class Lookups:
         if self._retries.begins_again(caller) or not self._names.may_be_stale(parent, since_s=since_s, asked=asked):
             return True
         if self._names.may_be_stale(parent, asked=asked):
-            return await self._is_missing_on_all_walks(parent, name, mark)
+            return await self._is_missing_on_all_walks(parent, name, epoch)
         # The path was possibly stale only while the caller waited. ESTALE can make a mkdir(2) fail, so risk it only if
         # the name exists.
         for walk in filter(None, self._names.walks_to(parent, since_s)):
@@ -145,18 +155,18 @@ class Lookups:
                 return False
         return True
 
-    async def _is_missing_on_all_walks(self, parent: InodeId, name: bytes, mark: int) -> bool | None:
+    async def _is_missing_on_all_walks(self, parent: InodeId, name: bytes, epoch: int) -> bool | None:
         """Return whether ENOENT is correct on every path by which the kernel may have reached a possibly stale
         directory.
 
-        The name was missing in a lookup requested at `mark`. None means that it must be looked up again. ESTALE is
+        The name was missing in a lookup requested in `epoch`. None means that it must be looked up again. ESTALE is
         avoided if possible, because the kernel does not retry it in mkdir(2), link(2) and other calls that create
         names.
         """
         walks = self._names.walks_to(parent)
         if len(walks) == 1 and await self.leads_there(walks[0]):
             # If a name has changed since, it is unknown which directory the path led to during the lookup.
-            return None if any(self._invalidations.name_has_changed(*one, mark) for one, _ in walks[0]) else True
+            return None if any(self._leases.name_has_changed(one, epoch) for one, _ in walks[0]) else True
         for walk in walks:
             last, is_missing = await self._walk(walk, name)
             if not is_missing:
@@ -185,8 +195,8 @@ class Lookups:
     async def leads_there(self, walk: Walk) -> bool:
         """Return whether the kernel's path to a directory still leads to it."""
         for (parent, name), ino in walk:
-            if self._tree.find(parent, name) != ino:
-                asked, seen = self._invalidations.now(), self._tree.mark()
+            if self._cache.find(parent, name) != ino:
+                asked = self._leases.epoch
                 try:
                     answer = await self._session.call(wire.Lookup(parent, name))
                 except (AccessDenied, NotFound):
@@ -194,25 +204,24 @@ class Lookups:
                 assert isinstance(answer, wire.Attributes)
                 if answer.attr.ino != ino:
                     return False
-                self._enter(parent, name, ino, asked, seen)
+                self._leases.learn_name((parent, name), ino, asked)
         return True
 
     async def _find(self, caller: Caller, parent: InodeId, name: bytes) -> Attr:
         """Look up a name at the namenode. For an ESTALE retry, hold the file open until the retry arrives."""
         for _ in range(_FINDS_MAX):
-            mark, seen = self._invalidations.now(), self._tree.mark()
+            epoch = self._leases.epoch
             try:
                 answer = await self._session.call(wire.Lookup(parent, name, file=True))
             except NotFound:
-                if self._invalidations.may_keep_name(parent, name, mark):
-                    self._tree.missing(parent, name, seen)
+                self._leases.learn_name((parent, name), None, epoch)
                 raise
-            if self._invalidations.names_are_forgotten(mark):
+            if self._leases.is_too_old(epoch):
                 continue  # the kernel would have to drop this name afterwards, and with it the mounts below it
             assert isinstance(answer, wire.Attributes)
-            attr = self.accept_reply(answer, mark)
-            if self._invalidations.may_rely(mark) and not self._invalidations.has_changed(attr.ino, mark):
-                self._leases.looked_up(answer)
+            attr = self._accept(answer.attr, epoch, answer.content)
+            if answer.extents is not None:
+                self._looked_up.append(attr.ino)
             handle: Handle | None = None
             if attr.type is FileType.FILE and self._retries.must_ask(caller, (parent, name)):
                 try:
@@ -220,8 +229,8 @@ class Lookups:
                 except NotFound:
                     continue  # it has been replaced meanwhile
             self._retries.found(caller, (parent, name), Found(attr, handle))
-            self._enter(parent, name, attr.ino, mark, seen)
-            self.given(parent, name, attr.ino, mark)
+            self._leases.learn_name((parent, name), attr.ino, epoch)
+            self.given(parent, name, attr.ino, epoch)
             return attr
         raise Unavailable("cannot look up the name: it keeps being replaced")
 
@@ -230,26 +239,26 @@ class Lookups:
         if not after and (known := self.known_entries(directory)) is not None:
             return known, False
         for _ in range(_FINDS_MAX):
-            mark, seen = self._invalidations.now(), self._tree.mark()
+            epoch = self._leases.epoch
             try:
                 answer = await self._session.call(wire.ReadDirectory(directory, after, limit))
             except NotFound:  # removed while it was open: it is empty
                 return [], False
-            if not self._invalidations.names_are_forgotten(mark):  # as in `_find`
+            if not self._leases.is_too_old(epoch):  # as in `_find`
                 break
         assert isinstance(answer, wire.Entries)
         found = []
         for entry in answer.entries:
-            found.append(Entry(entry.name, self._accept(entry.attr, mark)))
-            self._enter(directory, entry.name, entry.attr.ino, mark, seen)
-            self.given(directory, entry.name, entry.attr.ino, mark)
-        self._note_listing(directory, after, answer, _Listing(mark, seen))
+            found.append(Entry(entry.name, self._accept(entry.attr, epoch)))
+            self._leases.learn_name((directory, entry.name), entry.attr.ino, epoch)
+            self.given(directory, entry.name, entry.attr.ino, epoch)
+        self._note_listing(directory, after, answer, _Listing(epoch))
         return found, answer.more
 
     def known_entries(self, directory: InodeId) -> list[Entry] | None:
         """Return the directory's complete listing, if it is cached."""
-        names = self._tree.names(directory)
-        if names is None or len(names) > _KNOWN_ENTRIES or not self._leases.cover(directory):
+        names = self._cache.names(directory)
+        if names is None or len(names) > _KNOWN_ENTRIES or not self.is_leased(directory):
             return None
         found = [Entry(name, attr) for name, ino in sorted(names.items()) if (attr := self.find_attr(ino)) is not None]
         if len(found) < len(names):
@@ -269,17 +278,17 @@ class Lookups:
             self._listings[directory] = listing
             if len(self._listings) > _LISTINGS:
                 self._listings.pop(next(iter(self._listings)))
-        elif self._invalidations.may_keep_listing(directory, listing.mark):
-            self._tree.listed(directory, listing.names, listing.seen)
+        else:
+            self._leases.learn_listing(directory, listing.names, listing.epoch)
 
     async def files_after(self, directory: InodeId, name: bytes, limit: int) -> wire.Entries:
         """Implements `prefetch.Fetch`. The entries are cached but not returned to the kernel."""
-        mark, seen = self._invalidations.now(), self._tree.mark()
+        epoch = self._leases.epoch
         answer = await self._session.call(wire.ReadDirectory(directory, name, limit, files=True))
         assert isinstance(answer, wire.Entries)
-        self.learn([entry.attr for entry in answer.entries], mark)
         for entry in answer.entries:
-            self._enter(directory, entry.name, entry.attr.ino, mark, seen)
+            self._learn(entry.attr, epoch, answer.files.get(entry.attr.ino))
+            self._leases.learn_name((directory, entry.name), entry.attr.ino, epoch)
         return answer
 
     async def getattr(self, caller: Caller, ino: InodeId) -> Attr:
@@ -288,26 +297,26 @@ class Lookups:
             return known
         is_stale = self.staleness(caller, ino)
         try:
-            return await self.ask(wire.GetAttr(ino), self._invalidations.now())
+            return await self.ask(wire.GetAttr(ino), self._leases.epoch)
         except NotFound:
-            removed = self._kernel.directories.as_removed(ino)
+            removed = self._kernel.attributes.as_removed(ino)
             if self._directories.have(ino):
                 return removed or Attr(ino, FileType.DIRECTORY, 0o755, nlink=0)  # removed, and still open
             if (attr := self._retries.attr(caller, ino)) is not None:
                 return replace(attr, nlink=0)  # it existed when the caller looked it up
             if (attr := await self._find_again(ino)) is not None:
                 return attr
-            if (attr := self._specials.get(ino)) is not None:
-                return replace(attr, nlink=0)  # removed, and still open
+            if removed is not None and removed.type not in (FileType.DIRECTORY, FileType.SYMLINK):
+                return removed  # a special file, which the kernel opens without asking
             if is_stale():
                 raise Stale from None
-            if removed is not None:  # no name has led here, so it is a working directory
+            if removed is not None and removed.is_dir:  # no name has led here, so it is a working directory
                 return removed
             raise
 
     async def resolve(self, ino: InodeId) -> Attr:
         """See `FileSystem.resolve`."""
-        attr = await self.ask(wire.Resolve(ino), self._invalidations.now())
+        attr = await self.ask(wire.Resolve(ino), self._leases.epoch)
         if not attr.nlink and not self._files.is_open(ino):
             self._forgets.add(ino)
             raise NotFound
@@ -339,18 +348,18 @@ class Lookups:
         restarts. The kernel makes no lookup for a file that is itself a mount point.
         """
         for parent, name in self._names.of(ino):
-            mark = self._invalidations.now()
+            epoch = self._leases.epoch
             with suppress(AccessDenied, NotFound):
                 answer = await self._session.call(wire.Lookup(parent, name))
                 assert isinstance(answer, wire.Attributes)
                 if answer.attr.ino == ino:
-                    return self._accept(answer.attr, mark)
+                    return self._accept(answer.attr, epoch)
         return None
 
     async def readlink(self, caller: Caller, ino: InodeId) -> bytes:
         """See `FileSystem.readlink`."""
-        if (target := self._targets.get(ino)) is not None:
-            return target
+        if (held := self._kernel.attributes.get(ino)) is not None and held.type is FileType.SYMLINK:
+            return held.target  # it never changes
         try:
             attr = await self.getattr(caller, ino)
         except NotFound:
@@ -359,20 +368,15 @@ class Lookups:
             raise InvalidArgument("not a symbolic link")
         return attr.target
 
-    async def ask(self, operation: wire.Operation, mark: int) -> Attr:
-        """Send a request and return its attributes for the kernel. `mark` must be taken before the call."""
-        return self.accept_reply(await self._session.call(operation), mark)
+    async def ask(self, operation: wire.Operation, epoch: int) -> Attr:
+        """Send a request and return its attributes for the kernel. `epoch` must be taken before the call."""
+        return self.accept_reply(await self._session.call(operation), epoch)
 
-    def accept_reply(self, answer: wire.Result, mark: int) -> Attr:
-        """Cache a reply that was requested at `mark`, and return its attributes for the kernel."""
+    def accept_reply(self, answer: wire.Result, epoch: int) -> Attr:
+        """Cache a reply that was requested in `epoch`, and return its attributes for the kernel."""
         assert isinstance(answer, wire.Attributes)
-        self.learn(answer.directories, mark)
-        return self._accept(answer.attr, mark)
-
-    def made(self, name: Name, ino: InodeId, mark: int) -> None:
-        """Cache a name that this mount has created, unless another client has changed it since `mark`."""
-        if self._invalidations.may_keep_name(*name, mark):
-            self._tree.enter(*name, ino)
+        self.learn(answer.directories, epoch)
+        return self._accept(answer.attr, epoch)
 
     def leads_to(self, name: Name) -> InodeId | None:
         """Return the name's inode, or None if that is uncertain.
@@ -380,15 +384,10 @@ class Lookups:
         The kernel may hold a name that has changed, and invalidations may not arrive for a directory that it has
         forgotten.
         """
-        if (ino := self._tree.find(*name)) is not None:
+        if (ino := self._cache.find(*name)) is not None:
             return ino
         ino = self._names.find(*name) if self._kernel.knows(name[0]) else None
         return None if ino is None or self._names.may_be_stale(ino) else ino
-
-    def removed(self, parent: InodeId, name: bytes, mark: int) -> None:
-        """Record that this mount has removed a name, by a request made at `mark`."""
-        if self._invalidations.may_keep_name(parent, name, mark):
-            self._tree.removed(parent, name)
 
     def staleness(self, caller: Caller, ino: InodeId) -> Callable[[], bool]:
         """Return a check to run if the inode turns out to be gone. Call this when the call arrives.
@@ -405,44 +404,34 @@ class Lookups:
 
     # Caching replies.
 
-    def learn(self, attrs: Sequence[Attr], mark: int) -> None:
-        """Cache attributes from a reply that was requested at `mark`."""
+    def learn(self, attrs: Sequence[Attr], epoch: int) -> None:
+        """Cache attributes from a reply that was requested in `epoch`."""
         for attr in attrs:
-            self._kernel.directories.renew(attr)
-            if self._invalidations.has_changed(attr.ino, mark):
-                self._tree.changed(attr.ino)  # the order of the reply and the change is unknown
-            else:
-                self._tree.learn(attr)
+            self._learn(attr, epoch)
 
-    def given(self, parent: InodeId, name: bytes, ino: InodeId, mark: int) -> None:
-        """Record a name, requested at `mark`, that is being returned to the kernel.
+    def _learn(self, attr: Attr, epoch: int, content: wire.Content | None = None) -> None:
+        self._kernel.attributes.renew(attr)
+        self._leases.learn(attr, epoch, content)
+
+    def given(self, parent: InodeId, name: bytes, ino: InodeId, epoch: int) -> None:
+        """Record a name, requested in `epoch`, that is being returned to the kernel.
 
         During its own rename of that name, the kernel only revalidates its dentry and takes none from the reply.
         """
-        if self._invalidations.name_has_changed(parent, name, mark):
+        if self._leases.name_has_changed((parent, name), epoch):
             self._names.learn(parent, name, ino)
             self._kernel.name_is_old(parent, name)
-        elif not self._invalidations.was_renamed(parent, name, mark):
+        elif not self._leases.was_renamed((parent, name), epoch):
             self._names.learn(parent, name, ino)
 
-    def _accept(self, attr: Attr, mark: int) -> Attr:
+    def _accept(self, attr: Attr, epoch: int, content: wire.Content | None = None) -> Attr:
         self._record_for_kernel(attr)
-        self._files.states.learn(attr, mark)
-        self.learn([attr], mark)
-        if self._invalidations.others_have_changed(attr.ino, mark):
+        self._files.states.learn(attr, epoch)
+        self._learn(attr, epoch, content)
+        if self._leases.others_have_changed(attr.ino, epoch):
             self._kernel.attributes_are_old(attr.ino)
         return self._files.states.present(attr)
 
     def _record_for_kernel(self, attr: Attr) -> None:
         self._forgets.keep(attr.ino)
-        if attr.type is FileType.SYMLINK:
-            self._targets[attr.ino] = attr.target
-        elif attr.is_dir:
-            self._kernel.directories.give(attr)
-        elif attr.type is not FileType.FILE:
-            self._specials[attr.ino] = attr
-
-    def _enter(self, parent: InodeId, name: bytes, ino: InodeId, mark: int, seen: int) -> None:
-        """Cache a name from a reply that was requested at `mark` and `seen`, unless it has changed since."""
-        if self._invalidations.may_keep_name(parent, name, mark):
-            self._tree.enter(parent, name, ino, seen)
+        self._kernel.attributes.give(attr)

@@ -7,9 +7,8 @@ from collections.abc import Callable, Iterable, Mapping
 from dfslib.errors import InvalidArgument, NameTooLong
 from dfslib.model import NAME_MAX, Attr, InodeId
 from dfslib.vfs.cache.dentries import Dentry, Name
-from dfslib.vfs.cache.invalidations import Invalidations
 from dfslib.vfs.cache.kernel import KernelCache
-from dfslib.vfs.cache.tree import TreeCache
+from dfslib.vfs.cache.leases import LeaseTable
 from dfslib.vfs.data.open_files import OpenFiles
 from dfslib.vfs.filesystem import RENAME_EXCHANGE, RENAME_NOREPLACE, RENAME_WHITEOUT, Caller
 from dfslib.vfs.ops.lookup import Lookups
@@ -22,54 +21,54 @@ class NamespaceOps:
     """The name changes of `FileSystem`. `has_changed` is called before each request."""
 
     def __init__(
-        self, session: SessionClient, files: OpenFiles, tree: TreeCache, kernel: KernelCache,
-        invalidations: Invalidations, lookups: Lookups, writeback: MetadataWriteback, has_changed: Callable[[], None],
+        self, session: SessionClient, files: OpenFiles, kernel: KernelCache,
+        leases: LeaseTable, lookups: Lookups, writeback: MetadataWriteback, has_changed: Callable[[], None],
     ) -> None:  # fmt: skip
         self._session = session
         self._files = files
-        self._tree = tree
+        self._cache = leases.cache
         self._kernel = kernel
         self._names = kernel.names
-        self._invalidations = invalidations
+        self._leases = leases
         self._lookups = lookups
         self._writeback = writeback
         self._has_changed = has_changed
 
     async def make(self, operation: wire.Create) -> Attr:
         check_name(operation.name)
-        mark = self.making(operation.parent, operation.name)
-        with self._tree.changing:
-            attr = await self._lookups.ask(operation, mark)
-        self.made(operation.parent, operation.name, attr.ino, mark)
+        epoch = self.making(operation.parent, operation.name)
+        with self._leases.changing_names:
+            attr = await self._lookups.ask(operation, epoch)
+        self.made(operation.parent, operation.name, attr.ino, epoch)
         return attr
 
     def making(self, parent: InodeId, name: bytes) -> int:
-        """Drop a name that is about to be created. Return the sequence number from which replies about it are fresh."""
-        mark = self._changing_names(parent)
-        self._tree.name_changed(parent, name)
-        return mark
+        """Drop a name that is about to be created. Return the epoch from which replies about it are fresh."""
+        epoch = self._changing_names(parent)
+        self._cache.name_changed(parent, name)
+        return epoch
 
-    def made(self, parent: InodeId, name: bytes, ino: InodeId, mark: int) -> None:
+    def made(self, parent: InodeId, name: bytes, ino: InodeId, epoch: int) -> None:
         """Record a created name that is being returned to the kernel."""
-        self._lookups.made((parent, name), ino, mark)
-        self._lookups.given(parent, name, ino, mark)
+        self._leases.learn_own_name((parent, name), ino, epoch)
+        self._lookups.given(parent, name, ino, epoch)
 
     def _changing_names(self, *directories: InodeId) -> int:
-        """Invalidate inodes before and after a change. Return the sequence number from which replies are fresh."""
+        """Invalidate inodes before and after a change. Return the epoch from which replies are fresh."""
         self._has_changed()
         for directory in directories:
-            self._invalidations.changed(directory)
-        return self._invalidations.now()
+            self._leases.changed_here(directory)
+        return self._leases.epoch
 
     async def link(self, ino: InodeId, parent: InodeId, name: bytes) -> Attr:
         check_name(name)
         await self._files.before_changing(ino, None)
         self._files.states.names_changed_here()
-        mark = self.making(parent, name)
-        with self._tree.changing:
-            attr = self._lookups.accept_reply(await self._lookups.call(ino, wire.Link(ino, parent, name)), mark)
-        self._invalidations.outdate_answers(ino)
-        self.made(parent, name, ino, mark)
+        epoch = self.making(parent, name)
+        with self._leases.changing_names:
+            attr = self._lookups.accept_reply(await self._lookups.call(ino, wire.Link(ino, parent, name)), epoch)
+        self._leases.outdate_answers(ino)
+        self.made(parent, name, ino, epoch)
         return attr
 
     async def unlink(self, parent: InodeId, name: bytes) -> None:
@@ -80,7 +79,7 @@ class NamespaceOps:
         (removed,) = await self._change_names(wire.Rmdir(parent, name), (parent, name))
         self._names.unlinked((parent, name))
         if removed is not None:
-            self._tree.forget_names(removed)
+            self._cache.forget_names(removed)
 
     async def rename(
         self, caller: Caller, parent: InodeId, name: bytes, new_parent: InodeId, new_name: bytes, flags: int
@@ -93,19 +92,19 @@ class NamespaceOps:
         old, new = (parent, name), (new_parent, new_name)
         moves = {old: new, new: old} if exchange else {old: new}
         dentries = {source: self._names.dentry(source) for source in moves}
-        began = self._invalidations.now()
+        began = self._leases.epoch
         for source in moves:
             await self._files.before_renaming(*source)
         operation = wire.Rename(parent, name, new_parent, new_name, bool(flags & RENAME_NOREPLACE), exchange, whiteout)
-        mark = self._invalidations.now()
+        epoch = self._leases.epoch
         moved = {source: self._lookups.leads_to(source) for source in moves}
         await self._change_names(operation, old, new)
-        is_unsubscribed = self._invalidations.was_any_forgotten((directory for directory, _ in moves), mark)
+        is_released = self._leases.was_any_released((directory for directory, _ in moves), epoch)
         for source, target in moves.items():
-            if (ino := moved[source]) is None or is_unsubscribed or self._invalidations.name_has_changed(*source, mark):
-                self._tree.forget()  # the moved inode's attributes have changed, and it is unknown which inode that is
+            if (ino := moved[source]) is None or is_released or self._leases.name_has_changed(source, epoch):
+                self._cache.forget()  # the moved inode's attributes have changed, and it is unknown which inode that is
             else:
-                self._lookups.made(target, ino, mark)
+                self._leases.learn_own_name(target, ino, epoch)
         self._move_as_the_kernel(moves, dentries, began)
 
     def _move_as_the_kernel(self, moves: Mapping[Name, Name], dentries: Mapping[Name, Dentry], began: int) -> None:
@@ -116,13 +115,13 @@ class NamespaceOps:
         (fuse_dentry_revalidate). Another client may also have changed the new name before the reply arrived. If a new
         name may lead to the wrong inode, all its candidates are marked as possibly stale.
 
-        `moves` maps old names to new ones. `dentries` holds the old names' dentries at the sequence number `began`.
+        `moves` maps old names to new ones. `dentries` holds the old names' dentries in the epoch `began`.
         """
         names = dict.fromkeys((*moves, *moves.values()))
-        is_overtaken = any(self._invalidations.name_has_changed(*one, began) for one in names)
+        is_overtaken = any(self._leases.name_has_changed(one, began) for one in names)
         led_to = {one: self._names.renamed(one) for one in names}
         for one in names:
-            self._invalidations.renamed(*one)
+            self._leases.renamed(one)
         for source, target in moves.items():
             dentry = dentries[source]
             for ino in dentry.earlier:
@@ -134,20 +133,20 @@ class NamespaceOps:
 
     def where(self, names: Iterable[Name]) -> list[InodeId | None]:
         """Return the last known inode of each name, or None."""
-        return [self._tree.find(*one) or self._names.find(*one) for one in names]
+        return [self._cache.find(*one) or self._names.find(*one) for one in names]
 
     async def _change_names(self, operation: wire.Operation, *names: Name) -> list[InodeId | None]:
         """Send an unlink, rmdir or rename. Return the inodes that the names led to, if known."""
         led_to = self.where(names)
         for one in names:
-            if self._writeback.lacks(*one) and (ino := self._tree.find(*one)) and (attr := self._tree.attr(ino)):
+            if self._writeback.lacks(*one) and (ino := self._cache.find(*one)) and (attr := self._cache.attr(ino)):
                 self._writeback.learn(*one, attr)
         self._files.states.names_changed_here()
-        mark = self._changing_names(*{parent for parent, _ in names})
+        epoch = self._changing_names(*{parent for parent, _ in names})
         for one in names:  # they are unknown until the request completes
-            self._tree.name_changed(*one)
+            self._cache.name_changed(*one)
         try:
-            with self._tree.changing, self._names.moving(names, led_to):
+            with self._leases.changing_names, self._names.moving(names, led_to):
                 await self._files.unreported.report(led_to)  # the namenode keeps a removed file only for reported opens
                 answer = await self._session.call(operation)
         finally:
@@ -155,9 +154,9 @@ class NamespaceOps:
             self._files.states.names_changed_here()
             self._changing_names(*filter(None, led_to))
         assert isinstance(answer, wire.Done)
-        self._lookups.learn(answer.directories, mark)
+        self._lookups.learn(answer.directories, epoch)
         if not isinstance(operation, wire.Rename):  # a rename between two names of one file removes neither
-            self._lookups.removed(*names[0], mark)
+            self._leases.learn_own_name(names[0], None, epoch)
         return led_to
 
 

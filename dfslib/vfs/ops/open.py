@@ -1,33 +1,24 @@
-"""open(2): answered at once under a read lease (cache/read_leases.py), and otherwise sent to the namenode."""
+"""open(2): answered at once under a read lease, and otherwise sent to the namenode."""
 
 from __future__ import annotations
 
 import asyncio
-import logging
 import os
-from collections.abc import Collection
 from functools import partial
 from typing import Protocol
 
-from dfslib.errors import DfsError, NotFound, Stale
+from dfslib.errors import NotFound, Stale
 from dfslib.model import Attr, InodeId
-from dfslib.runtime.logs import event
-from dfslib.runtime.tasks import Tasks
 from dfslib.vfs.cache.dentries import FreshNames
 from dfslib.vfs.cache.file import open_mode
-from dfslib.vfs.cache.invalidations import Invalidations
 from dfslib.vfs.cache.kernel import KernelCache
-from dfslib.vfs.cache.read_leases import ReadLeases
-from dfslib.vfs.cache.tree import TreeCache
 from dfslib.vfs.data.open_files import OpenFiles
 from dfslib.vfs.data.prefetch import Prefetcher
 from dfslib.vfs.filesystem import Caller, Handle, Opened
 from dfslib.vfs.ops.estale_retries import OPEN_S, Retries
+from dfslib.vfs.ops.lookup import Lookups
 from dfslib.vfs.session.client import SessionClient
-from dfslib.wire import session as wire
 from dfslib.wire.open_modes import OpenMode
-
-log = logging.getLogger("dfs.opening")
 
 
 class DirectReads(Protocol):
@@ -46,20 +37,16 @@ class DirectReads(Protocol):
 
 class Opener:
     def __init__(
-        self, session: SessionClient, files: OpenFiles, tree: TreeCache, leases: ReadLeases,
-        invalidations: Invalidations, kernel: KernelCache, retries: Retries, ahead: Prefetcher,
-        passthrough: DirectReads, tasks: Tasks,
+        self, session: SessionClient, files: OpenFiles, lookups: Lookups, kernel: KernelCache, retries: Retries,
+        ahead: Prefetcher, passthrough: DirectReads,
     ) -> None:  # fmt: skip
         self._session = session
         self._files = files
-        self._tree = tree
-        self._leases = leases
-        self._invalidations = invalidations
+        self._lookups = lookups
         self._kernel = kernel
         self._retries = retries
         self._ahead = ahead
         self._passthrough = passthrough
-        self._tasks = tasks
 
     def find(self, caller: Caller, ino: InodeId, flags: int) -> Opened | None:
         """See `FileSystem.find_open`.
@@ -77,14 +64,14 @@ class Opener:
             ino, since_s=self._retries.since_s(caller, ino)
         ):
             return None
-        answer = self._leases.find(ino) or self._files.find_own(ino)
+        answer = self._lookups.find_file(ino) or self._files.find_own(ino)
         if answer is None or answer.attr.immutable:
             return None
         opened = self._files.open_known(answer, flags)
         if opened is None:
             return None
         self._retries.done(caller)
-        self._ahead.opened(ino, was_known=not self._leases.was_just_looked_up(ino))
+        self._ahead.opened(ino, was_known=not self._lookups.was_just_looked_up(ino))
         handle, number = opened
         return Opened(number, keep_cache=self._kernel.opened(handle))
 
@@ -120,28 +107,3 @@ class Opener:
         if not was_moving and not self._kernel.names.may_be_stale(attr.ino, since_s=since_s, asked=asked):
             return False
         return self._retries.refuse(caller, attr.ino, OPEN_S, is_open=self._files.is_open(attr.ino))
-
-    def recalled(self, recall: wire.Recall) -> None:
-        """Handle the recall of read leases."""
-        self._invalidations.recalled()
-        leads_to_directory = False
-        for ino in recall.files:
-            self._leases.drop(ino)
-        for parent, name in recall.names:
-            led_to = self._tree.find(parent, name)
-            if led_to not in recall.files:  # a name that is no longer cached may have been a directory's
-                attr = None if led_to is None else self._tree.attr(led_to)
-                leads_to_directory |= attr is None or attr.is_dir
-            self._tree.name_changed(parent, name)
-            self._tree.forget_listing(parent)
-        if recall.number:
-            files = [None] if leads_to_directory else recall.files
-            self._tasks.spawn(self._release_leases(recall.number, files), "release leases")
-
-    async def _release_leases(self, number: int, files: Collection[InodeId | None]) -> None:
-        """Acknowledge a recall after reporting which of the files are open, so that they survive a removal."""
-        await self._files.unreported.report(files)
-        try:
-            await self._session.call(wire.GaveBack(number))
-        except DfsError as error:  # the namenode waits only until the lease expires
-            log.info(event("cannot acknowledge a recall", reason=error))

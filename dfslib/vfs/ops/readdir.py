@@ -8,7 +8,7 @@ from contextlib import suppress
 from dfslib.errors import NotFound, Stale
 from dfslib.model import Attr, FileType, InodeId
 from dfslib.vfs.cache.dentries import Dentries
-from dfslib.vfs.cache.invalidations import Invalidations
+from dfslib.vfs.cache.leases import LeaseTable
 from dfslib.vfs.cache.open_directories import OpenDirectories, OpenDirectory
 from dfslib.vfs.filesystem import Caller, DirectoryEntry, Handle, Opened
 from dfslib.vfs.ops.estale_retries import OPEN_S, Retries
@@ -16,21 +16,21 @@ from dfslib.vfs.ops.lookup import Lookups
 
 
 class DirectoryReader:
-    """For `changes` and `invalidations`, see `OpenDirectory`."""
+    """For `changes` and `leases`, see `OpenDirectory`."""
 
     def __init__(
         self, directories: OpenDirectories, lookups: Lookups, names: Dentries, retries: Retries,
-        changes: Callable[[], int], invalidations: Invalidations,
+        changes: Callable[[], int], leases: LeaseTable,
     ) -> None:  # fmt: skip
         self._directories = directories
         self._lookups = lookups
         self._names = names
         self._retries = retries
         self._changes = changes
-        self._invalidations = invalidations
+        self._leases = leases
 
     async def open(self, caller: Caller, ino: InodeId) -> Opened:
-        directory = OpenDirectory(ino, self._lookups.entries, self._changes, self._invalidations)
+        directory = OpenDirectory(ino, self._lookups.entries, self._changes, self._leases)
         since_s, asked = self._retries.since_s(caller, ino), self._retries.resumed.asked(caller)
         await directory.begin()  # after its reply, all earlier invalidations have arrived
         if self._names.may_be_stale(ino, since_s=since_s, asked=asked) and self._retries.refuse(caller, ino, OPEN_S):
@@ -43,7 +43,7 @@ class DirectoryReader:
         since_s = self._retries.since_s(caller, ino)
         if self._names.may_be_stale(ino, since_s=since_s) or (entries := self._lookups.known_entries(ino)) is None:
             return None
-        directory = OpenDirectory(ino, self._lookups.entries, self._changes, self._invalidations)
+        directory = OpenDirectory(ino, self._lookups.entries, self._changes, self._leases)
         directory.begin_with(entries)
         self._retries.done(caller)
         return Opened(self._directories.add(directory))

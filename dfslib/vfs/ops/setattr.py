@@ -11,8 +11,8 @@ from msgspec.structs import replace
 from dfslib.errors import NotFound, Stale
 from dfslib.model import Attr, InodeId, clamped_time
 from dfslib.runtime.clocks import Clock
-from dfslib.vfs.cache.invalidations import Invalidations
 from dfslib.vfs.cache.kernel import KernelCache
+from dfslib.vfs.cache.leases import LeaseTable
 from dfslib.vfs.data.open_files import OpenFiles
 from dfslib.vfs.filesystem import AttrUpdate, Caller, Handle
 from dfslib.vfs.ops.lookup import Lookups
@@ -28,7 +28,7 @@ class AttributeSetter:
         clock: Clock,
         files: OpenFiles,
         kernel: KernelCache,
-        invalidations: Invalidations,
+        leases: LeaseTable,
         lookups: Lookups,
         opening: Opener,
         has_changed: Callable[[], None],
@@ -36,7 +36,7 @@ class AttributeSetter:
         self._clock = clock
         self._files = files
         self._kernel = kernel
-        self._invalidations = invalidations
+        self._leases = leases
         self._lookups = lookups
         self._opening = opening
         self._has_changed = has_changed
@@ -73,8 +73,8 @@ class AttributeSetter:
             await self._files.written(ino)  # a later commit would clear the bits
         if atime_ns is not None:
             await self._files.accesses.before_setting(ino)
-        self._invalidations.changed(ino)
-        mark = self._invalidations.now()
+        self._leases.changed_here(ino)
+        epoch = self._leases.epoch
         self._has_changed()
         operation = wire.SetAttr(
             ino, update.mode, update.uid, update.gid, update.size, atime_ns, mtime_ns, update.kill_privileges,
@@ -90,13 +90,13 @@ class AttributeSetter:
             if handle is None and is_stale():
                 raise Stale from None
             raise
-        may_lack_commit = not self._files.is_open(ino) and self._invalidations.has_changed(ino, mark)
-        if may_lack_commit or self._invalidations.others_have_changed(ino, mark):
+        may_lack_commit = not self._files.is_open(ino) and self._leases.has_changed(ino, epoch)
+        if may_lack_commit or self._leases.others_have_changed(ino, epoch):
             self._kernel.attributes_are_old(ino)
         if update.size is not None:
-            self._files.states.changed_here(answer.attr, mark)
+            self._files.states.changed_here(answer.attr, epoch)
         else:
-            self._files.states.learn(answer.attr, mark)
-            self._lookups.learn([answer.attr], mark)
-            self._invalidations.outdate_answers(ino)
+            self._files.states.learn(answer.attr, epoch)
+            self._lookups.learn([answer.attr], epoch)
+            self._leases.outdate_answers(ino)
         return self._files.states.present(self._files.states.latest(answer.attr))

@@ -39,7 +39,7 @@ class AbandonedRequests:
         pending: dict[int, Pending],
         new: Callable[[wire.Operation], tuple[int, Pending]],
         send: Callable[[Pending], None],
-        invalidate: Callable[[wire.Invalidate], None],
+        invalidate: Callable[[wire.Recall], None],
         deadlines: Deadlines,
     ) -> None:
         self._deadlines = deadlines
@@ -57,7 +57,7 @@ class AbandonedRequests:
         if pending.is_answered:  # just now, and other clients may have seen the change
             self._disregard(operation)
         if pending.sent and (_opens(operation) or _changed_by(operation) is not None):
-            pending.replace_frame(wire.encode(wire.Request(seq, wire.Forget([]))))
+            pending.replace_frame(wire.encode(wire.Request(seq, wire.RENEW)))
             self._follow(operation, seq, pending)
 
     async def before(self, operation: wire.Operation, limit_s: float | None) -> None:
@@ -111,20 +111,20 @@ def _opens(operation: wire.Operation) -> bool:
     )
 
 
-def _changed_by(operation: wire.Operation) -> wire.Invalidate | None:
-    """Return the invalidation that other clients get for this operation. None for reads, and for writes: those are
+def _changed_by(operation: wire.Operation) -> wire.Recall | None:
+    """Return the recall that other clients get for this operation. None for reads, and for writes: those are
     resent.
     """
     match operation:
         case wire.Create() | wire.Link() | wire.Unlink() | wire.Rmdir():
-            return wire.Invalidate(wire.named_in(operation), [], [(operation.parent, operation.name)])
+            return wire.Recall(wire.Level.NONE, wire.named_in(operation), [(operation.parent, operation.name)])
         case wire.Rename():
             names = [(operation.parent, operation.name), (operation.new_parent, operation.new_name)]
-            return wire.Invalidate(wire.named_in(operation), [], names)
+            return wire.Recall(wire.Level.NONE, wire.named_in(operation), names)
         case wire.CopyRange():
-            return wire.Invalidate([], [operation.target], [])
+            return wire.Recall(wire.Level.NONE, contents=[operation.target])
         case wire.Punch() | wire.SetAttr(size=int()):
-            return wire.Invalidate([], [operation.ino], [])
+            return wire.Recall(wire.Level.NONE, contents=[operation.ino])
         case wire.SetAttr() | wire.SetXattr() | wire.RemoveXattr():
-            return wire.Invalidate([operation.ino], [], [])
+            return wire.Recall(wire.Level.NONE, [operation.ino])
     return None

@@ -49,7 +49,6 @@ from dfslib.wire.session import (
     FromNamenode,
     Goodbye,
     Hello,
-    Invalidate,
     Node,
     Nodes,
     Operation,
@@ -100,11 +99,10 @@ class Writeback(Protocol):
 class Listener(Protocol):
     """Receives the namenode's notifications, in the order in which they were sent, and connection events."""
 
-    def invalidated(self, push: Invalidate) -> None: ...
     def recalled(self, recall: Recall) -> None: ...
     def probed(self, probe: Probe) -> None: ...
     def nodes_changed(self, nodes: list[Node]) -> None: ...
-    def may_have_changed(self, named: Invalidate) -> None:
+    def may_have_changed(self, named: Recall) -> None:
         """Handle the effects of an abandoned request. The inodes that its names led to are not included."""
         ...
 
@@ -408,7 +406,7 @@ class SessionClient:
         self._socket, self._cluster_id = socket, first.cluster_id
         self.read_only = first.rights is Rights.READ
         self.reserve, self.grace_s = first.reserve, first.grace_s
-        self._lease_s, self._lease_until_s = first.leave_s, 0.0
+        self._lease_s, self._lease_until_s = first.lease_s, 0.0
         if self.refusal is not None:
             self.refusal = None
             log.info(event("mount's token accepted again", namenode=self._url))
@@ -546,8 +544,6 @@ class SessionClient:
             case Failure(seq, code, text):
                 if (answer := self._answered(seq)) is not None:
                     answer.set_exception(TokenRefused(text) if code == NoToken.code else from_code(code, text))
-            case Invalidate():
-                self._listener.invalidated(message)
             case Nodes(nodes, reserve):
                 self.reserve = reserve
                 self._listener.nodes_changed(nodes)

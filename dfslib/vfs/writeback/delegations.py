@@ -167,8 +167,8 @@ class HeldDelegations:
         try:
             await self._steps.until_flushed([directory])
             mark = self._steps.mark()
-            answer = await self._session.ask(wire.Delegate(directory))
-            assert isinstance(answer, wire.Delegation)
+            answer = await self._session.ask(wire.Acquire(directory))
+            assert isinstance(answer, wire.Grant)
             if answer.attr is None:
                 now_s = self._clock.monotonic_s()
                 self._refused = {one: until_s for one, until_s in self._refused.items() if until_s > now_s}
@@ -239,7 +239,7 @@ class HeldDelegations:
 
     async def _report_idle(self, directories: list[InodeId]) -> None:
         try:
-            await self._session.ask(wire.GaveBack(0, idle=directories), patient=True)
+            await self._session.ask(wire.Release(wire.Level.IDLE, directories), patient=True)
         except DfsError as error:  # the session has ended, and its leases with it
             log.info(event("directories not downgraded", reason=error))
         finally:
@@ -256,8 +256,8 @@ class HeldDelegations:
 
     async def _resume(self, directory: InodeId) -> None:
         try:
-            answer = await self._session.ask(wire.Delegate(directory, resume=True))
-            assert isinstance(answer, wire.Delegation)
+            answer = await self._session.ask(wire.Acquire(directory, resume=True))
+            assert isinstance(answer, wire.Grant)
             if answer.attr is None:
                 self.release([directory])
             else:
@@ -294,7 +294,7 @@ class HeldDelegations:
     async def _flush_and_return(self, directories: Collection[InodeId]) -> None:
         await self._steps.until_flushed()
         try:
-            await self._session.ask(wire.GaveBack(0, list(directories)), patient=True)
+            await self._session.ask(wire.Release(wire.Level.READ, list(directories)), patient=True)
         except DfsError as error:  # the session has ended, and its leases with it
             log.info(event("delegations not returned", reason=error))
         finally:

@@ -38,7 +38,7 @@ _FILE_CHANGES: Final = (
 """Requests that change the inodes that they name."""
 _CHANGES: Final = (*_FILE_CHANGES, wire.Create, wire.Link, wire.Unlink)
 """Requests that wait for all earlier changes to be flushed, as those in `_WIDE` do anyway."""
-_INDEPENDENT: Final = (wire.GaveBack, wire.Forget, wire.Abandon, wire.GetSpace)
+_INDEPENDENT: Final = (wire.Release, wire.Abandon, wire.GetSpace)
 """Requests that depend on no queued operation."""
 _NameChange = wire.Create | wire.Link | wire.Unlink | wire.Rmdir | wire.Rename
 
@@ -92,14 +92,14 @@ class MetadataWriteback:
             and not self._session.has_lease
             and self._keys.has_names(operation.parent)
         ):
-            await ask(wire.Forget([]))  # any answer renews the lease, and this one waits for no disk
+            await ask(wire.RENEW)  # any answer renews the lease, and this one waits for no disk
             if (answer := self.at_once(operation)) is not None:
                 return answer
         if isinstance(operation, _NameChange):
             self._directories.expect(operation)
             self._directories.resume(self._leases_for(operation))
-        if isinstance(operation, wire.Forget):  # inodes that are cached under a delegation stay subscribed
-            operation = wire.Forget(self._directories.forgotten(operation.inodes))
+        if isinstance(operation, wire.Release):  # inodes that are cached under a delegation keep their leases
+            operation = replace(operation, inodes=self._directories.forgotten(operation.inodes))
         if isinstance(operation, wire.NoteAccess):
             return await self._note_access(operation, ask, limit_s)
         if isinstance(operation, _INDEPENDENT):

@@ -32,7 +32,7 @@ from dfslib.security import access_tokens
 from dfslib.transfer.open_block import OpenBlock
 from dfslib.vfs.filesystem import Buffer
 from dfslib.wire import local
-from dfslib.wire.session import Grant, Node, Target
+from dfslib.wire.session import BlockGrant, Node, Target
 from tests.deadline import DEADLINE_S, until
 from tests.keyed_volume import PASS
 from tests.unit.datanode.conftest import seed
@@ -412,10 +412,10 @@ def test_one_user_has_half_of_the_places_at_most(tmp_path: Path) -> None:
 # ------------------------------------------------------------------------------------------------------ writes
 
 
-def granted(made: Cluster, here: Here, block: int) -> Grant:
+def granted(made: Cluster, here: Here, block: int) -> BlockGrant:
     what = access_tokens.of_grant(BlockId(block), 1, [(here.holders[0], made.urls[0])])
     sending = access_tokens.sign_access_token(READING.key, what, time.monotonic())
-    return Grant(BlockId(block), [Target(here.holders[0], made.urls[0], PASS)], 1, sending)
+    return BlockGrant(BlockId(block), [Target(here.holders[0], made.urls[0], PASS)], 1, sending)
 
 
 def test_a_block_is_stored_from_memory(tmp_path: Path, seed: int) -> None:
@@ -450,7 +450,7 @@ def test_a_datanode_takes_blocks_from_memory_alone(tmp_path: Path, lie: str) -> 
             elif lie == "a pipe":
                 memory, other = os.pipe()
             elif lie == "no target":
-                grant = Grant(BlockId(100), [], 0)
+                grant = BlockGrant(BlockId(100), [], 0)
             said: asyncio.Future[object] = asyncio.get_running_loop().create_future()
             question = partial(local.Put, grant=grant, size=100, sync=True)
             here.blocks.neighbours.put(here.holders[0], question, memory, said.set_result)
@@ -472,7 +472,7 @@ def test_a_write_that_is_given_up_ends_once_the_datanode_has_done_it(tmp_path: P
         connection.send(local.encode(local.Here(NodeId("liar"))))
         await here.connected()
         writes = LocalWrites(here.blocks.neighbours)
-        grant = Grant(BlockId(1), [Target(NodeId("liar"), "http://nowhere")], 1)
+        grant = BlockGrant(BlockId(1), [Target(NodeId("liar"), "http://nowhere")], 1)
         writing = asyncio.create_task(writes.put(NodeId("liar"), grant, [b"data"], sync=False))
         connection.setblocking(True)
         question = local.decode_from_mount(await asyncio.to_thread(connection.recv, local.PACKET_MAX))
@@ -495,7 +495,7 @@ def test_a_write_ends_with_the_datanode(tmp_path: Path, liar: socket.socket) -> 
         connection.send(local.encode(local.Here(NodeId("liar"))))
         await here.connected()
         writes = LocalWrites(here.blocks.neighbours)
-        grant = Grant(BlockId(1), [Target(NodeId("liar"), "http://nowhere")], 1)
+        grant = BlockGrant(BlockId(1), [Target(NodeId("liar"), "http://nowhere")], 1)
         writing = asyncio.create_task(writes.put(NodeId("liar"), grant, [b"data"], sync=False))
         connection.setblocking(True)
         await asyncio.to_thread(connection.recv, local.PACKET_MAX)

@@ -7,7 +7,7 @@ import pytest
 from dfslib.errors import Stale
 from dfslib.model import ROOT
 from dfslib.vfs.filesystem import Caller
-from dfslib.wire.session import Delegate
+from dfslib.wire.session import Acquire
 from tests.deadline import DEADLINE_S, until
 from tests.unit.vfs.test_kernel_cache import Kernel
 from tests.unit.vfs.test_read_leases import PROGRAM, with_two_mounts
@@ -67,13 +67,13 @@ def test_a_change_by_a_stale_path_is_refused_once(can_expire, is_overtaken):
 @pytest.mark.slow
 @pytest.mark.parametrize("can_expire", [False, True])
 def test_a_recall_is_answered_without_a_timeout_on_any_kernel(monkeypatch, can_expire):
-    monkeypatch.setattr("dfslib.namenode.sessions.delegations._FORGET_S", 10 * DEADLINE_S)
+    monkeypatch.setattr("dfslib.namenode.sessions.leases._DROP_S", 10 * DEADLINE_S)
 
     async def test(namenode, one, other):
         one.attach(kernel := Kernel(can_expire))
         directory = (await one.mkdir(PROGRAM, *WORK, 0o755)).ino
         await one.mkdir(PROGRAM, directory, b"child", 0o755)
-        answer = await other._session.call(Delegate(directory))
+        answer = await other._session.call(Acquire(directory))
         assert (answer.attr is not None) == can_expire
         assert not kernel.dropped
         if not can_expire:

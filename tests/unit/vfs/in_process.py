@@ -145,7 +145,7 @@ class InProcess:
         )
         self.sessions.load()
         service, asking = (
-            Service(self.engine, time.time_ns, stamp, recalls=self.sessions.read_leases),
+            Service(self.engine, time.time_ns, stamp, recalls=self.sessions.leases),
             Contexts(self.sessions.locks.check),
         )
         writing = Writing(service, asking, self.sessions, blocks, nothing, self._deferral, unsynced)

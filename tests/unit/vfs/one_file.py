@@ -34,6 +34,8 @@ class OneFile:
     where that one does not. `steps`: how often others have their turn while each request is under way.
     """
 
+    grants_leases = False
+
     def __init__(self, steps: Sequence[int] = (1,)) -> None:
         self.content = bytearray()
         self.version = 1
@@ -85,7 +87,9 @@ class OneFile:
                 await self._under_way("allocate")
                 new = [BlockId(next(self._ids)) for _ in range(operation.count)]
                 self.granted.update(new)
-                return wire.Grants([wire.Grant(block, [wire.Target(NodeId("a"), "http://a")], 1) for block in new])
+                return wire.BlockGrants(
+                    [wire.BlockGrant(block, [wire.Target(NodeId("a"), "http://a")], 1) for block in new]
+                )
             case wire.Abandon(blocks):
                 await asyncio.sleep(0)
                 self.granted.difference_update(blocks)
@@ -134,7 +138,7 @@ class OneFile:
     def recently_failed(self) -> list[NodeId]:
         return []
 
-    async def put(self, grant: wire.Grant, pieces: Sequence[Buffer], *, sync: bool) -> GrantedBody:
+    async def put(self, grant: wire.BlockGrant, pieces: Sequence[Buffer], *, sync: bool) -> GrantedBody:
         await self._under_way("put")
         data = b"".join(pieces)
         self._blocks[grant.block] = data

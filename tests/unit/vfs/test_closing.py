@@ -9,10 +9,9 @@ from typing import Any
 from dfslib.model import Attr, FileType, InodeId
 from dfslib.runtime.clocks import Clock
 from dfslib.runtime.tasks import Tasks
-from dfslib.vfs.cache.invalidations import Invalidations
+from dfslib.vfs.cache.inodes import InodeCache
 from dfslib.vfs.cache.kernel import KernelCache
-from dfslib.vfs.cache.read_leases import ReadLeases
-from dfslib.vfs.cache.tree import TreeCache
+from dfslib.vfs.cache.leases import LeaseTable
 from dfslib.vfs.data.budget import Budget
 from dfslib.vfs.data.open_files import OpenFiles
 from dfslib.vfs.data.parts import Parts
@@ -64,12 +63,10 @@ class Reader:
 
 def open_files(session: Any, tasks: Tasks) -> OpenFiles:
     clock = Clock(lambda: 1, lambda: 0.0)
-    invalidations = Invalidations()
+    leases = LeaseTable(InodeCache())
     kernel = KernelCache(tasks, clock.monotonic_s)
     reader: Any = Reader()
-    tree = TreeCache(10, lambda _: None)
-    leases = ReadLeases(session, tree, kernel.names)
-    files = OpenFiles(session, reader, Parts(), invalidations, tree, leases, kernel, tasks, clock)
+    files = OpenFiles(session, reader, Parts(), leases, kernel, tasks, clock)
     budget = Budget(1 << 20, 60, files.seal, lambda used: None)
     datanodes: Any = None
     committed, off = files.states.committed, files.states.invalidate_pages
@@ -80,7 +77,7 @@ def open_files(session: Any, tasks: Tasks) -> OpenFiles:
             budget,
             60,
             clock,
-            invalidations,
+            leases,
             committed,
             off,
             NoLocks(),

@@ -7,7 +7,7 @@ import pytest
 from dfslib.errors import NotFound
 from dfslib.model import ROOT, InodeId
 from dfslib.mount.vfs import VFS
-from dfslib.namenode.sessions import delegated, delegations
+from dfslib.namenode.sessions import delegated, lease_table
 from dfslib.vfs.writeback import operation_queue
 from tests.deadline import DEADLINE_S
 from tests.unit.vfs.in_process import InProcess
@@ -49,7 +49,7 @@ def test_the_namenode_is_asked_for_few_of_the_names(
     directories: int, files: int, names_max: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Nor for those of a directory that is too large to be given with its names: they were just listed."""
-    monkeypatch.setattr(delegations, "_COOLDOWN_S", 0.0)
+    monkeypatch.setattr(lease_table, "_COOLDOWN_S", 0.0)
 
     async def run(namenode: InProcess, one: VFS, other: VFS) -> None:
         await fill(other, directories, files)
@@ -77,7 +77,7 @@ def test_a_listing_shows_what_was_done_and_is_not_told(monkeypatch: pytest.Monke
 
 
 def test_a_listing_shows_that_a_file_has_lost_its_other_name_to_a_rename(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(delegations, "_COOLDOWN_S", 0.0)
+    monkeypatch.setattr(lease_table, "_COOLDOWN_S", 0.0)
 
     async def run(namenode: InProcess, one: VFS) -> None:
         shared = (await one.mkdir(PROGRAM, ROOT, b"shared", 0o755)).ino

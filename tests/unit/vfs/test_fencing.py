@@ -16,7 +16,8 @@ from dfslib.errors import DfsError, LockLost, Stale, WouldBlock
 from dfslib.model import ROOT, InodeId
 from dfslib.mount.vfs import VFS
 from dfslib.vfs.filesystem import AttrUpdate, Caller, Handle, Lock, LockKind, LockOwner
-from dfslib.wire.session import LOCK_END, Forget
+from dfslib.wire.leases import RENEW
+from dfslib.wire.session import LOCK_END
 from tests.deadline import DEADLINE_S
 from tests.unit.vfs.in_process import InProcess
 
@@ -191,7 +192,7 @@ class World:
             self.programs[who].knows = self.programs[who].fenced
 
     async def answers(self, program: Program) -> None:
-        await program.vfs._session.call(Forget([]))
+        await program.vfs._session.call(RENEW)
 
     async def restart(self) -> None:
         """Who is away then does not come back in time: nobody can know whether somebody else had its locks."""

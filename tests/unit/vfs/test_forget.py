@@ -32,7 +32,7 @@ def test_changes_in_the_top_directory_are_told_also_when_the_kernel_alone_has_na
         one.attach(notifier)
         try:
             await one.lookup(PROGRAM, ROOT, b"x")
-            one._tree.forget()  # as when it is full, or the leave for its last name is taken back
+            one._leases.cache.forget()  # as when it is full, or the leave for its last name is taken back
             await one._forgets.flush()
             assert one._names.find(ROOT, b"x") == ino
             await other.unlink(PROGRAM, ROOT, b"x")
@@ -49,7 +49,7 @@ def test_changes_in_the_top_directory_are_told_also_when_the_kernel_alone_has_na
 
 async def forget(vfs: VFS, ino: InodeId) -> None:
     """That happens also while a program uses it: with fusepy the kernel is taken to know nothing."""
-    vfs._tree.forget()
+    vfs._leases.cache.forget()
     vfs.forget(ino)
     await vfs._forgets.flush()
 
@@ -165,7 +165,7 @@ def test_a_rename_does_not_know_what_it_has_moved_out_of_a_directory_that_was_fo
 
         with patch.object(one._session, "call", do_late):
             await one.rename(PROGRAM, directory, b"x", ROOT, b"moved", 0)
-        assert one._tree.find(ROOT, b"moved") in (None, new)
+        assert one._leases.cache.find(ROOT, b"moved") in (None, new)
 
     with_mounts(2, run)
 
@@ -177,7 +177,7 @@ def test_a_rename_does_not_go_by_a_name_that_was_given_in_a_forgotten_directory(
             await one.lookup(PROGRAM, directory, b"x")
         await other.rename(PROGRAM, directory, b"new", directory, b"x", 0)
         await one.rename(PROGRAM, directory, b"x", directory, b"moved", 0)
-        assert one._tree.find(directory, b"moved") in (None, new)
+        assert one._leases.cache.find(directory, b"moved") in (None, new)
 
     with_mounts(2, run)
 
@@ -189,14 +189,14 @@ def test_a_file_that_was_opened_without_asking_is_forgotten_only_when_it_is_clos
         handle = await find(one, ino)
         await forget(one, ino)
         await write(other, b"x", b"newer")
-        await one._session.ask(wire.Forget([]))  # answered behind what is pushed
+        await one._session.ask(wire.RENEW)  # answered behind what is pushed
         assert b"".join(await one.read(handle, 0, 100)) == b"newer"
         await forget(one, ino)
-        mark = one._invalidations.now()
+        mark = one._leases.epoch
         await one.release(handle)
         await until(lambda: not one._files.is_open(ino))
         await one._forgets.flush()
-        assert one._invalidations.was_any_forgotten([ino], mark)
+        assert one._leases.was_any_released([ino], mark)
 
     with_mounts(2, run)
 
@@ -210,8 +210,8 @@ def test_a_directory_is_not_forgotten_while_the_mount_asks_for_it() -> None:
 
         async def answer_late(operation: wire.Operation, **options: Any) -> wire.Result:
             answer = await ask(operation, **options)
-            if isinstance(operation, wire.Delegate):
-                one._tree.changed(directory)
+            if isinstance(operation, wire.Acquire):
+                one._leases.cache.changed(directory)
                 await one._forgets.flush()
             return answer
 
@@ -221,7 +221,7 @@ def test_a_directory_is_not_forgotten_while_the_mount_asks_for_it() -> None:
         assert one._writeback._keys.has_names(directory)
         await one.getattr(PROGRAM, directory, None)
         await other.setattr(PROGRAM, directory, AttrUpdate(mode=0o700), None)
-        await ask(wire.Forget([]))  # answered behind what is pushed
+        await ask(wire.RENEW)  # answered behind what is pushed
         assert (await one.getattr(PROGRAM, directory, None)).mode == 0o700
 
     with_mounts(2, run, completes=True)

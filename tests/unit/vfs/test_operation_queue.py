@@ -52,13 +52,13 @@ def test_conflicts_are_counted_until_programs_have_been_notified(monkeypatch: py
         namenode.doors[0].is_open = True
         with pytest.raises(InputOutput):
             await one.syncfs()
-        await until(lambda: namenode.sessions.delegations.lost == 2)  # the file, and its directory
+        await until(lambda: sum(one.lost for one in namenode.sessions.all()) == 2)  # the file, and its directory
         await namenode.restart()
         await until(lambda: session_of(namenode, "m0").lost == 2)
         for ino in (mine, directory):
             with pytest.raises(DfsError):
                 await one._writeback.until_flushed(ino)
-        await until(lambda: namenode.sessions.delegations.lost == 0)
+        await until(lambda: sum(one.lost for one in namenode.sessions.all()) == 0)
 
     with_mounts(2, run, completes=True)
 

@@ -20,7 +20,7 @@ from dfslib.namenode.blocks.moving import MOVING
 from dfslib.namenode.metadata.engine import Txn
 from dfslib.namenode.namespace import records
 from dfslib.namenode.operations.recalls import Change, Held
-from dfslib.namenode.sessions.session import LEASE_S
+from dfslib.namenode.sessions.lease_table import LEASE_S
 from dfslib.vfs.filesystem import Caller, Handle
 from tests.cluster.vfs_and_directory import OWNER, Silent
 from tests.deadline import DEADLINE_S
@@ -176,9 +176,9 @@ async def attempt(namenode: InProcess, ino: InodeId, change: Change, *, silent: 
 
     def write(txn: Txn) -> None:
         for session in namenode.sessions.all():
-            session.last_request_s -= 2 * LEASE_S * silent
+            session.leases.renewed_s -= 2 * LEASE_S * silent
         records.put_attr(txn, records.get_attr(txn, ino))
-        namenode.sessions.read_leases.require_free(txn, change)
+        namenode.sessions.leases.require_free(txn, change)
 
     try:
         await namenode.engine.transact(write, MOVING)  # of which mounts are not told
@@ -197,7 +197,7 @@ def test_who_asks_while_a_change_is_under_way_that_did_not_wait_for_it_gets_no_l
         await other.listxattr(PROGRAM, ROOT)
         assert other._session.has_lease
         assert other.find_open(PROGRAM, ino, os.O_RDONLY) is None
-        namenode.sessions.read_leases.over(change)
+        namenode.sessions.leases.over(change)
 
     with_two_mounts(run)
 
@@ -208,7 +208,7 @@ def test_of_several_mounts_that_change_a_file_one_always_can() -> None:
         for vfs in mounts:
             await vfs.lookup(PROGRAM, ROOT, b"f")
             await vfs.release(await find(vfs, ino))
-        sessions, leases = namenode.sessions.all(), namenode.sessions.read_leases
+        sessions, leases = namenode.sessions.all(), namenode.sessions.leases
         first, second = Change(sessions[0]), Change(sessions[1])
         held = await attempt(namenode, ino, first)
         assert held is not None
@@ -235,7 +235,7 @@ def test_what_is_open_below_a_directory_stays_when_the_mount_has_forgotten_its_n
         while attr.ino in namenode.sessions:  # noqa: ASYNC110 - from the first opens
             await asyncio.sleep(0.01)
         handle = await find(other, attr.ino)
-        other._tree.forget()
+        other._leases.cache.forget()
         await one.rename(PROGRAM, ROOT, b"d", ROOT, b"gone", 0)
         assert attr.ino in namenode.sessions
         await other.release(handle)
@@ -293,7 +293,7 @@ def test_a_machine_that_slept_has_no_leave() -> None:
 def long_leave(monkeypatch: pytest.MonkeyPatch) -> None:
     """For who counts questions: on a busy machine a second is over at any moment."""
     monkeypatch.setattr("dfslib.namenode.sessions.app.LEASE_S", DEADLINE_S)
-    monkeypatch.setattr("dfslib.namenode.sessions.session.LEASE_WAIT_S", DEADLINE_S)
+    monkeypatch.setattr("dfslib.namenode.sessions.lease_table.LEASE_WAIT_S", DEADLINE_S)
 
 
 @pytest.mark.usefixtures("long_leave")

@@ -16,8 +16,9 @@ from dfslib.model import Attr, BlockId, Extent, FileType, InodeId
 from dfslib.mount.shortcircuit.reads import LocalBlocks
 from dfslib.runtime.system import DISK, EXECUTOR
 from dfslib.vfs.cache.file import File, OpenFile
-from dfslib.vfs.cache.invalidations import Invalidations
+from dfslib.vfs.cache.inodes import InodeCache
 from dfslib.vfs.cache.layout import KnownExtents
+from dfslib.vfs.cache.leases import LeaseTable
 from dfslib.vfs.data.block_cache import PAGE, BlockCache
 from dfslib.vfs.data.parts import Parts
 from dfslib.vfs.data.reader import Reader
@@ -46,10 +47,10 @@ class Reading:
         no_session = cast(SessionClient, None)  # nothing here may ask the namenode
         cache = BlockCache(16 * MIB, self.source.begin)
         local = LocalBlocks((), time.monotonic, DISK, EXECUTOR)
-        invalidations = Invalidations()
-        self.reader = Reader(no_session, Parts(), invalidations, cache, local, 16 * MIB, 1.0, time.monotonic)
+        leases = LeaseTable(InodeCache())
+        self.reader = Reader(no_session, Parts(), leases, cache, local, 16 * MIB, 1.0, time.monotonic)
         attr = Attr(InodeId(5), FileType.FILE, 0o644, size=SIZE)
-        self.handle = OpenFile(File(attr.ino, attr, invalidations.advance))
+        self.handle = OpenFile(File(attr.ino, attr, leases.advance))
         self.file.layouts.learn_whole(KnownExtents(SIZE, attr.version, EXTENTS, {}, {DEFERRED: b""}))
 
     @property

@@ -21,7 +21,7 @@ from tests.deadline import DEADLINE_S
 from tests.fixtures.connections import no_leaked_connections
 
 INO = InodeId(5)
-OPEN, CLAIM, TOLD = wire.Open(INO), wire.SetLock(INO, 1, 1, 0, 9, reclaim=True), wire.Forget([])
+OPEN, CLAIM, TOLD = wire.Open(INO), wire.SetLock(INO, 1, 1, 0, 9, reclaim=True), wire.RENEW
 Answering = Callable[["Namenode", wire.Request], wire.Result | Exception | None]
 
 
@@ -90,8 +90,7 @@ class Listener:
         """The connection has ended once."""
         self.refusals: list[TokenRefused] = []
 
-    def invalidated(self, push: wire.Invalidate) -> None: ...
-    def may_have_changed(self, named: wire.Invalidate) -> None: ...
+    def may_have_changed(self, named: wire.Recall) -> None: ...
     def recalled(self, recall: wire.Recall) -> None: ...
     def nodes_changed(self, nodes: list[wire.Node]) -> None: ...
     def disconnected(self) -> None:

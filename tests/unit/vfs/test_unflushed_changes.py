@@ -14,7 +14,7 @@ import pytest
 from dfslib.model import ROOT, InodeId
 from dfslib.mount.vfs import VFS
 from dfslib.vfs.filesystem import AttrUpdate, Caller, Handle, LockOwner
-from dfslib.wire.session import Attributes, GetAttr, Invalidate
+from dfslib.wire.session import Attributes, GetAttr, Level, Recall
 from tests.unit.vfs.in_process import InProcess
 
 PROGRAM = Caller(0, 0, 7)
@@ -65,7 +65,7 @@ def test_a_change_that_crosses_with_the_question_for_attributes_is_read() -> Non
 
         async def crossed(operation: Any) -> Any:
             answer = await call(operation)
-            vfs.invalidated(Invalidate([ino], [], []))  # of a change of attributes that the answer may have, or not
+            vfs.recalled(Recall(Level.NONE, [ino]))  # of a change of attributes that the answer may have, or not
             vfs._session.call = call  # type: ignore[method-assign]
             return answer
 
@@ -83,12 +83,12 @@ def test_a_commit_is_not_laid_over_what_was_there_before_others_wrote() -> None:
         file = vfs._files.get(handle).file
         answer = await vfs._session.call(GetAttr(ino))
         assert isinstance(answer, Attributes)
-        vfs._files.states.committed(file, answer, vfs._invalidations.now())
+        vfs._files.states.committed(file, answer, vfs._leases.epoch)
         assert file.layouts.find(0) is not None
         await change_twice(ino, there)
         answer = await vfs._session.call(GetAttr(ino))
         assert isinstance(answer, Attributes)
-        vfs._files.states.committed(file, answer, vfs._invalidations.now())
+        vfs._files.states.committed(file, answer, vfs._leases.epoch)
         assert file.layouts.find(0) is None
 
     with_two_mounts(run)

@@ -16,7 +16,7 @@ from dfslib.errors import DfsError, Exists, IsADirectory, NotADirectory, NotEmpt
 from dfslib.model import ROOT, InodeId
 from dfslib.mount.vfs import VFS
 from dfslib.namenode.namespace import records
-from dfslib.namenode.sessions import delegated, delegations
+from dfslib.namenode.sessions import delegated, lease_table
 from dfslib.vfs.filesystem import AttrUpdate
 from dfslib.vfs.writeback import delegated_keys, operation_queue
 from dfslib.vfs.writeback.delegated_keys import NotDelegated
@@ -75,7 +75,7 @@ def test_files_are_made_without_asking() -> None:
 
 def test_a_large_directory_is_given_without_its_names(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(delegated, "_NAMES_MAX", 3)
-    monkeypatch.setattr(delegations, "_COOLDOWN_S", 0.0)
+    monkeypatch.setattr(lease_table, "_COOLDOWN_S", 0.0)
     monkeypatch.setattr("dfslib.vfs.writeback.delegations._REFUSED_S", 0.0)
 
     async def run(namenode: InProcess, one: VFS, other: VFS) -> None:
@@ -353,7 +353,7 @@ class Programs:
 def test_mounts_are_as_one_local_disk(seed: int, count: int, monkeypatch: pytest.MonkeyPatch) -> None:
     """Directories are given at once, and at once again; in every other trial names are told only of those with one."""
     monkeypatch.setattr(delegated, "_NAMES_MAX", 1 if seed % 2 else 1024)
-    monkeypatch.setattr(delegations, "_COOLDOWN_S", 0.0)
+    monkeypatch.setattr(lease_table, "_COOLDOWN_S", 0.0)
     monkeypatch.setattr("dfslib.vfs.writeback.delegations._REFUSED_S", 0.0)
     monkeypatch.setattr("dfslib.vfs.writeback.delegations._CHANGES", 1)
 

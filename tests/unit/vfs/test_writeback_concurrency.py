@@ -15,7 +15,7 @@ from dfslib.mount.vfs import VFS
 from dfslib.namenode.namespace import keys, records
 from dfslib.namenode.namespace.unlink import free_orphans
 from dfslib.namenode.operations.once import expire
-from dfslib.namenode.sessions import delegated, delegations
+from dfslib.namenode.sessions import delegated, lease_table
 from dfslib.runtime.system import CLOCK
 from dfslib.vfs.filesystem import AttrUpdate
 from dfslib.vfs.writeback import operation_queue
@@ -63,8 +63,8 @@ def test_directories_made_after_a_restart_are_the_mounts_own_at_the_namenode_too
         await own_again(one, directory)
         made = (await one.mkdir(PROGRAM, directory, b"made", 0o755)).ino
         await one._writeback.until_flushed()
-        delegations = namenode.sessions.delegations
-        assert delegations.has(session_of(namenode, "m0"), made) == one._writeback._keys.has_names(made)
+        is_owner = namenode.sessions.leases.table.owners.get(made) is session_of(namenode, "m0").leases
+        assert is_owner == one._writeback._keys.has_names(made)
 
     with_mounts(1, run, completes=True)
 
@@ -78,7 +78,8 @@ def test_a_name_that_was_missing_when_the_directory_was_listed_here_is_found_onc
         await one.readdir(PROGRAM, opened.handle, 0)
         assert one.is_missing(PROGRAM, directory, b"new")
         await one._writeback.until_flushed()
-        monkeypatch.setattr(one, "invalidated", lambda push: None)  # this comes when it comes
+        recalled = one.recalled  # notifications may be late, but recalls are waited for
+        monkeypatch.setattr(one, "recalled", lambda recall: recall.to is wire.Level.NONE or recalled(recall))
         await make(other, directory, b"new", b"")
         assert not one.is_missing(PROGRAM, directory, b"new")
 
@@ -255,7 +256,7 @@ def test_all_directories_are_given_back_once_for_each_connection(monkeypatch: py
 
     async def run(namenode: InProcess, one: VFS) -> None:
         directory = await own_directory(one)
-        given_back = asked(one, wire.GaveBack, monkeypatch)
+        given_back = asked(one, wire.Release, monkeypatch)
         await make(one, directory, b"file", b"x")
         await namenode.restart()
         await until(lambda: one._writeback._directories._connections == 1 and one._session._socket is not None)
@@ -263,7 +264,7 @@ def test_all_directories_are_given_back_once_for_each_connection(monkeypatch: py
             one.nodes_changed([])
         await until(lambda: one._writeback._directories._is_settled)
         await own_again(one, directory)
-        assert len(given_back) == 1
+        assert len([one for one in given_back if one.to is wire.Level.READ]) == 1
 
     with_mounts(1, run, completes=True)
 
@@ -291,7 +292,7 @@ def test_no_more_is_known_of_a_large_directory_than_there_is_room_for(monkeypatc
     monkeypatch.setattr(delegated, "_NAMES_MAX", 3)
     monkeypatch.setattr("dfslib.vfs.writeback.delegations._KNOWN_MAX", 20)
     monkeypatch.setattr("dfslib.vfs.writeback.delegations._REFUSED_S", 0.0)
-    monkeypatch.setattr(delegations, "_COOLDOWN_S", 0.0)
+    monkeypatch.setattr(lease_table, "_COOLDOWN_S", 0.0)
 
     async def run(namenode: InProcess, one: VFS, other: VFS) -> None:
         directory = (await other.mkdir(PROGRAM, ROOT, b"d", 0o755)).ino
@@ -348,12 +349,12 @@ def test_the_namenode_need_not_tell_of_what_the_kernel_forgot_while_it_was_the_m
         directory = await own_directory(one)
         ino = await make(one, directory, b"file", b"x")
         await one._writeback.until_flushed()
-        one._tree.forget()
+        one._leases.cache.forget()
         one._forgets.add(ino)
         await one._forgets.flush()
-        assert ino in session_of(namenode, "m0").inodes
+        assert session_of(namenode, "m0").leases.has(ino)
         await other.lookup(PROGRAM, directory, b"file")
         await one._forgets.flush()
-        assert ino not in session_of(namenode, "m0").inodes
+        assert not session_of(namenode, "m0").leases.has(ino)
 
     with_mounts(2, run, completes=True)

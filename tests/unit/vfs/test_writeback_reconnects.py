@@ -12,7 +12,7 @@ import pytest
 from dfslib.model import ROOT, InodeId
 from dfslib.mount.vfs import VFS
 from dfslib.namenode.namespace.unlink import free_orphans
-from dfslib.namenode.sessions import delegated, delegations
+from dfslib.namenode.sessions import delegated, lease_table
 from dfslib.vfs.filesystem import AttrUpdate, Handle
 from dfslib.vfs.writeback import operation_queue
 from tests.cluster.vfs_and_directory import OWNER
@@ -98,7 +98,7 @@ class ProgramsBeside(InterruptedPrograms):
 
 @pytest.fixture(autouse=True)
 def directories_are_given_at_once(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(delegations, "_COOLDOWN_S", 0.0)
+    monkeypatch.setattr(lease_table, "_COOLDOWN_S", 0.0)
     monkeypatch.setattr("dfslib.vfs.writeback.delegations._REFUSED_S", 0.0)
     monkeypatch.setattr("dfslib.vfs.writeback.delegations._CHANGES", 1)
 

@@ -29,10 +29,9 @@ from dfslib.errors import (
 from dfslib.model import FILE_SIZE_MAX
 from dfslib.runtime.clocks import Clock
 from dfslib.runtime.tasks import Tasks
-from dfslib.vfs.cache.invalidations import Invalidations
+from dfslib.vfs.cache.inodes import InodeCache
 from dfslib.vfs.cache.kernel import KernelCache
-from dfslib.vfs.cache.read_leases import ReadLeases
-from dfslib.vfs.cache.tree import TreeCache
+from dfslib.vfs.cache.leases import LeaseTable
 from dfslib.vfs.data import delivery, writer
 from dfslib.vfs.data.budget import Budget
 from dfslib.vfs.data.open_files import OpenFiles
@@ -69,14 +68,10 @@ class Opened:
     ) -> None:
         self.place = place
         self.tasks = Tasks()
-        invalidations = Invalidations()
+        leases = LeaseTable(InodeCache())
         kernel = KernelCache(self.tasks, time.monotonic)
         session: Any = place
-        tree = TreeCache(10, lambda _: None)
-        leases = ReadLeases(session, tree, kernel.names)
-        self.files = OpenFiles(
-            session, cast(Reader, None), Parts(), invalidations, tree, leases, kernel, self.tasks, clock
-        )
+        self.files = OpenFiles(session, cast(Reader, None), Parts(), leases, kernel, self.tasks, clock)
         self.budget = Budget(budget_bytes, 60.0, self.files.seal, lambda _: None)
         datanodes: Any = place
         committed, off = self.files.states.committed, self.files.states.invalidate_pages
@@ -87,7 +82,7 @@ class Opened:
                 self.budget,
                 60.0,
                 clock,
-                invalidations,
+                leases,
                 committed,
                 off,
                 NoLocks(),

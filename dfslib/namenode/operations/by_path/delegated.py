@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from contextlib import suppress
 from functools import partial
 from itertools import islice
@@ -21,9 +21,7 @@ _EXAMINED_MAX: Final = 2000
 class DirectoryLeases(Protocol):
     """The directories that are delegated to mounts."""
 
-    def __len__(self) -> int: ...
-
-    def directories(self) -> list[InodeId]: ...
+    def directories(self) -> Collection[InodeId]: ...
 
     def held_by_others(self, by: object, directories: Iterable[InodeId]) -> list[InodeId]:
         """Return those of the directories that a session other than `by` holds."""
@@ -33,7 +31,7 @@ class DirectoryLeases(Protocol):
         """Return the monotonic time at which a request that starts waiting now is refused."""
         ...
 
-    async def recall(self, directories: Iterable[InodeId], *, until_s: float) -> None:
+    async def recall_directories(self, directories: Iterable[InodeId], *, until_s: float) -> None:
         """Recall the directories and wait until they are returned. Raises Unavailable at `until_s`."""
         ...
 
@@ -62,12 +60,12 @@ async def recall_paths(
 
     Raises Unavailable, with the mount's name, if that takes too long.
     """
-    if not leases:
+    if not leases.directories():
         return
     paths, until_s = list(paths), leases.deadline_s()
     paths += [_collapsed(path) for path in paths if b".." in path.names]
     while held := engine.read(partial(_held, leases, paths, is_deep)):  # a flush may change how a path resolves
-        await leases.recall(held, until_s=until_s)
+        await leases.recall_directories(held, until_s=until_s)
 
 
 def _collapsed(path: TreePath) -> TreePath:
@@ -99,7 +97,7 @@ def _below(txn: ReadTxn, top: InodeId, leases: DirectoryLeases, is_deep: bool) -
     """Return the inodes below `top` that may be delegated. Return a superset if an exact answer would be slow."""
     if not is_deep and len(entries := list(islice(records.scan_dentries(txn, top), _EXAMINED_MAX))) < _EXAMINED_MAX:
         return [dentry.ino for _, dentry in entries]
-    directories = leases.directories()
+    directories = list(leases.directories())
     if len(directories) > _EXAMINED_MAX:
         return directories
     known = {ROOT: False} | {top: True}

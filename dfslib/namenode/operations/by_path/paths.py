@@ -66,7 +66,7 @@ class Paths:
         `other` is the request's second path, such as the destination of a rename. `is_deep` also waits for changes
         anywhere below the paths; writes need it, and so do reads of whole trees. The path need not exist.
         """
-        if self._leases:
+        if self._leases.directories():
             await self.recall([target.path] if other is None else [target.path, other.path], is_deep=is_deep)
         return ClientPath(self._service, self._exports, self._listings, who, target)
 

@@ -15,7 +15,7 @@ from dfslib.namenode.namespace import content, records
 from dfslib.namenode.namespace.create import NewInode, create, make_root
 from dfslib.namenode.namespace.deferred import find_deferred
 from dfslib.namenode.operations.principal import Principal
-from dfslib.namenode.sessions import delegations
+from dfslib.namenode.sessions import leases
 from dfslib.wire import session as wire
 from tests.interleaving import memory_engine, run
 from tests.unit.namenode.sessions.test_table import requests_on, table
@@ -44,7 +44,7 @@ def test_who_is_not_for_all_of_the_tree_has_nothing_done(who: Principal) -> None
         session.who = who
         change = requests_on(engine, sessions).change
         made = wire.Create(ROOT, b"made", FileType.FILE, 0o644, 0, 0)
-        for operation in (wire.Delegate(ROOT), wire.Reserve(10), wire.Follow([wire.Step(made, NOW_NS, InodeId(1))])):
+        for operation in (wire.Acquire(ROOT), wire.Reserve(10), wire.Follow([wire.Step(made, NOW_NS, InodeId(1))])):
             with pytest.raises(AccessDenied):
                 await change(session, 1, operation)
         assert engine.read(names) == set()
@@ -130,25 +130,26 @@ def test_what_a_mount_is_still_to_tell_is_known_also_while_it_fails() -> None:
             await change(session, 1, wire.Follow([removal], untold=3))
         assert (session.unflushed, session.lost) == (4, 0)
         await change(session, 2, wire.Follow([], lost=5))
-        assert (sessions.delegations.unflushed, sessions.delegations.lost) == (4, 5)
-        sessions.delegations.release(session, [wire.ALL_OF_THEM])
+        assert (session.unflushed, session.lost) == (4, 5)
+        sessions.leases.handle(session, wire.Release(wire.Level.READ, [wire.ALL_OF_THEM]))
         assert session.unflushed == 0
 
     run(scenario())
 
 
 def test_a_directory_is_not_given_while_another_mount_has_not_forgotten_it(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(delegations, "_FORGET_S", 0.01)
+    monkeypatch.setattr(leases, "_DROP_S", 0.01)
 
     async def scenario() -> None:
         sessions = table(memory_engine())
         session, other = await sessions.begin("mount"), await sessions.begin("other")
-        other.connection = cast(Any, SimpleNamespace(send=lambda _: None))  # it says nothing
-        other.directories.add(ROOT)
-        assert not await sessions.delegations.grant(session, ROOT)
-        assert not await sessions.delegations.grant(session, ROOT)
-        other.connection = None  # and what it had is dropped
-        assert await sessions.delegations.grant(session, ROOT)
+        session.leases.may_read = True
+        sessions.connected(other, cast(Any, SimpleNamespace(send=lambda _: None)))  # it says nothing
+        other.leases.grant_entries(ROOT)
+        assert not await sessions.leases.acquire(session.leases, ROOT)
+        assert not await sessions.leases.acquire(session.leases, ROOT)
+        other.detach()  # and what it had is dropped
+        assert await sessions.leases.acquire(session.leases, ROOT)
 
     run(scenario())
 
@@ -164,9 +165,9 @@ def test_a_directory_of_long_links_is_given_in_what_fits_into_a_frame() -> None:
         await engine.transact(fill)
         sessions = table(engine)
         session = await sessions.begin("mount")
-        session.may_rely = True
-        given = await requests_on(engine, sessions).change(session, 1, wire.Delegate(ROOT))
-        assert isinstance(given, wire.Delegation)
+        session.leases.may_read = True
+        given = await requests_on(engine, sessions).change(session, 1, wire.Acquire(ROOT))
+        assert isinstance(given, wire.Grant)
         assert given.attr is not None
         assert len(wire.encode(wire.Answer(1, given))) < wire.FRAME_MAX
 

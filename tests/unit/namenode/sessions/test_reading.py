@@ -40,7 +40,7 @@ def listing(counts: Sequence[int]) -> wire.Entries:
         engine = MemoryEngine(EXECUTOR)
         await engine.transact(fill)
         service, session, steps = Service(engine, lambda: 0, lambda: 0), Session("s", "mount", 0.0), Steps(engine)
-        session.may_rely = True
+        session.leases.may_read = True
         reading = Reading(service, Entries(engine, steps), steps, cast(ClusterStatus, None))
         return reading.read_directory(session, wire.ReadDirectory(ROOT, b"", len(counts), files=True))
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 from typing import cast
 from unittest.mock import patch
 
@@ -12,6 +11,7 @@ from dfslib.model import Attr, FileType, InodeId, User
 from dfslib.namenode.namespace import keys, records
 from dfslib.namenode.operations.principal import Principal
 from dfslib.namenode.sessions.connection import Connection
+from dfslib.namenode.sessions.leases import written_by
 from dfslib.namenode.sessions.session import Session
 from dfslib.wire.session import Answer, Done, Value
 
@@ -21,11 +21,7 @@ CHMOD = {keys.inode(DIRECTORY): records.encode(Attr(DIRECTORY, FileType.DIRECTOR
 
 class FakeConnection:
     def __init__(self) -> None:
-        self.has_sent = asyncio.Event()
         self.is_cut_off = False
-
-    def send(self, message: object) -> None:
-        self.has_sent.set()
 
     def abort(self, reason: bytes) -> None:
         self.is_cut_off = True
@@ -34,39 +30,15 @@ class FakeConnection:
 @pytest.mark.parametrize("has_forgotten", [False, True])
 @pytest.mark.parametrize("has_listed", [False, True])
 def test_a_chmod_cuts_off_who_has_listed_until_he_has_forgotten(has_listed: bool, has_forgotten: bool) -> None:
-    async def is_cut_off() -> bool:
-        session, connection = Session("id", "name", 0), FakeConnection()
-        session.who = Principal(user=User(1000, 1000))
-        session.attach(cast(Connection, connection))
-        session.note_lookup(DIRECTORY, b"name")
-        if has_listed:
-            session.note_listing(DIRECTORY)
-        forgetting = asyncio.create_task(session.forget_directory(DIRECTORY))
-        await connection.has_sent.wait()
-        if has_forgotten:
-            session.acknowledge(1)
-            await forgetting
-        session.others_changed(CHMOD, lambda who, names, asked: names)
-        forgetting.cancel()
-        await asyncio.wait([forgetting])
-        return connection.is_cut_off
-
-    assert asyncio.run(is_cut_off()) == (has_listed and not has_forgotten)
-
-
-@pytest.mark.parametrize("refused", [False, True])
-def test_a_refusal_ends_the_recall_and_the_mount_keeps_getting_invalidations(refused):
-    async def may_know():
-        session, connection = Session("id", "name", 0), FakeConnection()
-        session.attach(connection)
-        session.note_listing(DIRECTORY)
-        forgetting = asyncio.create_task(session.forget_directory(DIRECTORY))
-        await connection.has_sent.wait()
-        session.acknowledge(1, refused=refused)
-        await forgetting
-        return session.may_know(DIRECTORY)
-
-    assert asyncio.run(may_know()) == refused
+    session, connection = Session("id", "name", 0), FakeConnection()
+    session.who = Principal(user=User(1000, 1000))
+    session.attach(cast(Connection, connection))
+    session.leases.grant_entries(DIRECTORY, is_complete=has_listed)
+    recall = session.leases.recall_cache(DIRECTORY, 1)
+    if has_forgotten:
+        session.leases.settle(recall, is_released=True)
+    session.others_changed(CHMOD, written_by(CHMOD), lambda who, names, asked: names)
+    assert connection.is_cut_off == (has_listed and not has_forgotten)
 
 
 def test_of_answers_that_a_mount_never_gives_up_the_oldest_are_forgotten() -> None:

@@ -12,7 +12,7 @@ from typing import cast
 import aiohttp
 
 from dfslib.namenode.node import NameNode
-from dfslib.namenode.sessions.session import LEASE_S
+from dfslib.namenode.sessions.lease_table import LEASE_S
 from dfslib.runtime.serving import Node, serve_in_loop
 from dfslib.version import PROTOCOL_VERSION, VERSION
 from dfslib.wire import session as wire

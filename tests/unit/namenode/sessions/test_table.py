@@ -99,7 +99,7 @@ def test_a_mount_that_cannot_be_told_is_cut_off_and_the_others_are_told(
                 session = await sessions.begin("mount")
                 connection = Connection(socket)
                 sessions.connected(session, connection)
-                session.directories.add(ROOT)
+                session.leases.grant_entries(ROOT)
                 running.append(group.create_task(connection.run()))
             broken = sessions.all()[1]
             monkeypatch.setattr(broken, "others_changed", lambda *_: 1 / 0)

@@ -10,6 +10,7 @@ from dfslib.model import InodeId
 from dfslib.namenode.operations.recalls import Change, Held
 from dfslib.namenode.sessions import unreported_opens
 from dfslib.namenode.sessions.connection import Connection
+from dfslib.wire.leases import Level, Release
 from tests.interleaving import memory_engine
 from tests.unit.namenode.sessions.test_table import FakeSocket, table
 
@@ -25,15 +26,15 @@ def test_in_whichever_turn_around_the_end_of_its_time_it_answers(turns: int, mon
         sessions = table(memory_engine())
         session = await sessions.begin("mount")
         sessions.connected(session, Connection(FakeSocket()))
-        session.may_rely, session.last_request_s = True, float("-inf")
-        session.files.add(FILE)
-        recalling = asyncio.create_task(sessions.read_leases.recall(Held({session.id: [FILE]}), Change(None)))
-        while not session._recalls:  # noqa: ASYNC110 - turns are counted
+        session.leases.may_read, session.leases.renewed_s = True, float("-inf")
+        session.leases.grant([FILE], Level.READ)
+        recalling = asyncio.create_task(sessions.leases.recall(Held({session.id: [FILE]}), Change(None)))
+        while not sessions.leases._replies:  # noqa: ASYNC110 - turns are counted
             await asyncio.sleep(0)
+        ((_, number),) = sessions.leases._replies
         for _ in range(turns - 1):
             await asyncio.sleep(0)
-        if not session.acknowledge(1):  # as for `GaveBack`
-            sessions.unreported_opens.returned(session)
+        sessions.leases.handle(session, Release(number=number))
         await recalling
         sessions.unreported_opens.expire()
         assert FILE not in sessions

@@ -6,7 +6,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from dfslib.model import ROOT, Attr, FileType, InodeId
-from dfslib.vfs.cache.tree import TreeCache
+from dfslib.vfs.cache.inodes import InodeCache
 
 FILE = Attr(InodeId(5), FileType.FILE, 0o644, size=7)
 STEPS = st.lists(
@@ -20,7 +20,7 @@ STEPS = st.lists(
 
 def test_what_has_changed_is_not_known() -> None:
     dropped: list[InodeId] = []
-    tree = TreeCache(10, dropped.append)
+    tree = InodeCache(10, dropped.append)
     tree.learn(FILE)
     tree.enter(ROOT, b"f", FILE.ino)
     assert (tree.find(ROOT, b"f"), tree.attr(FILE.ino)) == (FILE.ino, FILE)
@@ -33,23 +33,10 @@ def test_what_has_changed_is_not_known() -> None:
 
 
 def test_of_files_with_several_names_nothing_is_kept() -> None:
-    tree = TreeCache(10, lambda _: None)
+    tree = InodeCache(10, lambda _: None)
     tree.learn(FILE)
     tree.learn(Attr(FILE.ino, FileType.FILE, 0o644, nlink=2))
     assert tree.attr(FILE.ino) is None
-
-
-def test_names_that_were_asked_for_while_this_mount_changed_some_are_not_kept() -> None:
-    tree = TreeCache(10, lambda _: None)
-    before = tree.mark()
-    with tree.changing:
-        during = tree.mark()
-        tree.enter(ROOT, b"asked before", FILE.ino, before)
-    for mark in (before, during):
-        tree.enter(ROOT, b"asked before", FILE.ino, mark)
-    assert tree.find(ROOT, b"asked before") is None
-    tree.enter(ROOT, b"asked behind", FILE.ino, tree.mark())
-    assert tree.find(ROOT, b"asked behind") == FILE.ino
 
 
 @given(limit=st.integers(0, 5), steps=STEPS)
@@ -57,7 +44,7 @@ def test_it_has_its_bound_and_tells_of_each_inode_that_it_does_not_know_any_more
     limit: int, steps: list[tuple[str, int, bytes]]
 ) -> None:
     known: set[InodeId] = set()
-    tree = TreeCache(limit, known.discard)
+    tree = InodeCache(limit, known.discard)
     for what, number, name in steps:
         ino = InodeId(number)
         match what:

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 from dfslib.model import Attr, FileType, InodeId
-from dfslib.vfs.cache.directory_attributes import DirectoryAttributes
+from dfslib.vfs.cache.last_attributes import LastAttributes
 
 
 def test_those_that_the_kernel_never_took_are_dropped() -> None:
-    given = DirectoryAttributes(lambda ino: ino == 2)
+    given = LastAttributes(lambda ino: ino == 2)
     for number in range(2, 50_001):
         given.give(Attr(InodeId(number), FileType.DIRECTORY, 0o700))
     assert [number for number in (2, 3, 50_000) if given.as_removed(InodeId(number))] == [2, 50_000]

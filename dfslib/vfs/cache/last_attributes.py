@@ -1,6 +1,7 @@
-"""Keeps the last attributes of the directories that the kernel holds.
+"""Keeps the last attributes of the directories, symbolic links and special files that the kernel holds.
 
-A removed directory can still be examined by a program that works in it, and the kernel does not report which those are.
+Programs can still use such an inode after its removal, and the kernel does not report which ones they do use: a working
+directory, an open FIFO, or a link that a path walk has just found.
 """
 
 from __future__ import annotations
@@ -10,13 +11,13 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from dfslib.model import Attr, InodeId
+from dfslib.model import Attr, FileType, InodeId
 
 _LATEST: Final = 1 << 13
 """This many recent entries may still be in flight to the kernel: twice the longest page of a listing."""
 
 
-class DirectoryAttributes:
+class LastAttributes:
     """`is_known` returns whether the kernel holds an inode."""
 
     def __init__(self, is_known: Callable[[InodeId], bool]) -> None:
@@ -25,10 +26,12 @@ class DirectoryAttributes:
         self._prune_at = 2 * _LATEST
 
     def give(self, attr: Attr) -> None:
-        """Record a directory that is being returned to the kernel.
+        """Record an inode that is being returned to the kernel, unless it is a regular file.
 
         The kernel uses only part of a listing and never sends a forget for the rest, so old entries are pruned here.
         """
+        if attr.type is FileType.FILE:
+            return
         self.forget(attr.ino)
         self._attrs[attr.ino] = attr
         if len(self._attrs) > self._prune_at:
@@ -37,16 +40,19 @@ class DirectoryAttributes:
                     self.forget(ino)
             self._prune_at = 2 * len(self._attrs)
 
-    def has(self, ino: InodeId) -> bool:
-        return ino in self._attrs
+    def get(self, ino: InodeId) -> Attr | None:
+        return self._attrs.get(ino)
+
+    def is_directory(self, ino: InodeId) -> bool:
+        return (attr := self._attrs.get(ino)) is not None and attr.is_dir
 
     def renew(self, attr: Attr) -> None:
-        """Update the attributes if the inode is one of the recorded directories."""
+        """Update the attributes if the inode is recorded."""
         if attr.ino in self._attrs:
             self._attrs[attr.ino] = attr
 
     def forget(self, ino: InodeId) -> None:
-        """Drop a directory that the kernel has forgotten."""
+        """Drop an inode that the kernel has forgotten."""
         self._attrs.pop(ino, None)
 
     def as_removed(self, ino: InodeId) -> Attr | None:

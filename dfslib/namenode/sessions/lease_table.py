@@ -1,0 +1,364 @@
+"""The namenode's lease table: what each mount may have cached, and what must be recalled before a request proceeds.
+
+The table does no I/O and reads no clock. Its methods take the time and return the recalls to send; leases.py sends
+them and waits. wire/leases.py defines the levels.
+
+A transaction calls `claim` in its own thread, just before it commits. From then until `finish`, no read lease is
+granted on what it has written. `claim` and `grant_read` each record their own action before they read the other's
+records, so one always sees the other. Every other method runs on the event loop.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable, Collection, Container, Iterable, Mapping, Sequence
+from contextlib import AbstractContextManager
+from dataclasses import dataclass, field
+from typing import Final, NamedTuple
+
+from dfslib.model import InodeId
+from dfslib.namenode.operations.learned import Name
+from dfslib.namenode.operations.recalls import Change, Held, Leased
+from dfslib.wire.leases import Level, Recall
+
+LEASE_S: Final = 1.0
+"""For this long after a request that was answered, a mount may rely on its read leases and apply changes under its
+exclusive ones. A mount that hangs delays a change to what it has read for as long."""
+LEASE_WAIT_S: Final = LEASE_S * 1.25
+"""`LEASE_S` with a margin, because the clock of the mount may run slower than this one."""
+_COOLDOWN_S: Final = 2.0
+"""An item whose lease was recalled is likely to be wanted again, so it is not leased for this long."""
+_EXCLUSIVE_MAX: Final = 1 << 18
+"""The limit of exclusive leases for all mounts together. Each takes about 100 bytes."""
+
+
+class Written(NamedTuple):
+    """The inodes, file contents and directory entries that a transaction has written."""
+
+    inodes: Collection[InodeId]
+    contents: Collection[InodeId]
+    names: Collection[Name]
+
+
+class Holder:
+    """The leases of one session.
+
+    With `is_unknown`, the session predates this process, and its leases may cover anything until it connects.
+    """
+
+    def __init__(self, session_id: str, name: str, now_s: float, *, is_unknown: bool = False) -> None:
+        self.id: Final = session_id
+        self.name: Final = name
+        self.renewed_s = now_s
+        """The time of its last request."""
+        self.may_read = is_unknown
+        """Whether it gets leases above NOTIFY. A scoped token gets none, because each access must be checked."""
+        self.is_connected = False
+        self._is_unknown = is_unknown
+        self._inodes: dict[InodeId, Level] = {}
+        """The inodes that it may have cached, at NOTIFY or READ."""
+        self._entries: dict[InodeId, bool] = {}
+        """The directories in which it may have cached entries, and whether it also knows which names are absent."""
+        self._dropping: dict[InodeId, int] = {}
+        """The directories recalled to NONE and not granted since, with the number of the last such recall."""
+        self.recalled: Final[set[InodeId]] = set()
+        """The directories whose exclusive leases it has been asked to release."""
+        self.progress_s = now_s
+        """When it last flushed or released something during such a recall."""
+        self.flushes = 0
+        """The number of its flushes that are being applied."""
+
+    @property
+    def expires_s(self) -> float:
+        """The time by which its current read and idle leases will have expired on the mount."""
+        return self.renewed_s + LEASE_WAIT_S
+
+    def stalled_s(self, now_s: float) -> float:
+        """Return how long it has made no progress on the recall of an exclusive lease, or 0 if there is none."""
+        return now_s - self.progress_s if self.recalled and not self.flushes else 0.0
+
+    def connect(self) -> None:
+        """Record a new connection. The mount has dropped its caches, but must still release its exclusive leases."""
+        self.is_connected, self._is_unknown = True, False
+        for leases in (self._inodes, self._entries, self._dropping):
+            leases.clear()
+
+    def grant(self, inodes: Iterable[InodeId], level: Level = Level.NOTIFY) -> None:
+        """Raise its leases on the inodes to at least NOTIFY or READ."""
+        for ino in inodes:
+            self._dropping.pop(ino, None)
+            if self._inodes.get(ino, Level.NONE) < level:
+                self._inodes[ino] = level
+
+    def grant_entries(self, directory: InodeId, *, is_complete: bool = False) -> None:
+        """Grant a lease on the directory's present names and, if `is_complete`, on the absence of all others."""
+        self._dropping.pop(directory, None)
+        self._entries[directory] = is_complete or self.has_listed(directory)
+
+    def has(self, ino: InodeId) -> bool:
+        """Return whether it has a notify or read lease on the inode."""
+        return ino in self._inodes
+
+    def has_listed(self, directory: InodeId) -> bool:
+        return self._entries.get(directory, False)
+
+    def drop(self, inodes: Iterable[InodeId]) -> None:
+        """End its notify and read leases on the inodes and their entries."""
+        for ino in inodes:
+            self._inodes.pop(ino, None)
+            self._entries.pop(ino, None)
+
+    def readable(self) -> set[InodeId]:
+        """Return the files that it may open without a request."""
+        return {ino for ino, level in self._inodes.items() if level is Level.READ} if self.may_read else set()
+
+    def reads(self, item: Leased, *, is_new: bool) -> bool:
+        """Return whether it may have a read lease on a file or entry. With `is_new`, on the absence of the entry."""
+        if self._is_unknown:
+            return True
+        if isinstance(item, tuple):
+            return self.has_listed(item[0]) if is_new else item[0] in self._entries
+        return self._inodes.get(item) is Level.READ
+
+    def caches(self, directory: InodeId, now_s: float) -> bool:
+        """Return whether it may still use cached attributes or entries of the directory."""
+        if self._is_unknown:
+            return True
+        if not self.is_connected and not (self.may_read and now_s < self.expires_s):  # it may not have noticed yet
+            return False
+        return directory in self._inodes or directory in self._entries or directory in self._dropping
+
+    def changed(self, written: Written, open_files: Container[InodeId]) -> Recall:
+        """End the leases that another client's commit has outdated, and return the recall, which may be empty."""
+        contents = [ino for ino in written.contents if self._inodes.pop(ino, None)]
+        inodes = [ino for ino in written.inodes if ino in self._inodes]
+        for ino in inodes:
+            # The kernel keeps the pages of a file that may be open, and does not request them again.
+            if ino in open_files or self._inodes[ino] is Level.READ:
+                self._inodes[ino] = Level.NOTIFY
+            else:
+                del self._inodes[ino]
+        return Recall(Level.NONE, inodes, [name for name in written.names if name[0] in self._entries], contents)
+
+    def recall_cache(self, directory: InodeId, number: int) -> Recall:
+        """Return a recall of all its leases on the directory. Pass it to `settle` when the wait for it has ended."""
+        self._dropping[directory] = number
+        return Recall(Level.NONE, directories=[directory], number=number)
+
+    def settle(self, recall: Recall, *, is_released: bool) -> None:
+        """End the leases of a numbered recall if `is_released`, except on directories that were granted again."""
+        for directory in recall.directories:
+            if self._dropping.get(directory) == recall.number:
+                del self._dropping[directory]
+                self.drop([directory] if is_released else [])
+        for directory, _ in recall.names if is_released else ():
+            if directory in self._entries:
+                self._entries[directory] = False
+
+
+@dataclass(slots=True)
+class _Claim:
+    """The number of changes that have claimed an item, and the holders that have no read lease on it any more."""
+
+    changes: int = 0
+    released: set[str] = field(default_factory=set)
+
+
+class LeaseTable:
+    """The leases of all sessions. `lock` guards the claims against the thread that runs transactions."""
+
+    def __init__(self, lock: AbstractContextManager[object], next_number: Callable[[], int]) -> None:
+        """`next_number` numbers recalls. It must not repeat across restarts, because mounts resend their releases."""
+        self._lock = lock
+        self._next_number = next_number
+        self.holders: Final[dict[str, Holder]] = {}
+        """By session id. A session that is ending is not among them, but may still have exclusive leases."""
+        self._claims: dict[Leased, _Claim] = {}
+        self._cooling_claims: deque[tuple[float, Collection[Leased]]] = deque()
+        """The claims of finished changes that needed a recall, each with the time until which they are kept."""
+        self.owners: Final[dict[InodeId, Holder]] = {}
+        """The holder of each exclusive or idle lease."""
+        self._idle: set[InodeId] = set()
+        self._cooling_directories: dict[InodeId, float] = {}
+        """The time until which each recently recalled directory gets no exclusive lease."""
+
+    # Read leases.
+
+    def renew(self, holder: Holder, now_s: float) -> Recall | None:
+        """Renew a holder's leases, because it has sent a request. Return a recall that must precede the answer.
+
+        If they had expired, changes in progress have not waited for it.
+        """
+        had_expired, holder.renewed_s = holder.expires_s <= now_s, now_s
+        if not (had_expired and holder.may_read and self._has_claims(now_s)):
+            return None
+        with self._lock:
+            claimed = [one for one in self._claims if holder.reads(one, is_new=False)]
+        return _read_recall(claimed) if claimed else None
+
+    def grant_read(
+        self, holder: Holder, now_s: float, files: Collection[InodeId], name: Name | None, listing: InodeId | None
+    ) -> Recall | None:
+        """Grant read leases on the files, the name and the listing in an answer.
+
+        Return a recall for those that are claimed. It must precede the answer, so that the mount never relies on them.
+        """
+        holder.grant(files, Level.READ)
+        if listing is not None:
+            holder.grant_entries(listing, is_complete=True)
+        if name is not None:
+            holder.grant_entries(name[0])
+        if not (holder.may_read and self._has_claims(now_s)):
+            return None
+        with self._lock:
+            claimed: list[Leased] = [one for one in (*files, name) if one is not None and one in self._claims]
+            if listing is not None:
+                claimed += [one for one in self._claims if isinstance(one, tuple) and one[0] == listing]
+        return _read_recall(claimed) if claimed else None
+
+    def claim(self, change: Change, by: Holder | None, items: Mapping[Leased, bool], now_s: float) -> None:
+        """Claim the items that a transaction has written, each with whether it is a new entry.
+
+        Raises Held if a holder other than `by` has a read or exclusive lease on any of them.
+        """
+        if owned := self.owned_by_others(by, (one[0] if isinstance(one, tuple) else one for one in items)):
+            raise Held({}, owned)
+        with self._lock:
+            for one in items.keys() - change.noted:
+                self._claims.setdefault(one, _Claim()).changes += 1
+            change.noted.update(items)
+        conflicts: dict[str, list[Leased]] = {}
+        for holder in list(self.holders.values()):
+            if holder is not by and holder.may_read and now_s < holder.expires_s:
+                for one, is_new in items.items():
+                    if holder.reads(one, is_new=is_new) and not self._has_released(holder, one):
+                        conflicts.setdefault(holder.id, []).append(one)
+        if conflicts:
+            raise Held(conflicts)
+        if by is not None:  # it gets a lease on what it changes; any earlier, concurrent writers would block each other
+            with self._lock:
+                for one in items:
+                    self._claims.get(one, _Claim()).released.discard(by.id)
+
+    def _has_released(self, holder: Holder, item: Leased) -> bool:
+        return (claim := self._claims.get(item)) is not None and holder.id in claim.released
+
+    def recall_read(self, items: Iterable[Leased]) -> Recall:
+        """Return the numbered recall of a holder's conflicting read leases."""
+        return _read_recall(items, self._next_number())
+
+    def recalled_read(self, change: Change, conflicts: Mapping[str, Sequence[Leased]]) -> None:
+        """Record that the read leases that blocked a change have been released or have expired."""
+        change.was_held = True
+        with self._lock:
+            for session_id, items in conflicts.items():
+                for one in items:
+                    self._claims.get(one, _Claim()).released.add(session_id)
+
+    def finish(self, change: Change, now_s: float) -> None:
+        """End a change's claims. If it needed a recall, keep them for a while: the next change then needs none."""
+        self._has_claims(now_s)
+        if change.was_held:
+            self._cooling_claims.append((now_s + _COOLDOWN_S, change.noted))
+        else:
+            self._unclaim(change.noted)
+
+    def _has_claims(self, now_s: float) -> bool:
+        """End the claims that have cooled down, and return whether any are left."""
+        while self._cooling_claims and self._cooling_claims[0][0] <= now_s:
+            self._unclaim(self._cooling_claims.popleft()[1])
+        return bool(self._claims)
+
+    def _unclaim(self, items: Iterable[Leased]) -> None:
+        with self._lock:
+            for one in items:
+                claim = self._claims[one]
+                claim.changes -= 1
+                if not claim.changes:
+                    del self._claims[one]
+
+    # Exclusive leases.
+
+    def level(self, directory: InodeId) -> Level:
+        """Return EXCLUSIVE or IDLE if any session has such a lease on the directory, and otherwise NONE."""
+        if directory not in self.owners:
+            return Level.NONE
+        return Level.IDLE if directory in self._idle else Level.EXCLUSIVE
+
+    def owned_by_others(self, by: Holder | None, directories: Iterable[InodeId]) -> list[InodeId]:
+        """Return those of the directories on which a holder other than `by` has an exclusive or idle lease."""
+        return [one for one in directories if self.owners.get(one, by) is not by] if self.owners else []
+
+    def is_available(self, holder: Holder, directory: InodeId, now_s: float) -> bool:
+        """Return whether the holder can get an exclusive lease once no other has the directory cached."""
+        cooling = self._cooling_directories
+        while cooling and cooling[first := next(iter(cooling))] <= now_s:
+            del cooling[first]
+        is_free = self.owners.get(directory, holder) is holder and directory not in cooling
+        return holder.may_read and is_free and len(self.owners) < _EXCLUSIVE_MAX
+
+    def caching(self, directory: InodeId, but: Holder | None, now_s: float) -> list[Holder]:
+        return [one for one in self.holders.values() if one is not but and one.caches(directory, now_s)]
+
+    def recall_caches(self, directory: InodeId, but: Holder | None, now_s: float) -> list[tuple[Holder, Recall]]:
+        """Return the recalls that make all other holders drop the directory from their caches."""
+        return [(one, one.recall_cache(directory, self._next_number())) for one in self.caching(directory, but, now_s)]
+
+    def acquire(self, holder: Holder, directory: InodeId, now_s: float) -> bool:
+        """Grant an exclusive lease, unless it is unavailable or another holder has the directory cached."""
+        if not self.is_available(holder, directory, now_s) or self.caching(directory, holder, now_s):
+            return False
+        self.assign(holder, directory)
+        return True
+
+    def resume(self, holder: Holder, directory: InodeId) -> bool:
+        """Make an idle lease exclusive again. Return False if the holder does not have it, or it is being recalled."""
+        if self.owners.get(directory) is not holder or directory in holder.recalled:
+            return False
+        self.assign(holder, directory)
+        return True
+
+    def assign(self, holder: Holder, directory: InodeId) -> None:
+        """Record an exclusive lease without checks: a stored one, or one on a directory that nobody else has seen."""
+        self.owners[directory] = holder
+        self._idle.discard(directory)
+
+    def recall_exclusive(self, directories: Iterable[InodeId], now_s: float) -> dict[Holder, Recall]:
+        """Return the recalls of those exclusive and idle leases that are not being recalled yet."""
+        recalls: dict[Holder, Recall] = {}
+        for one in directories:
+            if (holder := self.owners.get(one)) is not None and one not in holder.recalled:
+                if not holder.recalled:
+                    holder.progress_s = now_s
+                holder.recalled.add(one)
+                recalls.setdefault(holder, Recall(Level.READ)).directories.append(one)
+        return recalls
+
+    def release(self, holder: Holder, directories: Iterable[InodeId], to: Level, now_s: float) -> list[InodeId]:
+        """Lower the holder's exclusive leases to IDLE or READ. Return the directories on which it had one."""
+        owned = [one for one in dict.fromkeys(directories) if self.owners.get(one) is holder]
+        if to is Level.IDLE:
+            self._idle.update(owned)
+            return owned
+        for one in owned:
+            del self.owners[one]
+            self._idle.discard(one)
+            if one in holder.recalled:
+                holder.recalled.remove(one)
+                self._cooling_directories.pop(one, None)
+                self._cooling_directories[one], holder.progress_s = now_s + _COOLDOWN_S, now_s
+        return owned
+
+    def recalled_idle(self, holder: Holder, directories: Iterable[InodeId]) -> list[InodeId]:
+        """Return those of the directories that may be taken from the holder once its leases have expired."""
+        return [one for one in directories if one in holder.recalled and one in self._idle]
+
+
+def _read_recall(items: Iterable[Leased], number: int = 0) -> Recall:
+    recall = Recall(Level.NOTIFY, number=number)
+    for one in items:
+        if isinstance(one, tuple):
+            recall.names.append(one)
+        else:
+            recall.inodes.append(one)
+    return recall

@@ -1,0 +1,212 @@
+"""A mount's lease table: decides which replies enter the inode cache, and removes what the namenode recalls.
+
+What the cache holds is leased (wire/leases.py): attributes at NOTIFY, and names, listings and layouts at READ. A reply
+grants those leases, but a recall may overtake it. So every event that ends a lease begins a new epoch. A caller notes
+the `epoch` before its request and passes it with the reply, which is cached only if its lease has not ended since.
+
+The table does no I/O and reads no clock. Read leases expire all together, by `SessionClient.has_lease`. Exclusive
+leases come with their own state and operation queue (writeback/).
+"""
+
+from __future__ import annotations
+
+from collections import OrderedDict
+from collections.abc import Collection, Iterable
+from dataclasses import dataclass
+from typing import Final
+
+from dfslib.model import Attr, InodeId
+from dfslib.vfs.cache.dentries import Name
+from dfslib.vfs.cache.inodes import InodeCache
+from dfslib.wire.session import Content, Level, Recall
+
+_KEPT: Final = 1 << 13
+"""The ends of this many inodes' and names' leases are remembered. An older reply is not cached."""
+
+
+@dataclass(slots=True)
+class _Ends:
+    """The epochs in which this mount last changed an item, lost its lease on it, and released that lease by itself."""
+
+    changed_here: int = 0
+    lost: int = 0
+    released: int = 0
+
+
+_NEVER: Final = _Ends()
+
+
+class _Log:
+    """The latest ends of leases. Those up to the epoch `floor` are no longer recorded."""
+
+    def __init__(self, floor: int = 0) -> None:
+        self.floor = floor
+        self._ends: OrderedDict[InodeId | Name, _Ends] = OrderedDict()
+
+    def __getitem__(self, item: InodeId | Name) -> _Ends:
+        return self._ends.get(item, _NEVER)
+
+    def note(self, item: InodeId | Name) -> _Ends:
+        """Return the item's record, for the caller to enter a new end."""
+        ends = self._ends[item] = self._ends.pop(item) if item in self._ends else _Ends()
+        if len(self._ends) > _KEPT:
+            oldest = self._ends.popitem(last=False)[1]
+            self.floor = max(self.floor, oldest.changed_here, oldest.lost)
+        return ends
+
+
+class _NameChanges:
+    """A context for this mount's name changes. A reply that overlaps one may predate it."""
+
+    def __init__(self, leases: LeaseTable) -> None:
+        self._leases = leases
+        self._in_progress = 0
+        self._ended = 0
+
+    def __enter__(self) -> None:
+        self._in_progress += 1
+
+    def __exit__(self, *_: object) -> None:
+        self._in_progress -= 1
+        self._ended = self._leases.advance()
+
+    def since(self, epoch: int) -> bool:
+        return self._in_progress > 0 or self._ended > epoch
+
+
+class LeaseTable:
+    def __init__(self, cache: InodeCache) -> None:
+        self.cache: Final = cache
+        self.epoch = 0
+        self.changing_names: Final = _NameChanges(self)
+        self._inodes, self._names = _Log(), _Log()
+        """Separate, so that releasing many inodes at once does not make the names in flight look changed."""
+        self._disconnected = 0
+        self._read_recalled = 0
+        """The last epoch in which read leases were recalled. Such a recall ends those of all replies in flight."""
+        self._name_lost = 0
+        self._released = 0
+
+    def advance(self) -> int:
+        """Begin a new epoch and return it."""
+        self.epoch += 1
+        return self.epoch
+
+    # Events that end leases.
+
+    def recall(self, recall: Recall) -> Collection[InodeId | None]:
+        """Lower leases to NOTIFY or NONE, and drop what they covered.
+
+        Return the files whose opens must be reported before the recall is confirmed. A None stands for all files.
+        """
+        if recall.to is Level.NOTIFY:
+            return self._recall_read(recall)
+        for ino in (*recall.inodes, *recall.contents, *recall.directories):
+            self._lose(ino)
+        for name in recall.names:
+            self._name_lost = self._names.note(name).lost = self.advance()
+            self.cache.name_changed(*name)
+        for directory in recall.directories:
+            self._read_recalled = self.epoch
+            self.cache.forget_names(directory)
+        return ()
+
+    def _recall_read(self, recall: Recall) -> Collection[InodeId | None]:
+        self._read_recalled = self.advance()
+        moves_directory = False
+        for ino in recall.inodes:
+            self.cache.forget_layout(ino)
+        for parent, name in recall.names:
+            led_to = self.cache.find(parent, name)
+            if led_to not in recall.inodes:  # a name that is no longer cached may have been a directory's
+                attr = None if led_to is None else self.cache.attr(led_to)
+                moves_directory |= attr is None or attr.is_dir
+            self.cache.name_changed(parent, name)
+            self.cache.forget_listing(parent)
+        return [None] if moves_directory else recall.inodes
+
+    def _lose(self, ino: InodeId) -> _Ends:
+        self.cache.changed(ino)
+        ends = self._inodes.note(ino)
+        ends.lost = self.advance()
+        return ends
+
+    def release(self, ino: InodeId) -> None:
+        """Record that this mount is releasing its leases on an inode and its entries, which are no longer cached."""
+        ends = self._lose(ino)
+        self._released = ends.released = ends.lost
+
+    def changed_here(self, ino: InodeId) -> None:
+        """Record a change of the inode by this mount."""
+        self.cache.changed(ino)
+        self.outdate_answers(ino)
+
+    def outdate_answers(self, ino: InodeId) -> None:
+        """Treat replies in flight about the inode as outdated, but keep what is cached."""
+        self._inodes.note(ino).changed_here = self.advance()
+
+    def renamed(self, name: Name) -> None:
+        """Record that this mount has renamed something from or to the name."""
+        self._names.note(name).changed_here = self.advance()
+
+    def disconnected(self) -> None:
+        """End all leases, including those of replies in flight."""
+        self._disconnected = self.advance()
+        self._inodes, self._names = _Log(self.epoch), _Log(self.epoch)
+        self.cache.clear()
+
+    # Replies. `epoch` is the one in which the request was made.
+
+    def learn(self, attr: Attr, epoch: int, content: Content | None = None) -> None:
+        """Cache attributes, and the file's layout if given."""
+        if self.has_changed(attr.ino, epoch):
+            self.cache.changed(attr.ino)  # the order of the reply and the change is unknown
+        else:
+            self.cache.learn(attr, content if self._read_recalled <= epoch else None)
+
+    def learn_name(self, name: Name, ino: InodeId | None, epoch: int) -> None:
+        """Cache the result of a lookup. `ino` is None if the name does not exist."""
+        if not self.changing_names.since(epoch):
+            self.learn_own_name(name, ino, epoch)
+
+    def learn_own_name(self, name: Name, ino: InodeId | None, epoch: int) -> None:
+        """Like `learn_name`, for a name that this mount has created or removed."""
+        if self._covers_entries(name[0], epoch) and not self.name_has_changed(name, epoch):
+            self.cache.enter(*name, ino)
+
+    def learn_listing(self, directory: InodeId, names: Collection[bytes], epoch: int) -> None:
+        """Record that these are all names of the directory. Each must have been passed to `learn_name`."""
+        if self._covers_entries(directory, epoch) and self._name_lost <= epoch and not self.changing_names.since(epoch):
+            self.cache.listed(directory, names)
+
+    def _covers_entries(self, directory: InodeId, epoch: int) -> bool:
+        return max(self._names.floor, self._read_recalled) <= epoch and not self.was_any_released([directory], epoch)
+
+    # What has happened since an epoch.
+
+    def is_too_old(self, epoch: int) -> bool:
+        """Return whether any name may have changed unnoticed, for example because the connection was lost."""
+        return self._names.floor > epoch
+
+    def has_changed(self, ino: InodeId, epoch: int) -> bool:
+        """Return whether any client, including this mount, may have changed the inode."""
+        ends = self._inodes[ino]
+        return self._inodes.floor > epoch or ends.changed_here > epoch or ends.lost > epoch
+
+    def others_have_changed(self, ino: InodeId, epoch: int) -> bool:
+        """Return whether another client is known to have changed the inode, or could do so unnoticed."""
+        return self._disconnected > epoch or self._inodes[ino].lost > epoch
+
+    def name_has_changed(self, name: Name, epoch: int) -> bool:
+        """Return whether another client may have changed the name."""
+        return self._names.floor > epoch or self._names[name].lost > epoch
+
+    def was_renamed(self, name: Name, epoch: int) -> bool:
+        """Return whether this mount has renamed from or to it. If that is unknown, `name_has_changed` is true."""
+        return self._names[name].changed_here > epoch
+
+    def was_any_released(self, inodes: Iterable[InodeId], epoch: int) -> bool:
+        """Return whether any of the inodes may have been passed to `release`."""
+        if self._released <= epoch:
+            return False
+        return self._inodes.floor > epoch or any(self._inodes[ino].released > epoch for ino in inodes)
