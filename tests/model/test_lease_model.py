@@ -192,8 +192,12 @@ class Mount:
         sent_s, epoch = self.world.now_s, self.leases.epoch
 
         def answered(result):
-            self.unanswered -= 1
             self.until_s = max(self.until_s, sent_s + LEASE_S)
+            self.world.running.append(resume_caller(result))
+
+        def resume_caller(result):
+            yield  # later recalls may be handled first
+            self.unanswered -= 1
             then(result, epoch)
 
         self.unanswered += 1

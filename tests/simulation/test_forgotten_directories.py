@@ -9,8 +9,8 @@ from unittest.mock import patch
 import pytest
 
 from dfslib.errors import Stale
-from dfslib.model import ROOT, InodeId
-from dfslib.namenode.sessions.session import Session
+from dfslib.model import ROOT
+from dfslib.namenode.sessions.lease_table import Holder
 from tests.simulation.cluster import Mount
 from tests.simulation.kernel import caller
 from tests.simulation.own_directories import Program
@@ -47,18 +47,18 @@ async def open_behind_a_rename(scene: Scene, path: str, renamed: str, *, has_lea
 
 async def until_asked_to_forget(program: Program) -> None:
     """It makes files until its mount wants their directory."""
-    is_asked, forget = Event(), Session.forget_directory
+    is_asked, forget = Event(), Holder.recall_cache
 
-    async def watched(session: Session, directory: InodeId) -> None:
+    def watched(*arguments):
         is_asked.set()
-        await forget(session, directory)
+        return forget(*arguments)
 
     async def make() -> None:
         for number in range(100):
             if not is_asked.is_set():
                 await program.make(b"%d" % number, 1)
 
-    with patch.object(Session, "forget_directory", watched):
+    with patch.object(Holder, "recall_cache", watched):
         making = create_task(make())
         await is_asked.wait()
     making.cancel()

@@ -63,7 +63,8 @@ def test_a_read_lease_blocks_others_until_it_is_recalled_or_has_expired(table, a
     change, items = Change(b), {FILE: False, NAME: False}
     assert conflicts(table, Change(a), a, items) is None
     assert conflicts(table, Change(b), b, items, LEASE_WAIT_S) is None
-    assert (held := conflicts(table, change, b, items)) == {"a": [FILE, NAME]}
+    held = conflicts(table, change, b, items)
+    assert held == {"a": [FILE, NAME]}
     assert table.recall_read(held["a"]) == Recall(Level.NOTIFY, [FILE], [NAME], number=1)
     table.recalled_read(change, held)
     assert conflicts(table, change, b, items) is None
