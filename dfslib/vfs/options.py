@@ -16,7 +16,7 @@ class Options(NamedTuple):
     timeout_s: float = 30.0
     """How long a call waits for an unreachable namenode or datanode."""
     names: int = DEFAULT_NAMES
-    """How many names stay cached after the kernel has forgotten them."""
+    """The limit on cached names and inodes."""
     token: TokenSource | None = None
     local_folders: tuple[Path, ...] = ()
     """The folders that hold the sockets of this host's datanodes (runtime/local_sockets.py)."""

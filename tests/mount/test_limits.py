@@ -3,8 +3,13 @@
 from __future__ import annotations
 
 import asyncio
+import os
+import re
 import time
+from functools import partial
 from pathlib import Path
+
+import pytest
 
 from dfslib.model import ROOT, FileType
 from dfslib.namenode.metadata.engine import Txn
@@ -69,6 +74,41 @@ def test_a_directory_of_100000_entries(make_cluster: MakeCluster, make_mount: Ma
         f"assert len([name for name in seen if name.startswith('entry')]) == {ENTRIES}",
         mount.path,
     )
+
+
+def test_names_bounds_the_memory_of_a_walk_and_spares_what_is_in_use(make_cluster, make_mount, tmp_path):
+    if tuple(map(int, re.findall(r"\d+", os.uname().release)[:2])) < (6, 18):
+        pytest.skip("this kernel cannot be asked to forget inodes")
+    cluster = make_cluster(1)
+    cluster.namenode.stop()
+    engine = LmdbEngine(Path(cluster.namenode.env["DFS_DB_PATH"]), SYSTEM)
+    kinds = (FileType.FILE, FileType.FILE, FileType.SYMLINK)
+
+    def fill(top, count, txn):
+        top = create(txn, ROOT, top, NewInode(type=FileType.DIRECTORY, mode=0o755), 1).ino
+        for number in range(count):
+            if number % 30 == 0:
+                parent = create(txn, top, b"%d" % number, NewInode(type=FileType.DIRECTORY, mode=0o755), 1).ino
+            kind = kinds[number % 3]
+            new = NewInode(type=kind, mode=0o644, target=b"target" if kind is FileType.SYMLINK else b"")
+            create(txn, parent, b"%d" % number, new, 1)
+
+    for top, count in ((b"first", 30_000), (b"second", 60_000)):
+        asyncio.run(engine.transact(partial(fill, top, count)))
+    engine.close()
+    cluster.namenode.start()
+    cluster.wait_alive()
+    mount = make_mount(cluster.url, "-o", "names=10000")
+    (tmp_path / "local").write_text("local")
+    run(f"mount --bind {tmp_path}/local first/0/0", mount.path)
+    try:
+        assert run("find first -size -9 | wc -l", mount.path) == "31001\n"
+        before = peak_rss(mount.pid)
+        assert run("find second -size -9 | wc -l", mount.path) == "62001\n"
+        assert peak_rss(mount.pid) - before < 4 * MIB
+        assert (mount.path / "first/0/0").read_text() == "local"
+    finally:
+        run("umount first/0/0", mount.path)
 
 
 def test_a_hole_of_100_gigabytes(mount: Mount, folder: Path) -> None:

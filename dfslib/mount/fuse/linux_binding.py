@@ -16,6 +16,7 @@ import struct
 import threading
 from collections.abc import Callable, Iterable, Sequence
 from functools import partial
+from itertools import islice
 from pathlib import Path
 from typing import Final
 
@@ -44,6 +45,8 @@ _READ_POLL_S: Final = 0.002
 """Reads in progress are polled for, because an event for each would slow all reads."""
 _LONG: Final = fuse.REQUEST_MAX // 2
 """A request of this size is a large write, which is usually followed by another."""
+_PRUNE_BATCH: Final = 512
+"""The kernel is asked to forget inodes whenever this many more have been returned to it beyond the limit."""
 _BACKGROUND: Final = 128
 """The limit on concurrent read-ahead and direct I/O requests. The kernel's default of 12 leaves datanodes idle."""
 _PIECES_MAX: Final = 512
@@ -89,7 +92,13 @@ class LinuxBinding:
         self._own_device: str | None = None
         """`Mounted.device` of this mount."""
         self._references: dict[InodeId, int] = {}
-        """The kernel's lookup count of each inode: the references returned to it, minus those it forgot."""
+        """The kernel's lookup count of each inode: the references returned to it, minus those it forgot. The inode
+        that was returned longest ago comes first.
+        """
+        self._inodes_max: int | None = None
+        """The limit on `_references`, if the kernel can be asked to forget inodes."""
+        self._excess = 0
+        """The references returned beyond that limit since the last such request."""
         self._outside: set[InodeId] = set()
         """The directories above a mounted subdirectory."""
         self._running: dict[int, asyncio.Task[None]] = {}
@@ -440,11 +449,24 @@ class LinuxBinding:
             self._reply_error(unique, answer.error)
             return
         for ino in answer.nodes:
-            self._references[ino] = self._references.get(ino, 0) + 1
+            self._references[ino] = self._references.pop(ino, 0) + 1
             self._outside.discard(ino)  # another host has moved it into the subdirectory
         if not self._reply(unique, answer.pieces):
             for ino in answer.nodes:  # the kernel rejected the reply, so it will send no FORGET
                 self._drop(ino, 1)
+        if self._inodes_max is not None and (surplus := len(self._references) - self._inodes_max) > 0:
+            self._excess += len(answer.nodes)
+            if self._excess >= _PRUNE_BATCH:
+                self._prune(min(surplus, 2 * self._excess))  # twice as many, because some are in use
+
+    def _prune(self, count: int) -> None:
+        """Ask the kernel to forget the oldest inodes. Otherwise it keeps all of them while it has free memory."""
+        assert self._notifier is not None
+        self._excess = 0
+        oldest = list(islice(self._references, count))
+        for ino in oldest:  # those that stay get another turn after all others
+            self._references[ino] = self._references.pop(ino)
+        self._notifier.prune(oldest)
 
     def _reply(self, unique: int, pieces: Sequence[Buffer]) -> bool:
         if len(pieces) > _PIECES_MAX:
@@ -484,6 +506,7 @@ class LinuxBinding:
             minor, offered = min(minor, cap), fuse.flags_up_to(cap, offered)
         minor = min(minor, fuse.MINOR_MAX)
         self._requests.limit_to(minor)
+        self._inodes_max = self._options.inodes_max if minor >= fuse.PRUNE_SINCE else None
         agreed = offered & (fuse.WANTED | (Init.EXPORT_SUPPORT if self._options.handles else Init.NO_EXPORT_SUPPORT))
         if os.geteuid() != 0:  # passthrough needs root, and would use up a level of file system stacking
             agreed &= ~Init.PASSTHROUGH

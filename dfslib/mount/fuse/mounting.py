@@ -57,6 +57,7 @@ class MountOptions(NamedTuple):
     - `allow_other`: let other users access the mount.
     - `max_minor`: caps the FUSE protocol version and its flags.
     - `handles`: let programs open files by handle (open_by_handle_at(2)).
+    - `inodes_max`: the kernel is asked to forget the oldest inodes beyond this number.
     """
 
     source: str
@@ -64,6 +65,7 @@ class MountOptions(NamedTuple):
     allow_other: bool = False
     max_minor: int | None = None
     handles: bool = True
+    inodes_max: int | None = None
 
 
 async def attach(mountpoint: Path, options: MountOptions) -> int:

@@ -162,6 +162,14 @@ class KernelNotifier:
         inodes = (ROOT, *self._known)  # the kernel never looks up the root
         return self._put(self._of_names, (_inode(ino, attributes_only=False) for ino in inodes))
 
+    def prune(self, inodes: Sequence[InodeId]) -> None:
+        """Make the kernel forget those of the inodes that are not in use. Needs the minor version PRUNE_SINCE.
+
+        Open files, working directories, mount points and their ancestors stay (d_prune_aliases in fs/dcache.c).
+        """
+        body = fuse.PRUNE.pack(len(inodes), 0, 0), struct.pack(f"={len(inodes)}Q", *inodes)
+        self._put(self._of_names, [_message(fuse.NOTIFY_PRUNE, *body)])
+
     def knows(self, ino: InodeId) -> bool:
         return ino == ROOT or ino in self._known
 

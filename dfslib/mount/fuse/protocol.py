@@ -194,6 +194,8 @@ BACKING_CLOSE: Final = 0x4004E502
 INVAL_INODE: Final = Struct("=Qqq")
 INVAL_ENTRY: Final = Struct("=QII")
 STORE: Final = Struct("=QQII")
+PRUNE: Final = Struct("=IIQ")
+"""count, padding, spare. That many node ids follow."""
 EXPIRE_ONLY: Final = 1
 _ATTR: Final = Struct("=QQQqqqIIIIIIIIII")
 _STATX: Final = Struct("=16xIIQIIIH2xQQQQ" + "qI4x" * 4 + "IIII112x")
@@ -209,6 +211,9 @@ _STATFS: Final = Struct("=QQQQQIIII6I")
 NOTIFY_INVAL_INODE: Final = 2
 NOTIFY_INVAL_ENTRY: Final = 3
 NOTIFY_STORE: Final = 4
+NOTIFY_PRUNE: Final = 9
+PRUNE_SINCE: Final = 45
+"""The minor version that added NOTIFY_PRUNE, in Linux 6.18."""
 OPEN_KILL_SUIDGID: Final = 1
 FOPEN_DIRECT_IO: Final = 1
 FOPEN_KEEP_CACHE: Final = 2

@@ -26,6 +26,7 @@ from dfslib.runtime.logs import event
 from dfslib.runtime.serving import tune_malloc
 from dfslib.runtime.shown_token import TokenSource
 from dfslib.runtime.system import SYSTEM
+from dfslib.vfs.cache.dentries import NAMES_MIN
 from dfslib.vfs.cache.inodes import DEFAULT_NAMES
 from dfslib.vfs.filesystem import FileSystem
 from dfslib.vfs.options import Options
@@ -126,7 +127,7 @@ async def _serve(filesystem: FileSystem, settings: MountSettings, ready: Callabl
         return
     options = MountOptions(
         settings.source or settings.url, settings.kernel_options, settings.allow_other, settings.max_fuse_minor,
-        handles=settings.handles and not narrowing,
+        handles=settings.handles and not narrowing, inodes_max=max(NAMES_MIN, settings.names),
     )  # fmt: skip
     binding = LinuxBinding(
         filesystem, settings.mountpoint, options, Owners(settings.uid, settings.gid), SYSTEM.executor

@@ -27,8 +27,8 @@ SETTLING_S: Final = 1.0
 """A path walk may still be using a dentry this long after it was dropped."""
 _FORGOTTEN_S: Final = 5.0
 """After this time no path walk uses an evicted name, or still holds the inode that it led to."""
-_KEPT: Final = 1 << 16
-"""The lower bound of the name limit. A name takes about 350 bytes."""
+NAMES_MIN: Final = 1 << 13
+"""The lower bound of the name limit: twice the longest page of a listing. A name takes about 350 bytes."""
 _EVICTION_BATCH: Final = 1024
 """Names are evicted once this many have been added beyond the limit."""
 _EVICTION_STEPS: Final = 8 * _EVICTION_BATCH
@@ -203,7 +203,7 @@ class Dentries:
     ) -> None:
         self._on_forgotten = on_forgotten
         self._on_full = on_full
-        self._limit = max(_KEPT, limit)
+        self._limit = max(NAMES_MIN, limit)
         self._monotonic = monotonic
         self._is_directory = is_directory
         self._leads_to: OrderedDict[Name, InodeId] = OrderedDict()
@@ -393,6 +393,8 @@ class Dentries:
             del self._leads_to[key]
             self._remove_child(*key)
             self._on_forgotten(*key)
+        for key in self._forgotten.of(ino):
+            self._forgotten.pop(key)
 
     def _remove_child(self, parent: InodeId, name: bytes) -> None:
         names = self._below[parent]

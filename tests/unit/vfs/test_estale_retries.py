@@ -200,7 +200,7 @@ def test_a_name_that_the_kernel_never_had_makes_nothing_suspect(clock: Clock) ->
 
 
 def test_an_evicted_name_is_suspect_if_it_changes_before_the_kernel_has_expired_it(clock, monkeypatch):
-    monkeypatch.setattr("dfslib.vfs.cache.dentries._KEPT", 2)
+    monkeypatch.setattr("dfslib.vfs.cache.dentries.NAMES_MIN", 2)
     names = Dentries(clock, is_directory)
     names.learn(ROOT, b"x", X)
     names.learn(ROOT, b"y", Y)
@@ -214,7 +214,7 @@ def test_an_evicted_name_is_suspect_if_it_changes_before_the_kernel_has_expired_
 
 
 def test_of_names_that_are_too_many_those_of_directories_stay(clock: Clock, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("dfslib.vfs.cache.dentries._KEPT", 1)
+    monkeypatch.setattr("dfslib.vfs.cache.dentries.NAMES_MIN", 1)
     names = Dentries(clock, is_directory)
     names.learn(ROOT, b"d", D)
     names.learn(D, b"e", E)
@@ -230,7 +230,7 @@ def test_of_names_that_are_too_many_those_of_directories_stay(clock: Clock, monk
 def test_what_has_lost_its_name_here_is_suspect_when_its_directory_is(
     clock: Clock, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("dfslib.vfs.cache.dentries._KEPT", 1)
+    monkeypatch.setattr("dfslib.vfs.cache.dentries.NAMES_MIN", 1)
     names = Dentries(clock, is_directory)
     names.learn(ROOT, b"d", D)
     names.learn(D, b"x", X)
