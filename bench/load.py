@@ -1,4 +1,4 @@
-"""A minimal HTTP client with prebuilt requests, which uses far less CPU time than the servers, and timers."""
+"""Timers, and a minimal HTTP client for benchmarks. It sends prebuilt requests, so it needs little CPU time."""
 
 from __future__ import annotations
 

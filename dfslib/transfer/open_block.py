@@ -210,7 +210,7 @@ class OpenBlock:
 
     def _read_error(self, error: OSError, position: int) -> BadBlock | InputOutput:
         if error.errno in MEDIA_ERRNOS:
-            return BadBlock(f"the disk cannot read it at {position}: {error.strerror}")
+            return BadBlock(f"the disk cannot read the block file at byte {position}: {error.strerror}")
         return InputOutput(f"block {format_block(self.block)} cannot be read: {error}")
 
     def _advise(self, count: int) -> None:

@@ -236,8 +236,8 @@ def _read_identity(root: Path) -> Identity | None:
     except FileNotFoundError:
         return None
     except UNDECODABLE as error:
-        # A new identity would orphan the volume's blocks, so the operator has to decide.
-        raise InputOutput(f"the volume's identity cannot be read: {error}", str(root / _IDENTITY)) from None
+        advice = "restore it from a backup, because a new identity would orphan the volume's blocks"
+        raise InputOutput(f"the volume's identity is corrupt ({error}): {advice}", str(root / _IDENTITY)) from None
     if identity.format > FORMAT_VERSION:
         raise ForeignVolume(too_new("the volume", identity.format), str(root))
     if identity.format < FIRST_FORMAT or not identity.node_id:

@@ -48,5 +48,8 @@ class Recalls(Protocol):
         ...
 
     def over(self, change: Change) -> None:
-        """End the change, after its transaction was committed and reported to commit observers, or was abandoned."""
+        """Allow read leases again on what `change` affects, possibly after a delay.
+
+        Call this once its transaction is abandoned, or is committed and reported to the commit observers.
+        """
         ...

@@ -69,12 +69,13 @@ class Repair:
         prove: Callable[[Finding], None] = lambda finding: None,
         sent_to: Callable[[NodeId], int] = lambda node: 0,
     ) -> None:
-        """Set up repair.
+        """Set up replica repair.
 
-        `wanted` returns a block's replication factor, or REPLICATION_ALL. While `is_held` returns True, no replica is
-        deleted, not even a surplus one. `is_indexed` returns whether the block indexes are complete. `prove` takes a
-        finding of surplus replicas, and drops them once the others are verified. `sent_to` counts the blocks in flight
-        to a datanode.
+        - `wanted` returns a block's replication factor, or REPLICATION_ALL for a replica on every datanode.
+        - `is_held` returns True while no replica may be deleted, not even a surplus one.
+        - `is_indexed` returns whether the block indexes are complete.
+        - `prove` verifies the replicas that a block will keep, and then deletes its surplus ones.
+        - `sent_to` returns the number of blocks in flight to a datanode.
         """
         self._sent_to = sent_to
         self._engine = engine
