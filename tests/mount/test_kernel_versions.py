@@ -144,5 +144,5 @@ def test_newer_calls_work_or_fail_as_on_that_kernel(cluster, make_mount, top, mi
     here = mount.path / top
     assert calls("print(error_of(tmpfile))", here) == ["ok" if minor >= 37 else "ENOTSUP"]
     assert (run("touch f; stat -c %W f", here) != "0\n") == (minor >= 39)
-    assert ("Inappropriate ioctl" in attempt("lsattr f", here, LC_ALL="C").stderr) == (minor < 34)
+    assert ("not supported" in attempt("lsattr f", here, LC_ALL="C").stderr) == (minor < 34)
     assert calls("rename2('f', 'g', WHITEOUT); print(stat.S_ISCHR(os.stat('f').st_mode))", here) == ["True"]
