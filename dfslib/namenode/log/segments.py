@@ -132,6 +132,12 @@ class SegmentWriter:
 
     def resume(self, path: Path, last: Stored, *, is_synced: bool) -> None:
         """Continue an existing segment after its `last` record, and make what was read from it durable."""
+        if not is_synced and last.start == 0:  # the sync of its name may have failed, too
+            try:
+                self._disk.replace_file(path, path.read_bytes()[: last.end], private=True)
+            except OSError as error:
+                if error.errno not in NO_SPACE:  # a full disk must not prevent a start
+                    raise
         self._open(path, 0)
         os.ftruncate(self._fd, last.end)
         if not is_synced:  # after a failed sync the kernel treats the pages as clean (runtime/disk.py)
