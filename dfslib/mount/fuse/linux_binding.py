@@ -454,7 +454,7 @@ class LinuxBinding:
         if not self._reply(unique, answer.pieces):
             for ino in answer.nodes:  # the kernel rejected the reply, so it will send no FORGET
                 self._drop(ino, 1)
-        if self._inodes_max is not None and (surplus := len(self._references) - self._inodes_max) > 0:
+        if answer.nodes and self._inodes_max and (surplus := len(self._references) - self._inodes_max) > 0:
             self._excess += len(answer.nodes)
             if self._excess >= _PRUNE_BATCH:
                 self._prune(min(surplus, 2 * self._excess))  # twice as many, because some are in use
