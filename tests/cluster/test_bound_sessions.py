@@ -112,7 +112,7 @@ def is_wrong(operation: wire.Operation, found: Outcome, theirs: set[InodeId], ab
     if isinstance(found, wire.Entries):
         return any(entry.attr.ino in theirs for entry in found.entries)
     if isinstance(found, wire.Attributes) and found.attr.ino in above:
-        return not isinstance(operation, wire.GetAttr | wire.Lookup)
+        return not isinstance(operation, wire.GetAttr | wire.Resolve | wire.Lookup)
     named = {getattr(operation, name, 0) for name in ("ino", "parent", "new_parent", "source", "target")}
     return bool(named & (theirs | above)) or (isinstance(found, wire.Attributes) and found.attr.ino in theirs)
 
