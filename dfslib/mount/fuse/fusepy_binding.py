@@ -27,7 +27,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any, Final, TypeVar
 
-from dfslib.errors import DfsError, InputOutput, InvalidArgument, NotSupported, Stale
+from dfslib.errors import DfsError, InputOutput, InvalidArgument, NoAttribute, NotSupported, Stale
 from dfslib.model import ROOT, TYPE_BITS, Attr, InodeId
 from dfslib.mount.fuse import libfuse
 from dfslib.mount.fuse.mounting import unmount
@@ -375,6 +375,8 @@ class _Operations:
         }
 
     def getxattr(self, path: str, name: str, _position: int = 0) -> bytes:
+        if name == "security.capability":  # as for a local file without capabilities
+            raise NoAttribute
         caller, raw = self._caller(), _xattr_name(name)
         return self._with(path, lambda ino, _: self._fs.getxattr(caller, ino, raw))
 
