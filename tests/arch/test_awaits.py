@@ -18,7 +18,6 @@ EXCEPTIONS = {
     ("dfslib/mount/volumes/driver.py", "Driver.mount"): "whoever changes a volume has the driver's lock",
     ("dfslib/namenode/log/database/postgres.py", "_Connection.query"): "it has the connection's turn",
     ("dfslib/mount/volumes/driver.py", "Driver.remove"): "the catalog removes only the definition that was seen",
-    ("dfslib/namenode/log/database/driver.py", "DatabaseLog._quarantine_if_replaced"): "one task follows the log",
     ("dfslib/namenode/log/raft/store.py", "Store._apply"): "its caller has the store's lock",
 }
 """Functions that are right all the same, and why."""
