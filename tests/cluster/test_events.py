@@ -282,7 +282,7 @@ def test_another_past_and_what_is_not_kept(make_cluster: MakeCluster) -> None:
         first = next(events)
         with dfs.watch("/d", f"1-{first.position.partition('-')[2]}") as others:
             assert next(others).kind == "reset"
-        with pytest.raises(OSError, match="no position"):
+        with pytest.raises(OSError, match="not an event position"):
             dfs.watch("/d", "nonsense")
         wait_copied(cluster)
         lose_namenode(cluster)
