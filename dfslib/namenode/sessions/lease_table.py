@@ -340,6 +340,8 @@ class LeaseTable:
         if to is Level.IDLE:
             self._idle.update(owned)
             return owned
+        if owned:
+            self._regained_entries(holder, set(owned))
         for one in owned:
             del self.owners[one]
             self._idle.discard(one)
@@ -348,6 +350,16 @@ class LeaseTable:
                 self._cooling_directories.pop(one, None)
                 self._cooling_directories[one], holder.progress_s = now_s + _COOLDOWN_S, now_s
         return owned
+
+    def _regained_entries(self, holder: Holder, directories: Container[InodeId]) -> None:
+        """Make changes recall its read leases on these directories' entries, even if it has released them before.
+
+        Under an exclusive lease it has cached entries without a request, so `grant_read` could not withhold any.
+        """
+        with self._lock:
+            for item, claim in self._claims.items():
+                if isinstance(item, tuple) and item[0] in directories:
+                    claim.released.discard(holder.id)
 
     def recalled_idle(self, holder: Holder, directories: Iterable[InodeId]) -> list[InodeId]:
         """Return those of the directories that may be taken from the holder once its leases have expired."""

@@ -137,16 +137,18 @@ class Leases:
         if held.directories:
             await self.recall_directories(held.directories, change.by)
             return
-        await asyncio.gather(*(self._recall_read(*conflict) for conflict in held.holders.items()))
-        self.table.recalled_read(change, held.holders)
+        await asyncio.gather(*(self._recall_read(change, *conflict) for conflict in held.holders.items()))
 
-    async def _recall_read(self, session_id: str, items: Iterable[Leased]) -> None:
+    async def _recall_read(self, change: Change, session_id: str, items: Sequence[Leased]) -> None:
+        """Record the release at once: while the change waits for other holders, this one may get a lease again."""
         if (holder := self.table.holders.get(session_id)) is None:
             return
         recall = self.table.recall_read(items)
         if not await self._ask(holder, recall, holder.expires_s - self._monotonic()):
             holder.settle(recall, is_released=True)  # they have expired, and the recall precedes any renewal
-            self._opens.went_silent(holder)
+            if session_id in self.table.holders:  # otherwise it has ended meanwhile, and will report nothing
+                self._opens.went_silent(holder)
+        self.table.recalled_read(change, {session_id: items})
 
     def over(self, change: Change) -> None:
         self.table.finish(change, self._monotonic())

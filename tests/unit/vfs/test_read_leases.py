@@ -20,6 +20,7 @@ from dfslib.namenode.blocks.moving import MOVING
 from dfslib.namenode.metadata.engine import Txn
 from dfslib.namenode.namespace import records
 from dfslib.namenode.operations.recalls import Change, Held
+from dfslib.namenode.sessions import lease_table
 from dfslib.namenode.sessions.lease_table import LEASE_S
 from dfslib.vfs.filesystem import Caller, Handle
 from tests.cluster.vfs_and_directory import OWNER, Silent
@@ -358,6 +359,31 @@ def test_a_tree_in_memory_is_walked_without_a_question_until_others_change_it() 
         assert await listing(other) == [*names[1:], b"g"]
 
     with_two_mounts(run)
+
+
+def test_a_contended_name_is_recalled_again_after_an_exclusive_lease(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The mount caches a listing under that lease without a request, which would have told it about the contention."""
+    monkeypatch.setattr(lease_table, "_COOLDOWN_S", DEADLINE_S)
+
+    async def run(namenode: InProcess, one: VFS, other: VFS) -> None:
+        other._session.writeback = other._files.writeback = None
+        await other.mknod(PROGRAM, ROOT, b"lock", 0o644, 0)
+        assert await listing(one) == [b"lock"]
+        await other.unlink(PROGRAM, ROOT, b"lock")
+        while not one._writeback._keys.has_names(ROOT):
+            await write(one, b"own", b"")
+            await one.unlink(PROGRAM, ROOT, b"own")
+        assert await listing(one) == []
+        with pytest.raises(NotFound):
+            await other.lookup(PROGRAM, ROOT, b"lock")
+        while not one.is_missing(PROGRAM, ROOT, b"lock"):  # on a busy machine the lease may have expired
+            await one.listxattr(PROGRAM, ROOT)
+        with deaf(one):
+            await other.mknod(PROGRAM, ROOT, b"lock", 0o644, 0)
+            is_missing = one.is_missing(PROGRAM, ROOT, b"lock")
+        assert not is_missing
+
+    with_mounts(2, run, completes=True)
 
 
 async def listing(vfs: VFS) -> list[bytes]:
