@@ -8,7 +8,8 @@ from contextlib import suppress
 from typing import Final, TypeVar
 
 from dfslib.errors import AccessDenied, DfsError, Exists, NotFound, NotPermitted
-from dfslib.model import LOST_FOUND, NAME_MAX, ROOT, Attr, FileType, InodeId, numbered
+from dfslib.model import LOST_FOUND, NAME_MAX, ROOT, AclChange, Attr, FileType, InodeId, numbered
+from dfslib.security.acl import ACCESS_XATTR, ACL_XATTRS, permission_xattr
 from dfslib.vfs.cache.dentries import Name
 from dfslib.vfs.session.client import Call
 from dfslib.wire import session as wire
@@ -39,9 +40,12 @@ class LostFound:
     async def new_file(self, path: str, like: Attr) -> tuple[InodeId, str]:
         """Create an empty file with the owner and permissions of another. Return it and its path."""
         mode = like.unprivileged_mode
-        return await self.store(
+        ino, stored = await self.store(
             path, lambda name: self._create(wire.Create(*name, FileType.FILE, mode, like.uid, like.gid))
         )
+        if like.acl:  # without it, the owning group would get the rights of the mask
+            await self._request(_set_acl(ino, like, ACCESS_XATTR))
+        return ino, stored
 
     async def remove_empty_folders(self) -> None:
         for folder in self._folders[::-1]:
@@ -92,6 +96,17 @@ class LostFound:
 
 def _names(path: str) -> list[bytes]:
     return [part[:NAME_MAX] for part in os.fsencode(path).split(b"/") if part not in (b"", b".", b"..")]
+
+
+def permissions(ino: InodeId, like: Attr) -> list[wire.SetAttr]:
+    """Return the requests that give an inode the ACLs, mode and group in `like`."""
+    if like.type is FileType.SYMLINK:
+        return [wire.SetAttr(ino, gid=like.gid)]
+    return [*(_set_acl(ino, like, name) for name in ACL_XATTRS), wire.SetAttr(ino, like.mode, gid=like.gid)]
+
+
+def _set_acl(ino: InodeId, like: Attr, name: bytes) -> wire.SetAttr:
+    return wire.SetAttr(ino, acl=AclChange(name != ACCESS_XATTR, permission_xattr(like, name)))
 
 
 async def look(request: Call, query: wire.Lookup | wire.GetAttr) -> Attr | None:

@@ -524,8 +524,12 @@ class MetadataWriteback:
         self._keys.require_exclusive([request.parent])
         if self._keys.find(request.parent, request.name) is not None and not request.exclusive:
             raise NotDelegated  # the reply needs the existing file's layout
-        attr = self._run(request, self._keys.next_number(), self._now_ns([request.parent]))
+        now_ns = self._now_ns([request.parent])
+        attr = self._keys.run(request, self._keys.next_number(), now_ns)
         assert attr is not None
+        self._directories.expect(request)
+        self._steps.add_create(wire.Step(request, now_ns, attr.ino), attr)
+        self.completed += 1
         self._keys.made(request.parent, attr)
         after = [self._keys.attr(request.parent)]
         self._directories.keep_numbers()

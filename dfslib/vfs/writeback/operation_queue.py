@@ -71,6 +71,8 @@ class OperationQueue:
         """Where the steps took place, noted when the connection ended: the mount forgets its names then."""
         self._written: dict[InodeId, Attr] = {}
         """The attributes of the files that the steps write."""
+        self._created: dict[InodeId, Attr] = {}
+        """The initial attributes of the inodes that the steps create."""
         self._broken: dict[InodeId, DfsError] = {}
         """Inodes that are not in the state that later steps of the replay expect, with the cause."""
         self._loss: DfsError | None = None
@@ -138,6 +140,10 @@ class OperationQueue:
 
     def add_write(self, step: wire.Step, file: Attr) -> None:
         self._written[step.ino] = file
+        self.add(step)
+
+    def add_create(self, step: wire.Step, attr: Attr) -> None:
+        self._created[step.ino] = attr
         self.add(step)
 
     def add(self, step: wire.Step) -> None:
@@ -222,7 +228,7 @@ class OperationQueue:
         self._is_replaying = True
         self.note_paths()
         self._session.force_reconnect()
-        replay = Replay(self, self._mount, self._paths, self._written, self._note_error)
+        replay = Replay(self, self._mount, self._paths, self._written, self._created, self._note_error)
         try:
             for left in reversed(range(len(self._steps))):
                 step = self._steps[0]
@@ -300,8 +306,10 @@ class OperationQueue:
         done = self._steps.popleft()
         self._bytes -= _size_of(done)
         self._count_opens(done.ino, -done.opens)
-        if done.ino in self._written and self._last.get(done.ino, 0) <= self._count_flushed:
-            del self._written[done.ino]
+        self._created.pop(done.ino, None)
+        for ino in (done.ino, done.replaced):
+            if ino in self._written and self._last.get(ino, 0) <= self._count_flushed:
+                del self._written[ino]
 
     def _count_opens(self, ino: InodeId, more: int) -> None:
         if more:
@@ -312,7 +320,7 @@ class OperationQueue:
     async def follow(self, steps: list[wire.Step]) -> None:
         """Make the namenode apply all of these steps exactly once. If this raises, it has applied none."""
         answer = await self._send_with_retries(
-            lambda repeats: wire.Follow(steps, repeats, len(self._steps) - len(steps), self.lost)
+            lambda repeats: wire.Follow(steps, repeats, max(0, len(self._steps) - len(steps)), self.lost)
         )
         assert isinstance(answer, wire.Followed)
         self.may_write = answer.has_room

@@ -28,7 +28,7 @@ from dfslib.errors import AccessDenied, DfsError, InputOutput
 from dfslib.model import Attr, InodeId
 from dfslib.runtime.logs import event
 from dfslib.vfs.cache.dentries import Name
-from dfslib.vfs.writeback.lost_found import LostFound, look
+from dfslib.vfs.writeback.lost_found import LostFound, look, permissions
 from dfslib.wire import session as wire
 
 log = logging.getLogger("dfs.delegation")
@@ -57,17 +57,19 @@ class _Displaced(NamedTuple):
 class Replay:
     """One replay.
 
-    `mount` is the mount's name. `paths` holds the cached paths of the inodes in `located`, and `written` the attributes
-    of the files that the steps write. `conflict` is called for each step that is not applied as its program saw it.
+    `mount` is the mount's name. `paths` holds the cached paths of the inodes in `located`. `written` and `created` hold
+    the attributes of the inodes that the steps write and create. `conflict` is called for each step that is not applied
+    as its program saw it.
     """
 
     def __init__(
         self, channel: Channel, mount: str, paths: Mapping[InodeId, str], written: Mapping[InodeId, Attr],
-        conflict: Callable[[wire.Step, DfsError], None],
+        created: Mapping[InodeId, Attr], conflict: Callable[[wire.Step, DfsError], None],
     ) -> None:  # fmt: skip
         self._channel = channel
         self._paths = paths
         self._written = written
+        self._created = created
         self._conflict = conflict
         self._displaced: dict[Name, _Displaced] = {}
         """By the name that programs saw."""
@@ -104,15 +106,16 @@ class Replay:
 
     # ------------------------------------------------------------------------------------------------ conflicts
 
-    async def _follow(self, step: wire.Step) -> None:
-        """Send a step, with displaced names replaced by their places."""
+    async def _follow(self, step: wire.Step, then: Iterable[wire.SetAttr] = ()) -> None:
+        """Send a step, with displaced names replaced by their places. `then` is applied in the same transaction."""
         operation = step.operation
         if isinstance(operation, wire.Unlink | wire.Rmdir | wire.Rename):
             parent, name = self._place(_name(operation))
             operation = replace(operation, parent=parent, name=name)
         if isinstance(operation, wire.Rename):
             operation = _with_new_name(operation, self._place(_new_name(operation)))
-        await self._channel.follow([replace(step, operation=operation)])
+        more = (wire.Step(one, step.time_ns, step.ino) for one in then)
+        await self._channel.follow([replace(step, operation=operation), *more])
         done = step.operation
         if isinstance(done, wire.Unlink | wire.Rmdir) or (isinstance(done, wire.Rename) and not done.exchange):
             self._displaced.pop(_name(done), None)
@@ -161,10 +164,14 @@ class Replay:
     async def _displace(
         self, step: wire.Step, operation: wire.Create | wire.Link | wire.Rename, error: DfsError
     ) -> None:
-        """Give the step's inode a name in /lost+found instead of its new one."""
+        """Give the step's inode a name in /lost+found instead of its new one.
+
+        A new inode keeps what it has inherited from its own directory, to which it or its entries may yet be moved.
+        """
+        inherited = permissions(step.ino, self._created[step.ino]) if isinstance(operation, wire.Create) else []
 
         async def put(place: Name) -> Name:
-            await self._follow(replace(step, operation=_with_new_name(operation, place)))
+            await self._follow(replace(step, operation=_with_new_name(operation, place)), inherited)
             return place
 
         name = _new_name(operation)

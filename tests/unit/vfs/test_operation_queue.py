@@ -171,3 +171,18 @@ def test_with_some_steps_the_mount_says_how_many_are_behind_them(monkeypatch: py
             assert follow.untold == sum(len(later.steps) for later in told[number + 1 :])
 
     with_mounts(1, run, completes=True)
+
+
+def test_nothing_is_remembered_of_flushed_operations(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def run(namenode: InProcess, one: VFS) -> None:
+        directory = await own_directory(one)
+        await one._writeback.until_flushed()
+        monkeypatch.setattr(operation_queue, "_COLLECT_S", DEADLINE_S)
+        for _ in range(3):
+            await make(one, directory, b"tmp", b"text")
+            await one.rename(PROGRAM, directory, b"tmp", directory, b"file", 0)
+        await one._writeback.until_flushed()
+        assert not one._writeback._steps._written
+        assert not one._writeback._steps._created
+
+    with_mounts(1, run, completes=True)

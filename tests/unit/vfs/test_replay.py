@@ -3,15 +3,17 @@
 import asyncio
 import os
 from collections.abc import Awaitable, Callable
+from functools import partial
 
 import pytest
 
 from dfslib.errors import DfsError, InputOutput
-from dfslib.model import ROOT
+from dfslib.model import ROOT, AclChange
 from dfslib.namenode.namespace import records
 from dfslib.namenode.namespace.unlink import detach, free_orphans
-from dfslib.vfs.filesystem import Caller
+from dfslib.vfs.filesystem import AttrUpdate, Caller
 from dfslib.vfs.writeback import delegations, operation_queue
+from tests.acls import acl_value
 from tests.cluster.vfs_and_directory import OWNER
 from tests.deadline import DEADLINE_S
 from tests.unit.vfs.test_read_leases import PROGRAM, with_mounts
@@ -192,6 +194,59 @@ def test_a_stored_file_keeps_its_owner_and_the_log_has_both_paths(monkeypatch, c
         with pytest.raises(DfsError):
             await one._writeback.until_flushed(attr.ino)
 
+    with_mounts(2, run, completes=True)
+
+
+PRIVATE = acl_value("u::rwx,u:7:rwx,g::---,m::rwx,o::---")
+
+
+@pytest.mark.parametrize("has_default_acl", ["/own", "/"])
+def test_what_passes_through_lost_found_inherits_from_its_own_directory(monkeypatch, has_default_acl):
+    async def run(namenode, one, other):
+        top, user = await empty_own_directory(one), Caller(5, 5, 1, umask=0o022)
+        await one.setattr(PROGRAM, top, AttrUpdate(mode=0o2777, gid=99), None)
+        await one.setattr(
+            PROGRAM, ROOT if has_default_acl == "/" else top, AttrUpdate(acl=AclChange(True, PRIVATE)), None
+        )
+        await one._writeback.until_flushed()
+        monkeypatch.setattr(operation_queue, "_COLLECT_S", DEADLINE_S)
+        directory = await one.mkdir(user, top, b"d", 0o777)
+        made = [
+            await one.mkdir(user, directory.ino, b"e", 0o777),
+            await one.mknod(user, directory.ino, b"f", 0o666, 0),
+            await one.mknod(user, top, b"tmp", 0o666, 0),
+            await one.symlink(user, top, b"link", b"target"),
+        ]
+        await Shell(one, top).run("mv tmp a; mv link b")
+        await namenode.evict(0)
+        await Shell(other, top).run("mkdir d; new tmp theirs; new link theirs")
+        await come_back(namenode)
+        assert not one._writeback.lost
+        for seen in made:
+            attr = namenode.engine.read(partial(records.get_attr, ino=seen.ino))
+            assert (attr.mode, attr.gid, attr.acl, attr.default_acl) == (seen.mode, 99, seen.acl, seen.default_acl)
+
+    monkeypatch.setattr(delegations, "_IDLE_S", DEADLINE_S)
+    with_mounts(2, run, completes=True)
+
+
+def test_the_copy_of_a_written_file_keeps_its_acl(monkeypatch):
+    """With only the mode, the owning group would get the rights of the mask."""
+
+    async def run(namenode, one, other):
+        mine = Shell(one, await empty_own_directory(one))
+        await mine.run("new a old")
+        seen = await one.setattr(PROGRAM, await mine.ino("a"), AttrUpdate(acl=AclChange(False, PRIVATE)), None)
+        await one._writeback.until_flushed()
+        monkeypatch.setattr(operation_queue, "_COLLECT_S", DEADLINE_S)
+        await mine.run("write a mine")
+        await namenode.evict(0)
+        await Shell(other, mine.top).run("write a theirs")
+        await come_back(namenode)
+        attr = await other.getattr(PROGRAM, await Shell(other, ROOT).ino(f"{KEPT[1:]}/a"), None)
+        assert (attr.mode, attr.acl) == (seen.mode, seen.acl)
+
+    monkeypatch.setattr(delegations, "_IDLE_S", DEADLINE_S)
     with_mounts(2, run, completes=True)
 
 
