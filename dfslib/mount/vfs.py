@@ -380,17 +380,15 @@ class VFS:
         with self._retries.waiting(caller):
             return await self._lookups.readlink(caller, ino)
 
-    async def mknod(self, caller: Caller, parent: InodeId, name: bytes, mode: int, rdev: int) -> Attr:
+    async def mknod(self, caller: Caller, parent: InodeId, name: bytes, mode: int, rdev: int, umask: int = 0) -> Attr:
         kind = _TYPES.get(stat.S_IFMT(mode))
         if kind is None:
             raise InvalidArgument("mknod can create only files, FIFOs, devices and sockets")
-        new = wire.Create(parent, name, kind, stat.S_IMODE(mode), caller.uid, caller.gid, rdev, umask=caller.umask)
+        new = wire.Create(parent, name, kind, stat.S_IMODE(mode), caller.uid, caller.gid, rdev, umask=umask)
         return await self._make(caller, new)
 
-    async def mkdir(self, caller: Caller, parent: InodeId, name: bytes, mode: int) -> Attr:
-        new = wire.Create(
-            parent, name, FileType.DIRECTORY, stat.S_IMODE(mode), caller.uid, caller.gid, umask=caller.umask
-        )
+    async def mkdir(self, caller: Caller, parent: InodeId, name: bytes, mode: int, umask: int = 0) -> Attr:
+        new = wire.Create(parent, name, FileType.DIRECTORY, stat.S_IMODE(mode), caller.uid, caller.gid, umask=umask)
         return await self._make(caller, new)
 
     async def symlink(self, caller: Caller, parent: InodeId, name: bytes, target: bytes) -> Attr:
@@ -424,14 +422,15 @@ class VFS:
     # ------------------------------------------------------------------------------------------------- files
 
     async def create(
-        self, caller: Caller, parent: InodeId, name: bytes, mode: int, flags: int, *, kill_privileges: bool = False
-    ) -> tuple[Attr, Opened]:
+        self, caller: Caller, parent: InodeId, name: bytes, mode: int, flags: int, umask: int = 0, *,
+        kill_privileges: bool = False,
+    ) -> tuple[Attr, Opened]:  # fmt: skip
         check_name(name)
         self._passthrough.check(None, writes=writes(flags))
         self._require_fresh_path(caller, parent)
         operation = wire.Create(
             parent, name, FileType.FILE, stat.S_IMODE(mode), caller.uid, caller.gid,
-            exclusive=bool(flags & os.O_EXCL), open=True, open_mode=open_mode(flags), umask=caller.umask,
+            exclusive=bool(flags & os.O_EXCL), open=True, open_mode=open_mode(flags), umask=umask,
         )  # fmt: skip
         epoch = self._naming.making(parent, name)
         try:
@@ -449,12 +448,12 @@ class VFS:
         self._retries.done(caller)
         return attr, self._passthrough.answer(number, flags)
 
-    async def create_unnamed(self, caller: Caller, parent: InodeId, mode: int, flags: int) -> tuple[Attr, Opened]:
+    async def create_unnamed(
+        self, caller: Caller, parent: InodeId, mode: int, flags: int, umask: int = 0
+    ) -> tuple[Attr, Opened]:
         self._passthrough.check(None, writes=True)
         self._require_fresh_path(caller, parent)
-        operation = wire.CreateUnnamed(
-            parent, stat.S_IMODE(mode), caller.uid, caller.gid, open_mode(flags), caller.umask
-        )
+        operation = wire.CreateUnnamed(parent, stat.S_IMODE(mode), caller.uid, caller.gid, open_mode(flags), umask)
         attr, number, _ = await self._files.create(caller, operation, flags, kill_privileges=False)
         self._forgets.keep(attr.ino)
         self._retries.done(caller)

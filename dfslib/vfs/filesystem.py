@@ -40,14 +40,14 @@ KERNEL_PID: Final = -1
 
 class Caller(Struct, frozen=True, gc=False):
     """The thread that makes a call. `pid` is 0 if the thread is in a PID namespace that is not visible here, and
-    KERNEL_PID if the kernel is writing back mapped pages, or opens an inode for its own use. `umask` is set only
-    for calls that create an inode, and only if it has not been applied to the mode yet.
+    KERNEL_PID if the kernel is writing back mapped pages, or opens an inode for its own use.
+
+    It is the key by which the requests of one system call are matched, so it must be equal in all of them.
     """
 
     uid: int
     gid: int
     pid: int
-    umask: int = 0
 
 
 class AttrUpdate(NamedTuple):
@@ -197,8 +197,9 @@ class Notifier(Protocol):
 class FileSystem(Protocol):
     """The calls of a mounted file system.
 
-    Names are bytes without '/' or NUL. `mode` has only permission bits (07777), with the umask applied. The `find_*`
-    methods are fast paths that answer from the caches and return None if that is impossible.
+    Names are bytes without '/' or NUL. `mode` has only permission bits (07777). `umask` is removed from it, unless the
+    directory has a default ACL. The `find_*` methods are fast paths that answer from the caches and return None if that
+    is impossible.
     """
 
     def attach(self, notifier: Notifier) -> None:
@@ -262,11 +263,11 @@ class FileSystem(Protocol):
         ...
 
     async def readlink(self, caller: Caller, ino: InodeId) -> bytes: ...
-    async def mknod(self, caller: Caller, parent: InodeId, name: bytes, mode: int, rdev: int) -> Attr:
+    async def mknod(self, caller: Caller, parent: InodeId, name: bytes, mode: int, rdev: int, umask: int = 0) -> Attr:
         """Create a file or special file. `mode` includes the type bits (S_IFREG, S_IFIFO, ...), as in mknod(2)."""
         ...
 
-    async def mkdir(self, caller: Caller, parent: InodeId, name: bytes, mode: int) -> Attr: ...
+    async def mkdir(self, caller: Caller, parent: InodeId, name: bytes, mode: int, umask: int = 0) -> Attr: ...
     async def symlink(self, caller: Caller, parent: InodeId, name: bytes, target: bytes) -> Attr: ...
     async def link(self, caller: Caller, ino: InodeId, parent: InodeId, name: bytes) -> Attr: ...
     async def unlink(self, caller: Caller, parent: InodeId, name: bytes) -> None: ...
@@ -278,12 +279,15 @@ class FileSystem(Protocol):
         ...
 
     async def create(
-        self, caller: Caller, parent: InodeId, name: bytes, mode: int, flags: int, *, kill_privileges: bool = False
-    ) -> tuple[Attr, Opened]:
+        self, caller: Caller, parent: InodeId, name: bytes, mode: int, flags: int, umask: int = 0, *,
+        kill_privileges: bool = False,
+    ) -> tuple[Attr, Opened]:  # fmt: skip
         """Open with O_CREAT a name that the kernel has not cached. With O_EXCL it must be new. See also `open`."""
         ...
 
-    async def create_unnamed(self, caller: Caller, parent: InodeId, mode: int, flags: int) -> tuple[Attr, Opened]:
+    async def create_unnamed(
+        self, caller: Caller, parent: InodeId, mode: int, flags: int, umask: int = 0
+    ) -> tuple[Attr, Opened]:
         """Open with O_TMPFILE: create a file that is freed after its last close, unless `link` has given it a name."""
         ...
 

@@ -149,17 +149,17 @@ class TreeWithExports:
         place = self._inside(ino)
         return await (self._vfs.readlink(caller, ino) if place is None else self._exports.readlink(place))
 
-    async def mknod(self, caller: Caller, parent: InodeId, name: bytes, mode: int, rdev: int) -> Attr:
+    async def mknod(self, caller: Caller, parent: InodeId, name: bytes, mode: int, rdev: int, umask: int = 0) -> Attr:
         place = self._place(parent)
         if place is None:
-            return await self._vfs.mknod(caller, parent, name, mode, rdev)
-        return await self._exports.mknod(caller, place, name, mode & ~caller.umask)
+            return await self._vfs.mknod(caller, parent, name, mode, rdev, umask)
+        return await self._exports.mknod(caller, place, name, mode & ~umask)
 
-    async def mkdir(self, caller: Caller, parent: InodeId, name: bytes, mode: int) -> Attr:
+    async def mkdir(self, caller: Caller, parent: InodeId, name: bytes, mode: int, umask: int = 0) -> Attr:
         place = self._place(parent)
         if place is None:
-            return await self._vfs.mkdir(caller, parent, name, mode)
-        return await self._exports.make(caller, place, name, FileType.DIRECTORY, mode & ~caller.umask, b"")
+            return await self._vfs.mkdir(caller, parent, name, mode, umask)
+        return await self._exports.make(caller, place, name, FileType.DIRECTORY, mode & ~umask, b"")
 
     async def symlink(self, caller: Caller, parent: InodeId, name: bytes, target: bytes) -> Attr:
         place = self._place(parent)
@@ -200,17 +200,20 @@ class TreeWithExports:
     # ------------------------------------------------------------------------------------------------- files
 
     async def create(
-        self, caller: Caller, parent: InodeId, name: bytes, mode: int, flags: int, *, kill_privileges: bool = False
-    ) -> tuple[Attr, Opened]:
+        self, caller: Caller, parent: InodeId, name: bytes, mode: int, flags: int, umask: int = 0, *,
+        kill_privileges: bool = False,
+    ) -> tuple[Attr, Opened]:  # fmt: skip
         place = self._place(parent)
         if place is None:
-            return await self._vfs.create(caller, parent, name, mode, flags, kill_privileges=kill_privileges)
-        return await self._exports.create(caller, place, name, mode & ~caller.umask, flags)
+            return await self._vfs.create(caller, parent, name, mode, flags, umask, kill_privileges=kill_privileges)
+        return await self._exports.create(caller, place, name, mode & ~umask, flags)
 
-    async def create_unnamed(self, caller: Caller, parent: InodeId, mode: int, flags: int) -> tuple[Attr, Opened]:
+    async def create_unnamed(
+        self, caller: Caller, parent: InodeId, mode: int, flags: int, umask: int = 0
+    ) -> tuple[Attr, Opened]:
         if self._place(parent) is None:
             with suppress(Exported):
-                return await self._vfs.create_unnamed(caller, parent, mode, flags)
+                return await self._vfs.create_unnamed(caller, parent, mode, flags, umask)
         raise NotSupported("exports do not support O_TMPFILE")
 
     async def open(self, caller: Caller, ino: InodeId, flags: int, *, kill_privileges: bool = False) -> Opened:

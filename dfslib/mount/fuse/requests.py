@@ -289,12 +289,12 @@ class Requests:
     async def _mknod(self, request: KernelRequest) -> KernelAnswer:
         mode, rdev, umask, _ = fuse.FOUR.unpack_from(request.data)
         (name,) = _names(request.data[fuse.FOUR.size :], 1)
-        return self._entry(await self._fs.mknod(_creator(request, umask), request.node, name, mode, rdev))
+        return self._entry(await self._fs.mknod(request.caller, request.node, name, mode, rdev, umask))
 
     async def _mkdir(self, request: KernelRequest) -> KernelAnswer:
         mode, umask = fuse.TWO.unpack_from(request.data)
         (name,) = _names(request.data[fuse.TWO.size :], 1)
-        return self._entry(await self._fs.mkdir(_creator(request, umask), request.node, name, stat.S_IMODE(mode)))
+        return self._entry(await self._fs.mkdir(request.caller, request.node, name, stat.S_IMODE(mode), umask))
 
     async def _unlink(self, request: KernelRequest) -> KernelAnswer:
         (name,) = _names(request.data, 1)
@@ -333,15 +333,15 @@ class Requests:
     async def _create(self, request: KernelRequest) -> KernelAnswer:
         flags, mode, umask, how = fuse.FOUR.unpack_from(request.data)
         (name,) = _names(request.data[fuse.FOUR.size :], 1)
-        caller, mode = _creator(request, umask), stat.S_IMODE(mode)
+        caller, mode = request.caller, stat.S_IMODE(mode)
         kill = _kills_privileges(caller, how)
-        attr, opened = await self._fs.create(caller, request.node, name, mode, flags, kill_privileges=kill)
+        attr, opened = await self._fs.create(caller, request.node, name, mode, flags, umask, kill_privileges=kill)
         return self._created(attr, opened)
 
     async def _tmpfile(self, request: KernelRequest) -> KernelAnswer:
         flags, mode, umask, _ = fuse.FOUR.unpack_from(request.data)
-        caller, mode = _creator(request, umask), stat.S_IMODE(mode)
-        return self._created(*await self._fs.create_unnamed(caller, request.node, mode, flags))
+        mode = stat.S_IMODE(mode)
+        return self._created(*await self._fs.create_unnamed(request.caller, request.node, mode, flags, umask))
 
     def _created(self, attr: Attr, opened: Opened) -> KernelAnswer:
         entry = self._entry(attr)
@@ -517,10 +517,6 @@ def _refuse_unknown_ioctl(request: KernelRequest) -> KernelAnswer | None:
     """Reply ENOTTY without a task. Many programs ask whether each file that they open is a terminal."""
     command = fuse.IOCTL_IN.unpack_from(request.data)[2]
     return None if command in file_flags.GET or command in file_flags.SET else _NO_SUCH_IOCTL
-
-
-def _creator(request: KernelRequest, umask: int) -> Caller:
-    return replace(request.caller, umask=umask)
 
 
 def _opener(request: KernelRequest) -> Caller:

@@ -203,18 +203,18 @@ PRIVATE = acl_value("u::rwx,u:7:rwx,g::---,m::rwx,o::---")
 @pytest.mark.parametrize("has_default_acl", ["/own", "/"])
 def test_what_passes_through_lost_found_inherits_from_its_own_directory(monkeypatch, has_default_acl):
     async def run(namenode, one, other):
-        top, user = await empty_own_directory(one), Caller(5, 5, 1, umask=0o022)
+        top, user = await empty_own_directory(one), Caller(5, 5, 1)
         await one.setattr(PROGRAM, top, AttrUpdate(mode=0o2777, gid=99), None)
         await one.setattr(
             PROGRAM, ROOT if has_default_acl == "/" else top, AttrUpdate(acl=AclChange(True, PRIVATE)), None
         )
         await one._writeback.until_flushed()
         monkeypatch.setattr(operation_queue, "_COLLECT_S", DEADLINE_S)
-        directory = await one.mkdir(user, top, b"d", 0o777)
+        directory = await one.mkdir(user, top, b"d", 0o777, umask=0o022)
         made = [
-            await one.mkdir(user, directory.ino, b"e", 0o777),
-            await one.mknod(user, directory.ino, b"f", 0o666, 0),
-            await one.mknod(user, top, b"tmp", 0o666, 0),
+            await one.mkdir(user, directory.ino, b"e", 0o777, umask=0o022),
+            await one.mknod(user, directory.ino, b"f", 0o666, 0, umask=0o022),
+            await one.mknod(user, top, b"tmp", 0o666, 0, umask=0o022),
             await one.symlink(user, top, b"link", b"target"),
         ]
         await Shell(one, top).run("mv tmp a; mv link b")
