@@ -212,6 +212,7 @@ class Requests:
             answer = self._get_attr(session, wire.GetAttr(ino))
             if answer.attr.is_dir:  # its own lease has been recalled
                 return answer
+            self._sessions.send_invalidations()  # records the maker's lease if the creation was just committed
             makers = [one for one in self._sessions.all() if one.leases.has(ino) or one.known_before]
         except NotFound:  # its creation may not be flushed yet
             makers = [one for one in self._sessions.all() if one.has_reserved(ino) or one.known_before]

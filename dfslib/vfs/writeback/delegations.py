@@ -123,6 +123,8 @@ class HeldDelegations:
     def forgotten(self, inodes: Collection[InodeId]) -> list[InodeId]:
         """Of inodes that the kernel has forgotten, return those to unsubscribe now. Delegated ones follow later."""
         gone = [ino for ino in inodes if self._keys.is_gone(ino) or not self._keys.knows(ino)]
+        for ino in gone:  # the namenode recalls a private file for a file handle only from mounts with a lease on it
+            self._keys.disown(ino)
         self._forgotten.difference_update(gone)
         self._forgotten.update(set(inodes).difference(gone))
         return gone
