@@ -23,7 +23,7 @@ from dfslib.namenode.operations.contents import Copy, CopyRange, Deferred, Punch
 from dfslib.namenode.operations.context import Context
 from dfslib.namenode.operations.fingerprints import Identity
 from dfslib.namenode.operations.mount_requests import Follow, followed
-from dfslib.namenode.operations.names import Create, Link, MakeDirectories, RemovalKind, Remove, Rename
+from dfslib.namenode.operations.names import Create, CreateUnnamed, Link, MakeDirectories, RemovalKind, Remove, Rename
 from dfslib.namenode.operations.operation import Done, Operation, Query
 from dfslib.namenode.operations.places import ByNumber, ByPath, Named, file_or_new
 from dfslib.namenode.operations.queries import GetAttr
@@ -55,6 +55,7 @@ PREPARED = [
 ]
 EXAMPLES: dict[type[Operation], Operation] = {
     Create: Create(Named(ROOT, b"new"), FILE),
+    CreateUnnamed: CreateUnnamed(Named(ROOT, b""), FILE),
     MakeDirectories: MakeDirectories(parse_target("/a/b"), DEFAULT_DIRECTORY),
     Remove: Remove(Named(ROOT, b"one"), RemovalKind.FILE),
     Rename: Rename(Named(ROOT, b"one"), Named(ROOT, b"other")),
