@@ -18,6 +18,7 @@ import msgspec
 from dfslib.datanode.namenode_client import NamenodeClient
 from dfslib.errors import InputOutput
 from dfslib.model import BLOCK_SIZE, SHORT_EXTENT_BYTES, TAIL_BYTES, BlockId, InodeId
+from dfslib.wire.inline_layouts import decode_inline
 from dfslib.wire.messages import LayoutBody
 
 _EXTENTS_MAX: Final = 500_000
@@ -130,6 +131,17 @@ class Layouts:
             self._cache.move_to_end(key)
             return layout
         return await self._fetch(ino, version, path)
+
+    def from_url(self, ino: InodeId, version: int, encoded: str, now_s: float) -> VersionLayout | None:
+        """Return the inline layout of a verified URL, or None if it has none or that is too old.
+
+        The layout is cached like a fetched one, so that the client's later range requests get the same version.
+        """
+        if not encoded or not (inline := decode_inline(encoded)).is_fresh(now_s):
+            return None
+        layout = VersionLayout(LayoutBody(ino, version, inline.size, inline.mtime_ns, inline.extents))
+        self._keep((ino, version), layout)
+        return layout
 
     async def refetch(self, ino: InodeId, version: int, path: bytes = b"") -> VersionLayout:
         """Discard a file's cached layout, and fetch it from the namenode again."""

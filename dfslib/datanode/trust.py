@@ -190,7 +190,7 @@ class Trust:
         for one in bodies:
             once = f"{signed.signature.mac} {one.name}".encode()
             keys.append(ReadingKey(one.name, mask_key(bytes.fromhex(one.key), signed.key, once), one.until_s))
-        self.readings.update(keys, self._now_s)
+        self.readings.update(keys, self.now_s)
 
     def install_key(self, body: OwnKeyBody, signed: Signed) -> None:
         """Store a rotated key and sign with it from now on. Blocks on disk I/O; raises OSError."""
@@ -250,11 +250,11 @@ class Trust:
 
     def require_access_token(self, what: access_tokens.Scope, text: str) -> None:
         """Verify an access token for reading or relaying. Raises AccessDenied, or Unavailable before the first join."""
-        self.readings.require_access_token(what, text, self._now_s)
+        self.readings.require_access_token(what, text, self.now_s)
 
     def may_read(self, text: str) -> bool:
         """Return whether the token allows reading blocks. Thread-safe, and cached because every small read calls it."""
-        verified, now_s = self._verified, self._now_s
+        verified, now_s = self._verified, self.now_s
         if text == verified.text and now_s < verified.until_s:
             return True
         try:
@@ -280,14 +280,15 @@ class Trust:
     def _is_own(self, what: access_tokens.Scope, text: str, keys: Iterator[bytes]) -> bool:
         for key in keys if text else ():
             try:
-                access_tokens.require_access_token(key, what, text, self._now_s)
+                access_tokens.require_access_token(key, what, text, self.now_s)
             except AccessDenied:
                 continue
             return True
         return False
 
     @property
-    def _now_s(self) -> float:
+    def now_s(self) -> float:
+        """The namenode's clock, as estimated from its last response."""
         return self._monotonic() + self._ahead_s
 
     # Requests to peers
@@ -299,4 +300,4 @@ class Trust:
         key = self.readings.used
         if key is None or method not in ("GET", "HEAD") or not target.startswith(routes.BLOCKS):
             return {}
-        return {routes.HEADER_PASS: access_tokens.sign_access_token(key, access_tokens.BLOCKS, self._now_s)}
+        return {routes.HEADER_PASS: access_tokens.sign_access_token(key, access_tokens.BLOCKS, self.now_s)}

@@ -32,9 +32,13 @@ EVERYTHING: Final[Scope] = b"everything"
 """The scope for full access to a datanode, used by local tools that can read its key."""
 
 
-def of_file(ino: int | str, version: int | str) -> Scope:
-    """Return the access token scope for reading one version of a file. Strings must be exactly as in the URL."""
-    return f"file/{ino}/{version}".encode("utf-8", "surrogateescape")
+def of_file(ino: int | str, version: int | str, layout: str = "") -> Scope:
+    """Return the access token scope for reading one version of a file. Strings must be exactly as in the URL.
+
+    `layout` is the URL's inline layout, if it has one. Unsigned, it would let the client read any block.
+    """
+    scope = f"inline/{ino}/{version}/{layout}" if layout else f"file/{ino}/{version}"
+    return scope.encode("utf-8", "surrogateescape")
 
 
 def of_part(part: str) -> Scope:

@@ -9,6 +9,7 @@ from __future__ import annotations
 import re
 from datetime import UTC
 from email.utils import formatdate, parsedate_to_datetime
+from functools import lru_cache
 from typing import Final, NamedTuple, Protocol
 
 from dfslib.errors import ConditionFailed
@@ -100,7 +101,12 @@ def range_applies(if_range: str | None, selected: Selected) -> bool:
 
 def http_date(time_ns: int) -> str:
     """Format a time for Last-Modified, in whole seconds."""
-    return formatdate(time_ns // _NS, usegmt=True)
+    return _format_date(time_ns // _NS)
+
+
+@lru_cache(maxsize=256)
+def _format_date(time_s: int) -> str:
+    return formatdate(time_s, usegmt=True)
 
 
 def _any_matches(header: str, selected: Selected | None, *, weakly: bool) -> bool:

@@ -93,6 +93,8 @@ longest path would exceed the header limits of clients.
 """
 MTIME_NS: Final = "mtime_ns"
 """Parameter of FILES: the file's mtime when its path was resolved. The mtime can change without a new version."""
+LAYOUT: Final = "layout"
+"""Parameter of FILES: the layout of a small file (inline_layouts.py). The access token covers it."""
 BLOCKS: Final = "/blocks"
 TREES: Final = "/trees"
 """Downloads a directory recursively as one archive."""
@@ -224,14 +226,17 @@ def batch(within: bytes = b"") -> str:
     return f"{BATCH}?within={encode_path(within)}" if within else BATCH
 
 
-def file(ino: InodeId, version: int, name: bytes, path: bytes = b"", mtime_ns: int | None = None) -> str:
+def file(
+    ino: InodeId, version: int, name: bytes, path: bytes = b"", mtime_ns: int | None = None, layout: str = ""
+) -> str:
     """Return a datanode's URL path for downloading a whole file.
 
     `name` is the file name under which clients save it. `path` is where the file was found in the tree; it lets the
-    datanode check that a file that has changed since is still at that path.
+    datanode check that a file that has changed since is still at that path. `layout` is an encoded inline layout.
     """
     query = [f"{FOUND_AT}={urlsafe_b64encode(path).decode().rstrip('=')}"] if path else []
     query += [] if mtime_ns is None else [f"{MTIME_NS}={mtime_ns}"]
+    query += [f"{LAYOUT}={layout}"] if layout else []
     return f"{FILES}/{ino}/{version}/{encode_name(name)}{'?' if query else ''}{'&'.join(query)}"
 
 

@@ -17,6 +17,7 @@ from dfslib.transfer.http_errors import Handler, error_response
 from dfslib.transfer.routing import declared_path
 from dfslib.wire import routes
 from dfslib.wire.api import Who, may
+from dfslib.wire.inline_layouts import layout_in
 from dfslib.wire.paths import parse_query
 
 _IN_URL: Final = re.compile(rf"(?:^|&){routes.PASS}=([^&]*)")
@@ -65,7 +66,8 @@ def _require_pass(trust: Trust, request: web.Request, path: str) -> None:
 def _scope(request: web.Request, path: str) -> access_tokens.Scope:
     """Return the scope (the resource) that an access token must cover to authorize this read request."""
     if path.startswith(routes.FILES):
-        return access_tokens.of_file(request.match_info["ino"], request.match_info["version"])
+        layout = layout_in(request.rel_url.raw_query_string)
+        return access_tokens.of_file(request.match_info["ino"], request.match_info["version"], layout)
     if "part" in request.match_info:
         return access_tokens.of_part(request.path)
     if path != routes.BATCH and not path.startswith(routes.TREES):

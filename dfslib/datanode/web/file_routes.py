@@ -15,11 +15,12 @@ from dfslib.datanode.services import SERVICES, Services
 from dfslib.datanode.web.answers import Representation, answer
 from dfslib.datanode.web.sending import SMALL_BYTES, Replan
 from dfslib.errors import DfsError, InputOutput, InvalidArgument, NotEnoughDatanodes, NotFound
-from dfslib.model import Attr, FileType, InodeId, format_etag
+from dfslib.model import InodeId, format_version_etag
 from dfslib.runtime.logs import event
 from dfslib.wire import routes
 from dfslib.wire.conditions import parse_conditions
 from dfslib.wire.content_types import sent_headers
+from dfslib.wire.inline_layouts import layout_in
 from dfslib.wire.paths import decode_component, display
 
 log = logging.getLogger("dfs.files")
@@ -36,14 +37,16 @@ async def get_file(request: web.Request) -> web.StreamResponse:
     version = _number(request, "version")
     encoded = request.rel_url.raw_path.split("/", 4)[4]
     path = _found_at(request)
-    layouts = request.app[SERVICES].layouts
+    services = request.app[SERVICES]
+    layouts = services.layouts
     # The mtime can change without a new version, so date conditions need a fresh layout.
     conditions = parse_conditions(request.headers)
     dated = conditions.if_modified_since or conditions.if_unmodified_since
     if dated:
         layout = await layouts.refetch(ino, version, path)
     else:
-        layout = await layouts.get(ino, version, path, _mtime_ns(request))
+        inline = layouts.from_url(ino, version, layout_in(request.rel_url.raw_query_string), services.trust.now_s)
+        layout = inline or await layouts.get(ino, version, path, _mtime_ns(request))
     try:
         return await _answer(request, layout, encoded)
     except (NotFound, InputOutput, NotEnoughDatanodes) as error:
@@ -58,14 +61,14 @@ async def get_file(request: web.Request) -> web.StreamResponse:
 
 async def _answer(request: web.Request, layout: VersionLayout, encoded: str) -> web.StreamResponse:
     body, services = layout.body, request.app[SERVICES]
-    attr = Attr(ino=InodeId(body.ino), type=FileType.FILE, mode=0, version=body.version)
+    to_be_saved = routes.DOWNLOAD in request.rel_url.raw_query_string and routes.DOWNLOAD in request.query
     content = Representation(
         what=f"file {display(encoded)!r} (inode {body.ino})",
         size=body.size,
-        etag=format_etag(attr),
+        etag=format_version_etag(body.ino, body.version),
         pieces=layout.pieces,
         mtime_ns=body.mtime_ns,
-        headers=_headers(request, decode_component(encoded)),
+        headers=file_headers(decode_component(encoded), to_be_saved=to_be_saved),
         replan=lambda start, end: _replan(services, layout, start, end),
         meter=services.downloads.meter(request.rel_url.raw_query_string),
     )
@@ -75,9 +78,9 @@ async def _answer(request: web.Request, layout: VersionLayout, encoded: str) -> 
         return await answer(request, services, content)
 
 
-def _headers(request: web.Request, name: bytes) -> Mapping[str, str]:
+def file_headers(name: bytes, *, to_be_saved: bool) -> Mapping[str, str]:
+    """Return the headers of a download that do not depend on the file's content."""
     # The URL contains an access token, so it must not be cached for others or leak to other sites.
-    to_be_saved = routes.DOWNLOAD in request.rel_url.raw_query_string and routes.DOWNLOAD in request.query
     return {**sent_headers(name, to_be_saved=to_be_saved), "Cache-Control": "private"}
 
 

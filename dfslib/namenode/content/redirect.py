@@ -3,16 +3,18 @@
 from __future__ import annotations
 
 from collections import OrderedDict
-from collections.abc import Callable, Container, Sequence
+from collections.abc import Callable, Container, Iterable, Sequence
 from itertools import islice
 from random import Random
-from typing import Final
+from typing import Final, NamedTuple
 
 from dfslib.errors import NotEnoughDatanodes
-from dfslib.model import Attr, InodeId, NodeId
+from dfslib.model import Attr, Extent, InodeId, NodeId
 from dfslib.namenode.membership.registry import Datanode
 from dfslib.namenode.metadata.engine import ReadTxn
 from dfslib.namenode.namespace import records
+from dfslib.namenode.namespace.content import read_some
+from dfslib.wire import inline_layouts
 
 _CHUNKS_EXAMINED: Final = 4
 """How many of a file's first chunks are examined to choose a datanode. One with a large file's first blocks probably
@@ -74,10 +76,29 @@ class Readers:
         return (sent_s is not None and self._monotonic() - sent_s < self._keep_s()) or ino in self._is_open
 
 
+class FileStart(NamedTuple):
+    """The blocks at the start of a file. `extents` is its whole layout if a URL may carry that, and otherwise None."""
+
+    blocks: list[records.BlockRecord]
+    extents: list[Extent] | None
+
+
+def read_start(txn: ReadTxn, attr: Attr) -> FileStart:
+    """Read as much of a file's layout as a redirect needs. `attr` may come from an earlier snapshot."""
+    if attr.size <= inline_layouts.FILE_BYTES_MAX and records.find_attr(txn, attr.ino) == attr:
+        extents, rest = read_some(txn, attr.ino, 0, attr.size, inline_layouts.EXTENTS_MAX)
+        if rest is None:
+            blocks = [records.used_block(txn, extent.block) for extent in extents]
+            return FileStart(blocks, None if any(block.deferred for block in blocks) else extents)
+    chunks = islice(records.scan_chunks(txn, attr.ino), _CHUNKS_EXAMINED)
+    first = islice((extent for _, chunk in chunks for extent in chunk), _EXTENTS_EXAMINED)
+    return FileStart([records.used_block(txn, extent.block) for extent in first], None)
+
+
 def choose_source(
-    txn: ReadTxn, attr: Attr, alive: Sequence[Datanode], reader_host: str, popular: bool, chance: Random
+    blocks: Iterable[records.BlockRecord], alive: Sequence[Datanode], reader_host: str, popular: bool, chance: Random
 ) -> Datanode:
-    """Choose a live datanode that holds the file's blocks, preferring one on the reader's host.
+    """Choose a live datanode that holds a file's `blocks`, preferring one on the reader's host.
 
     Readers of one file go to the first holder of its first block, where it is most likely cached. Readers of a
     `popular` file are spread over all holders. Raises NotEnoughDatanodes if no datanode is alive.
@@ -86,9 +107,7 @@ def choose_source(
         raise NotEnoughDatanodes("no datanode is alive")
     best = list(alive)
     home: NodeId | None = None
-    chunks = islice(records.scan_chunks(txn, attr.ino), _CHUNKS_EXAMINED)
-    for extent in islice((extent for _, chunk in chunks for extent in chunk), _EXTENTS_EXAMINED):
-        record = records.used_block(txn, extent.block)
+    for record in blocks:
         home = home or (record.nodes[0] if record.nodes else None)
         holders = [node for node in best if node.id in record.nodes]
         best = holders or best

@@ -10,6 +10,7 @@ import enum
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field
+from functools import lru_cache
 from operator import attrgetter
 from typing import Final
 from urllib.parse import urlsplit
@@ -158,10 +159,7 @@ class Datanode:
 
     @property
     def host(self) -> str:
-        try:
-            return urlsplit(self.url).hostname or self.url
-        except ValueError:  # stored by a release that did not validate URLs
-            return self.url
+        return _host_of(self.url)
 
     def refusal_at(self, now_s: float) -> str:
         """Return why the datanode's protocol version is refused, or "" if it is not or has stopped trying to join."""
@@ -511,3 +509,12 @@ def _count_joins(before: Datanode | None, request: JoinRequest) -> int:
         return 1
     same = bool(request.incarnation) and request.incarnation == before.incarnation
     return before.joins if same else before.joins + 1
+
+
+@lru_cache(maxsize=4096)
+def _host_of(url: str) -> str:
+    """Return a URL's host name. Cached, because every redirect compares the hosts of the file's holders."""
+    try:
+        return urlsplit(url).hostname or url
+    except ValueError:  # stored by a release that did not validate URLs
+        return url

@@ -12,7 +12,7 @@ from random import Random
 from typing import Final, NamedTuple
 
 from dfslib.errors import AccessDenied, Unproven
-from dfslib.model import Attr, BlockId, InodeId, NodeId, is_exporter
+from dfslib.model import Attr, BlockId, Extent, InodeId, NodeId, is_exporter
 from dfslib.namenode.membership.reading_keys import ReadingKeys
 from dfslib.runtime.clocks import Clock
 from dfslib.security import access_tokens
@@ -31,6 +31,7 @@ from dfslib.server_urls import Place, place_of
 from dfslib.transfer.fan_out import Recipient
 from dfslib.wire import routes
 from dfslib.wire.given_keys import OwnKeyBody, ReadingKeyBody
+from dfslib.wire.inline_layouts import InlineLayout, encode_inline
 
 _APPROVED: Final = "1" * 8
 """The salt of an approved server's key starts with this. The key is derived from the salt, so it cannot be forged."""
@@ -271,12 +272,17 @@ class Trust:
         shown = self._pass_of(exporter, access_tokens.of_export(export, user, writes=writes))
         return routes.with_pass(routes.export(export, user), shown)
 
-    def file(self, attr: Attr, name: bytes, path: bytes) -> str:
-        """Return the signed URL path of a file, valid on any datanode. `path` is the path that led to the file."""
-        shown = access_tokens.sign_access_token(
-            self.readings.used.key, access_tokens.of_file(attr.ino, attr.version), self.now_s
-        )
-        return routes.with_pass(routes.file(attr.ino, attr.version, name, path, attr.mtime_ns), shown)
+    def file(self, attr: Attr, name: bytes, path: bytes, extents: list[Extent] | None = None) -> str:
+        """Return the signed URL path of a file, valid on any datanode. `path` is the path that led to the file.
+
+        If all of the file's `extents` are given, the URL carries them as an inline layout.
+        """
+        now_s, layout = self.now_s, ""
+        if extents is not None:
+            layout = encode_inline(InlineLayout(int(now_s * 1000), attr.size, attr.mtime_ns, extents))
+        scope = access_tokens.of_file(attr.ino, attr.version, layout)
+        shown = access_tokens.sign_access_token(self.readings.used.key, scope, now_s)
+        return routes.with_pass(routes.file(attr.ino, attr.version, name, path, attr.mtime_ns, layout), shown)
 
     def tree(self, path: bytes, within: bytes) -> str:
         """Return the signed URL path of a directory's tar archive. `within` encodes the client's scope and user."""

@@ -20,6 +20,7 @@ from dfslib.model import BLOCK_SIZE, BlockId, Extent, InodeId, Origin
 from dfslib.runtime.system import DISK
 from dfslib.transfer.open_block import OpenBlock
 from dfslib.wire import messages, routes
+from dfslib.wire.inline_layouts import InlineLayout, encode_inline
 from dfslib.wire.messages import BlockBody
 from tests.deadline import DEADLINE_S
 from tests.keyed_volume import PASS
@@ -330,6 +331,16 @@ async def test_a_moved_block_is_found_where_it_is_now(c: Cluster) -> None:
         c.add_file(5, size, size, [Extent(0, size, BlockId(size + 1), 7)])
         assert (await fetch(c, routes.block(BlockId(size)), "DELETE"))[0] == 204
         assert (await fetch(c, path))[:2] == (200, data)
+
+
+@on_cluster()
+async def test_an_inline_layout_whose_block_has_moved_is_replaced(c: Cluster) -> None:
+    await c.put(2, b"garbage and data")
+    c.add_file(5, 1, 4, [Extent(0, 4, BlockId(2), 12)])
+    now_ms = int(c.nodes[0]._running_services().trust.now_s * 1000)
+    layout = encode_inline(InlineLayout(now_ms, 4, 0, [Extent(0, 4, BlockId(1))]))
+    assert (await fetch(c, routes.file(InodeId(5), 1, b"name", layout=layout)))[:2] == (200, b"data")
+    assert_error(await fetch(c, routes.file(InodeId(5), 1, b"name", layout="nonsense")), 400, "EINVAL")
 
 
 @on_cluster()

@@ -5,16 +5,19 @@ from __future__ import annotations
 import asyncio
 import random
 from contextlib import closing
+from functools import partial
 from pathlib import Path
 
 from dfslib.model import ROOT, Attr, BlockId, Extent, FileType
-from dfslib.namenode.content.redirect import choose_source
+from dfslib.namenode.content.redirect import choose_source, read_start
 from dfslib.namenode.membership.registry import Datanode
 from dfslib.namenode.metadata.engine import Txn
 from dfslib.namenode.namespace import holders, keys, records
 from dfslib.namenode.namespace.content import replace_content
 from dfslib.namenode.namespace.create import NewInode, create
+from dfslib.namenode.namespace.deferred import add_deferred
 from dfslib.namenode.namespace.records import BlockRecord
+from dfslib.wire.inline_layouts import EXTENTS_MAX
 from tests.unit.namenode.stores import NODES, make_store, open_store
 
 EXTENTS = 2000
@@ -36,5 +39,33 @@ def test_not_all_extents_of_a_scattered_file_are_looked_at(tmp_path: Path) -> No
     alive = [Datanode(node, "http://a/", "http://a/") for node in NODES]
     with closing(open_store(tmp_path)) as engine:
         attr = asyncio.run(engine.transact(scattered))
-        source = engine.read(lambda txn: choose_source(txn, attr, alive, "", False, random.Random(0)))
-    assert source.id == NODES[0]
+        start = engine.read(lambda txn: read_start(txn, attr))
+    assert choose_source(start.blocks, alive, "", False, random.Random(0)).id == NODES[0]
+
+
+def test_only_a_short_stored_and_current_layout_may_go_into_a_url(tmp_path: Path) -> None:
+    stored, deferred = BlockId(1), BlockId(2)
+
+    def prepare(txn: Txn) -> Attr:
+        holders.put_block(txn, stored, BlockRecord(100, 7, 0, NODES))
+        records.put_state(txn, keys.garbage(stored))
+        add_deferred(txn, deferred, b"x")
+        return create(txn, ROOT, b"file", NewInode(type=FileType.FILE, mode=0o644), 1)
+
+    make_store(tmp_path, 0)
+    with closing(open_store(tmp_path)) as engine:
+        ino = asyncio.run(engine.transact(prepare)).ino
+
+        def write(extents: list[Extent]) -> Attr:
+            return asyncio.run(engine.transact(lambda txn: replace_content(txn, ino, 100, extents, 1)))
+
+        def inline(attr: Attr) -> list[Extent] | None:
+            return engine.read(partial(read_start, attr=attr)).extents
+
+        many = [Extent(2 * at, 1, stored, at) for at in range(EXTENTS_MAX + 1)]
+        assert inline(write(many)) is None
+        earlier = write(many[:-1])
+        assert inline(earlier) == many[:-1]
+        write(many[:1])
+        assert inline(earlier) is None
+        assert inline(write([many[0], Extent(50, 1, deferred)])) is None

@@ -15,7 +15,7 @@ from dfslib.model import Attr, FileType, format_etag
 from dfslib.namenode.access.admission import payer_of, principal_of
 from dfslib.namenode.access.limits import Limits
 from dfslib.namenode.access.permissions import READ, require
-from dfslib.namenode.content.redirect import Popularity, Readers, choose_source
+from dfslib.namenode.content.redirect import Popularity, Readers, choose_source, read_start
 from dfslib.namenode.exports.client import ExportedFiles
 from dfslib.namenode.http.files.changes import ChangeRoutes
 from dfslib.namenode.http.files.deferred import DeferredFiles
@@ -31,7 +31,8 @@ from dfslib.namenode.operations.by_path.paths import ClientPath, Paths
 from dfslib.namenode.operations.targets import RequestPath, naming
 from dfslib.namenode.page.listing import answer_listing, wants_html
 from dfslib.transfer.answers import answer_json
-from dfslib.wire import routes
+from dfslib.transfer.browsers import is_browser
+from dfslib.wire import inline_layouts, routes
 from dfslib.wire.api import allowed
 from dfslib.wire.attributes import attr_body, attr_headers
 from dfslib.wire.conditions import NO_CONDITIONS, Selected, http_date, parse_conditions, validators
@@ -102,7 +103,8 @@ class FileRoutes:
         return await self._get(request, path, Params(query, allowed("GET", routes.FS)))
 
     async def _open(self, request: web.Request) -> tuple[ClientPath, str]:
-        return await open_path(self._paths, request, is_deep="archive" in request.query)
+        is_deep = "?" in request.raw_path and "archive" in request.query  # parsing even an empty query takes time
+        return await open_path(self._paths, request, is_deep=is_deep)
 
     async def _get(self, request: web.Request, path: ClientPath, params: Params) -> web.StreamResponse:
         target = path.target
@@ -172,8 +174,9 @@ class FileRoutes:
         with naming(target.text):
             require(principal_of(request).user, attr, READ)
         await self._limits.send(payer_of(request), attr.size, request.headers.get("Range"))
-        if elsewhere is None and params.flag("redirect", True):
-            seen, to_be_saved = ResolvedFile(target.path, attr.version), params.flag("download")
+        redirects, to_be_saved = params.flag("redirect", True), params.flag("download")
+        if elsewhere is None and redirects:
+            seen = ResolvedFile(target.path, attr.version)
             with naming(target.text):
                 deferred = await self._deferred.answer(request, attr.ino, seen, _name(target), to_be_saved=to_be_saved)
             if deferred is not None:
@@ -181,25 +184,29 @@ class FileRoutes:
                 return deferred
         with naming(target.text):
             if elsewhere is None:
-                location = self._choose_location(request, target, attr)
+                location = self._choose_location(request, target, attr, redirects=redirects)
             else:
                 location = self._exported.location(elsewhere, principal_of(request))
-        if params.flag("download"):
+        if to_be_saved:
             location += f"&{routes.DOWNLOAD}=true"
-        if not params.flag("redirect", True):
+        if not redirects:
             return answer_json(_located(request, location))
         headers = {"Location": _relative(request, location), "ETag": format_etag(attr)}
         return answer_json(_located(request, location), 307, headers)
 
-    def _choose_location(self, request: web.Request, target: RequestPath, attr: Attr) -> str:
+    def _choose_location(self, request: web.Request, target: RequestPath, attr: Attr, *, redirects: bool) -> str:
         now = self._monotonic()
         alive = self._registry.prompt(now)
         popular = self._popularity.ask(attr.ino, now)
-        source = self._engine.read(
-            lambda txn: choose_source(txn, attr, alive, request.remote or "", popular, self._chance)
-        )
+        start = self._engine.read(lambda txn: read_start(txn, attr))
+        source = choose_source(start.blocks, alive, request.remote or "", popular, self._chance)
         self._readers.sent(attr.ino)
-        return source.public_url.rstrip("/") + self._trust.file(attr, _name(target), target.raw) + _client(request)
+        path = target.raw
+        # An inline layout makes each URL unique and is soon outdated. That suits neither a browser's cache nor a client
+        # that asks for a URL to keep.
+        is_inline = redirects and len(path) <= inline_layouts.PATH_BYTES_MAX and not is_browser(request.headers)
+        address = self._trust.file(attr, _name(target), path, start.extents if is_inline else None)
+        return source.public_url.rstrip("/") + address + _client(request)
 
     async def _get_xattrs(
         self, request: web.Request, path: ClientPath, attr: Attr, elsewhere: ExportPath | None, params: Params
