@@ -218,11 +218,7 @@ def parse_block(text: str) -> BlockId:
 
 def format_etag(attr: Attr) -> str:
     """Return the strong ETag of a file's content (RFC 9110, 8.8.3), including the quotes."""
-    return format_version_etag(attr.ino, attr.version)
-
-
-def format_version_etag(ino: int, version: int) -> str:
-    return f'"{ino:x}-{version:x}"'
+    return f'"{attr.ino:x}-{attr.version:x}"'
 
 
 def is_exporter(node: str) -> bool:

@@ -158,9 +158,8 @@ class DataNode:
         )
 
     def connection(self, inner: asyncio.Protocol) -> asyncio.Protocol:
-        """Wrap aiohttp's protocol with the fast path for small requests."""
-        ports = self._ports
-        return ShortRequests(inner, self._running_services, self._names, ports.executor, ports.clock.wall_ns)
+        """Wrap aiohttp's protocol with the fast path for small block requests."""
+        return ShortRequests(inner, self._running_services, self._names, self._ports.executor)
 
     def _is_registered(self) -> bool:
         return self._registration is not None and self._registration.registered

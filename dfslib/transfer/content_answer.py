@@ -40,7 +40,9 @@ def plan(
 
     Returns a finished response if no content is to be sent (304, 416 or HEAD). Raises ConditionFailed.
     """
-    headers = content_headers(selected, own_headers)
+    headers = {"ETag": selected.etag, "Accept-Ranges": "bytes", "Content-Type": OCTETS, **own_headers}
+    if selected.mtime_ns is not None:
+        headers["Last-Modified"] = http_date(selected.mtime_ns)
     if parse_conditions(request.headers).is_known(selected):
         return web.Response(status=304, headers=headers)
     ranges = None
@@ -54,14 +56,6 @@ def plan(
         length = {"Content-Length": str(planned.size)}
         return web.Response(status=planned.status, headers={**planned.headers, **length})
     return planned
-
-
-def content_headers(selected: Selected, own_headers: Mapping[str, str]) -> dict[str, str]:
-    """Return the headers of a response with the whole content, except for its length."""
-    headers = {"ETag": selected.etag, "Accept-Ranges": "bytes", "Content-Type": OCTETS, **own_headers}
-    if selected.mtime_ns is not None:
-        headers["Last-Modified"] = http_date(selected.mtime_ns)
-    return headers
 
 
 def _planned(

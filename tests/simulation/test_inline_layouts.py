@@ -21,8 +21,6 @@ from tests.simulation.scene import Scene, blocks
 OLD, NEW = Random(1).randbytes(4000), Random(2).randbytes(5000)
 STORED_S = 5
 """By then a small file has moved from the metadata to the datanodes."""
-GENERAL = {"X_Forwarded_For": "192.0.2.1"}
-"""A header that keeps a request off the datanode's fast path."""
 
 
 async def ask(scene: Scene, server: Server, address: str, method: str = "GET", **headers: str) -> Answer:
@@ -41,15 +39,6 @@ async def store(scene: Scene, path: str, data: bytes = OLD) -> None:
 async def redirect(scene: Scene, path: str, **headers: str) -> str:
     url = urlsplit(json.loads((await ask(scene, scene.namenode, f"/fs{path}", **headers)).body)["location"])
     return f"{url.path}?{url.query}"
-
-
-async def ask_fast_path(scene: Scene, datanode: Server, path: str) -> Answer:
-    """Download a file until the fast path answers. It leaves a request to aiohttp if the network has split it."""
-    for _ in range(20):
-        answer = await ask(scene, datanode, await redirect(scene, path))
-        if "server" not in answer.headers:  # only aiohttp adds it
-            return answer
-    raise AssertionError(f"the fast path never served {path}")
 
 
 def encoded_layout(address: str) -> str:
@@ -73,7 +62,7 @@ async def test_a_small_file_is_served_without_the_namenode(scene: Scene) -> None
 
 
 @scenario(1)
-async def test_the_fast_path_answers_like_the_general_one(scene: Scene) -> None:
+async def test_odd_names_empty_files_and_holes_are_served(scene: Scene) -> None:
     files = {"/page.html": OLD, "/" + quote("odd ?#&+=;%2F\r\n[ä].txt"): NEW, "/empty": b"", "/holes": OLD}
     for path, data in files.items():
         await scene.write(path, data)
@@ -83,11 +72,8 @@ async def test_the_fast_path_answers_like_the_general_one(scene: Scene) -> None:
     await asyncio.sleep(STORED_S)
     (datanode,) = scene.datanodes
     for path, data in files.items():
-        fast = await ask_fast_path(scene, datanode, path)
-        general = await ask(scene, datanode, await redirect(scene, path), **GENERAL)
-        assert (fast.status, fast.body) == (general.status, general.body) == (200, data)
-        assert "date" in fast.headers
-        assert {**fast.headers, "server": "", "date": ""} == {**general.headers, "server": "", "date": ""}
+        answer = await ask(scene, datanode, await redirect(scene, path))
+        assert (answer.status, answer.body) == (200, data)
     saved = await ask(scene, datanode, await redirect(scene, "/page.html?download=true"))
     assert saved.headers["content-disposition"].startswith("attachment")
     address = await redirect(scene, "/page.html")
@@ -104,10 +90,9 @@ async def test_a_changed_layout_is_refused(scene: Scene) -> None:
     without = await redirect(scene, "/file?redirect=false")
     forged = [address.replace(own, layout) for layout in (other, later, "", "x", f"{other}&layout={own}")]
     forged += [f"{without}&layout={other}", without.replace("&pass=", f"&layout={other}&pass=")]
-    for headers in {}, GENERAL:
-        for one in forged:
-            assert (await ask(scene, datanode, one, **headers)).status == 403, one
-        assert (await ask(scene, datanode, f"{address}&layout={other}", **headers)).body == OLD
+    for one in forged:
+        assert (await ask(scene, datanode, one)).status == 403, one
+    assert (await ask(scene, datanode, f"{address}&layout={other}")).body == OLD
 
 
 @scenario()
@@ -119,10 +104,10 @@ async def test_a_late_reader_gets_the_current_file(scene: Scene) -> None:
     await scene.call("POST", "/fs/moved?op=rename&to=/elsewhere")
     await scene.write("/elsewhere", NEW)
     await asyncio.sleep(1.5)
-    for datanode, headers in zip(scene.datanodes, ({}, GENERAL), strict=False):
-        assert (await ask(scene, datanode, overwritten, **headers)).body == NEW
-        assert (await ask(scene, datanode, moved, **headers)).status == 410
-        assert (await ask(scene, datanode, same, **headers)).body == OLD
+    for datanode in scene.datanodes:
+        assert (await ask(scene, datanode, overwritten)).body == NEW
+        assert (await ask(scene, datanode, moved)).status == 410
+        assert (await ask(scene, datanode, same)).body == OLD
 
 
 @scenario(1)

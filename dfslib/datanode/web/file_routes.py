@@ -15,7 +15,7 @@ from dfslib.datanode.services import SERVICES, Services
 from dfslib.datanode.web.answers import Representation, answer
 from dfslib.datanode.web.sending import SMALL_BYTES, Replan
 from dfslib.errors import DfsError, InputOutput, InvalidArgument, NotEnoughDatanodes, NotFound
-from dfslib.model import InodeId, format_version_etag
+from dfslib.model import Attr, FileType, InodeId, format_etag
 from dfslib.runtime.logs import event
 from dfslib.wire import routes
 from dfslib.wire.conditions import parse_conditions
@@ -61,14 +61,14 @@ async def get_file(request: web.Request) -> web.StreamResponse:
 
 async def _answer(request: web.Request, layout: VersionLayout, encoded: str) -> web.StreamResponse:
     body, services = layout.body, request.app[SERVICES]
-    to_be_saved = routes.DOWNLOAD in request.rel_url.raw_query_string and routes.DOWNLOAD in request.query
+    attr = Attr(ino=InodeId(body.ino), type=FileType.FILE, mode=0, version=body.version)
     content = Representation(
         what=f"file {display(encoded)!r} (inode {body.ino})",
         size=body.size,
-        etag=format_version_etag(body.ino, body.version),
+        etag=format_etag(attr),
         pieces=layout.pieces,
         mtime_ns=body.mtime_ns,
-        headers=file_headers(decode_component(encoded), to_be_saved=to_be_saved),
+        headers=_headers(request, decode_component(encoded)),
         replan=lambda start, end: _replan(services, layout, start, end),
         meter=services.downloads.meter(request.rel_url.raw_query_string),
     )
@@ -78,9 +78,9 @@ async def _answer(request: web.Request, layout: VersionLayout, encoded: str) -> 
         return await answer(request, services, content)
 
 
-def file_headers(name: bytes, *, to_be_saved: bool) -> Mapping[str, str]:
-    """Return the headers of a download that do not depend on the file's content."""
+def _headers(request: web.Request, name: bytes) -> Mapping[str, str]:
     # The URL contains an access token, so it must not be cached for others or leak to other sites.
+    to_be_saved = routes.DOWNLOAD in request.rel_url.raw_query_string and routes.DOWNLOAD in request.query
     return {**sent_headers(name, to_be_saved=to_be_saved), "Cache-Control": "private"}
 
 

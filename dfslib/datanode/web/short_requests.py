@@ -1,6 +1,6 @@
-"""Fast path that serves small block GETs and PUTs, and plain downloads of small files, without aiohttp.
+"""Fast path that serves small block GETs and PUTs without aiohttp.
 
-Clients and the namenode send thousands of these per second, and here each costs a third of the CPU time. Only requests
+Mounts and the namenode send thousands of these per second, and here each costs a third of the CPU time. Only requests
 that match the expected bytes exactly are handled. Any other request, and the rest of its connection, is passed to
 aiohttp unchanged, so this module never has to interpret HTTP in general.
 """
@@ -10,9 +10,9 @@ from __future__ import annotations
 import asyncio
 import logging
 import re
-from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from collections.abc import AsyncIterator, Callable, Sequence
 from dataclasses import replace
-from typing import Final, NamedTuple, TypeVar
+from typing import Final, NamedTuple
 
 from dfslib.datanode.commit_queue import SMALL_BYTES as SMALL_BLOCK
 from dfslib.datanode.services import Services
@@ -21,8 +21,6 @@ from dfslib.datanode.web.lent_socket import LentSocket
 from dfslib.datanode.web.reads import Found, read_if_in_memory, read_ranges
 from dfslib.datanode.web.receiving import receive_block
 from dfslib.datanode.web.sending import SMALL_BYTES as SMALL_ANSWER
-from dfslib.datanode.web.sending import Sender
-from dfslib.datanode.web.short_files import ShortFile, parse_short_file, read_file_if_in_memory
 from dfslib.errors import DfsError, InputOutput, InvalidArgument
 from dfslib.model import BlockId, format_block
 from dfslib.runtime.executor import Executor
@@ -35,8 +33,6 @@ from dfslib.wire.origins import parse_origins
 from dfslib.wire.reads import BlockRange, encode_answer, parse_reads
 
 log = logging.getLogger("dfs.datanode")
-
-T = TypeVar("T")
 
 _HEAD_MAX: Final = 64 << 10
 _AHEAD_MAX: Final = 256 << 10
@@ -82,27 +78,21 @@ class _Put(NamedTuple):
 class ShortRequests(asyncio.Protocol):
     """The protocol of one connection. `inner` is aiohttp's protocol, to which it falls back.
 
-    One request runs at a time: a PUT or a download in `_task`, or a block read that needs the disk in a thread. That
-    thread keeps the connection, with the transport paused, while such reads follow each other, because a round trip
-    through the event loop would be most of their cost.
+    One request runs at a time: a PUT in `_task`, or a read that needs the disk in a thread. That thread keeps the
+    connection, with the transport paused, while such reads follow each other, because a round trip through the event
+    loop would be most of their cost.
 
     Pipelined requests start one per loop iteration, and not while the write buffer is full. This bounds the memory and
     work that a peer can cause, however much it sends and however little it reads.
     """
 
     def __init__(
-        self,
-        inner: asyncio.Protocol,
-        services: Callable[[], Services],
-        names: HostNames,
-        executor: Executor,
-        wall_ns: Callable[[], int],
+        self, inner: asyncio.Protocol, services: Callable[[], Services], names: HostNames, executor: Executor
     ) -> None:
         self._inner = inner
         self._get_services = services
         self._names = names
         self._executor = executor
-        self._wall_ns = wall_ns
         self._on_loopback = False
         self._transport: asyncio.Transport | None = None
         self._handed_over = False
@@ -189,10 +179,7 @@ class ShortRequests(asyncio.Protocol):
                 self._hand_over()
                 return
             self._received = data[end:]
-            self._run(self._put, _Put(new, data[match.end() : end]))
-        elif file := parse_short_file(data, self._get_services(), self._names.has, self._wall_ns()):
-            self._received = data[len(file.request) :]
-            self._get_file(file)
+            self._run(_Put(new, data[match.end() : end]))
         elif not data.startswith((b"GET /blocks/", b"PUT /blocks/")) or b"\r\n\r\n" in data or len(data) > _HEAD_MAX:
             self._hand_over()
         else:  # the header is incomplete
@@ -289,29 +276,6 @@ class ShortRequests(asyncio.Protocol):
         else:
             self._schedule_next()
 
-    def _get_file(self, file: ShortFile) -> None:
-        data = read_file_if_in_memory(self._get_services().store, file)
-        if data is None:
-            self._run(self._read_file, file)
-        else:
-            self._send_file(file, data)
-            self._schedule_next()
-
-    async def _read_file(self, file: ShortFile) -> None:
-        try:
-            data = await Sender(self._get_services(), from_peers=False, what="a small file").read(file.pieces)
-        except DfsError:  # missing or corrupt: aiohttp's handler tries the peers, and then a new layout
-            self._received = file.request + self._received
-            self._hand_over()
-        else:
-            self._send_file(file, data)
-
-    def _send_file(self, file: ShortFile, data: bytes) -> None:
-        assert self._transport is not None
-        self._transport.write(file.head + data)
-        self._get_services().metrics.sent_bytes.inc(len(data))
-        file.meter(len(data))
-
     # ---------------------------------------------------------------------------------------------------- PUT
 
     async def _put(self, put: _Put) -> None:
@@ -345,20 +309,19 @@ class ShortRequests(asyncio.Protocol):
 
     # Request sequencing
 
-    def _run(self, serve: Callable[[T], Awaitable[None]], request: T) -> None:
+    def _run(self, put: _Put) -> None:
         self._busy = True
-        self._task = self._loop.create_task(self._work(serve, request))
+        self._task = self._loop.create_task(self._work(put))
 
-    async def _work(self, serve: Callable[[T], Awaitable[None]], request: T) -> None:
+    async def _work(self, put: _Put) -> None:
         try:
-            await serve(request)
+            await self._put(put)
         except Exception:
             log.exception(event("short request failed unexpectedly"))
             self._send(500, messages.encode_error(InputOutput("internal error: see the datanode's log")))
         finally:
             self._task = None
-        if not self._handed_over:
-            self._schedule_next()
+        self._schedule_next()
 
     def _schedule_next(self) -> None:
         """Schedule the next buffered request for the next loop iteration, or resume reading if there is none."""
