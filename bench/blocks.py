@@ -80,7 +80,7 @@ def contents(count: int, *, with_indexes: bool) -> Iterator[tuple[bytes, bytes]]
     for node in sorted(NODES):
         yield keys.node(node), encode(NodeRecord(node, "", "", 1, 0, 0, 0))
     for number in range(count):
-        yield keys.reference(block_of(number), inode_of(number), number % FILE_BLOCKS), b""
+        yield keys.reference(block_of(number), inode_of(number), number % FILE_BLOCKS * BLOCK_SIZE), b""
     if with_indexes:
         yield keys.INDEX, encode(IndexRecord(RUN, True, COPIES, tuple(sorted(NODES)), None))
 

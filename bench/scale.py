@@ -54,7 +54,7 @@ def path_of(number: int) -> str:
 def copies_of_seed(txn: ReadTxn, files: int) -> Iterator[tuple[bytes, bytes]]:
     """Return the keys and values that `files` copies of `/seed` add or change, sorted within each kind of key."""
     root, seed = records.get_attr(txn, ROOT), lookup.find(txn, lookup.TreePath([b"seed"]))
-    chunk = records.get_chunk(txn, seed.ino, 0)
+    chunk = records.get_page(txn, seed.ino, 0)
     block, totals = chunk[0].block, records.get_totals(txn)
     record, first = records.used_block(txn, block), records.last_inode(txn) + 1
     directories = [InodeId(ino) for ino in range(first, first + files // IN_DIRECTORY)]

@@ -27,7 +27,7 @@ FIRST_EXPORT_INODE: Final = 1 << 62
 """Inode numbers from here up belong to exports. Those of the tree itself are lower."""
 
 BLOCK_SIZE: Final = 64 << 20
-"""The maximum block size, and the length of a chunk: the range of a file whose extents are stored under one key."""
+"""The maximum block size, and the length of a chunk: no extent crosses the border between two chunks of a file."""
 SHORT_EXTENT_BYTES: Final = 256 << 10
 TAIL_BYTES: Final = 8 << 20
 """While a file grows, extents shorter than SHORT_EXTENT_BYTES at its end are merged in batches of this size."""

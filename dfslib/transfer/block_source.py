@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import logging
 import re
-from collections.abc import AsyncGenerator, Sequence
+from collections.abc import AsyncGenerator, Awaitable, Callable, Iterator, Sequence
 from contextlib import aclosing
 from dataclasses import dataclass, field
 from typing import Final
@@ -16,11 +16,16 @@ from dfslib.model import BlockId, Origin, format_block
 from dfslib.runtime.logs import event
 from dfslib.wire import messages, routes
 from dfslib.wire.origins import parse_origins
+from dfslib.wire.reads import BlockRange
 
 log = logging.getLogger("dfs.transfer")
 
 PEER_TIMEOUT: Final = aiohttp.ClientTimeout(total=None, sock_connect=5, sock_read=15)
 """A peer that sends nothing for 15 s counts as stuck. A disk that retries a bad sector takes up to 10 s."""
+_GAP_BYTES: Final = 64 << 10
+"""The largest gap between two pieces that is read and discarded, which costs less than a second request."""
+_SPAN_BYTES: Final = 8 << 20
+"""Pieces are read with one request only if they start within this distance, which bounds the memory for gaps."""
 _CONTENT_RANGE: Final = re.compile(r"bytes (\d+)-(\d+)/(\d+)", re.ASCII)
 
 
@@ -97,6 +102,40 @@ async def read_block(
     if position < end:
         tried = "; ".join(failures) or "no datanode has it"
         raise kind(f"block {format_block(block)} cannot be read from {position} to {end}: {tried}")
+
+
+async def read_pieces(
+    session: aiohttp.ClientSession, urls: Callable[[BlockId], Awaitable[Sequence[str]]], wanted: Sequence[BlockRange],
+    *, unreached: type[DfsError] = InputOutput,
+) -> list[bytes]:  # fmt: skip
+    """Return the data of each range. Nearby ranges of one block are read with one request.
+
+    `urls` returns the datanodes that hold a block, and is called once for each. Raises as `read_block`.
+    """
+    found: dict[BlockRange, bytes] = {}
+    holders: dict[BlockId, Sequence[str]] = {}
+    for near in _nearby(wanted):
+        block, start, end = near[0].block, near[0].start, max(one.end for one in near)
+        if block not in holders:
+            holders[block] = await urls(block)
+        parts = read_block(session, holders[block], block, start, end, unreached=unreached)
+        data = b"".join([part async for part in parts])
+        found |= {one: data[one.start - start : one.end - start] for one in near}
+    return [found[one] for one in wanted]
+
+
+def _nearby(wanted: Sequence[BlockRange]) -> Iterator[list[BlockRange]]:
+    """Sort the ranges by block and offset, and group those that one request should read."""
+    near: list[BlockRange] = []
+    for one in sorted(wanted):
+        if near and (
+            one.block != near[0].block or one.start > min(near[-1].end + _GAP_BYTES, near[0].start + _SPAN_BYTES)
+        ):
+            yield near
+            near = []
+        near.append(one)
+    if near:
+        yield near
 
 
 async def _read_from(

@@ -31,6 +31,7 @@ class Attributes(msgspec.Struct, frozen=True, array_like=True, tag=2):
     - `synced`: the written data is on disk, even if that was not requested.
     - `receipt`: proves that a path-scoped mount opened the file legitimately, so it can reopen it in a new session.
     - `direct`: an open with `OpenMode.MAP` got `OpenMode.DIRECT`, because another mount may have the file mapped.
+    - `block`: the deferred block that holds the concatenated pieces of a `Write`, or 0 if they are stored otherwise.
     """
 
     attr: Attr
@@ -44,6 +45,7 @@ class Attributes(msgspec.Struct, frozen=True, array_like=True, tag=2):
     passes: list[str] = []
     receipt: str = ""
     direct: bool = False
+    block: BlockId = BlockId(0)
 
     @property
     def content(self) -> Content | None:

@@ -309,13 +309,14 @@ class GetLayout(msgspec.Struct, frozen=True, array_like=True, tag=12):
     """Mount to namenode: get the extents that overlap bytes [start, end). Returns `Layout`.
 
     If they do not fit in a frame, `may_cut` returns the first ones (`Layout.cut_at`); otherwise it fails with
-    InputOutput.
+    InputOutput. With `may_cut`, a `limit` other than 0 is the most extents to return.
     """
 
     ino: Inode
     start: int
     end: int
     may_cut: bool = False
+    limit: Annotated[int, msgspec.Meta(ge=0)] = 0
 
 
 class Allocate(msgspec.Struct, frozen=True, array_like=True, tag=13):

@@ -15,7 +15,6 @@ from dfslib.errors import NotFound, Unavailable
 from dfslib.model import BlockId, NodeId, format_block
 from dfslib.namenode.access.entries import Entries
 from dfslib.namenode.access.reclaim_tokens import ReclaimTokens
-from dfslib.namenode.blocks import compaction as compaction_module
 from dfslib.namenode.blocks import tails
 from dfslib.namenode.blocks.compaction import Compaction
 from dfslib.namenode.blocks.deferral import Deferral
@@ -47,6 +46,7 @@ from dfslib.runtime.stamps import Stamps
 from dfslib.runtime.system import CHANCE, EXECUTOR
 from dfslib.runtime.tasks import Tasks
 from dfslib.security.keys import root_of
+from dfslib.transfer import block_source
 from dfslib.wire.messages import BlockBody, HeartbeatRequest, JoinRequest
 from tests.fixtures.memory_engine import MemoryEngine
 
@@ -90,7 +90,7 @@ class Parts:
         self.writer._client = stand_in
         mover = Mover(self.engine, self.writer)
         self.deferral = Deferral(self.engine, self.writer, mover, new_id)
-        self.compaction = Compaction(stand_in, self.engine, self.writer, mover, self._urls)
+        self.compaction = Compaction(stand_in, self.engine, self.writer, mover, self._urls, self.now_ns)
         packer = Packer(self.writer, self.tasks)
         self.service = Service(self.engine, self.now_ns, clocks.stamps.now)
         self.storing = BodyStore(
@@ -144,7 +144,7 @@ class Parts:
     # As transfer.block_source.read_block.
 
     async def read_block(
-        self, _: object, urls: Sequence[str], block: BlockId, start: int, end: int
+        self, _: object, urls: Sequence[str], block: BlockId, start: int, end: int, **_more: object
     ) -> AsyncIterator[bytes]:
         await self.turns()
         for url in urls:
@@ -200,4 +200,4 @@ def use_parts(module_patch: Any, parts: Parts) -> None:
     """Compaction reads from these datanodes, and finds short tails worth it."""
     module_patch.setattr(tails, "_PIECES_MIN", 2)
     module_patch.setattr(tails, "_GROWTH", 1)
-    module_patch.setattr(compaction_module, "read_block", parts.read_block)
+    module_patch.setattr(block_source, "read_block", parts.read_block)

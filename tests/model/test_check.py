@@ -161,7 +161,7 @@ CHUNKS = [key for key in GOOD if key.startswith(keys.CHUNKS)]
 @pytest.mark.parametrize("field, change", [("offset", BLOCK_SIZE), ("length", -1), ("length", 1), ("block", 1)])
 def test_an_extent_that_is_wrong_is_found(key: bytes, field: str, change: int) -> None:
     def damage(txn: Txn) -> None:
-        first, *others = records.decode_chunk(GOOD[key])
+        first, *others = records.decode_page(GOOD[key])
         wrong = replace(first, **{field: getattr(first, field) + change})
         txn.put(key, records.encode([wrong, *others]))
 

@@ -133,8 +133,8 @@ def test_the_accounts_of_blocks_are_true(steps: list[tuple[int, tuple[int, Exten
 
     def step(txn: Txn, ino: InodeId, what: tuple[int, Extent] | int) -> None:
         index = what if isinstance(what, int) else what[0]
-        old = records.get_chunk(txn, ino, index)
-        model = files.setdefault((ino, index), {})
+        old = records.get_page(txn, ino, index * BLOCK_SIZE)
+        model = files.setdefault((ino, index * BLOCK_SIZE), {})
         before = len(model)
         if isinstance(what, int):
             new, model = [], {}
@@ -142,10 +142,10 @@ def test_the_accounts_of_blocks_are_true(steps: list[tuple[int, tuple[int, Exten
             extents.add_block(txn, BlockRef(what[1].block, BLOCK_BYTES, 0, (NodeId("n"),)))
             new = extents.lay_all(old, [what[1]])
             model = model | bytes_of([what[1]])
-        grown = extents.store_chunk(txn, ino, index, old, new)
+        grown = extents.store(txn, [extents.Edit(ino, {index * BLOCK_SIZE: old}, new)])
         assert grown == len(model) - before
-        assert records.get_chunk(txn, ino, index) == new
-        files[ino, index] = model
+        assert records.get_page(txn, ino, index * BLOCK_SIZE) == new
+        files[ino, index * BLOCK_SIZE] = model
 
     def audit(txn: Txn) -> None:
         for block, record in records.scan_blocks(txn):
@@ -155,7 +155,7 @@ def test_the_accounts_of_blocks_are_true(steps: list[tuple[int, tuple[int, Exten
             assert list(records.scan_references(txn, block)) == sorted(place for place, count in used.items() if count)
             assert (txn.get(keys.garbage(block)) is not None) == (live == 0)
             assert (txn.get(keys.sparse(block)) is not None) == (0 < live < BLOCK_BYTES / 2)
-        chunks = {(ino, index) for ino in (1, 2) for index, _ in records.scan_chunks(txn, InodeId(ino))}
+        chunks = {(ino, index) for ino in (1, 2) for index, _ in records.scan_pages(txn, InodeId(ino))}
         assert chunks == {place for place, model in files.items() if model}
 
     async def run() -> None:
@@ -181,7 +181,7 @@ ACROSS = st.builds(
 @MANY
 @given(st.lists(ACROSS, max_size=12))
 def test_what_lies_across_the_borders_of_chunks_is_as_in_a_file(laid: list[Extent]) -> None:
-    """Through by_chunk, lay and store_chunk, as content is written; no byte is lost or twice at a border."""
+    """Through by_chunk, lay_all and store, as content is written; no byte is lost or twice at a border."""
     engine, ino = memory_engine(), InodeId(2)
     model: dict[int, Byte] = {}
 
@@ -189,21 +189,21 @@ def test_what_lies_across_the_borders_of_chunks_is_as_in_a_file(laid: list[Exten
         extents.add_block(txn, BlockRef(extent.block, 100, 0, (NodeId("n"),)))
         grown = 0
         for index, part in extents.by_chunk(extent):
-            old = records.get_chunk(txn, ino, index)
-            grown += extents.store_chunk(txn, ino, index, old, extents.lay_all(old, [part]))
+            old = records.get_page(txn, ino, index * BLOCK_SIZE)
+            grown += extents.store(txn, [extents.Edit(ino, {index * BLOCK_SIZE: old}, extents.lay_all(old, [part]))])
         return grown
 
     def audit(txn: Txn) -> None:
-        chunks = list(records.scan_chunks(txn, ino))
-        for index, chunk in chunks:
+        chunks = list(records.scan_pages(txn, ino))
+        for start, chunk in chunks:
             assert_sorted(chunk)
-            assert index * BLOCK_SIZE <= chunk[0].offset
-            assert chunk[-1].end <= (index + 1) * BLOCK_SIZE
+            assert start <= chunk[0].offset
+            assert chunk[-1].end <= start + BLOCK_SIZE
         assert bytes_of([extent for _, chunk in chunks for extent in chunk]) == model
         for block, record in records.scan_blocks(txn):
             using = [offset for offset, byte in model.items() if byte[0] == block]
             assert record.live == len(using)
-            assert {index for _, index in records.scan_references(txn, block)} == {keys.chunk_of(at) for at in using}
+            assert {start for _, start in records.scan_references(txn, block)} == {at - at % BLOCK_SIZE for at in using}
 
     async def run() -> None:
         nonlocal model
@@ -222,7 +222,7 @@ def test_a_block_that_is_known_stays_as_it_is() -> None:
     def fn(txn: Txn) -> None:
         block = BlockId(7)
         extents.add_block(txn, BlockRef(block, 10, 1, (NodeId("a"),)))
-        extents.store_chunk(txn, InodeId(2), 0, [], [Extent(0, 10, block)])
+        extents.store(txn, [extents.Edit(InodeId(2), {0: []}, [Extent(0, 10, block)])])
         extents.add_block(txn, BlockRef(block, 99, 2, (NodeId("b"),)))
         assert records.find_block(txn, block) == records.BlockRecord(10, 1, 10, (NodeId("a"),))
         assert txn.get(keys.garbage(block)) is None

@@ -14,9 +14,10 @@ from crc32c import crc32c
 from dfslib.errors import NotEnoughDatanodes
 from dfslib.model import ROOT, BlockRef, Extent, FileType, InodeId, Origin
 from dfslib.namenode.blocks import deferral as deferral_module
+from dfslib.namenode.blocks import fragments
 from dfslib.namenode.content.receive import ReceivedBody
 from dfslib.namenode.metadata.engine import ReadTxn
-from dfslib.namenode.namespace import content, records
+from dfslib.namenode.namespace import content, extents, records
 from dfslib.namenode.namespace.deferred import find_deferred, scan_deferred
 from dfslib.namenode.namespace.fsck.check import check
 from dfslib.namenode.operations.attributes import Touch
@@ -290,7 +291,8 @@ class Cluster:
         node = parts.random.choice(list(parts.nodes.values()))
         return [
             parts.deferral.run_once, parts.deferral.run_once, parts.collector.run_once, parts.compaction.run_once,
-            parts.compaction.merge_tails, self._read_over_http, lambda: parts.beat(node), lambda: parts.report(node),
+            parts.compaction.merge_tails, parts.compaction.defragment, self._read_over_http, lambda: parts.beat(node),
+            lambda: parts.report(node),
         ]  # fmt: skip
 
     async def go_on(self, of: int) -> None:
@@ -373,6 +375,9 @@ async def trial(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
 
 def test_all_at_once_and_nothing_is_lost_mixed_or_left(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(deferral_module, "DEFERRED_MAX", 40)
+    monkeypatch.setattr(extents, "_PAGE_EXTENTS", 2)
+    monkeypatch.setattr(fragments, "_SAVED_MIN", 1)
+    monkeypatch.setattr(fragments, "_REST_NS", 0)
     random = chance()
     for number in range(RUNS):
         seed = random.randrange(1 << 32)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 from typing import TypeVar
+from unittest.mock import patch
 
 import pytest
 from hypothesis import given
@@ -16,6 +17,7 @@ from dfslib.namenode.metadata.engine import ReadTxn, Txn
 from dfslib.namenode.namespace import content, extents, records
 from dfslib.namenode.namespace.create import NewInode, create, make_root
 from dfslib.namenode.namespace.fsck.check import check
+from tests.fixtures.long_pages import join_pages
 from tests.interleaving import memory_engine
 
 T = TypeVar("T")
@@ -25,6 +27,8 @@ BASE = BLOCK_SIZE - 20
 OFFSET = st.integers(0, 40)
 STEP = st.one_of(
     st.tuples(st.just("write"), st.integers(0, 1), OFFSET, OFFSET, OFFSET),
+    st.tuples(st.just("scatter"), st.integers(0, 1), OFFSET, OFFSET, OFFSET),
+    st.tuples(st.just("older format"), st.integers(0, 1), OFFSET, OFFSET, OFFSET),
     st.tuples(st.just("punch"), st.integers(0, 1), OFFSET, OFFSET, OFFSET),
     st.tuples(st.just("truncate"), st.integers(0, 1), OFFSET, OFFSET, OFFSET),
     st.tuples(st.just("copy"), st.integers(0, 1), OFFSET, OFFSET, OFFSET),
@@ -86,6 +90,13 @@ def step(files: Files, what: str, which: int, a: int, b: int, c: int) -> None:
         assert foretold == after or (foretold is None and before.allocated != before.size)
         model.set(start, {start + n: c + n for n in range(end - start)}, end)
         model.size = max(model.size, end) if piece.length else model.size
+    elif what == "scatter":
+        offsets = range(start, end, 1 + c % 5)
+        files.run(lambda txn: content.write_content(txn, ino, 0, [Extent(at, 1, BLOCK, c) for at in offsets], 2))
+        model.bytes |= dict.fromkeys(offsets, c)
+        model.size = max([model.size, *(at + 1 for at in offsets)])
+    elif what == "older format":
+        files.run(lambda txn: join_pages(txn, ino))
     elif what == "punch":
         files.run(lambda txn: content.punch(txn, ino, start, end, 2))
         model.set(start, {}, end)
@@ -114,14 +125,16 @@ def copied(files: Files, which: int, to: int, source: content.Range, target_offs
         goal.size = max(goal.size, target_offset + length)
 
 
+@pytest.mark.parametrize("page_extents", [1, 4, 64])
 @given(st.lists(STEP, max_size=25))
-def test_ranges_are_those_of_plain_bytes(steps: list[tuple[str, int, int, int, int]]) -> None:
+def test_ranges_are_those_of_plain_bytes(page_extents: int, steps: list[tuple[str, int, int, int, int]]) -> None:
     files = Files()
-    for one in steps:
-        step(files, *one)
-        for ino, model in zip(files.inos, files.models, strict=True):
-            files.assert_like(ino, model)
-        assert files.engine.read(lambda txn: list(check(txn))) == []
+    with patch.object(extents, "_PAGE_EXTENTS", page_extents):
+        for one in steps:
+            step(files, *one)
+            for ino, model in zip(files.inos, files.models, strict=True):
+                files.assert_like(ino, model)
+            assert files.engine.read(lambda txn: list(check(txn))) == []
 
 
 def test_bad_ranges_change_nothing() -> None:

@@ -67,9 +67,10 @@ def _patch_parts(chance: random.Random) -> None:
     from dfslib.datanode import location, scrub
     from dfslib.datanode.store import block_index, block_store
     from dfslib.datanode.web import sending
-    from dfslib.namenode.blocks import tails
+    from dfslib.namenode.blocks import fragments, tails
     from dfslib.namenode.events import feed
     from dfslib.namenode.log import segments
+    from dfslib.namenode.namespace import extents
     from dfslib.namenode.parts import blocks
     from dfslib.namenode.repair import worker
     from dfslib.namenode.store.applier import Applier
@@ -81,6 +82,9 @@ def _patch_parts(chance: random.Random) -> None:
     vars(worker)["_REPLAN_EVERY_S"] = _REPLAN_S
     vars(blocks)["_TAILS_EVERY_S"] = _TAILS_EVERY_S
     vars(tails).update(_PIECES_MIN=_TAIL_PIECES, _GROWTH=2)
+    # The files of a run are small, and must still be split into pages and defragmented.
+    vars(extents).update(_PAGE_EXTENTS=4)
+    vars(fragments).update(_SAVED_MIN=3, _REST_NS=2 * 10**9, BUSY=fragments.BUSY._replace(pause_rounds=1))
     vars(feed)["boot_id"] = vars(location)["boot_id"] = _boot_id
     vars(segments).update(_AHEAD_BYTES=_AHEAD_BYTES, _SEGMENT_BYTES=_LOG_BYTES)
     flush, notify = Applier.flush, Watchers.notify

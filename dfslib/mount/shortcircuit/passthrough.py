@@ -28,7 +28,7 @@ from dfslib.runtime.logs import event
 from dfslib.runtime.tasks import Tasks
 from dfslib.vfs.cache.file import File, OpenFile
 from dfslib.vfs.cache.kernel import KernelCache
-from dfslib.vfs.cache.layout import WINDOW, KnownExtents
+from dfslib.vfs.cache.layout import REQUEST_EXTENTS, WINDOW, KnownExtents
 from dfslib.vfs.data.open_files import OpenFiles
 from dfslib.vfs.data.parts import Parts
 from dfslib.vfs.filesystem import Backings, Handle, Opened
@@ -242,9 +242,11 @@ class Passthrough:
         while position < size:
             if position >= known_to:
                 known_to = position + WINDOW
-                answer = await self._session.call(wire.GetLayout(content.ino, position, known_to))
+                answer = await self._session.call(
+                    wire.GetLayout(content.ino, position, known_to, may_cut=True, limit=REQUEST_EXTENTS)
+                )
                 assert isinstance(answer, wire.Layout)
-                if answer.version != content.version:
+                if answer.version != content.version or answer.cut_at is not None:
                     return None
                 layout = self._parts.layout(answer)
             extent = next(layout.find(position, size), None)

@@ -1,43 +1,47 @@
-"""Compaction: moves live bytes into a new block, from blocks that are less than half used and from the fragmented ends
-of files (tails.py).
+"""Compaction: moves live bytes into a new block, from blocks that are less than half used, from the fragmented ends of
+files (tails.py), and from ranges that were overwritten in many places (fragments.py).
 """
 
 from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Final, NamedTuple
 
 from dfslib.errors import DfsError
-from dfslib.model import BLOCK_SIZE, REPLICATION_DEFAULT, BlockId, NodeId
+from dfslib.model import BLOCK_SIZE, REPLICATION_ALL, REPLICATION_DEFAULT, BlockId, NodeId
+from dfslib.namenode.blocks import fragments
 from dfslib.namenode.blocks.moving import PIECES_MAX, Mover, UsedPiece, pieces_of
 from dfslib.namenode.blocks.tails import Tails, tail_of
 from dfslib.namenode.blocks.write import BlockWriter
 from dfslib.namenode.metadata.engine import MetadataEngine, ReadTxn
 from dfslib.namenode.namespace import keys, records
+from dfslib.namenode.namespace.content import Range
 from dfslib.namenode.namespace.copies import wanted_copies
 from dfslib.runtime.logs import event
-from dfslib.transfer.block_source import read_block
+from dfslib.transfer.block_source import read_pieces
 from dfslib.transfer.peer_session import PeerSession
+from dfslib.wire.reads import BlockRange
 
 log = logging.getLogger("dfs.compaction")
 
 _BATCH_BYTES: Final = BLOCK_SIZE // 2
 """The most live bytes in a new block, and thus in memory per round. Any sparse block has fewer."""
-_GAP_BYTES: Final = 64 << 10
-"""The largest gap between two pieces that is read and discarded, which costs less than a second request."""
+_EXAMINED_BYTES: Final = 2 << 20
+"""Examining a window counts as moving this many bytes, so that a round that finds nothing is bounded too."""
 _PASSES: Final = 8
 """The most passes over one file per round. It may have more pieces than fit in one block."""
 
 
 class _Batch(NamedTuple):
-    """Pieces to rewrite into one block, and the datanodes that hold their current blocks."""
+    """Pieces to rewrite into one block, and the datanodes that hold their current blocks. See `Mover.move`."""
 
     pieces: list[UsedPiece]
     nodes: dict[BlockId, tuple[NodeId, ...]]
     copies: int
+    within: Sequence[Range] = ()
 
 
 class Compaction:
@@ -48,6 +52,7 @@ class Compaction:
         writer: BlockWriter,
         mover: Mover,
         urls: Callable[[Sequence[NodeId]], list[str]],
+        wall_ns: Callable[[], int],
     ) -> None:
         """Set up compaction. `urls` maps a list of datanodes to the URLs of those that are readable."""
         self._session = session
@@ -55,8 +60,10 @@ class Compaction:
         self._writer = writer
         self._mover = mover
         self._urls = urls
+        self._wall_ns = wall_ns
+        self._sweeps = fragments.Sweep(fragments.AT_REST), fragments.Sweep(fragments.BUSY)
         self._lock = asyncio.Lock()
-        """Serializes both kinds of compaction. Moving a tail leaves sparse blocks whose other pieces are about to move
+        """Serializes all kinds of compaction. Moving a tail leaves sparse blocks whose other pieces are about to move
         too.
         """
         self._tails = Tails()
@@ -81,6 +88,29 @@ class Compaction:
                         moved.update(keys.chunk(piece.ino, keys.chunk_of(piece.offset)) for piece in pieces)
                 chunks = sorted(moved)
 
+    async def defragment(self) -> None:
+        """Rewrite the next fragmented ranges of files, as many as one round allows."""
+        for sweep in self._sweeps:
+            budget_bytes = sweep.policy.round_bytes
+            while budget_bytes > 0 and self._engine.read(lambda txn: any(records.scan_fragmented(txn))):
+                async with self._lock:
+                    step = partial(sweep.step, now_ns=self._wall_ns())
+                    if (plan := await asyncio.to_thread(self._engine.read, step)) is None:
+                        break
+                    if sweep.has_finished_chunk:
+                        await self._engine.transact(partial(fragments.dequeue, plan))
+                    elif plan.pieces:
+                        batch = self._batch_of(plan)
+                        if all(map(self._urls, batch.nodes.values())) and not await self._rewrite(batch):
+                            break
+                budget_bytes -= max(_EXAMINED_BYTES, sum(piece.size for piece in plan.pieces))
+
+    def _batch_of(self, plan: fragments.Plan) -> _Batch:
+        wanted = [self._writer.copies(attr.replication) for attr in (plan.file, *plan.clones)]
+        copies = REPLICATION_ALL if REPLICATION_ALL in wanted else max(wanted)
+        nodes = {piece.block: plan.blocks[piece.block].nodes for piece in plan.pieces}
+        return _Batch(plan.pieces, nodes, copies, plan.within)
+
     def _choose_sparse(self, txn: ReadTxn) -> _Batch:
         """Choose as many sparse blocks with the same replication factor as fit in one batch."""
         chosen: list[UsedPiece] = []
@@ -90,8 +120,9 @@ class Compaction:
         for number, _ in records.scan_state(txn, keys.SPARSE):
             block = BlockId(number)
             record = records.find_block(txn, block)
-            pieces = pieces_of(txn, [block])[block]
-            if record is None or not pieces:
+            if record is None or fragments.is_left_to_sweeps(txn, block, record):
+                continue
+            if not (pieces := pieces_of(txn, [block])[block][:PIECES_MAX]):
                 continue
             wanted = wanted_copies(txn, block, self._writer.copies(REPLICATION_DEFAULT))
             copies = wanted if copies is None else copies
@@ -129,7 +160,7 @@ class Compaction:
         if not batch.pieces:
             return False
         try:
-            ref = await self._mover.move(batch.pieces, await self._read(batch), batch.copies)
+            ref = await self._mover.move(batch.pieces, await self._read(batch), batch.copies, within=batch.within)
         except DfsError as error:
             log.warning(event("compaction postponed", error=error))
             return False
@@ -137,22 +168,8 @@ class Compaction:
         return True
 
     async def _read(self, batch: _Batch) -> bytes:
-        found: dict[UsedPiece, bytearray] = {}
-        for near in _adjacent_groups(batch.pieces):
-            block, start, end = near[0].block, near[0].start, max(piece.end for piece in near)
-            data = bytearray()
-            async for chunk in read_block(self._session, self._urls(batch.nodes[block]), block, start, end):
-                data += chunk
-            found |= {piece: data[piece.start - start : piece.end - start] for piece in near}
-        return b"".join(found[piece] for piece in batch.pieces)
+        async def urls(block: BlockId) -> list[str]:
+            return self._urls(batch.nodes[block])
 
-
-def _adjacent_groups(pieces: Sequence[UsedPiece]) -> Iterator[list[UsedPiece]]:
-    """Sort the pieces by block and offset, and group those that one request can read."""
-    near: list[UsedPiece] = []
-    for piece in sorted(pieces):
-        if near and (piece.block != near[-1].block or piece.start - near[-1].end > _GAP_BYTES):
-            yield near
-            near = []
-        near.append(piece)
-    yield near
+        wanted = [BlockRange(piece.block, piece.start, piece.end) for piece in batch.pieces]
+        return b"".join(await read_pieces(self._session, urls, wanted))

@@ -10,19 +10,20 @@ from __future__ import annotations
 from bisect import bisect_right
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
 from functools import partial
-from itertools import accumulate
-from operator import attrgetter
+from itertools import accumulate, groupby
+from operator import attrgetter, itemgetter
 from types import MappingProxyType
 from typing import Final, NamedTuple, Protocol
 
 from dfslib.model import REPLICATION_ALL, BlockId, BlockRef, Extent, InodeId, NodeId, Origin
 from dfslib.namenode.metadata.engine import MetadataEngine, ReadTxn, Txn
 from dfslib.namenode.namespace import extents, records
+from dfslib.namenode.namespace.content import Range
 
 MOVING: Final = object()
 """Marks a move's transaction for watchers of the engine: it changes no file's content."""
 PIECES_MAX: Final = 1000
-"""The most pieces in a new block, limited by the size of the header that lists its origins."""
+"""The most separate file ranges in a new block, limited by the size of the header that lists its origins."""
 
 
 class UsedPiece(NamedTuple):
@@ -48,6 +49,8 @@ class _Moved(NamedTuple):
 
 
 _start = attrgetter("start")
+_Source = tuple[BlockId, int]
+"""An old block, and how far its bytes are shifted in the files. The shift is 0 if it does not matter."""
 
 
 class Writer(Protocol):
@@ -85,17 +88,20 @@ class Mover:
         data: bytes,
         copies: int,
         paths: Mapping[InodeId, bytes] = MappingProxyType({}),
+        within: Sequence[Range] = (),
     ) -> BlockRef:
         """Write `data`, the concatenated pieces, as a new block with `copies` replicas, and point the files at it.
 
-        `paths` has the files' paths, if they are known. Raises NotEnoughDatanodes or NoSpace without changing anything.
+        `paths` has the files' paths, if they are known. If `within` is given, only the pages in those ranges are
+        changed, and only where they use a piece at its own offset. Each range must lie in one chunk. Raises
+        NotEnoughDatanodes or NoSpace without changing anything.
         """
         ref = await self._writer.write(data, _origins(pieces, paths), copies)
         used = False
         try:
-            confirmed, ranges = await self._confirm(ref, data, copies), _ranges(pieces)
+            confirmed, ranges = await self._confirm(ref, data, copies), _ranges(pieces, by_offset=bool(within))
             suffices = partial(self._suffices, copies)
-            await self._engine.transact(lambda txn: _repoint(txn, confirmed, ranges, suffices), MOVING)
+            await self._engine.transact(lambda txn: _repoint(txn, confirmed, ranges, within, suffices), MOVING)
             used = True
         finally:
             self._writer.release(ref.block, ref.nodes, used=used)
@@ -106,14 +112,17 @@ class Mover:
         return copies == REPLICATION_ALL or (wanted != REPLICATION_ALL and wanted <= copies)
 
 
+def piece_of(ino: InodeId, extent: Extent) -> UsedPiece:
+    return UsedPiece(extent.block, extent.block_offset, extent.block_offset + extent.length, ino, extent.offset)
+
+
 def pieces_of(txn: ReadTxn, blocks: Iterable[BlockId]) -> dict[BlockId, list[UsedPiece]]:
     """Return the live ranges of each block in order. Ranges that files share are merged, so each byte occurs once."""
     wanted: dict[BlockId, list[UsedPiece]] = {block: [] for block in blocks}
-    for ino, index in _chunks(txn, wanted):
-        for extent in records.get_chunk(txn, ino, index):
+    for ino, page in sorted(records.find_references(txn, wanted)):
+        for extent in records.get_page(txn, ino, page):
             if (used := wanted.get(extent.block)) is not None:
-                start = extent.block_offset
-                used.append(UsedPiece(extent.block, start, start + extent.length, ino, extent.offset))
+                used.append(piece_of(ino, extent))
     return {block: _merged(used) for block, used in wanted.items()}
 
 
@@ -127,24 +136,23 @@ def _merged(pieces: list[UsedPiece]) -> list[UsedPiece]:
     return merged
 
 
-def _chunks(txn: ReadTxn, blocks: Iterable[BlockId]) -> list[tuple[InodeId, int]]:
-    """The chunks that use any of the blocks, each once."""
-    return sorted(records.find_references(txn, blocks))
-
-
 def _origins(pieces: Sequence[UsedPiece], paths: Mapping[InodeId, bytes]) -> list[Origin]:
-    """Return the origins of a new block that consists of the concatenated pieces."""
-    return [
-        Origin(paths.get(piece.ino, b""), piece.ino, piece.offset, piece.size, at)
-        for piece, at in _with_offsets(pieces)
-    ]
-
-
-def _ranges(pieces: Sequence[UsedPiece]) -> dict[BlockId, list[_Moved]]:
-    ranges: dict[BlockId, list[_Moved]] = {}
+    """Return the origins of a new block that consists of the concatenated pieces, one for each range of a file."""
+    origins: list[Origin] = []
     for piece, at in _with_offsets(pieces):
-        ranges.setdefault(piece.block, []).append(_Moved(piece.start, piece.end, at))
-    return {block: sorted(moved) for block, moved in ranges.items()}
+        if origins and (last := origins[-1]).ino == piece.ino and last.offset + last.length == piece.offset:
+            origins[-1] = Origin(last.path, last.ino, last.offset, last.length + piece.size, last.block_offset)
+        else:
+            origins.append(Origin(paths.get(piece.ino, b""), piece.ino, piece.offset, piece.size, at))
+    return origins
+
+
+def _ranges(pieces: Sequence[UsedPiece], *, by_offset: bool) -> dict[_Source, list[_Moved]]:
+    ranges: dict[_Source, list[_Moved]] = {}
+    for piece, at in _with_offsets(pieces):
+        source = piece.block, piece.offset - piece.start if by_offset else 0
+        ranges.setdefault(source, []).append(_Moved(piece.start, piece.end, at))
+    return {source: sorted(moved) for source, moved in ranges.items()}
 
 
 def _with_offsets(pieces: Sequence[UsedPiece]) -> Iterator[tuple[UsedPiece, int]]:
@@ -153,8 +161,9 @@ def _with_offsets(pieces: Sequence[UsedPiece]) -> Iterator[tuple[UsedPiece, int]
 
 
 def _repoint(
-    txn: Txn, ref: BlockRef, ranges: Mapping[BlockId, Sequence[_Moved]], suffices: Callable[[int], bool]
-) -> None:
+    txn: Txn, ref: BlockRef, ranges: Mapping[_Source, Sequence[_Moved]], within: Sequence[Range],
+    suffices: Callable[[int], bool],
+) -> None:  # fmt: skip
     """Add the new block, and point the extents that are still within `ranges` at it.
 
     `suffices` returns whether the block has enough replicas for a file's replication. If all ranges were overwritten
@@ -162,17 +171,26 @@ def _repoint(
     is left to the next round of deferral.py.
     """
     extents.add_block(txn, ref)
+    places = within or [
+        Range(ino, page, page + 1) for ino, page in records.find_references(txn, (block for block, _ in ranges))
+    ]
 
-    def changes() -> Iterator[extents.ChunkChange]:
-        """Yield the changes lazily, because each chunk may have thousands of extents."""
-        for ino, index in _chunks(txn, ranges):
-            if suffices(records.get_attr(txn, ino).replication):
-                old = records.get_chunk(txn, ino, index)
-                new = extents.join([_moved(extent, ranges.get(extent.block, ()), ref.block) for extent in old])
-                if new != old:
-                    yield extents.ChunkChange(ino, index, old, new)
+    def moved(extent: Extent) -> Extent:
+        found = ranges.get((extent.block, extent.offset - extent.block_offset if within else 0))
+        return extent if found is None else _moved(extent, found, ref.block)
 
-    extents.store_moved(txn, changes())
+    edges = {edge for span in within for edge in (span.start, span.end)}
+
+    def edits() -> Iterator[extents.Edit]:
+        """Yield the edits lazily, because there may be thousands of pages."""
+        for ino, spans in groupby(sorted(places), itemgetter(0)):
+            if (attr := records.find_attr(txn, ino)) is not None and suffices(attr.replication):
+                for pages in extents.page_runs(txn, ino, ((span.start, span.end) for span in spans)):
+                    old = extents.in_pages(pages)
+                    if (new := extents.join(list(map(moved, extents.split_at(old, edges))))) != old:
+                        yield extents.Edit(ino, pages, new)
+
+    extents.store_moved(txn, edits())
 
 
 def _moved(extent: Extent, ranges: Sequence[_Moved], new: BlockId) -> Extent:

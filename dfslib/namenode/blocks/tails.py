@@ -1,31 +1,27 @@
 """Finds the ends of files that were appended in many small pieces, such as logs, so that compaction can merge them.
 
-Each piece is an extent, and usually a block. Every append rewrites all extents of its chunk, so without merging, one
-line per second would cost megabytes of metadata writes per second after a day.
+Each piece is an extent, and usually a block, so without merging, one line per second would leave 86,400 files on each
+datanode in a day. Short extents elsewhere in a file are left to fragments.py.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from itertools import dropwhile
 from typing import Final
 
-from dfslib.model import SHORT_EXTENT_BYTES, TAIL_BYTES, Extent, InodeId
-from dfslib.namenode.blocks.moving import MOVING, PIECES_MAX, UsedPiece
+from dfslib.model import BLOCK_SIZE, SHORT_EXTENT_BYTES, TAIL_BYTES, Extent, InodeId
+from dfslib.namenode.blocks.moving import MOVING, PIECES_MAX, UsedPiece, piece_of
 from dfslib.namenode.metadata.engine import ReadTxn, Writes
-from dfslib.namenode.namespace import keys, records
+from dfslib.namenode.namespace import content, keys, records
 
 _PIECES_MIN: Final = 16
-_BACKLOG_MIN: Final = 256
-"""The fewest pieces merged anywhere but at the file's end. Such merges can break slow downloads, and a database's pages
-should rarely move.
-"""
 _SKIPPED_MAX: Final = 32
 """The most merged extents that are skipped to reach a backlog of small ones before them."""
 _GROWTH: Final = 4
 """A byte moves only into an extent this many times as long as its current one, so it moves only a few times in all."""
 _EXTENT_BYTES: Final = 5
-"""The smallest encoded size of an extent in a chunk's record."""
+"""The smallest encoded size of an extent in a page."""
 
 
 class Tails:
@@ -35,12 +31,12 @@ class Tails:
         self._written: set[bytes] = set()
 
     def note(self, transactions: Sequence[tuple[object, Writes]]) -> None:
-        """Record the large chunks that `transactions` wrote. The engine calls this `Watch` from any thread."""
+        """Record the chunks with long pages that were written. The engine calls this `Watch` from any thread."""
         for by, writes in transactions:
             if by is not MOVING:
                 for key, value in writes.items():
                     if value and len(value) >= _PIECES_MIN * _EXTENT_BYTES and key.startswith(keys.CHUNKS):
-                        self._written.add(key)
+                        self._written.add(keys.chunk(InodeId(keys.owner(key)), keys.chunk_of(keys.page_start(key))))
 
     def take(self) -> list[bytes]:
         """Return the sorted keys of the chunks with many extents that were written since the last call."""
@@ -49,44 +45,35 @@ class Tails:
 
 def tail_of(txn: ReadTxn, chunk_key: bytes) -> list[UsedPiece]:
     """Return the pieces worth merging in a file's last chunk, in file order. The list is empty for any other chunk."""
-    ino, index = InodeId(keys.owner(chunk_key)), keys.chunk_index(chunk_key)
+    ino, index = InodeId(keys.owner(chunk_key)), keys.chunk_of(keys.page_start(chunk_key))
     attr = records.find_attr(txn, ino)
     if attr is None or not attr.nlink or index != keys.chunk_of(attr.size - 1):
         return []
-    least = _PIECES_MIN
-    for run in _runs(txn, records.get_chunk(txn, ino, index)):
-        if chosen := run[_worth_moving([extent.length for extent in run], least)]:
-            return [
-                UsedPiece(one.block, one.block_offset, one.block_offset + one.length, ino, one.offset)
-                for one in reversed(chosen)
-            ]
-        least = _BACKLOG_MIN
-    return []
+    run = _last_run(txn, content.read_range(txn, ino, index * BLOCK_SIZE, attr.size))
+    return [piece_of(ino, one) for one in reversed(run[_worth_moving([extent.length for extent in run])])]
 
 
-def _runs(txn: ReadTxn, extents: Sequence[Extent]) -> Iterator[list[Extent]]:
-    """Yield runs of contiguous short extents that are stored on datanodes, going backwards from the file's end.
+def _last_run(txn: ReadTxn, extents: Sequence[Extent]) -> list[Extent]:
+    """Return the contiguous short extents at the file's end that are stored on datanodes, the last one first.
 
-    Deferred extents at the end are skipped. The first run ends where they start, and may be empty.
+    Deferred extents at the end are skipped.
     """
     run: list[Extent] = []
     for extent in dropwhile(lambda one: records.used_block(txn, one.block).deferred, reversed(extents)):
         may_move = extent.length < SHORT_EXTENT_BYTES and records.used_block(txn, extent.block).nodes
         if not may_move or (run and extent.end != run[-1].offset) or len(run) == PIECES_MAX + _SKIPPED_MAX:
-            yield run
-            run = []
-        if may_move:
-            run.append(extent)
-    yield run
+            break
+        run.append(extent)
+    return run
 
 
-def _worth_moving(lengths: Sequence[int], least: int) -> slice:
-    """Return the earliest slice of at least `least` extents that is worth merging, made as long as possible."""
+def _worth_moving(lengths: Sequence[int]) -> slice:
+    """Return the earliest slice of extents that is worth merging, made as long as possible."""
     for first in range(min(_SKIPPED_MAX, len(lengths))):
         worth = total = longest = 0
         for count, length in enumerate(lengths[first : first + PIECES_MAX], 1):
             total, longest = total + length, max(longest, length)
-            if count >= least and longest * _GROWTH <= total <= TAIL_BYTES:
+            if count >= _PIECES_MIN and longest * _GROWTH <= total <= TAIL_BYTES:
                 worth = count
         if worth:
             return slice(first, first + worth)

@@ -23,7 +23,7 @@ from dfslib.model import BlockId, BlockRef, InodeId, NodeId, format_block
 from dfslib.namenode.blocks.in_flight import InFlight
 from dfslib.namenode.membership.registry import Registry
 from dfslib.namenode.metadata.engine import MetadataEngine, ReadTxn
-from dfslib.namenode.namespace import content, holders, records
+from dfslib.namenode.namespace import holders, records
 from dfslib.runtime.logs import event
 from dfslib.transfer.peer_session import PeerSession, sync_datanode
 from dfslib.transfer.proofs import has_block
@@ -344,6 +344,6 @@ def _short_of(blocks: Mapping[BlockId, int], synced: Collection[NodeId], txn: Re
 
 def _blocks_of(txn: ReadTxn, ino: InodeId) -> set[BlockId]:
     try:
-        return {extent.block for extent in content.read_extents(txn, ino)}
+        return {extent.block for _, page in records.scan_pages(txn, ino) for extent in page}
     except NotFound:
         return set()

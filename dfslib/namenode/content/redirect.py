@@ -16,8 +16,8 @@ from dfslib.namenode.namespace import records
 from dfslib.namenode.namespace.content import read_some
 from dfslib.wire import inline_layouts
 
-_CHUNKS_EXAMINED: Final = 4
-"""How many of a file's first chunks are examined to choose a datanode. One with a large file's first blocks probably
+_PAGES_EXAMINED: Final = 4
+"""How many of a file's first pages are examined to choose a datanode. One with a large file's first blocks probably
 has the rest, and any datanode can fetch missing ones.
 """
 _EXTENTS_EXAMINED: Final = 256
@@ -90,8 +90,8 @@ def read_start(txn: ReadTxn, attr: Attr) -> FileStart:
         if rest is None:
             blocks = [records.used_block(txn, extent.block) for extent in extents]
             return FileStart(blocks, None if any(block.deferred for block in blocks) else extents)
-    chunks = islice(records.scan_chunks(txn, attr.ino), _CHUNKS_EXAMINED)
-    first = islice((extent for _, chunk in chunks for extent in chunk), _EXTENTS_EXAMINED)
+    pages = islice(records.scan_pages(txn, attr.ino), _PAGES_EXAMINED)
+    first = islice((extent for _, page in pages for extent in page), _EXTENTS_EXAMINED)
     return FileStart([records.used_block(txn, extent.block) for extent in first], None)
 
 

@@ -220,7 +220,7 @@ class ClusterStatus:
             if copies >= wanted and not is_misplaced(placed, asked, available):
                 yield []
                 continue
-            users = list(dict.fromkeys(str(ino) for ino, _ in records.scan_references(txn, block)))
+            users = [str(ino) for ino in records.scan_users(txn, block)]
             if copies:
                 kind, detail = "missing copies", f"{copies} of {wanted} replicas are on live datanodes"
                 if copies >= wanted:

@@ -3,7 +3,10 @@
 from __future__ import annotations
 
 import sys
+from bisect import bisect_left
 from collections.abc import Sequence
+from itertools import groupby
+from operator import attrgetter
 from typing import Final, NamedTuple
 
 from msgspec.structs import replace
@@ -28,7 +31,7 @@ class Range(NamedTuple):
 
 def read_extents(txn: ReadTxn, ino: InodeId) -> list[Extent]:
     """Return all extents of a file, sorted by offset."""
-    return [extent for _, chunk in records.scan_chunks(txn, ino) for extent in chunk]
+    return [extent for _, page in records.scan_pages(txn, ino) for extent in page]
 
 
 def replace_content(txn: Txn, ino: InodeId, size: int, pieces: Sequence[Extent], now_ns: int) -> Attr:
@@ -120,21 +123,13 @@ def read_range(txn: ReadTxn, ino: InodeId, start: int, end: int) -> list[Extent]
 
 
 def read_some(
-    txn: ReadTxn, ino: InodeId, start: int, end: int, limit: int, decode: records.DecodeChunk = records.decode_chunk
+    txn: ReadTxn, ino: InodeId, start: int, end: int, limit: int, decode: records.DecodePage = records.decode_page
 ) -> tuple[list[Extent], int | None]:
     """Return the first `limit` extents of bytes [start, end), and the offset of the next one or None."""
     found: list[Extent] = []
-    first, last = keys.chunk_of(start), keys.chunk_of(max(start, end - 1))
-    # A scan costs several times as much as reading one key, and most files have one chunk.
-    chunks = (
-        [(first, records.get_chunk(txn, ino, first, decode))]
-        if first == last
-        else records.scan_chunks(txn, ino, first, decode)
-    )
-    for index, chunk in chunks:
-        if index > last:
-            break
-        found += extents.cut(extents.first_from(chunk, start, limit + 1), end, FILE_SIZE_MAX)
+    for _, page in records.scan_pages(txn, ino, start, min(end, FILE_SIZE_MAX), decode):
+        is_inside = start <= page[0].offset and page[-1].end <= end and len(page) <= limit
+        found += page if is_inside else extents.cut(extents.first_from(page, start, limit + 1), end, FILE_SIZE_MAX)
         if len(found) > limit:
             return found[:limit], found[limit].offset
     return found, None
@@ -146,8 +141,8 @@ def release_content(txn: Txn, ino: InodeId, limit: int) -> bool:
     A partly freed file is still consistent, and `require_whole` hides it from readers.
     """
     freed, is_all = 0, True
-    for index, old in records.scan_chunks(txn, ino):
-        freed -= extents.store_chunk(txn, ino, index, old, old[limit:])
+    for start, old in records.scan_pages(txn, ino):
+        freed -= extents.store(txn, [extents.Edit(ino, {start: old}, old[limit:])])
         if len(old) > limit:
             is_all = False
             break
@@ -192,15 +187,13 @@ def _resized(file: Attr, size: int) -> Attr:
 
 
 def _write_extents(txn: Txn, ino: InodeId, pieces: Sequence[Extent]) -> int:
-    by_chunk: dict[int, list[Extent]] = {}
-    for piece in pieces:
-        for index, part in extents.by_chunk(piece):
-            by_chunk.setdefault(index, []).append(part)
-    grown = 0
-    for index, parts in by_chunk.items():
-        old = records.get_chunk(txn, ino, index)
-        grown += extents.store_chunk(txn, ino, index, old, extents.lay_all(old, parts))
-    return grown
+    parts = extents.lay_all([], [part for piece in pieces for _, part in extents.by_chunk(piece)])
+    edits: list[extents.Edit] = []
+    for pages in reversed(list(extents.page_runs(txn, ino, ((part.offset, part.end) for part in parts)))):
+        first = bisect_left(parts, next(iter(pages)), key=attrgetter("offset"))
+        edits.append(extents.Edit(ino, pages, extents.lay_all(extents.in_pages(pages), parts[first:])))
+        del parts[first:]
+    return extents.store(txn, edits)
 
 
 def _cut_from(txn: Txn, ino: InodeId, start: int) -> int:
@@ -210,13 +203,9 @@ def _cut_from(txn: Txn, ino: InodeId, start: int) -> int:
 
 def _cut(txn: Txn, ino: InodeId, start: int, end: int) -> int:
     """Free bytes [start, end), and return the number of bytes freed."""
-    freed = 0
-    for index, old in records.scan_chunks(txn, ino, keys.chunk_of(start)):
-        if index > keys.chunk_of(max(start, end - 1)):
-            break
-        new = extents.cut(old, start, end)
-        freed -= extents.store_chunk(txn, ino, index, old, new)
-    return freed
+    chunks = groupby(records.scan_pages(txn, ino, start, end), lambda page: keys.chunk_of(page[0]))
+    runs = (dict(pages) for _, pages in chunks)
+    return -extents.store(txn, (extents.Edit(ino, run, extents.cut(extents.in_pages(run), start, end)) for run in runs))
 
 
 def _finish_change(txn: Txn, file: Attr, freed: int, grown: int, now_ns: int) -> Attr:

@@ -12,7 +12,7 @@ from dfslib.namenode.namespace import records
 def wanted_copies(txn: ReadTxn, block: BlockId, default: int) -> int:
     """Return the block's replica target, or REPLICATION_ALL. `default` applies to files without their own setting."""
     wanted = 1
-    for ino, _ in records.scan_references(txn, block):
+    for ino in records.scan_users(txn, block):
         attr = records.find_attr(txn, ino)
         asked = attr.replication if attr else REPLICATION_DEFAULT
         if asked == REPLICATION_DEFAULT:

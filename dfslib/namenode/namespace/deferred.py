@@ -37,13 +37,8 @@ def find_part(txn: ReadTxn, block: BlockId, ino: InodeId, wanted: range) -> byte
     data = find_deferred(txn, block)
     if data is None:
         return None
-    extents: list[Extent] = []
-    references = keys.references(block)
-    for key, _ in txn.scan(keys.reference(block, ino, 0), prefix_end(references)):
-        owner, chunk = keys.reference_target(key)
-        if owner != ino:
-            break
-        extents += records.get_chunk(txn, ino, chunk)
+    pages = records.scan_references(txn, block, ino)
+    extents = [extent for _, start in pages for extent in records.get_page(txn, ino, start)]
     known_to = wanted.start
     for start, length in sorted((one.block_offset, one.length) for one in extents if one.block == block):
         if start <= known_to:

@@ -1,22 +1,23 @@
 """Extents, which map ranges of a file to ranges of blocks.
 
-Pure functions edit the sorted extent list of one chunk. `store_chunk` and `store_moved` write such a list and update
-the blocks' records.
+Pure functions edit sorted extent lists. A change reads the pages that it touches with `page_runs`, and writes them with
+`store` or `store_moved`, which split and merge pages and update the blocks' records. So its cost does not depend on the
+number of extents in the rest of the file.
 """
 
 from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterable, Iterator, Sequence
-from itertools import compress, count, pairwise
+from itertools import chain, compress, count, groupby, pairwise
 from operator import attrgetter, is_not
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 import msgspec
 from msgspec.structs import replace
 
-from dfslib.model import BLOCK_SIZE, BlockId, BlockRef, Extent, InodeId
-from dfslib.namenode.metadata.engine import DamagedMetadata, Txn
+from dfslib.model import BLOCK_SIZE, FILE_SIZE_MAX, BlockId, BlockRef, Extent, InodeId
+from dfslib.namenode.metadata.engine import DamagedMetadata, ReadTxn, Txn
 from dfslib.namenode.namespace import holders, keys, records
 from dfslib.namenode.namespace.records import BlockRecord
 
@@ -24,21 +25,31 @@ _offset = attrgetter("offset")
 _end = attrgetter("end")
 _block = attrgetter("block")
 
+_PAGE_EXTENTS: Final = 64
+"""A page with more extents is split. A full page has about 1.5 KB, which every write to it adds to the metadata log."""
+_LARGE_BLOCK_BYTES: Final = 256 << 10
+"""The unused bytes of a smaller block are not worth defragmenting a file for."""
 
-class ChunkChange(NamedTuple):
-    """The extents of one chunk of a file before and after a change."""
+Pages = dict[int, list[Extent]]
+"""The extents of consecutive pages of one chunk, by the pages' starts and in order."""
+
+
+class Edit(NamedTuple):
+    """Replaces the extents in some pages of a file with `new`, which must lie within those pages."""
 
     ino: InodeId
-    chunk: int
-    old: list[Extent]
+    old: Pages
     new: list[Extent]
 
 
 class _Use(msgspec.Struct):
-    """The change in a block's use: the live bytes added, and whether the set of chunks that use it changed."""
+    """The change in a block's use: the live bytes added, whether its set of files may have changed, and the files that
+    use less of it than before.
+    """
 
     grown: int = 0
     files_differ: bool = False
+    shrunk_in: set[InodeId] = set()
 
 
 def cut(extents: list[Extent], start: int, end: int) -> list[Extent]:
@@ -46,6 +57,13 @@ def cut(extents: list[Extent], start: int, end: int) -> list[Extent]:
     result = list(extents)
     _splice(result, start, end, [])
     return result
+
+
+def split_at(extents: list[Extent], offsets: Iterable[int]) -> list[Extent]:
+    """Return the extents, split so that none crosses one of the offsets."""
+    for offset in offsets:
+        extents = cut(extents, offset, FILE_SIZE_MAX) + cut(extents, 0, offset)
+    return extents
 
 
 def first_from(extents: list[Extent], start: int, most: int) -> list[Extent]:
@@ -119,7 +137,7 @@ def by_chunk(extent: Extent) -> Iterator[tuple[int, Extent]]:
         offset = end
 
 
-def allocated(extents: list[Extent]) -> int:
+def allocated(extents: Iterable[Extent]) -> int:
     return sum(extent.length for extent in extents)
 
 
@@ -130,29 +148,44 @@ def add_block(txn: Txn, ref: BlockRef) -> None:
         records.put_state(txn, keys.garbage(ref.block))
 
 
-def store_chunk(txn: Txn, ino: InodeId, index: int, old: list[Extent], new: list[Extent]) -> int:
-    """Replace a chunk's extents, and return the change in the file's allocated bytes.
+def page_runs(txn: ReadTxn, ino: InodeId, spans: Iterable[tuple[int, int]]) -> Iterator[Pages]:
+    """Yield the pages that overlap the sorted (start, end) ranges, each of which lies within one chunk."""
+    for index, in_chunk in groupby(spans, lambda span: keys.chunk_of(span[0])):
+        base, offsets = index * BLOCK_SIZE, records.get_page_offsets(txn, ino, index)
+        run: Pages = {}
+        reached = 0
+        for start, end in in_chunk:
+            first, stop = bisect_right(offsets, start - base) - 1, bisect_left(offsets, end - base)
+            if run and first > reached:
+                yield run
+                run = {}
+            for offset in offsets[max(first, reached) : stop]:
+                run[base + offset] = records.get_page(txn, ino, base + offset)
+            reached = max(reached, stop)
+        yield run
+
+
+def in_pages(pages: Pages) -> list[Extent]:
+    return list(chain.from_iterable(pages.values()))
+
+
+def store(txn: Txn, edits: Iterable[Edit]) -> int:
+    """Apply edits, and return the change in allocated bytes.
 
     Also update the live bytes, references, and garbage and sparse keys of the affected blocks.
     """
-    uses: dict[BlockId, _Use] = {}
-    _replace_extents(txn, ChunkChange(ino, index, old, new), uses)
-    grown = 0
+    uses = _apply(txn, edits)
     for block, use in uses.items():
         _account(txn, block, records.used_block(txn, block), use)
-        grown += use.grown
-    return grown
+    return sum(use.grown for use in uses.values())
 
 
-def store_moved(txn: Txn, changes: Iterable[ChunkChange]) -> None:
-    """Store several chunks whose data moved to another block, writing each block's record only once.
+def store_moved(txn: Txn, edits: Iterable[Edit]) -> None:
+    """Like `store`, for data that moved to another block.
 
     A deferred block that is left unused is deleted, as by `deferred.drop_unused`.
     """
-    uses: dict[BlockId, _Use] = {}
-    for change in changes:
-        _replace_extents(txn, change, uses)
-    for block, use in uses.items():
+    for block, use in _apply(txn, edits).items():
         record = records.used_block(txn, block)
         if record.deferred and record.live + use.grown == 0:
             holders.delete_block(txn, block, record)
@@ -176,6 +209,11 @@ def is_sparse(record: BlockRecord) -> bool:
     return not record.deferred and 0 < record.live * 2 < record.size
 
 
+def is_wasteful(record: BlockRecord) -> bool:
+    """Return whether more than an eighth of a block that is in use is not live."""
+    return not record.deferred and 0 < record.live * 8 < record.size * 7
+
+
 def _splice(extents: list[Extent], start: int, end: int, new: list[Extent]) -> None:
     """Replace bytes [start, end) of a sorted extent list with `new`, in place."""
     if start >= end:
@@ -192,7 +230,7 @@ def _splice(extents: list[Extent], start: int, end: int, new: list[Extent]) -> N
 
 
 def _differences(old: list[Extent], new: list[Extent]) -> tuple[list[Extent], list[Extent]]:
-    """Strip the identical extents at the start and end of both lists. A write changes only a few of thousands."""
+    """Strip the identical extents at the start and end of both lists."""
     shorter = min(len(old), len(new))
     first = next(compress(count(), map(is_not, old, new)), shorter)
     last = 0
@@ -201,31 +239,85 @@ def _differences(old: list[Extent], new: list[Extent]) -> tuple[list[Extent], li
     return old[first : len(old) - last], new[first : len(new) - last]
 
 
-def _replace_extents(txn: Txn, change: ChunkChange, uses: dict[BlockId, _Use]) -> None:
-    """Write a chunk and its references, and add the pending changes of block records to `uses`."""
-    ino, index, old, new = change
-    gone, come = _differences(old, new)
-    before, after = bytes_by_block(gone), bytes_by_block(come)
-    stay = before.keys() & map(_block, new) if before else ()
-    were = after.keys() & map(_block, old)
-    for block in before.keys() | after.keys():
-        is_new = block in after and block not in were
-        is_gone = block in before and block not in stay
-        if is_new:
-            txn.put(keys.reference(block, ino, index), b"")
-        elif is_gone:
-            txn.delete(keys.reference(block, ino, index))
-        if grown := after.get(block, 0) - before.get(block, 0):
-            use = uses.setdefault(block, _Use())
-            use.grown += grown
-            use.files_differ |= is_new or is_gone
-    records.put_chunk(txn, ino, index, new)
+def _apply(txn: Txn, edits: Iterable[Edit]) -> dict[BlockId, _Use]:
+    """Write the edited pages and their references, and return the pending changes of block records."""
+    uses: dict[BlockId, _Use] = {}
+    for ino, old, new in edits:
+        pages = _paginate(list(old), new)
+        for start in sorted(old.keys() | pages.keys()):
+            _replace_page(txn, ino, start, old.get(start, []), pages.get(start, []))
+        if pages.keys() != old.keys():
+            _list_pages(txn, ino, old, pages)
+        was = in_pages(old)
+        before, after = map(bytes_by_block, _differences(was, new))
+        come_or_gone = set(map(_block, was)) ^ set(map(_block, new))
+        for block in before.keys() | after.keys():
+            if grown := after.get(block, 0) - before.get(block, 0):
+                use = uses.setdefault(block, _Use())
+                use.grown += grown
+                use.files_differ |= block in come_or_gone
+                if grown < 0:
+                    use.shrunk_in.add(ino)
+    return uses
+
+
+def _paginate(starts: list[int], extents: list[Extent]) -> Pages:
+    """Distribute extents over the pages at `starts`. Long pages are split, short ones merged and empty ones dropped."""
+    pages: Pages = {}
+    page: list[Extent] = []
+    at = 0
+    for start, following in zip(starts, [*starts[1:], None], strict=True):
+        stop = len(extents) if following is None else bisect_left(extents, following, lo=at, key=_offset)
+        some, at = extents[at:stop], stop
+        if page and (page[-1].end > start or len(page) + len(some) <= _PAGE_EXTENTS // 2):
+            page += some
+        elif some:
+            page = pages[start] = some
+    split: Pages = {}
+    for start, page in pages.items():
+        parts = -(-len(page) // _PAGE_EXTENTS)
+        for first, stop in pairwise(len(page) * part // parts for part in range(parts + 1)):
+            split[page[first].offset if first else start] = page[first:stop]
+    return split
+
+
+def _replace_page(txn: Txn, ino: InodeId, start: int, old: list[Extent], new: list[Extent]) -> None:
+    if old == new:
+        return
+    before, after = set(map(_block, old)), set(map(_block, new))
+    for block in after - before:
+        txn.put(keys.reference(block, ino, start), b"")
+    for block in before - after:
+        txn.delete(keys.reference(block, ino, start))
+    records.put_page(txn, ino, start, new)
+
+
+def _list_pages(txn: Txn, ino: InodeId, old: Pages, new: Pages) -> None:
+    """Update a chunk's list of pages. A chunk that gains pages is queued for defragmentation."""
+    first = next(iter(old))
+    index = keys.chunk_of(first)
+    base, before = index * BLOCK_SIZE, records.get_page_offsets(txn, ino, index)
+    at = bisect_left(before, first - base)
+    offsets = [*before[:at], *(start - base for start in new), *before[at + len(old) :]]
+    if offsets[:1] != [0]:
+        offsets.insert(0, 0)
+    if offsets != before:
+        records.put_page_offsets(txn, ino, index, offsets)
+    queued = keys.fragmented(ino, index)
+    if len(offsets) > len(before):
+        txn.put(queued, b"")
+    elif not new and offsets == [0] and txn.get(queued) is not None and txn.get(keys.chunk(ino, index)) is None:
+        txn.delete(queued)
 
 
 def _account(txn: Txn, block: BlockId, record: BlockRecord, use: _Use) -> None:
-    record = _add_live(txn, block, record, use.grown)
+    changed = _add_live(txn, block, record, use.grown)
     if use.files_differ:  # the replica target may have changed
-        holders.queue_for_repair(txn, block, record)
+        holders.queue_for_repair(txn, block, changed)
+    if record.size >= _LARGE_BLOCK_BYTES and is_wasteful(changed) and not is_wasteful(record):
+        for ino in sorted(use.shrunk_in):
+            for index in sorted({keys.chunk_of(start) for _, start in records.scan_references(txn, block, ino)}):
+                txn.put(keys.fragmented(ino, index), b"")
 
 
 def _add_live(txn: Txn, block: BlockId, record: BlockRecord, change: int) -> BlockRecord:

@@ -1,18 +1,21 @@
 """The schema of the metadata store: every key, its value, and its invariant.
 
 Integers in keys are big-endian, so scans run in numeric order. Records are msgpack (records.py). A chunk is a
-BLOCK_SIZE-aligned range of a file. Inode 1 is the root and its own parent. Only regular files have chunks, and only
-directories have entries.
+BLOCK_SIZE-aligned range of a file. Its extents are stored in pages, each from its start to that of the next. In keys, a
+page is the chunk's index, followed by the page's offset in the chunk unless that is 0. Formats before 8 had only that
+first page, of any length. Inode 1 is the root and its own parent. Only regular files have chunks, and only directories
+have entries.
 
 | key | value | meaning and invariant |
 |---|---|---|
 | `#checksums`        | (empty)         | present if the engine stores a checksum with each value |
 | `i` ino             | Attr            | an inode; nlink = its entries, or for a directory 2 + its subdirectories |
 | `d` parent name     | Dentry          | a directory entry; the inode exists and has this type |
-| `e` ino chunk       | extents         | never empty, sorted, not overlapping, and inside the chunk |
+| `e` ino page        | extents         | never empty, sorted, not overlapping, and inside the page and its chunk |
+| `f` ino chunk       | offsets         | the sorted offsets of the chunk's pages other than 0; never empty |
 | `b` block           | BlockRecord     | a block; live = total length of the extents that refer to it |
 | `w` block           | bytes           | the block's data; present exactly if it is deferred (deferred.py) |
-| `r` block ino chunk | (empty)         | present exactly if that chunk's extents use the block |
+| `r` block ino page  | (empty)         | present exactly if that page's extents use the block |
 | `h` node block      | (empty)         | present exactly if the block's record lists the datanode (holders.py) |
 | `u` replicas block  | commit number   | repair queue; the block is in use and has this many holders |
 | `p` block           | (empty)         | replaces `u` if the block has enough replicas in too few failure domains |
@@ -22,6 +25,7 @@ directories have entries.
 | `v` node            | ApprovalRecord  | an operator has approved or revoked the datanode (approvals.py) |
 | `sg` block          | 0               | garbage: the block has no live bytes and is deleted after a delay |
 | `sc` block          | 0               | sparse: 0 < live < half of its size, so it will be compacted |
+| `sf` ino chunk      | (empty)         | the chunk has extents, and may be worth defragmenting (blocks/fragments.py) |
 | `st` ino            | 0               | a detached directory: removed from the tree, its contents not yet freed |
 | `so` ino            | 0, 1 or 2       | an orphan: a file with nlink 0, kept while open; 1: part freed; 2: linkable |
 | `su` ino            | digest          | the orphan is an unfinished upload and must be kept (uploads.py) |
@@ -59,8 +63,9 @@ from dfslib.namenode.metadata.engine import FORMAT
 
 _ID = struct.Struct(">cQ")
 _ID2 = struct.Struct(">cQQ")
-_ID3 = struct.Struct(">cQQQ")
 _STATE = struct.Struct(">2sQ")
+_STATE2 = struct.Struct(">2sQQ")
+_IN_CHUNK = struct.Struct(">I")
 _COPIES = struct.Struct(">cBQ")
 _COPIES_MAX: Final = 255
 _NUMBER = struct.Struct(">Q")
@@ -79,6 +84,7 @@ GENERATION: Final = b"skreading"
 INODES: Final = b"i"
 DENTRIES: Final = b"d"
 CHUNKS: Final = b"e"
+PAGE_LISTS: Final = b"f"
 BLOCKS: Final = b"b"
 DEFERRED: Final = b"w"
 REFERENCES: Final = b"r"
@@ -91,6 +97,7 @@ ADMITTED: Final = b"a"
 APPROVALS: Final = b"v"
 GARBAGE: Final = b"sg"
 SPARSE: Final = b"sc"
+FRAGMENTED: Final = b"sf"
 DETACHED: Final = b"st"
 ORPHANS: Final = b"so"
 UPLOADS: Final = b"su"
@@ -140,8 +147,36 @@ def chunks(ino: InodeId) -> bytes:
     return _ID.pack(b"e", ino)
 
 
-def chunk_index(chunk_key: bytes) -> int:
-    return int(_ID2.unpack(chunk_key)[2])
+def page(ino: InodeId, start: int) -> bytes:
+    """Return the key of the page that starts at this offset of the file."""
+    return _ID.pack(b"e", ino) + _page(start)
+
+
+def page_start(page_key: bytes) -> int:
+    return _page_at(page_key, _ID.size)
+
+
+def _page(start: int) -> bytes:
+    index, within = divmod(start, BLOCK_SIZE)
+    return _NUMBER.pack(index) + _IN_CHUNK.pack(within) if within else _NUMBER.pack(index)
+
+
+def _page_at(key: bytes, at: int) -> int:
+    return int(_NUMBER.unpack_from(key, at)[0]) * BLOCK_SIZE + int.from_bytes(key[at + _NUMBER.size :], "big")
+
+
+def page_list(ino: InodeId, index: int) -> bytes:
+    return _ID2.pack(PAGE_LISTS, ino, index)
+
+
+def fragmented(ino: InodeId, index: int) -> bytes:
+    return _STATE2.pack(FRAGMENTED, ino, index)
+
+
+def chunk_named(key: bytes) -> tuple[InodeId, int]:
+    """Return the inode and the chunk index in an `f` or `sf` key."""
+    _, ino, index = _ID2.unpack(key[-_ID2.size :])
+    return InodeId(ino), index
 
 
 def block(block_id: BlockId) -> bytes:
@@ -157,8 +192,8 @@ def deferred(block_id: BlockId) -> bytes:
     return _ID.pack(b"w", block_id)
 
 
-def reference(block_id: BlockId, ino: InodeId, index: int) -> bytes:
-    return _ID3.pack(b"r", block_id, ino, index)
+def reference(block_id: BlockId, ino: InodeId, start: int) -> bytes:
+    return _ID2.pack(b"r", block_id, ino) + _page(start)
 
 
 def references(block_id: BlockId) -> bytes:
@@ -166,9 +201,8 @@ def references(block_id: BlockId) -> bytes:
 
 
 def reference_target(reference_key: bytes) -> tuple[InodeId, int]:
-    """Return the inode and the chunk index in an `r` key."""
-    _, _, ino, index = _ID3.unpack(reference_key)
-    return InodeId(ino), index
+    """Return the inode and the start of the page in an `r` key."""
+    return InodeId(_ID2.unpack_from(reference_key)[2]), _page_at(reference_key, _ID2.size)
 
 
 @lru_cache(maxsize=4096)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import functools
-from bisect import bisect_left
+from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Iterable, Iterator
 from typing import Final
 
@@ -12,7 +12,7 @@ from crc32c import crc32c
 
 from dfslib.errors import Exported, NotADirectory, NotFound
 from dfslib.migrations import FIRST_FORMAT
-from dfslib.model import ROOT, Attr, BlockId, Entry, Extent, FileType, InodeId, NodeId
+from dfslib.model import BLOCK_SIZE, FILE_SIZE_MAX, ROOT, Attr, BlockId, Entry, Extent, FileType, InodeId, NodeId
 from dfslib.namenode.metadata.engine import CHECKSUMS, DamagedMetadata, ReadTxn, Txn, prefix_end
 from dfslib.namenode.namespace import keys
 from dfslib.version import FORMAT_VERSION
@@ -144,8 +144,9 @@ class Totals(msgspec.Struct, frozen=True, array_like=True):
 encode = msgspec.msgpack.Encoder().encode
 decode_attr = msgspec.msgpack.Decoder(Attr).decode
 decode_dentry = msgspec.msgpack.Decoder(Dentry).decode
-decode_chunk = msgspec.msgpack.Decoder(list[Extent]).decode
+decode_page = msgspec.msgpack.Decoder(list[Extent]).decode
 decode_block = msgspec.msgpack.Decoder(BlockRecord).decode
+_decode_offsets = msgspec.msgpack.Decoder(list[int]).decode
 _decode_totals = msgspec.msgpack.Decoder(Totals).decode
 _decode_node = msgspec.msgpack.Decoder(NodeRecord).decode
 _decode_admitted = msgspec.msgpack.Decoder(AdmittedRecord).decode
@@ -238,13 +239,13 @@ def is_empty(txn: ReadTxn, directory: InodeId) -> bool:
     return next(scan_dentries(txn, directory), None) is None and txn.get(keys.export(directory)) is None
 
 
-DecodeChunk = Callable[[bytes], list[Extent]]
+DecodePage = Callable[[bytes], list[Extent]]
 _EXTENT_BYTES_MAX: Final = 1 + 4 * 9
 """The largest encoded extent: a msgpack array of four 64-bit integers."""
 
 
-class LastChunk:
-    """Caches the last decoded chunk, for callers that read one chunk in several snapshots.
+class LastPage:
+    """Caches the last decoded page, for callers that read a long page of an older format in several snapshots.
 
     It compares the encoded bytes. The file's version would not do, because compaction moves data without changing it.
     """
@@ -254,39 +255,68 @@ class LastChunk:
         self._extents: list[Extent] = []
 
     def decode(self, data: bytes) -> list[Extent]:
-        """Return the chunk's extents. The caller must not modify the list."""
+        """Return the page's extents. The caller must not modify the list."""
         if (copy := bytes(data)) != self._data:
-            self._data, self._extents = copy, decode_chunk(copy)
+            self._data, self._extents = copy, decode_page(copy)
         return self._extents
 
 
-def get_chunk(txn: ReadTxn, ino: InodeId, index: int, decode: DecodeChunk = decode_chunk) -> list[Extent]:
-    data = txn.get(keys.chunk(ino, index))
+def get_page(txn: ReadTxn, ino: InodeId, start: int, decode: DecodePage = decode_page) -> list[Extent]:
+    data = txn.get(keys.page(ino, start))
     return [] if data is None else decode(data)
 
 
-def put_chunk(txn: Txn, ino: InodeId, index: int, extents: list[Extent]) -> None:
+def put_page(txn: Txn, ino: InodeId, start: int, extents: list[Extent]) -> None:
     if extents:
-        txn.put(keys.chunk(ino, index), encode(extents))
+        txn.put(keys.page(ino, start), encode(extents))
     else:
-        txn.delete(keys.chunk(ino, index))
+        txn.delete(keys.page(ino, start))
 
 
-def scan_chunks(
-    txn: ReadTxn, ino: InodeId, first: int = 0, decode: DecodeChunk = decode_chunk
+def get_page_offsets(txn: ReadTxn, ino: InodeId, index: int) -> list[int]:
+    """Return the offsets of a chunk's pages within the chunk. The first is always 0, even if that page is empty."""
+    data = txn.get(keys.page_list(ino, index))
+    return [0] if data is None else [0, *_decode_offsets(data)]
+
+
+def put_page_offsets(txn: Txn, ino: InodeId, index: int, offsets: list[int]) -> None:
+    if offsets[1:]:
+        txn.put(keys.page_list(ino, index), encode(offsets[1:]))
+    else:
+        txn.delete(keys.page_list(ino, index))
+
+
+def scan_pages(
+    txn: ReadTxn, ino: InodeId, start: int = 0, end: int = FILE_SIZE_MAX, decode: DecodePage = decode_page
 ) -> Iterator[tuple[int, list[Extent]]]:
-    """Yield the index and extents of each non-empty chunk of a file, from chunk `first` on."""
-    for key, value in txn.scan(keys.chunk(ino, first), prefix_end(keys.chunks(ino))):
-        yield keys.chunk_index(key), decode(value)
+    """Yield the start and the extents of each non-empty page that overlaps bytes [start, end) of a file."""
+    index, within = divmod(start, BLOCK_SIZE)
+    base = start - within
+    is_one_chunk = end <= base + BLOCK_SIZE
+    offsets = get_page_offsets(txn, ino, index) if within or is_one_chunk else [0]
+    first = bisect_right(offsets, within) - 1
+    if is_one_chunk:  # most files have one page, and a scan costs several times as much as reading one key
+        for offset in offsets[first : max(first + 1, bisect_left(offsets, end - base))]:
+            if page := get_page(txn, ino, base + offset, decode):
+                yield base + offset, page
+    else:
+        for key, value in txn.scan(keys.page(ino, base + offsets[first]), keys.page(ino, end)):
+            yield keys.page_start(key), decode(value)
+
+
+def scan_fragmented(txn: ReadTxn, ino: int = 0, index: int = 0) -> Iterator[tuple[InodeId, int]]:
+    """Yield the (inode, chunk) pairs that are queued for defragmentation, from the given one on."""
+    for key, _ in txn.scan(keys.fragmented(InodeId(ino), index), prefix_end(keys.FRAGMENTED)):
+        yield keys.chunk_named(key)
 
 
 def few_extents(txn: ReadTxn, ino: InodeId, limit: int) -> list[Extent] | None:
-    """Return all extents of a file, or None if there are more than `limit`. Oversized chunks are not decoded."""
+    """Return all extents of a file, or None if there are more than `limit`. Oversized pages are not decoded."""
     found: list[Extent] = []
     for _, value in txn.scan(keys.chunk(ino, 0), prefix_end(keys.chunks(ino))):
         if len(value) > (limit + 1) * _EXTENT_BYTES_MAX:  # one more for the list's header
             return None
-        found += decode_chunk(value)
+        found += decode_page(value)
         if len(found) > limit:
             return None
     return found
@@ -314,15 +344,32 @@ def scan_blocks(txn: ReadTxn, after: int = -1, last: int = keys.MAX_ID) -> Itera
         yield keys.block_of(key), decode_block(value)
 
 
-def scan_references(txn: ReadTxn, block: BlockId) -> Iterator[tuple[InodeId, int]]:
-    """Yield the (inode, chunk) pairs whose extents use a block."""
-    prefix = keys.references(block)
-    for key, _ in txn.scan(prefix, prefix_end(prefix)):
+def scan_references(txn: ReadTxn, block: BlockId, ino: InodeId | None = None) -> Iterator[tuple[InodeId, int]]:
+    """Yield the inode and the start of each page that uses a block, in all files or only in `ino`."""
+    start = keys.references(block) if ino is None else keys.reference(block, ino, 0)
+    end = prefix_end(start) if ino is None else keys.reference(block, ino, FILE_SIZE_MAX)
+    for key, _ in txn.scan(start, end):
         yield keys.reference_target(key)
 
 
+def scan_users(txn: ReadTxn, block: BlockId) -> Iterator[InodeId]:
+    """Yield each file that uses a block, without visiting all of its pages."""
+    start, end = keys.references(block), prefix_end(keys.references(block))
+    last, skipped = None, 0
+    while True:
+        for key, _ in txn.scan(start, end):
+            if (ino := keys.reference_target(key)[0]) != last:
+                last, skipped = ino, 0
+                yield ino
+            elif (skipped := skipped + 1) > _SKIPPED_MAX:
+                start = keys.reference(block, ino, FILE_SIZE_MAX)
+                break
+        else:
+            return
+
+
 def find_references(txn: ReadTxn, blocks: Iterable[BlockId]) -> set[tuple[InodeId, int]]:
-    """Return the (inode, chunk) pairs whose extents use any of the blocks.
+    """Return the inode and the start of each page that uses any of the blocks.
 
     Blocks created in sequence are adjacent in the store, so one scan covers them.
     """

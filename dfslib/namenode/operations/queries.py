@@ -74,23 +74,28 @@ class BlockLocations(NamedTuple):
 
 
 class FoundLayout(NamedTuple):
-    """A file's attributes, its extents in a range (None if there are too many), and their blocks' locations."""
+    """A file's attributes, its extents in a range (None if there are too many), and their blocks' locations.
+
+    `cut_at` is the offset at which the extents stop, if they do not cover the range.
+    """
 
     attr: Attr
     extents: list[Extent] | None
     where: BlockLocations
+    cut_at: int | None = None
 
 
 class ReadLayout(Query[FoundLayout], frozen=True):
     """Return the layout of bytes [start, end) of a file, if it has at most `limit` extents.
 
-    Raises NotFound, and InvalidArgument unless it is a regular file.
+    With `may_cut`, return the first `limit` of more. Raises NotFound, and InvalidArgument unless it is a regular file.
     """
 
     ino: InodeId
     start: int
     end: int
     limit: int
+    may_cut: bool = False
 
     def read(self, txn: ReadTxn) -> FoundLayout:
         if not 0 <= self.start <= self.end:
@@ -99,7 +104,7 @@ class ReadLayout(Query[FoundLayout], frozen=True):
         if attr.type is not FileType.FILE:
             raise InvalidArgument("not a regular file")
         require_whole(txn, attr)
-        return _layout(txn, attr, self.start, self.end, self.limit)
+        return _layout(txn, attr, self.start, self.end, self.limit, may_cut=self.may_cut)
 
 
 class OpenFile(Query[FoundLayout], frozen=True):
@@ -141,11 +146,11 @@ class ReadFiles(Query[dict[InodeId, tuple[list[Extent], BlockLocations]]], froze
         return found
 
 
-def _layout(txn: ReadTxn, attr: Attr, start: int, end: int, limit: int) -> FoundLayout:
+def _layout(txn: ReadTxn, attr: Attr, start: int, end: int, limit: int, *, may_cut: bool = False) -> FoundLayout:
     extents, rest = read_some(txn, attr.ino, start, end, limit) if end > start else ([], None)
-    if rest is not None:
+    if rest is not None and not may_cut:
         return FoundLayout(attr, None, BlockLocations({}, {}))
-    return FoundLayout(attr, extents, locate_blocks(txn, extents))
+    return FoundLayout(attr, extents, locate_blocks(txn, extents), rest)
 
 
 def locate_blocks(

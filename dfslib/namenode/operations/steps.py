@@ -24,7 +24,7 @@ ENTRIES: Final = 64
 one step in each.
 """
 EXTENTS: Final = 1024
-"""Extents per step. The first step in a chunk decodes all of it: 15 ms for 100,000 extents."""
+"""Extents per step. The first step in a page decodes all of it: 15 ms for 100,000 extents of an older format."""
 LIMITS: Final = (EXTENTS, EXTENTS, EXTENTS, sys.maxsize)
 """The step sizes of successive attempts. A file that keeps changing is finally read in a single step."""
 _REST_S: Final = 0.001
@@ -82,11 +82,11 @@ class Steps:
             if attr.type is not FileType.FILE:
                 raise InvalidArgument("not a regular file")
             content.require_whole(txn, attr)
-            found, rest = content.read_some(txn, ino, at, span.stop, limit, last_chunk.decode)
+            found, rest = content.read_some(txn, ino, at, span.stop, limit, last_page.decode)
             return attr, use(txn, found), rest
 
         made: list[T] = []
-        last_chunk = records.LastChunk()
+        last_page = records.LastPage()
         at, version = span.start, None
         while True:
             attr, one, rest = self._engine.read(read)

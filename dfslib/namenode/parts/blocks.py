@@ -168,7 +168,7 @@ class Blocks:
             on_doubt=doubted,
         )
         mover = Mover(engine, self.writer, confirming.confirm)
-        compaction = Compaction(session, engine, self.writer, mover, self.status.urls)
+        compaction = Compaction(session, engine, self.writer, mover, self.status.urls, wall_ns)
         self.deferral: Final = Deferral(
             engine, self.writer, mover, new_id, keeps_without_datanodes=context.works_without_datanodes
         )
@@ -178,6 +178,7 @@ class Blocks:
             PeriodicTask(self.survey.run_once, _SURVEY_EVERY_S, "survey"),
             PeriodicTask(self.balancer.run_once, _BALANCE_EVERY_S, "balance"),
             PeriodicTask(compaction.run_once, _COMPACT_EVERY_S, "compaction"),
+            PeriodicTask(compaction.defragment, _COMPACT_EVERY_S, "defragmentation"),
             PeriodicTask(compaction.merge_tails, _TAILS_EVERY_S, "tails"),
             PeriodicTask(self.deferral.run_once, _DEFER_S, "deferral"),
             PeriodicTask(self.unsynced.run_once, _SYNC_EVERY_S, "sync"),

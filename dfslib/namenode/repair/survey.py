@@ -12,12 +12,12 @@ import asyncio
 import logging
 from collections.abc import Callable, Mapping
 from functools import partial
-from itertools import chain, islice
+from itertools import chain, groupby, islice
 from typing import Final
 
 from msgspec.structs import replace
 
-from dfslib.model import InodeId, NodeId
+from dfslib.model import BLOCK_SIZE, InodeId, NodeId
 from dfslib.namenode.metadata.engine import MetadataEngine, ReadTxn, Txn, prefix_end
 from dfslib.namenode.metadata.history import History
 from dfslib.namenode.namespace import holders, keys, records
@@ -188,11 +188,15 @@ def _mark_recopied(txn: Txn) -> bool:
     if found is None:
         return False
     ino, first = InodeId(found[0]), found[1]
-    chunks = list(islice(records.scan_chunks(txn, ino, first), _RECOPIED_CHUNKS))
-    for block in {extent.block for _, extents in chunks for extent in extents}:
+    by_chunk = groupby(records.scan_pages(txn, ino, first * BLOCK_SIZE), lambda page: keys.chunk_of(page[0]))
+    chunks = {
+        index: {extent.block for _, extents in pages for extent in extents}
+        for index, pages in islice(by_chunk, _RECOPIED_CHUNKS)
+    }
+    for block in {block for blocks in chunks.values() for block in blocks}:
         holders.queue_for_repair(txn, block, records.used_block(txn, block))
     if len(chunks) == _RECOPIED_CHUNKS:
-        records.put_state(txn, keys.recopied(ino), chunks[-1][0] + 1)
+        records.put_state(txn, keys.recopied(ino), max(chunks) + 1)
     else:
         txn.delete(keys.recopied(ino))
     return True

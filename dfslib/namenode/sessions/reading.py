@@ -166,12 +166,15 @@ class Reading:
 
     def layout(self, session: Session, request: wire.GetLayout) -> wire.Layout | None:
         """Return the extents of a file range, or None if there are too many and `long_layout` must read them."""
-        attr, extents, where = self._look(session, ReadLayout(request.ino, request.start, request.end, EXTENTS))
+        may_cut = request.may_cut and request.limit > 0
+        limit = min(request.limit, EXTENTS) if may_cut else EXTENTS
+        query = ReadLayout(request.ino, request.start, request.end, limit, may_cut)
+        attr, extents, where, cut_at = self._look(session, query)
         session.leases.grant([attr.ino])
         if extents is None:
             return None
         deferred, passes = self._narrowed(session, attr, extents, where.deferred)
-        answer = wire.Layout(attr.version, attr.size, extents, where.holders, deferred, passes)
+        answer = wire.Layout(attr.version, attr.size, extents, where.holders, deferred, passes, cut_at)
         return answer if len(wire.encode(answer)) <= _ANSWER_BYTES else None  # blocks may have many holders
 
     def _narrowed(
@@ -227,7 +230,7 @@ class Reading:
         Raises NotFound if it has been unlinked and the session did not already have it open.
         """
         kept = session.opens[ino] > 1 or session.recovering  # this open counts already
-        attr, extents, where = self._look(session, OpenFile(ino, kept, _SMALL_FILE, _EXTENTS_WITH_OPEN))
+        attr, extents, where, _ = self._look(session, OpenFile(ino, kept, _SMALL_FILE, _EXTENTS_WITH_OPEN))
         session.leases.grant([ino])
         deferred, passes = self._narrowed(session, attr, extents or (), where.deferred)
         return wire.Attributes(attr, extents=extents, holders=where.holders, deferred=deferred, passes=passes)

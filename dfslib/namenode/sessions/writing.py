@@ -7,6 +7,8 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 
+from msgspec.structs import replace
+
 from dfslib.errors import BlockGone, FileTooLarge, InvalidArgument
 from dfslib.model import BLOCK_SIZE, BlockId, InodeId, Origin
 from dfslib.namenode.access.clients import require_writing
@@ -114,7 +116,8 @@ class Writing:
             with admission, suppress(NotDeferred):
                 done, repeated, _ = await self._service.run(operation, context)
                 # An earlier attempt may have gone to datanodes instead, without a sync.
-                return _answer(done, request.append, len(data), synced=not repeated)
+                answer = _answer(done, request.append, len(data))
+                return answer if repeated else replace(answer, synced=True, block=block)
         return _answer(await self._store(context, request, data, copies), request.append, len(data))
 
     async def _store(self, context: Context, request: wire.Write, data: bytes, copies: int) -> Done:
@@ -175,6 +178,6 @@ class Writing:
         return self._writer.copies(self._service.look(FindUsable(ByNumber(ino)), session.looking).replication)
 
 
-def _answer(done: Done, append: bool, length: int, *, synced: bool = False) -> wire.Attributes:
+def _answer(done: Done, append: bool, length: int) -> wire.Attributes:
     assert done.attr is not None
-    return wire.Attributes(done.attr, offset=done.attr.size - length if append else 0, synced=synced)
+    return wire.Attributes(done.attr, offset=done.attr.size - length if append else 0)

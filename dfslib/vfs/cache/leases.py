@@ -197,6 +197,10 @@ class LeaseTable:
         """Return whether another client is known to have changed the inode, or could do so unnoticed."""
         return self._disconnected > epoch or self._inodes[ino].lost > epoch
 
+    def may_have_changed_elsewhere(self, ino: InodeId, epoch: int) -> bool:
+        """Like `has_changed`, without this mount's own changes."""
+        return self._inodes.floor > epoch or self.others_have_changed(ino, epoch)
+
     def name_has_changed(self, name: Name, epoch: int) -> bool:
         """Return whether another client may have changed the name."""
         return self._names.floor > epoch or self._names[name].lost > epoch

@@ -243,17 +243,17 @@ class Reader:
                 if await asyncio.shield(asked):
                     answered = start  # do not wait again: replies about a changing file are not cached
                 continue
-            layout, span = await self._ask(file, start)
+            layout, span = await self._ask(file, start, file.layouts.limit_for(position))
             if position not in span:
                 start = start_after(span, position)
             elif (attempts := attempts + 1) == _ATTEMPTS:
                 return layout, span.stop
         return known
 
-    async def _ask(self, file: File, start: int) -> tuple[KnownExtents, range]:
+    async def _ask(self, file: File, start: int, limit: int) -> tuple[KnownExtents, range]:
         """Request the layout from `start`, and return it with its range. It is cached unless the file has changed."""
         epoch, end = self._leases.epoch, window_of(start) + WINDOW
-        request = wire.GetLayout(file.ino, start, end, may_cut=True)
+        request = wire.GetLayout(file.ino, start, end, may_cut=True, limit=limit)
         with self._asking(file.ino, start):
             try:
                 answer = await self._session.call(request)
@@ -261,11 +261,14 @@ class Reader:
                 answer = await self._session.call(request)
         assert isinstance(answer, wire.Layout)
         layout, span = self._parts.layout(answer), range(start, answer.cut_at or end)
+        file.layouts.is_fragmented = answer.cut_at is not None
         if answer.version > file.attr.version:  # possibly by this mount's own change, whose reply is still in flight
             file.fresh = False  # the next read must not use the old size or cached spans
-        if self._leases.has_changed(file.ino, epoch):
+        if self._leases.has_changed(file.ino, epoch) and (
+            answer.version != file.attr.version or self._leases.may_have_changed_elsewhere(file.ino, epoch)
+        ):
             return layout, span  # it may lack a local commit that has already left the write buffer
-        if start == 0 and answer.size <= span.stop:
+        if start == 0 and answer.size <= span.stop and answer.cut_at is None:
             file.layouts.learn_whole(layout)
         else:
             file.layouts.learn_span(span, layout)
@@ -273,7 +276,7 @@ class Reader:
 
     @contextmanager
     def _asking(self, ino: InodeId, start: int) -> Iterator[None]:
-        """Make other readers wait for this request: a long layout costs the namenode a second each time."""
+        """Make other readers wait for this request instead of repeating it."""
         asked: asyncio.Future[bool] = asyncio.get_running_loop().create_future()
         self._asked.setdefault((ino, start), asked)
         has_come = False

@@ -27,7 +27,7 @@ from itertools import dropwhile
 from typing import Any, Final, NamedTuple
 
 from dfslib.errors import DfsError, FileTooLarge, InputOutput, Unavailable
-from dfslib.model import FILE_SIZE_MAX, Attr, Extent, InodeId
+from dfslib.model import FILE_SIZE_MAX, Attr, BlockId, Extent, InodeId
 from dfslib.runtime.clocks import Clock
 from dfslib.runtime.logs import event
 from dfslib.vfs.cache.file import File, Loss, OpenFile
@@ -415,12 +415,16 @@ class Writer:
         if not batch.sync and not answer.synced:
             file.committed_unsynced()
         self._context.committed(file, answer, delivered.epoch)
-        if stored is None or batch.attempts.lost:  # after a lost attempt, the committed block may be that attempt's
+        if batch.attempts.lost:  # the committed block may be that of a lost attempt
             file.layouts.forget()
+        elif stored is not None:
+            ref = stored.ref
+            file.layouts.committed(answer.attr, _placed(batch, ref.block, answer), {ref.block: ref.nodes}, {})
+        elif answer.block:
+            data = b"".join(batch.buffers())
+            file.layouts.committed(answer.attr, _placed(batch, answer.block, answer), {}, {answer.block: data})
         else:
-            shift = answer.offset if batch.append else 0
-            placed = [Extent(e.offset + shift, e.length, e.block, e.block_offset) for e in stored.extents]
-            file.layouts.committed(answer.attr, placed, {stored.ref.block: stored.ref.nodes})
+            file.layouts.forget()
         if batch.append and answer.offset != batch.base:
             self._context.invalidate_pages(file)
         self.follow_end()
@@ -435,3 +439,9 @@ class Writer:
             if batch.append:
                 batch.move_to(end)
             end = max(end, batch.overlay.end)
+
+
+def _placed(batch: Batch, block: BlockId, answer: wire.Attributes) -> list[Extent]:
+    """Return the extents of a committed batch. The answer says where an append went."""
+    shift = answer.offset if batch.append else 0
+    return [Extent(one.offset + shift, one.length, block, one.block_offset) for one in batch.extents(block)]

@@ -13,7 +13,7 @@ from dfslib.errors import ConditionFailed, FileTooLarge, InvalidArgument, NoSpac
 from dfslib.model import FILE_SIZE_MAX, InodeId
 from dfslib.vfs.cache.file import File
 from dfslib.vfs.cache.kernel import KernelCache
-from dfslib.vfs.cache.layout import WINDOW, window_of
+from dfslib.vfs.cache.layout import REQUEST_EXTENTS, WINDOW, window_of
 from dfslib.vfs.cache.leases import LeaseTable
 from dfslib.vfs.capabilities import Capability, has_capability
 from dfslib.vfs.data.open_files import OpenFiles
@@ -122,7 +122,9 @@ class Allocation:
         If available is none, return an empty range at the end of what the reply covered.
         """
         window_end = min(window_of(position) + WINDOW, until)
-        answer = await self._session.call(wire.GetLayout(file.ino, position, window_end, may_cut=True))
+        answer = await self._session.call(
+            wire.GetLayout(file.ino, position, window_end, may_cut=True, limit=REQUEST_EXTENTS)
+        )
         assert isinstance(answer, wire.Layout)
         start = end = known_to = answer.cut_at or window_end
         for extent in sorted(answer.extents, key=lambda one: one.offset):

@@ -69,7 +69,7 @@ def no_entry(parent: InodeId, name: bytes) -> Callable[[Txn], None]:
 
 def chunk(index: int, change: Callable[[list[Extent]], list[Extent]]) -> Callable[[Txn], None]:
     return lambda txn: txn.put(
-        keys.chunk(FILE, index), records.encode(change(records.get_chunk(txn, FILE, index)))
+        keys.chunk(FILE, index), records.encode(change(records.get_page(txn, FILE, index * BLOCK_SIZE)))
     )  # fmt: skip
 
 
@@ -140,11 +140,11 @@ DAMAGES: dict[str, tuple[Callable[[Txn], object], str]] = {
     "allocated": (changed(FILE, allocated=109), "109 allocated bytes, but its extents cover 110"),
     "allocated without extents": (changed(SYMLINK, allocated=1), "regular file but has 1 bytes allocated"),
     "extents of nothing": (
-        lambda txn: records.put_chunk(txn, GONE, 0, [Extent(0, 1, USED)]),
+        lambda txn: records.put_page(txn, GONE, 0, [Extent(0, 1, USED)]),
         "extents belong to an inode that is missing",
     ),
     "extents of a directory": (
-        lambda txn: records.put_chunk(txn, BELOW, 0, [Extent(0, 1, USED)]),
+        lambda txn: records.put_page(txn, BELOW, 0, [Extent(0, 1, USED)]),
         "or not a regular file",
     ),
     "empty chunk": (chunk(5, lambda _: []), "chunk 5 is stored but has no extents"),
@@ -157,10 +157,16 @@ DAMAGES: dict[str, tuple[Callable[[Txn], object], str]] = {
     "extent of no bytes": (chunk(1, lambda old: [replace(old[0], length=0), *old]), "out of order"),
     "outside of the block": (chunk(1, lambda old: [old[0], replace(old[1], block_offset=91)]), "outside its block"),
     "unknown block": (chunk(1, lambda old: [old[0], replace(old[1], block=NO_BLOCK)]), "refers to a missing block"),
+    "page that is not listed": (
+        lambda txn: records.put_page(txn, FILE, 5 * BLOCK_SIZE + 1, [Extent(5 * BLOCK_SIZE + 1, 1, USED)]),
+        "is not listed",
+    ),
+    "listed page that is missing": (lambda txn: records.put_page_offsets(txn, FILE, 0, [0, 9]), "has a missing page"),
+    "queued chunk without extents": (lambda txn: txn.put(keys.fragmented(FILE, 5), b""), "queued for defragmentation"),
     "no reference": (dropped(keys.reference(USED, FILE, 0)), "has no reference from its block"),
     "wrong reference": (
         lambda txn: txn.put(keys.reference(USED, FILE, 7), b""),
-        "reference from chunk 7, which does not use the block",
+        "reference from the page at 7, which does not use the block",
     ),
     "reference of no block": (
         lambda txn: txn.put(keys.reference(NO_BLOCK, FILE, 0), b""),

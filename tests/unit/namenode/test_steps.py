@@ -22,6 +22,7 @@ from dfslib.namenode.sessions.reading import Reading
 from dfslib.namenode.sessions.session import Session
 from dfslib.runtime.system import EXECUTOR
 from dfslib.wire import session as wire
+from tests.fixtures.long_pages import join_pages
 from tests.fixtures.memory_engine import MemoryEngine
 
 T = TypeVar("T")
@@ -119,13 +120,14 @@ def test_a_file_that_changes_while_its_layout_is_read_is_told_as_such() -> None:
     scenario(test)
 
 
-def test_a_chunk_is_decoded_again_only_where_its_bytes_have_moved() -> None:
+def test_a_long_page_of_an_older_format_is_decoded_again_only_if_it_has_changed() -> None:
     async def test(engine: CountingEngine, ino: InodeId) -> None:
         moved = [Extent(2 * number, 1, BlockId(1)) for number in range(MANY)]
-        with patch.object(records, "decode_chunk", wraps=records.decode_chunk) as decode:
+        await engine.transact(lambda txn: join_pages(txn, ino))
+        with patch.object(records, "decode_page", wraps=records.decode_page) as decode:
             reading = asyncio.create_task(Steps(engine).read_layout(ino, range(2 * MANY), lambda _, some: some, 50))
             await asyncio.sleep(0)
-            await engine.transact(lambda txn: records.put_chunk(txn, ino, 0, moved))
+            await engine.transact(lambda txn: records.put_page(txn, ino, 0, moved))
             found = await reading
         assert found is not None and found[1][-1] == moved[-50:]
         assert decode.call_count == 2

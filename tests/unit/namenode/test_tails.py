@@ -7,7 +7,7 @@ import asyncio
 import pytest
 
 from dfslib.model import ROOT, SHORT_EXTENT_BYTES, BlockId, BlockRef, Extent, FileType, NodeId
-from dfslib.namenode.blocks.tails import _PIECES_MIN, _worth_moving, tail_of
+from dfslib.namenode.blocks.tails import _worth_moving, tail_of
 from dfslib.namenode.metadata.engine import Txn
 from dfslib.namenode.namespace import content, extents, keys
 from dfslib.namenode.namespace.create import NewInode, create, make_root
@@ -17,7 +17,7 @@ from tests.fixtures.memory_engine import MemoryEngine
 
 def merge(short: list[int]) -> tuple[list[int], int]:
     """The lengths of the short extents that a pass leaves, and how many bytes it moves."""
-    chosen = _worth_moving(short, _PIECES_MIN)
+    chosen = _worth_moving(short)
     merged = sum(short[chosen])
     short[chosen] = [merged] if 0 < merged < SHORT_EXTENT_BYTES else []
     return short, merged
@@ -47,10 +47,10 @@ def test_a_backlog_is_worked_off() -> None:
 
 @pytest.mark.parametrize(
     ("lengths", "moved"),
-    [([10] * 15, 0), ([10] * 16, 16), ([10] * 100 + [SHORT_EXTENT_BYTES], 0), ([10] * 300 + [SHORT_EXTENT_BYTES], 300)],
+    [([10] * 15, 0), ([10] * 16, 16), ([10] * 100 + [SHORT_EXTENT_BYTES], 0), ([10] * 300 + [SHORT_EXTENT_BYTES], 0)],
     ids=["too few", "enough", "not at the end", "a backlog"],
 )
-def test_few_pieces_are_merged_only_at_the_end_where_readers_expect_it(lengths: list[int], moved: int) -> None:
+def test_pieces_are_merged_only_at_the_end_where_readers_expect_it(lengths: list[int], moved: int) -> None:
     def append_all(txn: Txn) -> int:
         make_root(txn, 1)
         ino = create(txn, ROOT, b"log", NewInode(type=FileType.FILE, mode=0o644), 1).ino

@@ -324,7 +324,7 @@ def test_what_was_written_before_this_process_began_is_looked_for_once() -> None
 
 
 def _put_extent(ino: InodeId, block: BlockId, txn: Txn) -> None:
-    records.put_chunk(txn, ino, 0, [Extent(0, 10, block, 0)])
+    records.put_page(txn, ino, 0, [Extent(0, 10, block, 0)])
 
 
 def test_a_caller_that_goes_away_leaves_the_sync_to_the_others() -> None:

@@ -22,8 +22,8 @@ from dfslib.namenode.namespace.records import BlockRecord, Totals
 from dfslib.version import FORMAT_VERSION
 
 _PAGE_BITS: Final = 1 << 15
-_CHUNKS_CACHED: Final = 256
-"""Decoded chunks cached during the block scan. Blocks with adjacent ids mostly belong to the same chunks."""
+_PAGES_CACHED: Final = 4096
+"""Decoded pages cached during the block scan. Blocks with adjacent ids mostly belong to the same pages."""
 _DIRECTORY_LINKS: Final = 2
 """The link count of a directory without subdirectories: its own name and its '.'."""
 
@@ -51,7 +51,7 @@ def check(txn: ReadTxn) -> Iterator[Problem]:
     """Yield every violated invariant of the metadata, in no particular order.
 
     This takes a few lookups per entry, extent and block. It needs two bits of memory per inode number ever used (less
-    if long ranges were deleted), a dictionary entry per additional hard link, and a small chunk cache. Raises msgspec's
+    if long ranges were deleted), a dictionary entry per additional hard link, and a small page cache. Raises msgspec's
     errors if a record cannot be decoded.
     """
     names = _Names()
@@ -64,6 +64,7 @@ def check(txn: ReadTxn) -> Iterator[Problem]:
     yield from _check_exports(txn)
     yield from _check_xattrs(txn)
     yield from _check_chunks(txn)
+    yield from _check_chunk_lists(txn)
     yield from _check_blocks(txn)
     yield from _check_requests(txn)
     if (index := find_index(txn)) is not None and index.is_kept:
@@ -185,7 +186,7 @@ def _check_file(txn: ReadTxn, attr: Attr, names: int) -> Iterator[Problem]:
     if attr.type is FileType.FILE:
         if not 0 <= attr.size <= FILE_SIZE_MAX:
             yield Problem(f"file has size {attr.size}", attr.ino)
-        if attr.allocated and next(records.scan_chunks(txn, attr.ino), None) is None:
+        if attr.allocated and next(records.scan_pages(txn, attr.ino), None) is None:
             yield Problem(f"file has {attr.allocated} bytes allocated and no extents", attr.ino)
     elif attr.allocated:
         yield Problem(f"inode is not a regular file but has {attr.allocated} bytes allocated", attr.ino)
@@ -263,44 +264,63 @@ def _check_chunks(txn: ReadTxn) -> Iterator[Problem]:
         if attr is None or attr.type is not FileType.FILE:
             yield Problem("extents belong to an inode that is missing or not a regular file", ino)
         covered = reached = 0
-        for index, chunk in records.scan_chunks(txn, ino):
-            if not chunk:
-                yield Problem(f"chunk {index} is stored but has no extents", ino)
-            reached = index * BLOCK_SIZE
-            for extent in chunk:
+        listed: tuple[int, set[int]] = -1, set()
+        for start, page in records.scan_pages(txn, ino):
+            index, within = divmod(start, BLOCK_SIZE)
+            if not page:
+                yield Problem(f"a page of chunk {index} is stored but has no extents", ino)
+            if within and listed[0] != index:
+                listed = index, set(records.get_page_offsets(txn, ino, index))
+            if within and (within not in listed[1] or start < reached):
+                yield Problem(f"the page at {start} is not listed, or starts inside an extent", ino)
+            reached = start
+            for extent in page:
                 if extent.length <= 0 or extent.offset < reached or extent.end > (index + 1) * BLOCK_SIZE:
                     yield Problem(
                         f"{extent} is out of order, overlaps, or extends outside chunk {index}", ino, extent.block
                     )
                 reached = max(reached, extent.end)
                 covered += extent.length
-                yield from _check_extent(txn, ino, index, extent)
+                yield from _check_extent(txn, ino, start, extent)
         if attr is not None and reached > attr.size:
             yield Problem(f"extents end at {reached}, past the end of the file at {attr.size}", ino)
         if attr is not None and covered != attr.allocated:
             yield Problem(f"inode records {attr.allocated} allocated bytes, but its extents cover {covered}", ino)
 
 
-def _check_extent(txn: ReadTxn, ino: InodeId, index: int, extent: Extent) -> Iterator[Problem]:
+def _check_chunk_lists(txn: ReadTxn) -> Iterator[Problem]:
+    """Check that listed pages exist, and that chunks queued for defragmentation have extents."""
+    for key, _ in txn.scan(keys.PAGE_LISTS, prefix_end(keys.PAGE_LISTS)):
+        ino, index = keys.chunk_named(key)
+        offsets = records.get_page_offsets(txn, ino, index)
+        stored = [at for at in offsets[1:] if txn.get(keys.page(ino, index * BLOCK_SIZE + at)) is not None]
+        if not stored or offsets != sorted({0, *stored}):
+            yield Problem(f"the page list of chunk {index} is empty, is out of order, or has a missing page", ino)
+    for ino, index in records.scan_fragmented(txn):
+        if next(records.scan_pages(txn, ino, index * BLOCK_SIZE, (index + 1) * BLOCK_SIZE), None) is None:
+            yield Problem(f"chunk {index} is queued for defragmentation but has no extents", ino)
+
+
+def _check_extent(txn: ReadTxn, ino: InodeId, start: int, extent: Extent) -> Iterator[Problem]:
     record = records.find_block(txn, extent.block)
     if record is None:
         yield Problem(f"{extent} refers to a missing block", ino, extent.block)
     elif extent.block_offset < 0 or extent.block_offset + extent.length > record.size:
         yield Problem(f"{extent} extends outside its block of {record.size} bytes", ino, extent.block)
-    if txn.get(keys.reference(extent.block, ino, index)) is None:
+    if txn.get(keys.reference(extent.block, ino, start)) is None:
         yield Problem(f"{extent} has no reference from its block", ino, extent.block)
 
 
 def _check_blocks(txn: ReadTxn) -> Iterator[Problem]:
-    """Check each block's live byte count against the chunks that use it, and its garbage, sparse and deferred keys."""
+    """Check each block's live byte count against the pages that use it, and its garbage, sparse and deferred keys."""
     usage = _usage(txn)
     for block, record in records.scan_blocks(txn):
         live = 0
-        for ino, index in records.scan_references(txn, block):
-            used = usage(ino, index).get(block, 0)
+        for ino, start in records.scan_references(txn, block):
+            used = usage(ino, start).get(block, 0)
             live += used
             if not used:
-                yield Problem(f"reference from chunk {index}, which does not use the block", ino, block)
+                yield Problem(f"reference from the page at {start}, which does not use the block", ino, block)
         if live != record.live:
             yield Problem(f"block records {record.live} live bytes, but {live} are in use", None, block)
         yield from _check_block_lists(txn, block, record)
@@ -349,18 +369,18 @@ def _check_requests(txn: ReadTxn) -> Iterator[Problem]:
 
 
 def _usage(txn: ReadTxn) -> Callable[[InodeId, int], dict[BlockId, int]]:
-    """Return a function, with an LRU cache, that maps a chunk to the bytes it uses of each block."""
+    """Return a function, with an LRU cache, that maps a page to the bytes it uses of each block."""
     cache: OrderedDict[tuple[InodeId, int], dict[BlockId, int]] = OrderedDict()
 
-    def usage(ino: InodeId, index: int) -> dict[BlockId, int]:
-        found = cache.get((ino, index))
+    def usage(ino: InodeId, start: int) -> dict[BlockId, int]:
+        found = cache.get((ino, start))
         if found is None:
-            found = extents.bytes_by_block(records.get_chunk(txn, ino, index))
-            cache[ino, index] = found
-            if len(cache) > _CHUNKS_CACHED:
+            found = extents.bytes_by_block(records.get_page(txn, ino, start))
+            cache[ino, start] = found
+            if len(cache) > _PAGES_CACHED:
                 cache.popitem(last=False)
         else:
-            cache.move_to_end((ino, index))
+            cache.move_to_end((ino, start))
         return found
 
     return usage

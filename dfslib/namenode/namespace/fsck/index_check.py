@@ -28,7 +28,7 @@ def check_indexes(txn: ReadTxn, index: IndexRecord) -> Iterator[Problem]:
         # Repair finds replicas on drained or forgotten datanodes through the index of those datanodes.
         wanted = wanted_copies(txn, block, index.replication)
         short = lacking(record.nodes, wanted, index.nodes if wanted == REPLICATION_ALL else record.nodes)
-        files = (ino for ino, _ in records.scan_references(txn, block))
+        files = records.scan_users(txn, block)
         if short > 0 and all(txn.get(keys.recopied(ino)) is None for ino in files):
             yield Problem(f"block lacks {short} replicas but is not queued for repair", None, block)
     for key, _ in txn.scan(keys.HOLDINGS, prefix_end(keys.HOLDINGS)):

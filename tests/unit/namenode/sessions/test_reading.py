@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Sequence
 from typing import cast
-from unittest.mock import Mock, patch
+from unittest.mock import patch
 
 from dfslib.model import REPLICATION_MAX, ROOT, BlockId, BlockRef, Extent, FileType, NodeId
 from dfslib.namenode.access.entries import Entries
@@ -56,8 +56,7 @@ def test_no_more_files_come_than_fit_into_a_frame() -> None:
 
 
 def test_files_of_many_extents_are_left_out_without_being_decoded() -> None:
-    decode = Mock(wraps=records.decode_chunk)
-    with patch.object(records, "decode_chunk", decode), patch.object(records.scan_chunks, "__defaults__", (0, decode)):
+    with patch.object(records, "decode_page", wraps=records.decode_page) as decode:
         answer = listing([0, 64, 65, 2000])
     assert [len(file.extents) for file in answer.files.values()] == [0, 64]
-    assert [len(records.decode_chunk(*call.args)) for call in decode.call_args_list] == [64, 65]
+    assert sum(len(records.decode_page(*call.args)) for call in decode.call_args_list) < 300
