@@ -57,6 +57,11 @@ class Program:
     async def write(self, data: bytes) -> None:
         await self.write_without_sync(data)
         await self.run(self.vfs.fsync(self.handle, data_only=False))
+        self.forget_layout()
+
+    def forget_layout(self) -> None:
+        """Make the next read request the layout, so that a test can interfere with that."""
+        self.vfs._files.get(self.handle).file.layouts.forget()
 
     def writing(self, data: bytes) -> AbstractAsyncContextManager[object]:
         return unanswered((wire.Write, wire.Commit), self.write(data))

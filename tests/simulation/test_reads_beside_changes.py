@@ -250,5 +250,6 @@ async def test_a_read_does_not_end_within_an_append_that_crosses_into_the_next_w
     program = await Program.begin(scene)
     await program.run(program.vfs.write(caller(), program.handle, WINDOW - 10, b"old..", append=False))
     await program.run(program.vfs.fsync(program.handle, data_only=False))
+    program.forget_layout()
     with beside_layouts(program, [partial(change_elsewhere, scene, "op=append", b"0123456789")], is_made=False):
         assert await read_at(program, WINDOW - 10) == b"old..0123456789"

@@ -94,7 +94,7 @@ def test_the_namenode_answers_alike_what_was_done_in_a_session_that_is_over() ->
         seq, call = session.begin(line(b"one\n"))
         first = await call
         assert isinstance(first, wire.Attributes)
-        first = replace(first, synced=False)  # the namenode does not remember where the bytes went
+        first = replace(first, synced=False, block=0)  # the namenode does not remember where the bytes went
         old = f"{session._id}:{seq}"
         await namenode.cut(0)
         await namenode.give_up(0)
