@@ -49,12 +49,12 @@ class Downloads:
         """Return the blocks that running downloads need, or None if those are unknown or too many to list."""
         since_s = self._monotonic() - _LINGER_S
         self._ended_s = {layout: end_s for layout, end_s in self._ended_s.items() if end_s > since_s}
-        blocks: list[int] = []
+        blocks: set[int] = set()
         for layout in self._running.keys() | self._ended_s.keys():
-            if layout is None or len(blocks) + len(layout.body.extents) > DOWNLOADING_MAX:
+            if layout is None or len(blocks) + len(layout.blocks) > DOWNLOADING_MAX:
                 return None
-            blocks += (extent.block for extent in layout.body.extents)
-        return sorted(set(blocks))
+            blocks |= layout.blocks
+        return sorted(blocks)
 
     def meter(self, query: str) -> Callable[[int], None]:
         """Return a function that adds a byte count to one client's download traffic.

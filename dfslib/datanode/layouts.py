@@ -1,7 +1,8 @@
 """File layouts, which map byte ranges to blocks, and a cache of those fetched from the namenode.
 
 The content of a file version is immutable, but the namenode may move it to other blocks and delete the old ones. A
-reader that misses a block gets the new layout with `refetch`.
+reader that misses a block gets the new layout with `refetch`. A layout with very many extents arrives in parts, and
+a download can get the later ones only while the file is unchanged.
 """
 
 from __future__ import annotations
@@ -10,6 +11,7 @@ import asyncio
 import bisect
 from collections import OrderedDict
 from collections.abc import Iterator, Sequence
+from functools import cached_property
 from itertools import accumulate, islice, takewhile
 from typing import Final
 
@@ -34,13 +36,15 @@ _PIECES_PER_ITERATION: Final = 1024
 class BodyPiece(msgspec.Struct, frozen=True, gc=False):
     """One piece of an HTTP response body: the byte range [start, end) of a block, literal bytes, or zeros.
 
-    If `block` is None, the piece is `text`, or `end - start` zeros if `text` is empty.
+    If `block` is None, the piece is `text`, or `end - start` zeros if `text` is empty. If `is_unlisted`, it
+    is instead the range [start, end) of a file, for which the layout must still be fetched.
     """
 
     block: BlockId | None
     start: int
     end: int
     text: bytes = b""
+    is_unlisted: bool = False
 
     def __len__(self) -> int:
         return self.end - self.start
@@ -80,11 +84,26 @@ class VersionLayout:
                 raise InputOutput(f"the namenode's layout of inode {body.ino} has an invalid extent: {extent}")
             end = extent.end
 
+    @cached_property
+    def blocks(self) -> frozenset[BlockId]:
+        return frozenset(extent.block for extent in self.body.extents)
+
     def pieces(self, start: int, end: int) -> Iterator[BodyPiece]:
         """Yield the pieces of the byte range [start, end) in order. Holes and bytes past the last extent are zeros.
 
-        There may be millions, so a caller that consumes all of them must yield to the event loop.
+        Ranges that the layout does not cover are yielded as unlisted. There may be many pieces, so a caller that
+        consumes all of them must yield to the event loop.
         """
+        first = min(max(start, self.body.start), end)
+        stop = end if self.body.end is None else max(first, min(end, self.body.end))
+        if start < first:
+            yield BodyPiece(None, start, first, is_unlisted=True)
+        if first < stop:
+            yield from self._listed(first, stop)
+        if stop < end:
+            yield BodyPiece(None, stop, end, is_unlisted=True)
+
+    def _listed(self, start: int, end: int) -> Iterator[BodyPiece]:
         position = start
         for index in range(bisect.bisect_right(self._ends, start), len(self._ends)):
             extent = self.body.extents[index]
@@ -112,10 +131,13 @@ class Layouts:
         self._fetching: dict[tuple[int, int], asyncio.Future[bool]] = {}
         """Fetches in progress. Each future is True if the fetch returned or failed, and False if it was cancelled."""
 
-    async def get(self, ino: InodeId, version: int, path: bytes = b"", mtime_ns: int | None = None) -> VersionLayout:
+    async def get(
+        self, ino: InodeId, version: int, path: bytes = b"", mtime_ns: int | None = None, span: range | None = None
+    ) -> VersionLayout:
         """Return a file's layout (its map from byte ranges to blocks), from the cache or from the namenode.
 
-        The layout is that of `version`, or of the current version if the file has changed since.
+        The layout is that of `version`, or of the current version if the file has changed since. `span` is the byte
+        range that the caller expects to need, if that is not the whole file.
 
         A cached layout whose mtime differs from `mtime_ns` is fetched again. Raises Unavailable if the namenode does
         not respond. With the `path` that led to the file, raises Stale if the file is gone, or has changed and is no
@@ -130,7 +152,7 @@ class Layouts:
         if layout is not None and mtime_ns in (None, layout.body.mtime_ns):
             self._cache.move_to_end(key)
             return layout
-        return await self._fetch(ino, version, path)
+        return await self._fetch(ino, version, path, span)
 
     def from_url(self, ino: InodeId, version: int, encoded: str, now_s: float) -> VersionLayout | None:
         """Return the inline layout of a verified URL, or None if it has none or that is too old.
@@ -143,18 +165,32 @@ class Layouts:
         self._keep((ino, version), layout)
         return layout
 
-    async def refetch(self, ino: InodeId, version: int, path: bytes = b"") -> VersionLayout:
+    async def refetch(self, ino: InodeId, version: int, path: bytes = b"", span: range | None = None) -> VersionLayout:
         """Discard a file's cached layout, and fetch it from the namenode again."""
         self._drop((ino, version))
-        return await self._fetch(ino, version, path)
+        return await self._fetch(ino, version, path, span)
 
-    async def _fetch(self, ino: InodeId, version: int, path: bytes) -> VersionLayout:
+    async def unlisted(self, layout: VersionLayout, start: int, end: int) -> Iterator[BodyPiece]:
+        """Return the pieces of a range that `layout` does not cover. Only the last of them may be unlisted again.
+
+        Raises InputOutput if the file has changed, and the errors of `get`.
+        """
+        ino, version = InodeId(layout.body.ino), layout.body.version
+        part = VersionLayout(await self._namenode.layout(ino, version, b"", range(start, end)))
+        if part.body.version != version:
+            raise InputOutput("the file has changed during the download: download it again")
+        if part.body.start > start or (part.body.end is not None and part.body.end <= start):
+            raise InputOutput(f"the namenode's layout of inode {ino} does not cover the requested offset {start}")
+        return part.pieces(start, end)
+
+    async def _fetch(self, ino: InodeId, version: int, path: bytes, span: range | None) -> VersionLayout:
         key = (ino, version)
         ended = self._fetching[key] = asyncio.get_running_loop().create_future()
         completed = True
         try:
-            layout = VersionLayout(await self._namenode.layout(ino, version, path))
-            if layout.body.version == version:
+            layout = VersionLayout(await self._namenode.layout(ino, version, path, span))
+            is_whole = layout.body.start == 0 and layout.body.end is None
+            if layout.body.version == version and (is_whole or span is None):
                 self._keep(key, layout)
             return layout
         except asyncio.CancelledError:

@@ -197,13 +197,14 @@ class NamenodeClient:
             except OSError as error:  # the next response repeats the key
                 log.warning(event("cannot store the new key", reason=error))
 
-    async def layout(self, ino: InodeId, version: int, path: bytes) -> LayoutBody:
+    async def layout(self, ino: InodeId, version: int, path: bytes, span: range | None = None) -> LayoutBody:
         """Fetch a file's current layout (its map from byte ranges to blocks) from the namenode.
 
         Without `path`, raises NotFound if the file was deleted. With `path`, raises Stale if the file was deleted, or
-        if it has changed since `version` and is no longer at that path.
+        if it has changed since `version` and is no longer at that path. A long layout may be cut, and covers only
+        `span` if that is given.
         """
-        return await self._read("GET", routes.layout(ino, version, path), LayoutBody)
+        return await self._read("GET", routes.layout(ino, version, path, span), LayoutBody)
 
     async def locate(self, block: BlockId) -> list[str]:
         """Return the URLs of the datanodes that hold a block; the list is empty if the block is lost.

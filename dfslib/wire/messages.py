@@ -488,13 +488,18 @@ class UpgradeBody(msgspec.Struct, frozen=True):
 
 
 class LayoutBody(msgspec.Struct, frozen=True):
-    """Namenode to datanode: the extents of a file, for serving a download. Gaps between extents are zeros."""
+    """Namenode to datanode: the extents of a file, for serving a download. Gaps between extents are zeros.
+
+    It covers bytes [start, end) and says nothing about the others. An `end` of None is the end of the file.
+    """
 
     ino: int
     version: int
     size: int
     mtime_ns: int
     extents: list[Extent]
+    start: int = 0
+    end: int | None = None
 
 
 class BatchPart(msgspec.Struct, frozen=True):
@@ -628,10 +633,10 @@ def encode_part(body: msgspec.Struct | Sequence[msgspec.Struct]) -> bytes:
     return msgspec.json.encode(body)
 
 
-def encode_layout(ino: int, version: int, size: int, mtime_ns: int, parts: Iterable[bytes]) -> bytes:
-    """Encode a LayoutBody whose extents are given as already encoded JSON lists."""
-    body = encode_part(LayoutBody(ino, version, size, mtime_ns, []))
-    return body.removesuffix(b"]}") + b",".join(part[1:-1] for part in parts if part != b"[]") + b"]}\n"
+def encode_layout(layout: LayoutBody, parts: Iterable[bytes]) -> bytes:
+    """Encode a LayoutBody that has no extents, with those of the already encoded JSON lists in `parts`."""
+    head, tail = encode_part(layout).split(b"[]")
+    return b"%b[%b]%b\n" % (head, b",".join(part[1:-1] for part in parts if part != b"[]"), tail)
 
 
 def decode(data: bytes, kind: type[T]) -> T:

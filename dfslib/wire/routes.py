@@ -294,13 +294,15 @@ def layouts(within: bytes) -> str:
     return f"{CLUSTER_LAYOUTS}?within={encode_path(within)}" if within else CLUSTER_LAYOUTS
 
 
-def layout(ino: InodeId, version: int = 0, path: bytes = b"") -> str:
+def layout(ino: InodeId, version: int = 0, path: bytes = b"", span: range | None = None) -> str:
     """Return the namenode's URL path for a file's layout (its map from byte ranges to blocks).
 
     `path` is where the file was found, with `version`. If it is given and the file has changed since, the namenode
-    checks that the file is still at that path.
+    checks that the file is still at that path. With `span`, a long layout is limited to that byte range.
     """
-    return f"{CLUSTER_LAYOUT}/{ino}" + (f"?version={version}&path={encode_path(path)}" if path else "")
+    query = [f"version={version}&path={encode_path(path)}"] if path else []
+    query += [] if span is None else [f"start={span.start}&end={span.stop}"]
+    return f"{CLUSTER_LAYOUT}/{ino}" + ("?" if query else "") + "&".join(query)
 
 
 def copies(ino: InodeId) -> str:

@@ -12,7 +12,7 @@ from aiohttp import web
 
 from dfslib.datanode.layouts import BodyPiece, collect
 from dfslib.datanode.services import Services
-from dfslib.datanode.web.sending import SMALL_BYTES, Replan, Sender
+from dfslib.datanode.web.sending import SMALL_BYTES, Replan, Sender, Unlisted
 from dfslib.transfer.content_answer import Planned, plan
 from dfslib.wire.conditions import Selected
 
@@ -30,6 +30,8 @@ class Representation:
     pieces: Callable[[int, int], Iterable[BodyPiece]]
     mtime_ns: int | None = None
     headers: Mapping[str, str] = field(default_factory=dict)
+    unlisted: Unlisted | None = None
+    """Required if `pieces` may return unlisted ones."""
     replan: Callable[[int, int], Replan] | None = None
     """Returns the `Replan` for a response that covers the range [start, end)."""
     from_peers: bool = True
@@ -46,7 +48,7 @@ async def answer(request: web.Request, services: Services, content: Representati
     planned = plan(request, selected, content.size, content.headers, services.new_boundary)
     if isinstance(planned, web.Response):
         return planned
-    sender = Sender(services, from_peers=content.from_peers, what=content.what)
+    sender = Sender(services, from_peers=content.from_peers, what=content.what, unlisted=content.unlisted)
     pieces = _pieces(content, planned)
     if planned.size <= SMALL_BYTES:
         data = await sender.read(pieces) if planned.size else b""

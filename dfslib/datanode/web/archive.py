@@ -114,12 +114,13 @@ class Archive:
     async def _contents(self, layout: VersionLayout, at: int, end: int) -> AsyncIterator[bytes]:
         """Yield the bytes [at, end) in chunks, from this datanode or from peers."""
         ino = InodeId(layout.body.ino)
-        sender = Sender(self._services, from_peers=True, what=f"archived file of inode {ino}")
+        unlisted = partial(self._services.layouts.unlisted, layout)
+        sender = Sender(self._services, from_peers=True, what=f"archived file of inode {ino}", unlisted=unlisted)
         while at < end:
             try:
                 data = await sender.read(layout.pieces(at, min(end, at + _STEP)))
             except (NotFound, InputOutput, NotEnoughDatanodes):
-                again = await self._services.layouts.refetch(ino, layout.body.version)
+                again = await self._services.layouts.refetch(ino, layout.body.version, span=range(at, end))
                 if again.body.version != layout.body.version or again.body == layout.body:
                     raise
                 layout = again  # the same bytes, moved to other blocks

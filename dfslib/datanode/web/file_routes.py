@@ -6,6 +6,7 @@ import logging
 import re
 from base64 import urlsafe_b64decode
 from collections.abc import Mapping
+from functools import partial
 from typing import Final
 
 from aiohttp import web
@@ -14,14 +15,15 @@ from dfslib.datanode.layouts import BodyPiece, VersionLayout, collect
 from dfslib.datanode.services import SERVICES, Services
 from dfslib.datanode.web.answers import Representation, answer
 from dfslib.datanode.web.sending import SMALL_BYTES, Replan
-from dfslib.errors import DfsError, InputOutput, InvalidArgument, NotEnoughDatanodes, NotFound
-from dfslib.model import Attr, FileType, InodeId, format_etag
+from dfslib.errors import DfsError, InputOutput, InvalidArgument, NotEnoughDatanodes, NotFound, RangeNotSatisfiable
+from dfslib.model import FILE_SIZE_MAX, Attr, FileType, InodeId, format_etag
 from dfslib.runtime.logs import event
 from dfslib.wire import routes
 from dfslib.wire.conditions import parse_conditions
 from dfslib.wire.content_types import sent_headers
 from dfslib.wire.inline_layouts import layout_in
 from dfslib.wire.paths import decode_component, display
+from dfslib.wire.ranges import parse_ranges
 
 log = logging.getLogger("dfs.files")
 
@@ -42,16 +44,17 @@ async def get_file(request: web.Request) -> web.StreamResponse:
     # The mtime can change without a new version, so date conditions need a fresh layout.
     conditions = parse_conditions(request.headers)
     dated = conditions.if_modified_since or conditions.if_unmodified_since
+    span = _span(request)
     if dated:
-        layout = await layouts.refetch(ino, version, path)
+        layout = await layouts.refetch(ino, version, path, span)
     else:
         inline = layouts.from_url(ino, version, layout_in(request.rel_url.raw_query_string), services.trust.now_s)
-        layout = inline or await layouts.get(ino, version, path, _mtime_ns(request))
+        layout = inline or await layouts.get(ino, version, path, _mtime_ns(request), span)
     try:
         return await _answer(request, layout, encoded)
     except (NotFound, InputOutput, NotEnoughDatanodes) as error:
         # A block may be gone because the namenode has moved its bytes to another one.
-        again = await layouts.refetch(ino, layout.body.version, path)
+        again = await layouts.refetch(ino, layout.body.version, path, span)
         if again.body == layout.body:
             kind = NotEnoughDatanodes if isinstance(error, NotEnoughDatanodes) else InputOutput
             raise kind(f"file {display(encoded)!r} (inode {ino}): {error}") from error
@@ -69,6 +72,7 @@ async def _answer(request: web.Request, layout: VersionLayout, encoded: str) -> 
         pieces=layout.pieces,
         mtime_ns=body.mtime_ns,
         headers=_headers(request, decode_component(encoded)),
+        unlisted=partial(services.layouts.unlisted, layout),
         replan=lambda start, end: _replan(services, layout, start, end),
         meter=services.downloads.meter(request.rel_url.raw_query_string),
     )
@@ -87,7 +91,9 @@ def _headers(request: web.Request, name: bytes) -> Mapping[str, str]:
 def _replan(services: Services, layout: VersionLayout, start: int, end: int) -> Replan:
     async def replan(sent: int) -> list[BodyPiece] | None:
         try:
-            again = await services.layouts.refetch(InodeId(layout.body.ino), layout.body.version)
+            again = await services.layouts.refetch(
+                InodeId(layout.body.ino), layout.body.version, span=range(start + sent, end)
+            )
         except DfsError as error:
             log.warning(event("cannot refetch the layout", ino=layout.body.ino, reason=error))
             return None
@@ -96,6 +102,18 @@ def _replan(services: Services, layout: VersionLayout, start: int, end: int) -> 
         return await collect(again.pieces(start + sent, end))
 
     return replan
+
+
+def _span(request: web.Request) -> range | None:
+    """Return a byte range that contains those of the Range header, or None if there are none.
+
+    The file's size is not known yet. A range counted from the end is therefore wrong, which costs one more request.
+    """
+    try:
+        ranges = parse_ranges(request.headers.get("Range"), FILE_SIZE_MAX)
+    except RangeNotSatisfiable:  # reported later, with the file's size
+        return None
+    return range(min(one.start for one in ranges), max(one.end for one in ranges)) if ranges else None
 
 
 def _found_at(request: web.Request) -> bytes:

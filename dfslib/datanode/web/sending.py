@@ -2,7 +2,8 @@
 
 Small responses are read, verified and written from memory. Large ones are sent in windows: a thread verifies the next
 window while sendfile sends the current one from the page cache. That avoids copying, unless the connection is encrypted
-or the client is slow. Blocks that are missing or corrupt here are streamed from a peer.
+or the client is slow. Blocks that are missing or corrupt here are streamed from a peer. The many short pieces of a
+fragmented file are read in batches and written from memory.
 """
 
 from __future__ import annotations
@@ -10,29 +11,36 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections import deque
-from collections.abc import AsyncGenerator, Awaitable, Callable, Iterable
+from collections.abc import AsyncGenerator, Awaitable, Callable, Iterable, Iterator, Sequence
 from concurrent.futures import Future
 from contextlib import aclosing, suppress
+from functools import partial
+from itertools import groupby, islice, takewhile
 from typing import Any, Final
 
 from aiohttp import web
 
-from dfslib.datanode.layouts import BodyPiece, count_short_tail
+from dfslib.datanode.layouts import BodyPiece, collect, count_short_tail
 from dfslib.datanode.services import Services
 from dfslib.datanode.web.expiring_file import ExpiringFile
+from dfslib.datanode.web.reads import read_together
 from dfslib.errors import DfsError, NotEnoughDatanodes, NotFound
 from dfslib.model import BlockId, format_block
 from dfslib.runtime.logs import event
 from dfslib.transfer.block_file import BadBlock
-from dfslib.transfer.block_source import read_block
+from dfslib.transfer.block_source import read_block, read_pieces
 from dfslib.transfer.open_block import OpenBlock
+from dfslib.wire.reads import BlockRange
 
 log = logging.getLogger("dfs.sending")
 
 SMALL_BYTES: Final = 256 << 10
 """Up to this size, a single write is cheaper than separate headers, a thread hand-off and sendfile."""
-_PIECES_PER_ITERATION: Final = 64
-"""Pieces read per event loop iteration, about 1 ms. Reads from the page cache would otherwise never yield."""
+_FEW_PIECES: Final = 8
+"""Up to this many pieces are read one by one, which needs no thread if they are in the page cache."""
+_BATCH_PIECES: Final = 1024
+_BATCH_BYTES: Final = 1 << 20
+"""Short pieces are read together up to these limits."""
 _WINDOW_BYTES: Final = 4 << 20
 """Bytes verified and sent as a unit. The overhead per window is 150 µs, and 4 MiB take 2 ms."""
 _PIECE_BYTES: Final = 256 << 10
@@ -47,17 +55,20 @@ _ZEROS: Final = bytes(_WINDOW_BYTES)
 
 Replan = Callable[[int], Awaitable[list[BodyPiece] | None]]
 """Given the bytes sent so far, returns the current pieces for the rest of the response, or None if unavailable."""
+Unlisted = Callable[[int, int], Awaitable[Iterator[BodyPiece]]]
+"""Given the start and end of an unlisted piece, returns the pieces that it consists of (`Layouts.unlisted`)."""
 
 
 class Sender:
     """Reads and sends the pieces of one response. With `from_peers`, it may fetch them from other datanodes."""
 
-    def __init__(self, services: Services, *, from_peers: bool, what: str) -> None:
+    def __init__(self, services: Services, *, from_peers: bool, what: str, unlisted: Unlisted | None = None) -> None:
         """Prepare to send one response. `what` names its block or file in log messages."""
         self._services = services
         self._store = services.store
         self._from_peers = from_peers
         self._what = what
+        self._unlisted = unlisted
 
     async def read(self, pieces: Iterable[BodyPiece]) -> bytes:
         """Read and verify the pieces of a small response.
@@ -66,13 +77,37 @@ class Sender:
         Unavailable while the namenode is.
         """
         parts: list[bytes] = []
-        for piece in pieces:
-            parts.append(await self._read_piece(piece))
-            if not len(parts) % _PIECES_PER_ITERATION:
-                await asyncio.sleep(0)
+        rest = iter(pieces)
+        while some := list(islice(rest, _BATCH_PIECES)):
+            if parts:
+                await asyncio.sleep(0)  # holes need no other await
+            parts += await self._read_batch(some)
         return parts[0] if len(parts) == 1 else b"".join(parts)
 
+    async def _read_batch(self, pieces: Sequence[BodyPiece]) -> list[bytes]:
+        """Return the data of each piece. Nearby pieces of a block share one read, here or at a peer."""
+        if len(pieces) <= _FEW_PIECES:
+            return [await self._read_piece(piece) for piece in pieces]
+        wanted = {
+            at: BlockRange(one.block, one.start, one.end) for at, one in enumerate(pieces) if one.block is not None
+        }
+        read = partial(read_together, self._store, list(wanted.values()))
+        local = await asyncio.get_running_loop().run_in_executor(self._services.pool, read)
+        found = dict(zip(wanted, local, strict=True))
+        remote = {at: one for at, one in wanted.items() if found[at] is None and one.block not in self._store}
+        if remote and self._from_peers:
+            peers, ranges = self._services.peers, list(remote.values())
+            fetched = await read_pieces(peers, self._locate, ranges, unreached=NotEnoughDatanodes)
+            found.update(zip(remote, fetched, strict=True))
+        return [found.get(at) or await self._read_piece(piece) for at, piece in enumerate(pieces)]
+
+    async def _list(self, piece: BodyPiece) -> Iterator[BodyPiece]:
+        assert self._unlisted is not None
+        return await self._unlisted(piece.start, piece.end)
+
     async def _read_piece(self, piece: BodyPiece) -> bytes:
+        if piece.is_unlisted:
+            return await self.read(await self._list(piece))
         block = piece.block
         if block is None:
             return piece.text or _ZEROS[: len(piece)]
@@ -102,9 +137,12 @@ class Sender:
     async def _from_peer(self, block: BlockId, start: int, end: int, reason: Exception) -> AsyncGenerator[bytes, None]:
         if not self._from_peers:
             raise NotFound(f"block {format_block(block)} is not on this datanode: {reason}")
-        self._services.metrics.peer_reads.inc()
-        urls = await self._services.namenode.locate(block)
+        urls = await self._locate(block)
         return read_block(self._services.peers, urls, block, start, end, unreached=NotEnoughDatanodes)
+
+    async def _locate(self, block: BlockId) -> list[str]:
+        self._services.metrics.peer_reads.inc()
+        return await self._services.namenode.locate(block)
 
     async def send(
         self,
@@ -120,35 +158,57 @@ class Sender:
         raised.
         """
         stream = _Stream(self, request, response, meter)
-        # Pin all blocks now: the last one must still exist after gigabytes have been sent.
-        with self._store.pinned({piece.block for piece in pieces if piece.block is not None}):
-            try:
-                await stream.send(await self._prefetch_tail(pieces))
-            except (DfsError, TimeoutError) as error:
-                if not response.prepared:
-                    raise
-                await self._resume(stream, error, replan)
-            finally:
-                self._services.metrics.sent_bytes.inc(stream.sent)
+        try:
+            await self._send_all(stream, pieces)
+        except (DfsError, TimeoutError) as error:
+            if not response.prepared:
+                raise
+            await self._resume(stream, error, replan)
+        finally:
+            self._services.metrics.sent_bytes.inc(stream.sent)
         await response.write_eof()
+
+    async def _send_all(self, stream: _Stream, pieces: list[BodyPiece]) -> None:
+        """Send the pieces, and fetch the layout of each unlisted one when it is reached."""
+        while pieces:
+            listed = list(takewhile(lambda piece: not piece.is_unlisted, pieces))
+            # Pin all known blocks now: the last one must still exist after gigabytes have been sent.
+            with self._store.pinned({piece.block for piece in pieces if piece.block is not None}):
+                for is_batch, some in _batches(await self._prefetch_tail(listed)):
+                    if is_batch:
+                        data = await self.read(some)
+                        await stream.send([BodyPiece(None, 0, len(data), data)])
+                    else:
+                        await stream.send(some)
+                pieces, listed = pieces[len(listed) :], []
+                if pieces:
+                    pieces[:1] = await collect(await self._list(pieces[0]))
 
     async def _prefetch_tail(self, pieces: list[BodyPiece]) -> list[BodyPiece]:
         """Return `pieces`, with the short trailing ones that are on other datanodes read into memory.
 
         This datanode cannot pin those blocks, so they could be deleted during a slow download.
         """
+        tail = range(len(pieces) - count_short_tail(pieces), len(pieces))
+        remote = [at for at in tail if (block := pieces[at].block) is not None and block not in self._store]
         found = list(pieces)
-        for at in range(len(pieces) - count_short_tail(pieces), len(pieces)):
-            if (block := pieces[at].block) is not None and block not in self._store:
-                found[at] = BodyPiece(None, 0, len(pieces[at]), await self._read_piece(pieces[at]))
+        for at, data in zip(remote, await self._read_batch([pieces[at] for at in remote]), strict=True):
+            found[at] = BodyPiece(None, 0, len(data), data)
         return found
 
     async def _resume(self, stream: _Stream, error: Exception, replan: Replan | None) -> None:
+        """Continue with the current layout, as often as that makes progress. Otherwise abort the response."""
         try:
-            pieces = await replan(stream.sent) if replan and not isinstance(error, TimeoutError) else None
-            if pieces is None:
-                raise error
-            await stream.send(pieces)
+            resumed_at = -1
+            while True:
+                may_resume = stream.sent > resumed_at and not isinstance(error, TimeoutError)
+                if not (replan and may_resume) or (pieces := await replan(stream.sent)) is None:
+                    raise error
+                resumed_at = stream.sent
+                try:
+                    return await self._send_all(stream, pieces)
+                except DfsError as again:
+                    error = again
         except (DfsError, TimeoutError) as final:
             reason = str(final) or "the client stopped reading"
             log.error(event("response aborted", what=self._what, sent=stream.sent, reason=reason))  # noqa: TRY400
@@ -310,6 +370,20 @@ def _require(opened: OpenBlock, end: int) -> None:
     if end > opened.size:
         # The block is valid but does not match the layout, so its replicas would not either.
         raise NotFound(f"block {format_block(opened.block)} has {opened.size} bytes, and {end} were expected")
+
+
+def _batches(pieces: Sequence[BodyPiece]) -> Iterator[tuple[bool, list[BodyPiece]]]:
+    """Split the pieces into batches of short ones (True) and lists to send one by one (False), keeping their order."""
+    for is_short, run in groupby(pieces, lambda piece: len(piece) < SMALL_BYTES):
+        batch: list[BodyPiece] = []
+        size_bytes = 0
+        for piece in run:
+            if is_short and (len(batch) == _BATCH_PIECES or size_bytes >= _BATCH_BYTES):
+                yield True, batch
+                batch, size_bytes = [], 0
+            batch.append(piece)
+            size_bytes += len(piece)
+        yield is_short and len(batch) > 1, batch
 
 
 def _take_window(rest: deque[BodyPiece]) -> BodyPiece | None:

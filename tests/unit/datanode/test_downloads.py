@@ -2,15 +2,13 @@
 
 from __future__ import annotations
 
-from types import SimpleNamespace
-
 from dfslib.datanode.downloads import Downloads
 from dfslib.wire.messages import DOWNLOADERS_MAX, DOWNLOADING_MAX
 
 
 class Layout:
     def __init__(self, blocks):
-        self.body = SimpleNamespace(extents=[SimpleNamespace(block=block) for block in blocks])
+        self.blocks = frozenset(blocks)
 
 
 def test_blocks_are_needed_during_a_download_and_shortly_after():

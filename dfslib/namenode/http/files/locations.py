@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import math
+import sys
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from functools import partial
@@ -52,6 +53,11 @@ _STEP_S: Final = 0.005
 _SHORT_EXTENTS: Final = 16
 _LONG_BYTES: Final = 1 << 20
 """A response takes no more long layouts beyond this size: about 30,000 extents, which are decoded in one step."""
+_LAYOUT_EXTENTS: Final = 1 << 17
+"""A layout is cut after about this many extents, which take a datanode 40 MB. It requests the rest when it gets there.
+"""
+_WHOLE_EXTENTS: Final = 4096
+"""Up to this many extents, a request for a range gets the whole layout, which the datanode can use again."""
 _LOCATED: Final = 200
 """Blocks looked up per event loop step."""
 _ENTRIES_MAX: Final = 10_000
@@ -125,15 +131,19 @@ class LocationRoutes:
         return answer_json(EntriesBody(listed, len(found) > limit, directory.ino))
 
     async def layout(self, signed: SignedRequest) -> web.Response:
-        params = Params(signed.request.rel_url.raw_query_string, {"path", "version"})
+        params = Params(signed.request.rel_url.raw_query_string, {"path", "version", "start", "end"})
         path, version = params.raw("path"), params.number("version", 0, _VERSION_MAX)
         names = [name for name in (path or b"").split(b"/") if name]  # in an archive it may be longer than PATH_MAX
         seen = ResolvedFile(TreePath(names), version) if names and version is not None else None
-        return web.Response(body=await self._layout_of(_ino(signed.request), seen), content_type="application/json")
+        ino, start = _ino(signed.request), params.number("start", 0, FILE_SIZE_MAX) or 0
+        span = range(start, params.number("end", start + 1, FILE_SIZE_MAX) or FILE_SIZE_MAX)
+        if span != _ALL and self._engine.read(lambda txn: records.few_extents(txn, ino, _WHOLE_EXTENTS)) is not None:
+            span = _ALL
+        return web.Response(body=await self._layout_of(ino, seen, span), content_type="application/json")
 
     async def copies(self, request: web.Request) -> web.Response:
         """Return the locations of a file's blocks. Only for clients that may read every file."""
-        _, parts = await self._read_stored(_ino(request), None, _ALL, _blocks_of)
+        _, parts, _ = await self._read_stored(_ino(request), None, _ALL, _blocks_of, sys.maxsize)
         blocks = list(dict.fromkeys(chain.from_iterable(parts)))
         found: list[messages.CopiesOfBlock] = []
         while some := blocks[len(found) : len(found) + _LOCATED]:
@@ -182,32 +192,45 @@ class LocationRoutes:
                 break
         return found
 
-    async def _layout_of(self, ino: InodeId, seen: ResolvedFile | None, span: range = _ALL) -> bytes:
-        attr, parts = await self._read_stored(ino, seen, span, messages.encode_part)
-        return messages.encode_layout(attr.ino, attr.version, attr.size, attr.mtime_ns, parts)
+    async def _layout_of(self, ino: InodeId, seen: ResolvedFile | None, span: range) -> bytes:
+        attr, parts, end = await self._read_stored(ino, seen, span, messages.encode_part, _LAYOUT_EXTENTS)
+        listed_to = end if end < attr.size else None
+        layout = messages.LayoutBody(attr.ino, attr.version, attr.size, attr.mtime_ns, [], span.start, listed_to)
+        return messages.encode_layout(layout, parts)
 
     async def _read_stored(
-        self, ino: InodeId, seen: ResolvedFile | None, span: range, use: Callable[[list[Extent]], T]
-    ) -> tuple[Attr, list[T]]:
+        self, ino: InodeId, seen: ResolvedFile | None, span: range, use: Callable[[list[Extent]], T], extents_max: int
+    ) -> tuple[Attr, list[T], int]:
         """Read a file's extents in `span`, after moving any of its bytes that are still in the metadata to datanodes.
 
-        Return the file's attributes and the result of `use` for each batch of extents. Raises the errors of
-        Steps.read_layout.
+        Return the file's attributes, the result of `use` for each batch of extents, and the offset reached. That is the
+        end of `span`, unless reading stopped after `extents_max`. Raises the errors of Steps.read_layout.
         """
+        count, end = 0, span.stop
 
         def use_if_stored(txn: ReadTxn, extents: list[Extent]) -> T | None:
+            nonlocal count, end
+            count += len(extents)
+            end = extents[-1].end if count >= extents_max else end
             return use(extents) if _is_stored(txn, extents) else None
 
+        async def read(limit: int) -> tuple[Attr, list[T | None]] | None:
+            nonlocal count, end
+            count, end = 0, span.stop
+            return await self._steps.read_layout(
+                ino, span, use_if_stored, min(limit, extents_max), seen, lambda _: count < extents_max
+            )
+
         for limit in LIMITS:
-            found = await self._steps.read_layout(ino, span, use_if_stored, limit, seen)
+            found = await read(limit)
             if found is not None and None in found[1]:
                 async with self._deferral.flushed(ino):  # the guarantee lasts for the current version of the file
-                    found = await self._steps.read_layout(ino, span, use_if_stored, limit, seen)
+                    found = await read(limit)
             if found is not None:
                 attr, parts = found
                 stored = [part for part in parts if part is not None]
                 if len(stored) == len(parts):
-                    return attr, stored
+                    return attr, stored, end
         raise AssertionError(
             "the last attempt to read a layout failed, although it uses one snapshot of a flushed file"
         )
@@ -235,7 +258,7 @@ class LocationRoutes:
 
 def _is_stored(txn: ReadTxn, extents: Sequence[Extent]) -> bool:
     """Return whether all extents are on datanodes, with none deferred."""
-    return all(find_deferred(txn, extent.block) is None for extent in extents)
+    return all(find_deferred(txn, block) is None for block in {extent.block for extent in extents})
 
 
 def _blocks_of(extents: list[Extent]) -> list[BlockId]:
