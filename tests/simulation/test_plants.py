@@ -14,7 +14,7 @@ pytestmark = pytest.mark.plants
 _SEARCH_S = 600
 """No further seed starts after this time. Most plants are found within 20 seeds."""
 _STARTS = {
-    "cached-record": ("failed_syncs", 4),
+    "cached-record": ("failed_syncs", 18),
     "discarded-conflicts": ("orders", 11),
     "dropped-push": ("views", 15),
     "early-answer": ("failed_syncs", 1),
@@ -26,20 +26,20 @@ _STARTS = {
     "false-sync": ("power_cuts", 1),
     "forgotten-grants": ("orders", 22),
     "late-steps": ("orders", 11),
-    "lost-ledger": ("any", 1),
+    "lost-ledger": ("any", 3),
     "misplaced-append": ("reads", 1),
-    "old-layout": ("contents", 4),
+    "old-layout": ("contents", 13),
     "overtaken-commit": ("attributes", 11),
-    "overtaken-steps": ("orders", 61),
-    "put-leak": ("any", 23),
+    "overtaken-steps": ("orders", 79),
+    "put-leak": ("any", 49),
     "rebuilt-directory": ("orders", 1),
     "second-clone": ("any", 1),
-    "second-sync": ("failed_syncs", 9),
-    "stale-backup": ("restores", 12),
-    "stale-leader": ("group", 7),
+    "second-sync": ("failed_syncs", 19),
+    "stale-backup": ("restores", 14),
+    "stale-leader": ("group", 8),
     "unchecked-reads": ("any", 53),
     "unclaimed-locks": ("locks", 4),
-    "unfollowed-log": ("restores", 1),
+    "unfollowed-log": ("restores", 8),
     "untold-commits": ("watchers", 4),
 }
 """The trial and the seed that last found each plant. The search starts there, and goes on if the code has changed."""
