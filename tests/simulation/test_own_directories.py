@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from asyncio import create_task, sleep
-from functools import partial
+import os
+from asyncio import create_task, get_running_loop, sleep
+from functools import partial, partialmethod
 from typing import Any
 from unittest.mock import patch
 
@@ -14,6 +15,7 @@ from dfslib.model import ROOT, InodeId
 from dfslib.mount.vfs import VFS
 from dfslib.namenode.sessions.session import Session
 from dfslib.namenode.store.lmdb_engine import LmdbEngine
+from dfslib.vfs.filesystem import LockOwner
 from tests.simulation import threads
 from tests.simulation.cluster import Mount
 from tests.simulation.kernel import EXCHANGE, caller
@@ -207,3 +209,30 @@ async def test_steps_that_are_told_again_to_a_full_disk_are_not_done_again(scene
     await sleep(20)
     assert not own.vfs._writeback.losses
     assert await Program(world, other, directory).owner(b"3") == 0
+
+
+@scenario(1)
+async def test_a_write_beside_a_rename_that_replaces_its_file_is_no_conflict(scene: Scene) -> None:
+    """The rename comes from a directory that is not delegated, so the namenode applies it."""
+    world, (own, other, directory) = scene.world, await own_directory(scene)
+    source = (await world.run(other.process, other.vfs.mkdir(caller(), ROOT, b"source", 0o777))).ino
+    await Program(world, other, source).make(b"theirs", 2)
+    await Program(world, own, source).owner(b"theirs")
+
+    def answer_late(session: Session, answer: Any, *args: Any) -> None:
+        get_running_loop().call_later(0.4, answer, session, *args)
+
+    async def write_while_replaced() -> None:
+        _, opened = await own.vfs.create(caller(), directory, b"new", 0o666, os.O_WRONLY | os.O_CREAT)
+        await own.vfs.syncfs()
+        with patch.object(Session, "answer", partialmethod(answer_late, Session.answer)):
+            renaming = create_task(own.vfs.rename(caller(), source, b"theirs", directory, b"new", 0))
+            await sleep(0.2)
+        assert not renaming.done()
+        await own.vfs.write(caller(), opened.handle, 0, b"late", append=False, kill_privileges=False)
+        await own.vfs.flush(opened.handle, LockOwner(1))
+        await renaming
+        await own.vfs.fsync(opened.handle, data_only=False)
+
+    await world.run(own.process, write_while_replaced())
+    assert (await scene.call("GET", "/fs/lost+found")).status == 404

@@ -106,6 +106,10 @@ class DelegatedKeys:
     def is_private(self, ino: InodeId) -> bool:
         return ino in self._private
 
+    def directory_of(self, ino: InodeId) -> InodeId | None:
+        """Return the directory of a private inode, NOTHING if it may be in several, or None if it is not private."""
+        return self._private.get(ino)
+
     def disown(self, ino: InodeId) -> None:
         """Stop treating the inode as private: other clients are about to see it."""
         self._private.pop(ino, None)

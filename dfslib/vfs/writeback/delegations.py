@@ -87,6 +87,15 @@ class HeldDelegations:
         if not self._changing.keys().isdisjoint(directories):
             raise NotDelegated
 
+    def require_quiet_file(self, ino: InodeId) -> None:
+        """Raise NotDelegated if a change request is in flight for a private inode or for a directory that names it.
+
+        That request may remove or move the inode, and an operation queued now would follow it at the namenode.
+        """
+        directory = self._keys.directory_of(ino)
+        if self._changing and (ino in self._changing or directory in self._changing or directory == wire.NOTHING):
+            raise NotDelegated
+
     def is_quiet(self, directory: InodeId) -> bool:
         return directory not in self._changing
 

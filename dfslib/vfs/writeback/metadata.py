@@ -420,7 +420,7 @@ class MetadataWriteback:
         return wire.Attributes(self._keys.attr(request.ino))
 
     def _set_attributes(self, request: wire.SetAttr) -> wire.Result:
-        self._directories.require_quiet([request.ino])
+        self._directories.require_quiet_file(request.ino)
         if request.size is not None:
             raise NotDelegated
         self._keys.require_changeable(request.ino)
@@ -430,7 +430,7 @@ class MetadataWriteback:
 
     def _write_bytes(self, request: wire.Write) -> wire.Result:
         """Queue a small write, whose bytes are flushed with the metadata."""
-        self._directories.require_quiet([request.ino])
+        self._directories.require_quiet_file(request.ino)
         self._keys.require_changeable(request.ino)
         if (
             not self._steps.may_write
@@ -469,7 +469,7 @@ class MetadataWriteback:
 
     def _open(self, request: wire.Open) -> wire.Result:
         """Open a private file. The reply has no layout unless the content is cached; a read then requests it."""
-        self._directories.require_quiet([request.ino])
+        self._directories.require_quiet_file(request.ino)
         if not self.is_private(request.ino):
             raise NotDelegated
         if request.open_mode is not OpenMode.READ:  # others must not open it in a conflicting mode meanwhile
@@ -480,6 +480,7 @@ class MetadataWriteback:
 
     def _link(self, request: wire.Link) -> wire.Result:
         self._directories.require_quiet([request.parent])
+        self._directories.require_quiet_file(request.ino)
         self._keys.require_exclusive([request.parent])
         self._keys.require_changeable(request.ino)
         attr = self._run(request, request.ino, self._now_ns([request.parent]))
