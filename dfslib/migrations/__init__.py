@@ -9,7 +9,7 @@
 | 5 | a checksum with each value | format_5.py |
 | 6 | the write-ahead log (release 0.2.0) | none: an absent log is an empty one |
 | 7 | committed exclusive leases (release 0.3.0) | none: new keys only |
-| 8 | one log in segments; ACLs in the inode | format_8.py; namenode/store/format_7.py reads the old log files |
+| 8 | one log in segments; ACLs in the inode; extent pages | format_8.py; namenode/store/format_7.py reads old logs |
 
 The format number is stored in the cluster record, in the header of each checkpoint and archived segment, and in
 a datanode's `identity.json`. Every release checks it there and refuses a newer one, so it is raised even when no

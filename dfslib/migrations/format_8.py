@@ -2,6 +2,8 @@
 
 Earlier formats stored them for `dfs put -a` without checking or enforcing them. A value that cannot be trusted is kept
 under the name `trusted.NAME`, where it has no effect.
+
+A chunk's list of extents is a valid page as it is. Long ones are queued for defragmentation, which splits them.
 """
 
 from __future__ import annotations
@@ -23,6 +25,14 @@ _NAME_AT: Final = 9
 _DIRECTORY: Final = 2
 _SYMLINK: Final = 3
 _OWNER, _USER, _OWNING_GROUP, _GROUP, _MASK, _OTHER = 1, 2, 4, 8, 16, 32
+_LONG_CHUNK_BYTES: Final = 512
+"""The encoded size of about 25 extents. Defragmentation does not merge fewer."""
+
+
+def _migrate(txn: Keys) -> None:
+    _move_into_inodes(txn)
+    for chunk_key in [key for key, value in txn.scan(b"e", b"f") if len(value) > _LONG_CHUNK_BYTES]:
+        txn.put(b"sf" + chunk_key[1:], b"")
 
 
 def _move_into_inodes(txn: Keys) -> None:
@@ -64,4 +74,4 @@ def _acl(inode: list[Any], name: bytes, value: bytes) -> bytes | None:
 
 
 # At worst every file has an ACL, and LMDB copies every page that a commit changes.
-STEP: Final = Step(8, 1.0, _move_into_inodes)
+STEP: Final = Step(8, 1.0, _migrate)

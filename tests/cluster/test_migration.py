@@ -11,16 +11,19 @@ import subprocess
 import sys
 from itertools import count
 from pathlib import Path
+from random import Random
 
 import pytest
 
-from dfslib.namenode.namespace import records
+from dfslib.model import ROOT as ROOT_INODE
+from dfslib.model import FileType
+from dfslib.namenode.namespace import content, records
 from dfslib.namenode.store.lmdb_file import reading
 from dfslib.version import FORMAT_VERSION
 from tests.children import stands_still
 from tests.cluster.real_cluster import ROOT, wait_until
 from tests.deadline import DEADLINE_S
-from tests.fixtures.old_builds import check_out_or_skip
+from tests.fixtures.old_builds import OldSession, check_out_or_skip
 from tests.fixtures.stored import RECIPES, unpacked
 
 PAUSE = ROOT / "tests" / "fixtures" / "pause_in_migration.py"
@@ -49,6 +52,36 @@ def test_a_killed_and_upgraded_cluster_survives_the_loss_of_its_namenode(name, t
         wait_until(cluster.status, "the namenode answers")
         lose_namenode_after_a_write(cluster)  # the client waits for the migration
         cluster.wait_healthy()
+
+
+@pytest.mark.parametrize("name", ["format1", "format6", "format7"])
+def test_a_file_that_an_older_build_fragmented_is_defragmented(name, tmp_path):
+    build = check_out_or_skip(RECIPES[name].last_run_by, tmp_path / "build")
+    random = Random(1)
+    expected = bytearray(random.randbytes(60_000))
+    with unpacked(name, "stopped", tmp_path) as cluster:
+        cluster.start(build)
+        session = OldSession(build, cluster.url, cluster.token)
+        ino = session("Create", ROOT_INODE, b"image", FileType.FILE.value, 0o644, 0, 0, open=True)
+        session("Write", ino, [(0, bytes(expected))], sync=True)
+        for first in range(0, 300, 100):
+            pieces = [(offset, random.randbytes(50)) for offset in range(first, len(expected), 300)]
+            session("Write", ino, pieces, sync=True)
+            for offset, data in pieces:
+                expected[offset : offset + len(data)] = data
+        session("Close", ino)
+        session.kill()
+        cluster.stop()
+
+        cluster.start()
+        assert cluster.read("/image") == expected
+        wait_until(lambda: f"bytes={len(expected)}" in cluster.namenode.log.read_text(), "the file is rewritten")
+        assert cluster.read("/image") == expected
+        assert cluster.differences() == []
+        cluster.wait_healthy()
+        cluster.stop()
+    with reading(tmp_path / "namenode1", with_log=True) as txn:
+        assert len(content.read_extents(txn, ino)) == 1
 
 
 def logged_backups(cluster):

@@ -99,17 +99,19 @@ class Compaction:
                         break
                     if sweep.has_finished_chunk:
                         await self._engine.transact(partial(fragments.dequeue, plan))
-                    elif plan.pieces:
-                        batch = self._batch_of(plan)
-                        if all(map(self._urls, batch.nodes.values())) and not await self._rewrite(batch):
-                            break
-                budget_bytes -= max(_EXAMINED_BYTES, sum(piece.size for piece in plan.pieces))
+                    elif plan.pieces and not await self._carry_out(plan):
+                        sweep.postpone()
+                budget_bytes -= max(_EXAMINED_BYTES, plan.size)
 
-    def _batch_of(self, plan: fragments.Plan) -> _Batch:
+    async def _carry_out(self, plan: fragments.Plan) -> bool:
+        """Rewrite a window. Return False if that failed, or must wait for datanodes or free space."""
         wanted = [self._writer.copies(attr.replication) for attr in (plan.file, *plan.clones)]
         copies = REPLICATION_ALL if REPLICATION_ALL in wanted else max(wanted)
         nodes = {piece.block: plan.blocks[piece.block].nodes for piece in plan.pieces}
-        return _Batch(plan.pieces, nodes, copies, plan.within)
+        holders = set(nodes.values())
+        if not (all(map(self._urls, holders)) and self._writer.can_afford_move(copies, plan.size, holders)):
+            return False
+        return await self._rewrite(_Batch(plan.pieces, nodes, copies, plan.within))
 
     def _choose_sparse(self, txn: ReadTxn) -> _Batch:
         """Choose as many sparse blocks with the same replication factor as fit in one batch."""
@@ -117,10 +119,11 @@ class Compaction:
         nodes: dict[BlockId, tuple[NodeId, ...]] = {}
         copies: int | None = None
         space = _BATCH_BYTES
+        sweeps_advance = not any(sweep.is_stalled for sweep in self._sweeps)
         for number, _ in records.scan_state(txn, keys.SPARSE):
             block = BlockId(number)
             record = records.find_block(txn, block)
-            if record is None or fragments.is_left_to_sweeps(txn, block, record):
+            if record is None or (sweeps_advance and fragments.is_left_to_sweeps(txn, block, record)):
                 continue
             if not (pieces := pieces_of(txn, [block])[block][:PIECES_MAX]):
                 continue

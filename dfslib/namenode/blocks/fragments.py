@@ -36,6 +36,8 @@ _SKIPPED_MAX: Final = 1000
 """The most queued chunks that one step passes over."""
 _CLONES_MAX: Final = 32
 """The most other files that are examined per block, and that are moved along per window."""
+_RETRY_ROUNDS_MAX: Final = 30
+"""The longest extra pause after a pass that had to postpone work. The pause doubles with each such pass."""
 
 
 class Policy(NamedTuple):
@@ -71,6 +73,10 @@ class Plan(NamedTuple):
     clones: list[Attr]
 
     @property
+    def size(self) -> int:
+        return sum(piece.size for piece in self.pieces)
+
+    @property
     def within(self) -> list[Range]:
         return [Range(attr.ino, self.window.start, self.window.stop) for attr in (self.file, *self.clones)]
 
@@ -82,6 +88,8 @@ class Sweep:
         self.policy: Final = policy
         self._ino, self._offset = 0, 0
         self._pause_rounds = policy.pause_rounds
+        self._retry_rounds = 0
+        self._has_postponed = False
         self._clean_version: int | None = None
         """The file's version, if no window of the current chunk has needed work and the file has not changed."""
 
@@ -104,10 +112,21 @@ class Sweep:
             chosen = _choose(movable, blocks, self.policy)
         if start % BLOCK_SIZE == 0:
             self._clean_version = file.version
-        if chosen or file.version != self._clean_version or any(record.deferred for record in blocks.values()):
+        if chosen or file.version != self._clean_version:
             self._clean_version = None
+        if self.policy.at_rest and any(record.deferred for record in blocks.values()):
+            self.postpone()
         self._offset = window.stop
         return Plan(file, window, [piece_of(file.ino, one) for one in chosen], blocks, clones)
+
+    def postpone(self) -> None:
+        """Record that the last window cannot be finished now. Its chunk stays queued, and the next pass waits."""
+        self._has_postponed, self._clean_version = True, None
+
+    @property
+    def is_stalled(self) -> bool:
+        """Whether this pass or the previous one has postponed a window."""
+        return self._has_postponed or self._retry_rounds > 0
 
     @property
     def has_finished_chunk(self) -> bool:
@@ -126,7 +145,9 @@ class Sweep:
             # A version is the time of the last change. A clock that has jumped only selects the other policy.
             if (abs(now_ns - file.version * 1000) >= _REST_NS) == self.policy.at_rest:
                 return file
-        self._ino, self._offset, self._pause_rounds = 0, 0, self.policy.pause_rounds
+        self._retry_rounds = min(2 * self._retry_rounds or 1, _RETRY_ROUNDS_MAX) if self._has_postponed else 0
+        self._has_postponed = False
+        self._ino, self._offset, self._pause_rounds = 0, 0, self.policy.pause_rounds + self._retry_rounds
         return None
 
 

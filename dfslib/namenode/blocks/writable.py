@@ -8,7 +8,7 @@ once absent datanodes return.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Collection, Iterable
+from collections.abc import Callable, Collection, Iterable, Sequence
 from typing import Final
 
 from dfslib.errors import DfsError, NoSpace, NotEnoughDatanodes
@@ -17,6 +17,8 @@ from dfslib.namenode.membership.registry import Datanode, Registry
 
 _ANY_SIZE: Final = 1
 """The size to use if only the number of datanodes matters."""
+_SPARE_BYTES: Final = 4 << 30
+"""Optional moves leave a tenth of each disk to clients, up to this much, because replaced blocks are freed late."""
 
 
 def _size_max(size: int | None) -> int:
@@ -73,6 +75,17 @@ class WritableNodes:
         """Return the untried candidates for a block that needs `count` more replicas, or none if there are too few."""
         others = self._writable(tried)
         return self._without_slow(others, count) if len(others) >= count else []
+
+    def can_afford_move(self, copies: int, size: int, holders: Iterable[Sequence[NodeId]]) -> bool:
+        """Return whether bytes can move to a new block without losing a replica or taking the last free space.
+
+        `holders` has the datanodes of each block that the bytes are in now. One that may come back counts as a replica.
+        """
+        now_s = self._monotonic()
+        replicas = max(len(self._registry.not_dead(nodes, now_s)) for nodes in holders)
+        needed = max(self._required(copies), replicas if copies == REPLICATION_ALL else min(replicas, copies))
+        nodes = self._without_slow(self._writable(()), self._required(copies))
+        return needed <= sum(self._unreserved(one) - size >= min(one.capacity // 10, _SPARE_BYTES) for one in nodes)
 
     def stream_began(self, block: BlockId, nodes: Iterable[NodeId], size: int | None) -> None:
         """Reserve a stream's size on its datanodes until `stream_ended`."""

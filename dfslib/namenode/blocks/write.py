@@ -128,6 +128,10 @@ class BlockWriter:
         """Raise NotEnoughDatanodes or NoSpace if a write of `size` bytes (0 if unknown) cannot succeed now."""
         self._writable.check_space(copies, size)
 
+    def can_afford_move(self, copies: int, size: int, holders: Iterable[Sequence[NodeId]]) -> bool:
+        """Return whether an optional move should happen now. See `WritableNodes.can_afford_move`."""
+        return self._writable.can_afford_move(copies, size, holders)
+
     async def write(
         self, data: bytes, origins: Sequence[Origin], copies: int, writers: int = 1, *, sync: bool = True
     ) -> BlockRef:
