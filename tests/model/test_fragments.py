@@ -204,6 +204,8 @@ async def test_a_busy_file_is_rewritten_only_after_a_pause_and_slowly(files):
     for _ in range(fragments.BUSY.pause_rounds):
         await files.parts.compaction.defragment()
     assert len(files.extents(ino)) == before
+    await files.parts.compaction.merge_tails()
+    assert len(files.extents(ino)) == before
     await files.parts.compaction.defragment()
     assert before / 3 < len(files.extents(ino)) < before
 

@@ -97,7 +97,7 @@ class Compaction:
                     step = partial(sweep.step, now_ns=self._wall_ns())
                     if (plan := await asyncio.to_thread(self._engine.read, step)) is None:
                         break
-                    if sweep.has_finished_chunk:
+                    if plan.finished is not None:
                         await self._engine.transact(partial(fragments.dequeue, plan))
                     elif plan.pieces and not await self._carry_out(plan):
                         sweep.postpone()

@@ -55,15 +55,16 @@ class Policy(NamedTuple):
     pause_rounds: int
 
 
-AT_REST: Final = Policy(True, 256 << 10, extents.is_wasteful, 8 * _WINDOW_BYTES, 0)
-BUSY: Final = Policy(False, 16 << 10, extents.is_sparse, _WINDOW_BYTES, 30)
+AT_REST: Final = Policy(True, 256 << 10, extents.is_wasteful, 32 * _WINDOW_BYTES, 0)
+BUSY: Final = Policy(False, 16 << 10, extents.is_sparse, _WINDOW_BYTES, 150)
 """A file that is being written will be fragmented again, so only its worst ranges are rewritten, and slowly."""
 
 
 class Plan(NamedTuple):
     """The pieces of a window to rewrite, in file order, and the records of their blocks.
 
-    `clones` are the other files that use some of these pieces at the same offsets. They are moved along.
+    `clones` are the other files that use some of these pieces at the same offsets. They are moved along. `finished` is
+    the chunk's queue entry if this was its last window and none of them needs work, and otherwise None.
     """
 
     file: Attr
@@ -71,6 +72,7 @@ class Plan(NamedTuple):
     pieces: list[UsedPiece]
     blocks: Mapping[BlockId, BlockRecord]
     clones: list[Attr]
+    finished: bytes | None
 
     @property
     def size(self) -> int:
@@ -90,8 +92,8 @@ class Sweep:
         self._pause_rounds = policy.pause_rounds
         self._retry_rounds = 0
         self._has_postponed = False
-        self._clean_version: int | None = None
-        """The file's version, if no window of the current chunk has needed work and the file has not changed."""
+        self._entry: bytes | None = None
+        """The queue entry as it was at the start of the current chunk, or None once a window of it needs work."""
 
     def step(self, txn: ReadTxn, now_ns: int) -> Plan | None:
         """Plan the next window, or return None if this round has no more. Deferred and lost blocks stay."""
@@ -107,31 +109,31 @@ class Sweep:
         blocks = {block: records.used_block(txn, block) for block in {extent.block for extent in found}}
         movable = [one for one in found if blocks[one.block].nodes]
         clones: list[Attr] = []
-        if chosen := _choose(movable, blocks, self.policy):
-            movable, clones = _spare_shared(txn, file.ino, window, movable, blocks)
-            chosen = _choose(movable, blocks, self.policy)
+        if chosen := _choose(movable, blocks, AT_REST):
+            unshared, clones = _spare_shared(txn, file.ino, window, movable, blocks)
+            if unshared != movable:
+                movable, chosen = unshared, _choose(unshared, blocks, AT_REST)
         if start % BLOCK_SIZE == 0:
-            self._clean_version = file.version
-        if chosen or file.version != self._clean_version:
-            self._clean_version = None
-        if self.policy.at_rest and any(record.deferred for record in blocks.values()):
+            self._entry = txn.get(keys.fragmented(file.ino, keys.chunk_of(start)))
+        has_deferred = any(record.deferred for record in blocks.values())
+        if chosen or has_deferred:
+            self._entry = None
+        if has_deferred and self.policy.at_rest:
             self.postpone()
         self._offset = window.stop
-        return Plan(file, window, [piece_of(file.ino, one) for one in chosen], blocks, clones)
+        if chosen and not self.policy.at_rest:
+            chosen = _choose(movable, blocks, self.policy)
+        pieces = [piece_of(file.ino, one) for one in chosen]
+        return Plan(file, window, pieces, blocks, clones, self._entry if window.stop == chunk_end else None)
 
     def postpone(self) -> None:
         """Record that the last window cannot be finished now. Its chunk stays queued, and the next pass waits."""
-        self._has_postponed, self._clean_version = True, None
+        self._has_postponed, self._entry = True, None
 
     @property
     def is_stalled(self) -> bool:
         """Whether this pass or the previous one has postponed a window."""
         return self._has_postponed or self._retry_rounds > 0
-
-    @property
-    def has_finished_chunk(self) -> bool:
-        """Whether the last step ended a chunk that is at rest and needs no work, so that it can leave the queue."""
-        return self.policy.at_rest and self._offset % BLOCK_SIZE == 0 and self._clean_version is not None
 
     def _seek(self, txn: ReadTxn, now_ns: int) -> Attr | None:
         """Advance to the next queued chunk that this sweep is responsible for, and return its file."""
@@ -152,9 +154,10 @@ class Sweep:
 
 
 def dequeue(plan: Plan, txn: Txn) -> None:
-    """Remove a plan's chunk from the queue, unless its file has changed since."""
-    if (now := records.find_attr(txn, plan.file.ino)) is not None and now.version == plan.file.version:
-        txn.delete(keys.fragmented(now.ino, keys.chunk_of(plan.window.start)))
+    """Remove a finished chunk from the queue, unless a change has queued it again."""
+    key = keys.fragmented(plan.file.ino, keys.chunk_of(plan.window.start))
+    if txn.get(key) == plan.finished:
+        txn.delete(key)
 
 
 def is_left_to_sweeps(txn: ReadTxn, block: BlockId, record: BlockRecord) -> bool:

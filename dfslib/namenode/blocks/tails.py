@@ -7,7 +7,7 @@ datanode in a day. Short extents elsewhere in a file are left to fragments.py.
 from __future__ import annotations
 
 from collections.abc import Sequence
-from itertools import dropwhile
+from itertools import dropwhile, islice
 from typing import Final
 
 from dfslib.model import BLOCK_SIZE, SHORT_EXTENT_BYTES, TAIL_BYTES, Extent, InodeId
@@ -18,6 +18,8 @@ from dfslib.namenode.namespace import content, keys, records
 _PIECES_MIN: Final = 16
 _SKIPPED_MAX: Final = 32
 """The most merged extents that are skipped to reach a backlog of small ones before them."""
+_PAGES_MAX: Final = 8
+"""A block in more pages of a file holds scattered writes, not appends. Moving it from here would visit all of them."""
 _GROWTH: Final = 4
 """A byte moves only into an extent this many times as long as its current one, so it moves only a few times in all."""
 _EXTENT_BYTES: Final = 5
@@ -50,7 +52,11 @@ def tail_of(txn: ReadTxn, chunk_key: bytes) -> list[UsedPiece]:
     if attr is None or not attr.nlink or index != keys.chunk_of(attr.size - 1):
         return []
     run = _last_run(txn, content.read_range(txn, ino, index * BLOCK_SIZE, attr.size))
-    return [piece_of(ino, one) for one in reversed(run[_worth_moving([extent.length for extent in run])])]
+    chosen = run[_worth_moving([extent.length for extent in run])]
+    for block in {extent.block for extent in chosen}:
+        if any(islice(records.scan_references(txn, block, ino), _PAGES_MAX, None)):
+            return []
+    return [piece_of(ino, one) for one in reversed(chosen)]
 
 
 def _last_run(txn: ReadTxn, extents: Sequence[Extent]) -> list[Extent]:

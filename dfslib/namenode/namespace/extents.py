@@ -305,7 +305,7 @@ def _list_pages(txn: Txn, ino: InodeId, old: Pages, new: Pages) -> None:
         records.put_page_offsets(txn, ino, index, offsets)
     queued = keys.fragmented(ino, index)
     if len(offsets) > len(before):
-        txn.put(queued, b"")
+        records.put_state(txn, queued, txn.number)
     elif not new and offsets == [0] and txn.get(queued) is not None and txn.get(keys.chunk(ino, index)) is None:
         txn.delete(queued)
 
@@ -317,7 +317,7 @@ def _account(txn: Txn, block: BlockId, record: BlockRecord, use: _Use) -> None:
     if record.size >= _LARGE_BLOCK_BYTES and is_wasteful(changed) and not is_wasteful(record):
         for ino in sorted(use.shrunk_in):
             for index in sorted({keys.chunk_of(start) for _, start in records.scan_references(txn, block, ino)}):
-                txn.put(keys.fragmented(ino, index), b"")
+                records.put_state(txn, keys.fragmented(ino, index), txn.number)
 
 
 def _add_live(txn: Txn, block: BlockId, record: BlockRecord, change: int) -> BlockRecord:

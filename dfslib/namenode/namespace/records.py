@@ -254,6 +254,9 @@ class LastPage:
         self._data = b""
         self._extents: list[Extent] = []
 
+    def __len__(self) -> int:
+        return len(self._extents)
+
     def decode(self, data: bytes) -> list[Extent]:
         """Return the page's extents. The caller must not modify the list."""
         if (copy := bytes(data)) != self._data:

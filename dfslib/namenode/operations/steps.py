@@ -27,6 +27,8 @@ EXTENTS: Final = 1024
 """Extents per step. The first step in a page decodes all of it: 15 ms for 100,000 extents of an older format."""
 LIMITS: Final = (EXTENTS, EXTENTS, EXTENTS, sys.maxsize)
 """The step sizes of successive attempts. A file that keeps changing is finally read in a single step."""
+_STEPS_PER_PAGE: Final = 128
+"""Every step reads its whole page, so a page of an older format with millions of extents takes longer steps."""
 _REST_S: Final = 0.001
 """The pause between extent steps, which can be long. It lets requests that need several loop iterations finish."""
 
@@ -82,7 +84,8 @@ class Steps:
             if attr.type is not FileType.FILE:
                 raise InvalidArgument("not a regular file")
             content.require_whole(txn, attr)
-            found, rest = content.read_some(txn, ino, at, span.stop, limit, last_page.decode)
+            most = max(limit, len(last_page) // _STEPS_PER_PAGE)
+            found, rest = content.read_some(txn, ino, at, span.stop, most, last_page.decode)
             return attr, use(txn, found), rest
 
         made: list[T] = []

@@ -102,11 +102,15 @@ class KnownExtents:
 
 @dataclass(slots=True)
 class _Span:
-    """A layout and the range [start, end) of the file for which it is valid."""
+    """A layout and the range [start, end) of the file for which it is valid.
+
+    `commit` is the last commit whose size and version the layout has.
+    """
 
     start: int
     end: int
     layout: KnownExtents
+    commit: Attr | None
 
 
 class Layouts:
@@ -118,6 +122,8 @@ class Layouts:
         self._used: OrderedDict[KnownExtents, _Span] = OrderedDict()
         """The same spans in LRU order."""
         self._weight = 0
+        self._commit: Attr | None = None
+        """The attributes after this mount's last commit. A span takes them when it is next used."""
         self.is_fragmented = False
         """Whether the last reply had too many extents for its window."""
 
@@ -137,7 +143,7 @@ class Layouts:
                 old.start = span.stop
             else:
                 self._drop(old)
-        new = self._used[layout] = _Span(span.start, span.stop, layout)
+        new = self._used[layout] = _Span(span.start, span.stop, layout, self._commit)
         self._spans.insert(bisect_left(self._spans, span.start, key=_start), new)
         self._weight += layout.weight
         self._shrink()
@@ -148,6 +154,8 @@ class Layouts:
         if span is None or position >= span.end:
             return None
         self._used.move_to_end(span.layout)
+        if self._commit is not None and span.commit is not self._commit:
+            span.layout.size, span.layout.version, span.commit = self._commit.size, self._commit.version, self._commit
         return span.layout, span.end
 
     def is_kept(self, layout: KnownExtents) -> bool:
@@ -183,8 +191,7 @@ class Layouts:
                 self._weight -= layout.weight
                 layout.overwrite(some, holders, deferred)
                 self._weight += layout.weight
-        for span in self._spans:
-            span.layout.size, span.layout.version = attr.size, attr.version
+        self._commit = attr
         self._shrink()
 
     def _last_from(self, position: int) -> _Span | None:

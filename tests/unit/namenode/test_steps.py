@@ -209,3 +209,12 @@ def test_layouts_are_cut_to_a_frame_with_their_holders_and_passes(path: tuple[by
 
     with patch.multiple("dfslib.namenode.sessions.reading", _ANSWER_BYTES=room, LIMITS=(limit,)):
         scenario(test)
+
+
+def test_a_very_long_page_is_read_in_a_bounded_number_of_steps() -> None:
+    async def test(engine: CountingEngine, ino: InodeId) -> None:
+        await engine.transact(lambda txn: join_pages(txn, ino))
+        found = await Steps(engine).read_layout(ino, range(2 * MANY), lambda _, some: len(some), 1)
+        assert found is not None and sum(found[1]) == MANY and len(found[1]) < 150
+
+    scenario(test)
