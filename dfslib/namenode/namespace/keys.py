@@ -25,7 +25,7 @@ have entries.
 | `v` node            | ApprovalRecord  | an operator has approved or revoked the datanode (approvals.py) |
 | `sg` block          | 0               | garbage: the block has no live bytes and is deleted after a delay |
 | `sc` block          | 0               | sparse: 0 < live < half of its size, so it will be compacted |
-| `sf` ino chunk      | commit number   | the chunk has extents, and may be worth defragmenting (blocks/fragments.py) |
+| `sf` ino chunk      | commit or empty | the chunk has extents, and may be worth defragmenting (blocks/fragments.py) |
 | `st` ino            | 0               | a detached directory: removed from the tree, its contents not yet freed |
 | `so` ino            | 0, 1 or 2       | an orphan: a file with nlink 0, kept while open; 1: part freed; 2: linkable |
 | `su` ino            | digest          | the orphan is an unfinished upload and must be kept (uploads.py) |
