@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import asyncio
 import logging
 import re
+from collections import deque
 from collections.abc import AsyncGenerator, Awaitable, Callable, Iterator, Sequence
 from contextlib import aclosing
 from dataclasses import dataclass, field
+from itertools import groupby
 from typing import Final
 
 import aiohttp
@@ -26,6 +29,8 @@ _GAP_BYTES: Final = 64 << 10
 """The largest gap between two pieces that is read and discarded, which costs less than a second request."""
 _SPAN_BYTES: Final = 8 << 20
 """Pieces are read with one request only if they start within this distance, which bounds the memory for gaps."""
+_BLOCKS_AT_ONCE: Final = 4
+"""The pieces of a fragmented range lie in hundreds of blocks, whose round trips would otherwise add up."""
 _CONTENT_RANGE: Final = re.compile(r"bytes (\d+)-(\d+)/(\d+)", re.ASCII)
 
 
@@ -113,14 +118,24 @@ async def read_pieces(
     `urls` returns the datanodes that hold a block, and is called once for each. Raises as `read_block`.
     """
     found: dict[BlockRange, bytes] = {}
-    holders: dict[BlockId, Sequence[str]] = {}
-    for near in _nearby(wanted):
-        block, start, end = near[0].block, near[0].start, max(one.end for one in near)
-        if block not in holders:
-            holders[block] = await urls(block)
-        parts = read_block(session, holders[block], block, start, end, unreached=unreached)
-        data = b"".join([part async for part in parts])
-        found |= {one: data[one.start - start : one.end - start] for one in near}
+    waiting = deque((block, list(groups)) for block, groups in groupby(_nearby(wanted), lambda near: near[0].block))
+
+    async def read_waiting() -> None:
+        while waiting:
+            block, groups = waiting.popleft()
+            holders = await urls(block)
+            for near in groups:
+                start, end = near[0].start, max(one.end for one in near)
+                parts = read_block(session, holders, block, start, end, unreached=unreached)
+                data = b"".join([part async for part in parts])
+                found.update((one, data[one.start - start : one.end - start]) for one in near)
+
+    try:
+        async with asyncio.TaskGroup() as readers:
+            for _ in range(min(_BLOCKS_AT_ONCE, len(waiting))):
+                readers.create_task(read_waiting())
+    except ExceptionGroup as errors:
+        raise errors.exceptions[0] from None
     return [found[one] for one in wanted]
 
 

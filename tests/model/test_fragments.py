@@ -133,6 +133,15 @@ async def test_scattered_writes_are_merged_at_rest(files):
 
 
 @with_files
+async def test_compaction_does_not_move_what_defragmentation_is_about_to(files):
+    ino = await files.create(2 * MIB)
+    await files.scatter(ino, 480)
+    before = files.extents(ino)
+    await files.parts.compaction.run_once()
+    assert files.extents(ino) == before
+
+
+@with_files
 async def test_a_few_large_overwrites_give_their_space_back(files):
     ino = await files.create(6 * MIB)
     await files.write(ino, [MIB, 4 * MIB + 5], MIB)
@@ -253,7 +262,7 @@ async def test_an_unreadable_file_is_retried_rarely_and_does_not_stop_others(fil
         node.blocks.clear()
     with patch.object(block_source, "read_block", wraps=files.parts.read_block) as read_block:
         await files.run_jobs(200)
-    assert 2 < read_block.call_count < 15
+    assert 2 < read_block.call_count < 30
     other = await files.create(2 * MIB)
     await files.scatter(other, 200)
     await files.run_jobs(40)

@@ -119,11 +119,11 @@ class Compaction:
         nodes: dict[BlockId, tuple[NodeId, ...]] = {}
         copies: int | None = None
         space = _BATCH_BYTES
-        sweeps_advance = not any(sweep.is_stalled for sweep in self._sweeps)
+        sweeps_advance, now_ns = not any(sweep.is_stalled for sweep in self._sweeps), self._wall_ns()
         for number, _ in records.scan_state(txn, keys.SPARSE):
             block = BlockId(number)
             record = records.find_block(txn, block)
-            if record is None or (sweeps_advance and fragments.is_left_to_sweeps(txn, block, record)):
+            if record is None or (sweeps_advance and fragments.is_left_to_sweeps(txn, block, record, now_ns)):
                 continue
             if not (pieces := pieces_of(txn, [block])[block][:PIECES_MAX]):
                 continue

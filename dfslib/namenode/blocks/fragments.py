@@ -144,8 +144,7 @@ class Sweep:
             if skipped == _SKIPPED_MAX:
                 return None
             file = records.get_attr(txn, ino)
-            # A version is the time of the last change. A clock that has jumped only selects the other policy.
-            if (abs(now_ns - file.version * 1000) >= _REST_NS) == self.policy.at_rest:
+            if _is_at_rest(file, now_ns) == self.policy.at_rest:
                 return file
         self._retry_rounds = min(2 * self._retry_rounds or 1, _RETRY_ROUNDS_MAX) if self._has_postponed else 0
         self._has_postponed = False
@@ -160,12 +159,24 @@ def dequeue(plan: Plan, txn: Txn) -> None:
         txn.delete(key)
 
 
-def is_left_to_sweeps(txn: ReadTxn, block: BlockId, record: BlockRecord) -> bool:
-    """Return whether a sparse block should wait for defragmentation, which would move the same bytes again."""
-    return record.live * 8 > record.size and any(
+def is_left_to_sweeps(txn: ReadTxn, block: BlockId, record: BlockRecord, now_ns: int) -> bool:
+    """Return whether a sparse block should wait for defragmentation, which would move the same bytes again.
+
+    Busy files are defragmented slowly, so their nearly empty blocks do not wait.
+    """
+    return any(
         txn.get(keys.fragmented(ino, keys.chunk_of(start))) is not None
+        and (record.live * 8 > record.size or _is_at_rest(records.get_attr(txn, ino), now_ns))
         for ino, start in islice(records.scan_references(txn, block), _SKIPPED_MAX)
     )
+
+
+def _is_at_rest(file: Attr, now_ns: int) -> bool:
+    """Return whether a file has been unchanged for a while. Its version is the time of its last change.
+
+    A clock that has jumped only selects the other policy.
+    """
+    return abs(now_ns - file.version * 1000) >= _REST_NS
 
 
 def _choose(movable: Sequence[Extent], blocks: Mapping[BlockId, BlockRecord], policy: Policy) -> list[Extent]:
