@@ -47,6 +47,7 @@ from dfslib.vfs.data.parts import Parts
 from dfslib.vfs.data.prefetch import Prefetcher
 from dfslib.vfs.data.reader import Reader
 from dfslib.vfs.data.salvage import Salvage
+from dfslib.vfs.data.shared_blocks import SharedBlocks
 from dfslib.vfs.data.space_grant import SpaceGrant
 from dfslib.vfs.data.writer import WriterContext
 from dfslib.vfs.filesystem import (
@@ -143,8 +144,9 @@ class VFS:
         budget = Budget(half, options.timeout_s, self._files.seal, self._resize_read_cache)
         self._reserve = SpaceGrant(self._session, self._files, budget)
         self._salvage = Salvage(self._session, self._files, self._tasks, self._names.path_to, name)
+        self._shared_blocks = SharedBlocks(self._session, self._datanodes)
         self._writeback = MetadataWriteback(
-            self._session, clock, self._tasks, self._files.unclaimed, self._queue_forget,
+            self._session, clock, self._tasks, self._files.unclaimed, self._shared_blocks, self._queue_forget,
             self._names.path_to, name,
         )  # fmt: skip
         if options.completes:
@@ -227,6 +229,7 @@ class VFS:
         await self._files.close()
         await self._session.close()
         await self._tasks.close()
+        await self._shared_blocks.close()
         await self._cache.close()
         self._local_writes.close()
         self._local.close()

@@ -28,11 +28,24 @@ Messages are arrays. Within one protocol version (version.py) they change only b
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import Annotated, Final
 
 import msgspec
 
-from dfslib.model import AclChange, BlockId, BlockRef, Extent, FileType, InodeId, NodeId, Rights
+from dfslib.model import (
+    REPLICATION_ALL,
+    REPLICATION_DEFAULT,
+    REPLICATION_MAX,
+    AclChange,
+    BlockId,
+    BlockRef,
+    Extent,
+    FileType,
+    InodeId,
+    NodeId,
+    Rights,
+)
 from dfslib.wire.answers import (
     Attributes,
     BlockGrant,
@@ -103,8 +116,12 @@ LOCK_END: Final = (1 << 63) - 1
 
 STEPS_MAX: Final = 256
 """The most steps in one `Follow`."""
-STEP_BYTES_MAX: Final = 64 << 10
+STEP_BYTES_MAX: Final = 1 << 20
 """The most data in a `Write` that is a step."""
+DEFERRED_MAX: Final = 64 << 10
+"""The largest write that is normally stored in the metadata first. For larger ones the transfer dominates, so they go
+straight to datanodes.
+"""
 DEAD_MAX: Final = 64
 """The most dead sessions that one `Hello` may end."""
 
@@ -324,13 +341,14 @@ class Allocate(msgspec.Struct, frozen=True, array_like=True, tag=13):
 
     The session holds them until `Commit` or `Abandon`. `near` lists the datanodes on the mount's host, one of which
     should get the first replica. `full` lists datanodes to avoid because they have just run out of space, which the
-    namenode may not know yet.
+    namenode may not know yet. If `ino` is NOTHING, the blocks are for unflushed files with the setting `replication`.
     """
 
     ino: Inode
     count: int = 1
     near: Annotated[list[NodeId], msgspec.Meta(max_length=NEAR_MAX)] = []
     full: Annotated[list[NodeId], msgspec.Meta(max_length=FULL_MAX)] = []
+    replication: Annotated[int, msgspec.Meta(ge=REPLICATION_ALL, le=REPLICATION_MAX)] = REPLICATION_DEFAULT
 
 
 class Commit(msgspec.Struct, frozen=True, array_like=True, tag=14):
@@ -365,6 +383,16 @@ class Piece(msgspec.Struct, frozen=True, array_like=True):
 
     offset: int
     data: bytes
+
+
+def placed(pieces: Sequence[Piece], block: BlockId, at: int) -> list[Extent]:
+    """Return the extents for pieces that are stored consecutively in `block`, starting at offset `at`."""
+    extents: list[Extent] = []
+    for piece in pieces:
+        if piece.data:
+            extents.append(Extent(piece.offset, len(piece.data), block, at))
+        at += len(piece.data)
+    return extents
 
 
 class Write(msgspec.Struct, frozen=True, array_like=True, tag=15):
@@ -554,13 +582,15 @@ class Reserve(msgspec.Struct, frozen=True, array_like=True, tag=35):
 class Step(msgspec.Struct, frozen=True, array_like=True):
     """One operation in a write-back batch (`Follow`), which the mount has already applied to its own cache.
 
+    The bytes of a `Write` are stored in the metadata. The blocks of a `Commit` must be on the datanodes' disks.
+
     - `ino`: the inode that it created, removed, renamed or changed.
     - `replaced`: the inode that had the new name, or the file whose data is overwritten.
     - `version`: the version of the file that it removes or replaces, if known.
     - `named`: the written file had a name, so the data must not vanish silently if another client has removed it.
     """
 
-    operation: Create | Link | Unlink | Rmdir | Rename | SetAttr | Write | Open | Close
+    operation: Create | Link | Unlink | Rmdir | Rename | SetAttr | Write | Commit | Open | Close
     time_ns: Annotated[int, msgspec.Meta(ge=0)]
     ino: Inode
     replaced: Inode = NOTHING

@@ -108,7 +108,7 @@ class Parts:
             ),
         )  # fmt: skip
         reading = Reading(self.service, Entries(self.engine, Steps(self.engine)), Steps(self.engine), stand_in)
-        delegated = Delegated(self.engine, self.service, self.sessions, asking, self.deferral)
+        delegated = Delegated(self.engine, self.service, self.sessions, asking, self.deferral, self.writing)
         receipts = ReclaimTokens(root_of(b""))
         self.requests = Requests(self.service, self.sessions, asking, reading, self.writing, receipts, delegated)
 

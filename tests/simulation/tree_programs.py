@@ -13,6 +13,7 @@ from typing import Final, NamedTuple
 from dfslib.errors import DfsError, NotFound
 from dfslib.model import ROOT, Attr, InodeId
 from dfslib.mount.vfs import VFS
+from dfslib.wire.session import STEP_BYTES_MAX
 from tests.simulation.clients import Broken, HttpFiles, close
 from tests.simulation.cluster import Mount, World
 from tests.simulation.kernel import caller
@@ -21,8 +22,8 @@ from tests.stale import again_where_stale
 TOP: Final = "ordered"
 _NAMES: Final = "abcde"
 _DEPTH: Final = 3
-_SIZES: Final = (5, 5, 5, 5, 5, 5, 5, 3000, 70_000)
-"""The last one is more than a mount completes itself."""
+_SIZES: Final = (*(5, 5, 5, 5, 5, 5, 5, 3000, 70_000) * 4, STEP_BYTES_MAX + 1)
+"""70,000 bytes are uploaded when the queue is flushed. The last size is too large to be queued."""
 _PAUSES_S: Final = (0, 0, 0, 0, 0, 0.001, 0.02, 0.1)
 
 Path = tuple[str, ...]
@@ -223,7 +224,7 @@ async def _read(vfs: VFS, path: Path) -> bytes:
     ino = (await _find(vfs, path)).ino
     opened = vfs.find_open(caller(), ino, os.O_RDONLY) or await vfs.open(caller(), ino, os.O_RDONLY)
     try:
-        return b"".join(await vfs.read(opened.handle, 0, 1 << 20))
+        return b"".join(await vfs.read(opened.handle, 0, 16 << 20))
     finally:
         await vfs.release(opened.handle)
 

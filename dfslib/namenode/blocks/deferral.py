@@ -25,11 +25,10 @@ from dfslib.namenode.namespace import records
 from dfslib.namenode.namespace.deferred import drop_unused, find_deferred, scan_deferred
 from dfslib.runtime.logs import event
 from dfslib.wire.routes import MAX_ORIGIN_BYTES, ORIGIN_OVERHEAD
+from dfslib.wire.session import DEFERRED_MAX
 
 log = logging.getLogger("dfs.deferral")
 
-DEFERRED_MAX: Final = 64 << 10
-"""The largest write that is deferred. For larger ones the transfer dominates, so they go straight to datanodes."""
 TOTAL_MAX: Final = 64 << 20
 """The most deferred bytes at a time, so that slow or absent datanodes cannot fill the namenode's disk."""
 _BATCH_PIECES: Final = 256

@@ -13,13 +13,14 @@ from typing import Final, NamedTuple
 
 from dfslib.errors import DfsError, NotEnoughDatanodes
 from dfslib.model import Extent, NodeId, Origin
-from dfslib.namenode.blocks.deferral import DEFERRED_MAX, TOTAL_MAX, Deferral
+from dfslib.namenode.blocks.deferral import TOTAL_MAX, Deferral
 from dfslib.namenode.blocks.write import BlockWriter
 from dfslib.namenode.content.receive import ReceivedBody, Receiver, chain
 from dfslib.namenode.operations.contents import Deferred, NotDeferred
 from dfslib.namenode.operations.context import Context
 from dfslib.namenode.operations.operation import Done, Operation
 from dfslib.namenode.operations.service import Service
+from dfslib.wire.session import DEFERRED_MAX
 
 _DISKS: Final = 2
 """The disks that hold a commit if it is replicated before it is acknowledged. A write that needs more replicas than

@@ -13,6 +13,7 @@ from dfslib.namenode.metadata.engine import Txn
 from dfslib.namenode.namespace import keys, records
 from dfslib.namenode.namespace.attrs import AttrChange
 from dfslib.namenode.namespace.create import NewInode
+from dfslib.namenode.namespace.extents import add_block
 from dfslib.namenode.namespace.lookup import is_in_tree
 from dfslib.namenode.operations.attributes import SetAcl, SetAttributes
 from dfslib.namenode.operations.contents import Deferred, Write
@@ -67,8 +68,12 @@ class Follow(Operation, frozen=True):
     inherited: Sequence[InodeId] = ()
     """New directories, whose leases go to the session `holder`."""
     holder: str = ""
+    blocks: Sequence[BlockRef] = ()
+    """The new blocks that the steps use. If those steps are skipped, the blocks become garbage."""
 
     def run(self, txn: Txn, now_ns: int) -> Done:
+        for ref in self.blocks:
+            add_block(txn, ref)
         if any(_leads_to(txn, name) == ino != wire.NOTHING for name, ino in self.new):
             return Done(None)  # already applied, so long ago that the stored result has expired
         for directory in self.inherited:
@@ -134,7 +139,12 @@ def followed(
 ) -> Follow:
     """Convert a write-back batch into an operation, omitting opens and closes. Raises InvalidArgument, NameTooLong."""
     done = [_step(step, new_block) for step in steps if not isinstance(step.operation, wire.Open | wire.Close)]
-    return Follow(done, _new_names(steps), is_in_time)
+    blocks = [ref for commit in commits_in(steps) for ref in commit.blocks]
+    return Follow(done, _new_names(steps), is_in_time, blocks=blocks)
+
+
+def commits_in(steps: Sequence[wire.Step]) -> list[wire.Commit]:
+    return [step.operation for step in steps if isinstance(step.operation, wire.Commit)]
 
 
 def _new_names(steps: Sequence[wire.Step]) -> list[tuple[Named, InodeId]]:
@@ -156,8 +166,10 @@ def _step(step: wire.Step, new_block: Callable[[], BlockId]) -> Step:
     if isinstance(request, wire.Write):
         require_pieces(request.pieces)
         deferred = Deferred(new_block(), b"".join(piece.data for piece in request.pieces))
-        write = write_of(request, placed(request.pieces, deferred.block, 0), deferred=deferred)
+        write = write_of(request, wire.placed(request.pieces, deferred.block, 0), deferred=deferred)
         return Step(write, step.time_ns, file=step.ino, named=step.named)
+    if isinstance(request, wire.Commit):
+        return Step(write_of(request, request.extents), step.time_ns, file=step.ino, named=step.named)
     if isinstance(request, wire.SetAttr):
         return Step(operation_of(request), step.time_ns, file=step.ino)
     if isinstance(request, wire.Create):
@@ -189,16 +201,6 @@ def require_pieces(pieces: Sequence[wire.Piece] | Sequence[Extent]) -> None:
         raise InvalidArgument(f"a write must have at most {_PIECES_MAX} pieces")
     if any(piece.offset < 0 for piece in pieces):
         raise InvalidArgument("the offset must not be negative")
-
-
-def placed(pieces: Sequence[wire.Piece], block: BlockId, at: int) -> list[Extent]:
-    """Return the extents for pieces that are stored consecutively in `block`, starting at offset `at`."""
-    extents: list[Extent] = []
-    for piece in pieces:
-        if piece.data:
-            extents.append(Extent(piece.offset, len(piece.data), block, at))
-        at += len(piece.data)
-    return extents
 
 
 def _create(request: wire.Create, ino: InodeId) -> Operation:

@@ -103,6 +103,7 @@ class Files:
             Contexts(self.sessions.locks.check),
             Entries(engine, Steps(engine)),
         )
+        writing = Writing(service, contexts, self.sessions, writer, packer, deferral, blocks.unsynced, trust.sending)
         session_routes = SessionRoutes(
             self.sessions,
             Requests(
@@ -110,9 +111,9 @@ class Files:
                 self.sessions,
                 contexts,
                 Reading(service, entries, Steps(engine), status, trust.part, exported.connection),
-                Writing(service, contexts, self.sessions, writer, packer, deferral, blocks.unsynced, trust.sending),
+                writing,
                 ReclaimTokens(peers.root),
-                Delegated(engine, service, self.sessions, contexts, deferral),
+                Delegated(engine, service, self.sessions, contexts, deferral, writing),
             ),
             cluster,
             context.tasks,

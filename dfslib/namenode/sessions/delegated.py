@@ -16,11 +16,12 @@ from dfslib.namenode.blocks.deferral import Deferral
 from dfslib.namenode.metadata.engine import MetadataEngine, ReadTxn, Txn
 from dfslib.namenode.namespace import keys, records
 from dfslib.namenode.namespace.lookup import is_in_tree
-from dfslib.namenode.operations.mount_requests import followed
+from dfslib.namenode.operations.mount_requests import commits_in, followed
 from dfslib.namenode.operations.service import Service
 from dfslib.namenode.sessions.contexts import Contexts
 from dfslib.namenode.sessions.session import Session
 from dfslib.namenode.sessions.table import Sessions
+from dfslib.namenode.sessions.writing import Writing
 from dfslib.wire import session as wire
 
 _NAMES_MAX: Final = 1024
@@ -55,8 +56,10 @@ def _grant(session_id: str, request: wire.Acquire, txn: Txn) -> wire.Grant:
 
 class Delegated:
     def __init__(
-        self, engine: MetadataEngine, service: Service, sessions: Sessions, contexts: Contexts, deferral: Deferral
-    ) -> None:
+        self, engine: MetadataEngine, service: Service, sessions: Sessions, contexts: Contexts, deferral: Deferral,
+        writing: Writing,
+    ) -> None:  # fmt: skip
+        self._writing = writing
         self._deferral = deferral
         self._engine = engine
         self._service = service
@@ -109,9 +112,13 @@ class Delegated:
                 self._sessions.opened(session, step.ino)
                 self._sessions.sharing.record(session, step.ino, step.operation.open_mode)
         try:
-            context = self._contexts.context(session, seq, repeats=request.repeats)
+            blocks = [ref.block for ref in operation.blocks]
+            context = self._contexts.context(session, seq, repeats=request.repeats, blocks=blocks)
             with self._deferral.admit_acknowledged(size), self._sessions.leases.flushing(session.leases):
-                await self._service.run(operation, context)
+                if commits := commits_in(request.steps):
+                    await self._writing.run_commits(session, operation, context, commits)
+                else:
+                    await self._service.run(operation, context)
         except DfsError:
             self._sessions.leases.release(session.leases, made)
             for ino in opened:

@@ -19,8 +19,8 @@ from dfslib.namenode.content.pack import Packer
 from dfslib.namenode.namespace.content import Range
 from dfslib.namenode.operations.contents import CopyRange, Deferred, NotDeferred
 from dfslib.namenode.operations.context import Context
-from dfslib.namenode.operations.mount_requests import placed, require_pieces, write_of
-from dfslib.namenode.operations.operation import Done
+from dfslib.namenode.operations.mount_requests import require_pieces, write_of
+from dfslib.namenode.operations.operation import Done, Operation
 from dfslib.namenode.operations.places import ByNumber
 from dfslib.namenode.operations.queries import FindUsable
 from dfslib.namenode.operations.service import Service
@@ -59,7 +59,8 @@ class Writing:
         require_writing(session.who)
         if not 0 < request.count <= _GRANTS_MAX:
             raise InvalidArgument(f"a request must allocate 1 to {_GRANTS_MAX} blocks")
-        copies = self._copies(session, request.ino)
+        is_new = request.ino == wire.NOTHING
+        copies = self._writer.copies(request.replication) if is_new else self._copies(session, request.ino)
         grants: list[wire.BlockGrant] = []
         for _ in range(request.count):
             block, targets = self._writer.grant(copies, request.near, request.full)
@@ -75,27 +76,38 @@ class Writing:
         return wire.Done()
 
     async def commit(self, session: Session, seq: int, request: wire.Commit) -> wire.Attributes:
-        """Add uploaded blocks to a file. The blocks of a retry are discarded, unless the first attempt used the same
-        ones.
+        """Add uploaded blocks to a file."""
+        operation = write_of(request, request.extents, blocks=request.blocks, size=request.size)
+        done = await self.run_commits(session, operation, self._context(session, seq, request), [request])
+        return _answer(done, request.append, sum(extent.length for extent in request.extents))
 
-        Raises BlockGone if a block is not granted to the session, or was granted on a drained datanode.
+    async def run_commits(
+        self, session: Session, operation: Operation, context: Context, commits: Sequence[wire.Commit]
+    ) -> Done:
+        """Run an operation that applies `commits`, and release their blocks from the session.
+
+        The blocks of a retry are discarded, unless the first attempt used the same ones. Raises BlockGone if a block is
+        not granted to the session, or was granted on a drained datanode.
         """
-        context = self._context(session, seq, request)
+        refs = {ref.block: ref for commit in commits for ref in commit.blocks}
         if (before := self._service.remembered(context)) is not None:
             await self._service.until_replicated()
             done, repeated = before.done, True
         else:
-            self._check_commit(session, request)
-            operation = write_of(request, request.extents, blocks=request.blocks, size=request.size)
-            with self._writer.committing([ref.block for ref in request.blocks]):
-                self._unsynced.note(request.ino, request.blocks)
+            for commit in commits:
+                self._check_commit(session, commit)
+            if any(ref != refs[ref.block] for commit in commits for ref in commit.blocks):
+                raise InvalidArgument("two commits describe the same block differently")
+            with self._writer.committing(refs):
+                for commit in commits:
+                    self._unsynced.note(commit.ino, commit.blocks)
                 done, repeated, _ = await self._service.run(operation, context)
-        for ref in request.blocks:
+        for ref in refs.values():
             if not repeated:  # a retry's block references have not been validated
                 self._writer.stored(ref)
             self._writer.accepted_without(set(session.blocks.get(ref.block, ())).difference(ref.nodes))
             self._sessions.drop_block(session, ref.block, used=not repeated)
-        return _answer(done, request.append, sum(extent.length for extent in request.extents))
+        return done
 
     async def write(self, session: Session, seq: int, request: wire.Write) -> wire.Attributes:
         require_writing(session.who)
@@ -112,7 +124,7 @@ class Writing:
         if admission is not None:
             block = self._deferral.new_id()
             deferred = Deferred(block, data, admission.may_stay)
-            operation = write_of(request, placed(request.pieces, block, 0), deferred=deferred)
+            operation = write_of(request, wire.placed(request.pieces, block, 0), deferred=deferred)
             with admission, suppress(NotDeferred):
                 done, repeated, _ = await self._service.run(operation, context)
                 # An earlier attempt may have gone to datanodes instead, without a sync.
@@ -126,7 +138,7 @@ class Writing:
         packed = await self._packer.store(data, origin, copies, sync=request.sync)
         used = False
         try:
-            extents = placed(request.pieces, packed.ref.block, packed.block_offset)
+            extents = wire.placed(request.pieces, packed.ref.block, packed.block_offset)
             if not request.sync:
                 self._unsynced.note(request.ino, [packed.ref])
             done, repeated, _ = await self._service.run(write_of(request, extents, blocks=[packed.ref]), context)

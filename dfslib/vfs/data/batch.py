@@ -9,7 +9,7 @@ from dfslib.errors import DfsError
 from dfslib.model import BlockId, Extent
 from dfslib.vfs.data.overlay import Overlay
 from dfslib.vfs.filesystem import Buffer
-from dfslib.wire.session import INLINE_MAX, Piece
+from dfslib.wire.session import INLINE_MAX, STEP_BYTES_MAX, Piece
 
 
 class Attempts:
@@ -69,15 +69,17 @@ class Batch:
     def fits_inline(self) -> bool:
         return self.size_bytes <= INLINE_MAX
 
+    @property
+    def fits_step(self) -> bool:
+        return self.size_bytes <= STEP_BYTES_MAX
+
     def move_to(self, base: int) -> None:
         """Move an append to a new expected offset."""
         self.overlay.shift(base - self.base)
         self.base = base
 
     def inline_pieces(self) -> list[Piece]:
-        return [
-            Piece(offset - self.base, b"".join(pieces)) for offset, _, pieces in self.overlay.runs()
-        ]  # copies at most INLINE_MAX bytes
+        return [Piece(offset - self.base, b"".join(pieces)) for offset, _, pieces in self.overlay.runs()]
 
     def buffers(self) -> list[Buffer]:
         """Return all bytes in the order in which they are stored in one block."""

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Callable, Collection
+from collections.abc import Callable
 from typing import Final, NamedTuple, Protocol
 
 from dfslib.errors import (
@@ -18,10 +18,9 @@ from dfslib.errors import (
     DfsError,
     InputOutput,
     LockLost,
-    NoSpace,
     SessionLost,
 )
-from dfslib.model import BlockRef, Extent, InodeId, NodeId, parse_block
+from dfslib.model import BlockRef, Extent, InodeId
 from dfslib.runtime.clocks import Clock
 from dfslib.runtime.logs import event
 from dfslib.vfs.cache.file import File
@@ -91,10 +90,9 @@ class Delivery:
         self._locks = locks
         self._clock = clock
         self._session = session
-        self._datanodes = datanodes
         self._leases = leases
         self._refused = refused
-        self._grants = BlockGrants(file.ino, session, datanodes)
+        self._grants = BlockGrants(wire.Allocate(file.ino), session.call, datanodes)
         self.last_error: DfsError | None = None
         """The error that delays the current write."""
 
@@ -141,7 +139,8 @@ class Delivery:
         committed = False
         try:
             if not batch.fits_inline:
-                stored = await self._store(batch)
+                ref = await self._grants.store(batch.buffers(), sync=batch.sync)
+                stored = Stored(list(batch.extents(ref.block)), ref)
             if before is not None:
                 await asyncio.wait([before])  # awaiting it directly would pass a cancellation on to its other waiters
                 if (lost := before.result()) is not None:
@@ -154,27 +153,6 @@ class Delivery:
         finally:
             if stored is not None and not committed:
                 self._grants.abandon(stored.ref.block)
-
-    async def _store(self, batch: Batch) -> Stored:
-        """Upload the batch as one block, avoiding full datanodes. Raises NoSpace and transient errors."""
-        full: set[NodeId] = set()
-        while True:
-            try:
-                return await self._store_without(batch, full)
-            except NoSpace as error:
-                more = set(map(NodeId, error.failed)) - full
-                full |= more
-                if not more or len(full) > wire.FULL_MAX:
-                    raise
-
-    async def _store_without(self, batch: Batch, full: Collection[NodeId]) -> Stored:
-        async with self._grants.turn(full) as grant:
-            done = await self._datanodes.put(grant, batch.buffers(), sync=batch.sync)
-            nodes = tuple(NodeId(node) for node in done.nodes)
-            ref = BlockRef(parse_block(done.block), done.size, int(done.crc32c, 16), nodes)
-            if ref.block != grant.block or ref.size != batch.size_bytes:
-                raise InputOutput(f"a datanode stored {ref.size} bytes of {batch.size_bytes}")
-        return Stored(list(batch.extents(grant.block)), ref)
 
     async def _commit(self, batch: Batch, stored: Stored | None) -> wire.Attributes:
         """Commit the batch. This waits through outages, so the outcome is known unless the session is lost."""

@@ -1,4 +1,4 @@
-"""Allocates the new blocks of one file, in one request for all waiting batches, and abandons unused ones."""
+"""Stores new blocks: allocates them in one request for all waiting batches, uploads them, and abandons unused ones."""
 
 from __future__ import annotations
 
@@ -6,12 +6,14 @@ import asyncio
 import contextlib
 from collections import deque
 from collections.abc import AsyncIterator, Collection, Coroutine, Sequence
-from typing import Any, Final
+from typing import Any, Final, Protocol
 
-from dfslib.errors import BlockGone, DfsError
-from dfslib.model import BlockId, InodeId, NodeId
+from msgspec.structs import replace
+
+from dfslib.errors import BlockGone, DfsError, InputOutput, NoSpace
+from dfslib.model import BlockId, BlockRef, NodeId, parse_block
 from dfslib.vfs.data.datanodes import Datanodes
-from dfslib.vfs.session.client import SessionClient
+from dfslib.vfs.filesystem import Buffer
 from dfslib.wire import session as wire
 
 _UPLOADS: Final = 2
@@ -20,10 +22,16 @@ _AHEAD_MAX: Final = 8
 """The limit of batches that get a block before their turn. Later ones benefit from newer datanode state."""
 
 
+class _Call(Protocol):
+    def __call__(self, operation: wire.Operation, *, patient: bool = False) -> Coroutine[Any, Any, wire.Result]: ...
+
+
 class BlockGrants:
-    def __init__(self, ino: InodeId, session: SessionClient, datanodes: Datanodes) -> None:
-        self._ino = ino
-        self._session = session
+    """Stores the blocks that `request` allocates. `call` sends a request to the namenode."""
+
+    def __init__(self, request: wire.Allocate, call: _Call, datanodes: Datanodes) -> None:
+        self._request = request
+        self._call = call
         self._datanodes = datanodes
         self._uploads = asyncio.Semaphore(_UPLOADS)
         self._waiting = 0
@@ -34,8 +42,33 @@ class BlockGrants:
         """How many extra grants have been requested and not yet received."""
         self._abandoning: set[asyncio.Task[None]] = set()
 
+    async def store(self, pieces: Sequence[Buffer], *, sync: bool) -> BlockRef:
+        """Upload one block, avoiding full datanodes. The caller must commit or `abandon` it.
+
+        Raises NoSpace and transient errors.
+        """
+        full: set[NodeId] = set()
+        while True:
+            try:
+                return await self._store_without(full, pieces, sync)
+            except NoSpace as error:
+                more = set(map(NodeId, error.failed)) - full
+                full |= more
+                if not more or len(full) > wire.FULL_MAX:
+                    raise
+
+    async def _store_without(self, full: Collection[NodeId], pieces: Sequence[Buffer], sync: bool) -> BlockRef:
+        async with self._turn(full) as grant:
+            done = await self._datanodes.put(grant, pieces, sync=sync)
+            nodes = tuple(NodeId(node) for node in done.nodes)
+            ref = BlockRef(parse_block(done.block), done.size, int(done.crc32c, 16), nodes)
+            size_bytes = sum(map(len, pieces))
+            if ref.block != grant.block or ref.size != size_bytes:
+                raise InputOutput(f"a datanode stored {ref.size} bytes of {size_bytes}")
+        return ref
+
     @contextlib.asynccontextmanager
-    async def turn(self, full: Collection[NodeId]) -> AsyncIterator[wire.BlockGrant]:
+    async def _turn(self, full: Collection[NodeId]) -> AsyncIterator[wire.BlockGrant]:
         """Wait for an upload slot, and yield a grant that avoids the `full` datanodes.
 
         The block is abandoned if the body raises; otherwise the caller must commit or `abandon` it. Raises the
@@ -71,8 +104,8 @@ class BlockGrants:
         """Request grants. If the caller is cancelled, they are abandoned, since the session owns them until then."""
         # Other batches do not get blocks that avoid datanodes which only this one has found full.
         more = 0 if full else max(0, min(self._waiting, _AHEAD_MAX) - self._coming)
-        request = wire.Allocate(self._ino, 1 + more, self._datanodes.near(), sorted(full))
-        allocation = asyncio.ensure_future(self._session.call(request))
+        request = replace(self._request, count=1 + more, near=self._datanodes.near(), full=sorted(full))
+        allocation = asyncio.ensure_future(self._call(request))
         self._coming += more
         try:
             answer = await asyncio.shield(allocation)
@@ -107,7 +140,7 @@ class BlockGrants:
 
     async def _send_abandon(self, block: BlockId, failed: Sequence[NodeId]) -> None:
         with contextlib.suppress(DfsError):
-            await self._session.call(wire.Abandon([block], list(failed)), patient=True)
+            await self._call(wire.Abandon([block], list(failed)), patient=True)
 
     def _spawn(self, work: Coroutine[Any, Any, None]) -> None:
         task = asyncio.create_task(work, name="abandon")

@@ -286,7 +286,7 @@ class Writer:
         It is not done while an earlier loss is unreported.
         """
         batch = self._current
-        if batch is None or self._queue or self.file.unreported_error is not None or not batch.fits_inline:
+        if batch is None or self._queue or self.file.unreported_error is not None or not batch.fits_step:
             return False
         try:
             delivered = self._delivery.commit_here(batch)

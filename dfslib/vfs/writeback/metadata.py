@@ -21,7 +21,7 @@ from dfslib.runtime.tasks import Tasks
 from dfslib.vfs.session.client import Call, SessionClient
 from dfslib.vfs.writeback.delegated_keys import DelegatedKeys, NotDelegated
 from dfslib.vfs.writeback.delegations import HeldDelegations
-from dfslib.vfs.writeback.operation_queue import UNFLUSHED_MAX, OperationQueue
+from dfslib.vfs.writeback.operation_queue import UNFLUSHED_MAX, OperationQueue, Uploads
 from dfslib.vfs.writeback.small_files import SmallFiles
 from dfslib.vfs.writeback.unclaimed_opens import UnclaimedOpens
 from dfslib.wire import session as wire
@@ -50,6 +50,7 @@ class MetadataWriteback:
         clock: Clock,
         tasks: Tasks,
         unclaimed: UnclaimedOpens,
+        uploads: Uploads,
         forget: Callable[[InodeId], object],
         path_to: Callable[[InodeId], str],
         mount: str,
@@ -59,7 +60,7 @@ class MetadataWriteback:
         self._unclaimed = unclaimed
         self._keys = DelegatedKeys(UNFLUSHED_MAX)
         self._contents = SmallFiles()
-        self._steps = OperationQueue(session, tasks, path_to, mount)
+        self._steps = OperationQueue(session, tasks, uploads, path_to, mount)
         self._directories = HeldDelegations(session, clock, tasks, self._keys, self._steps, forget)
         self.completed = 0
         """The number of operations applied locally."""
@@ -429,7 +430,7 @@ class MetadataWriteback:
         return wire.Attributes(done)
 
     def _write_bytes(self, request: wire.Write) -> wire.Result:
-        """Queue a small write, whose bytes are flushed with the metadata."""
+        """Queue a write, whose bytes are stored when the queue is flushed."""
         self._directories.require_quiet_file(request.ino)
         self._keys.require_changeable(request.ino)
         if (

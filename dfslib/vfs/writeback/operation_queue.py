@@ -6,10 +6,10 @@ import asyncio
 import logging
 from collections import Counter, OrderedDict, deque
 from collections.abc import Callable, Iterable, Mapping
-from contextlib import suppress
-from typing import Final
+from contextlib import AbstractAsyncContextManager, suppress
+from typing import Final, Protocol
 
-from dfslib.errors import DfsError, InputOutput, NoSpace, SessionLost
+from dfslib.errors import BlockGone, DfsError, InputOutput, NoSpace, SessionLost
 from dfslib.model import Attr, InodeId
 from dfslib.runtime.logs import event
 from dfslib.runtime.tasks import Tasks
@@ -22,8 +22,10 @@ log = logging.getLogger("dfs.delegation")
 UNFLUSHED_MAX: Final = 1024
 """Programs wait when this many operations are queued."""
 _QUEUED_BYTES_MAX: Final = 8 << 20
-_BATCH_BYTES_MAX: Final = 1 << 20
-"""The limit of file content in one batch."""
+_BATCH_BYTES_MAX: Final = 2 << 20
+"""The limit of file content in one batch. It must fit in a frame, in case the datanodes do not accept it."""
+_PIECE_BYTES: Final = 32
+"""What each piece of a write adds to a frame, beside its data."""
 _COLLECT_S: Final = 0.05
 """How long operations are collected before a flush, unless a caller waits for them."""
 _RETRY_FIRST_S: Final = 0.05
@@ -34,10 +36,25 @@ _LAST_MAX: Final = 8 * UNFLUSHED_MAX
 """More inodes than a full queue can touch."""
 
 
+class Uploads(Protocol):
+    def uploaded(
+        self, steps: list[wire.Step], files: Mapping[InodeId, Attr]
+    ) -> AbstractAsyncContextManager[list[wire.Step]]:
+        """Store the large writes on the datanodes' disks, and yield the steps with a `Commit` in place of each.
+
+        `files` has the attributes of the written files. The block is abandoned if the body raises. Raises DfsError.
+        """
+
+
 class OperationQueue:
     """The unflushed operations, as `wire.Step`. Implements `replay.Channel`. `mount` is the mount's name."""
 
-    def __init__(self, session: SessionClient, tasks: Tasks, path_to: Callable[[InodeId], str], mount: str) -> None:
+    def __init__(
+        self, session: SessionClient, tasks: Tasks, uploads: Uploads, path_to: Callable[[InodeId], str], mount: str
+    ) -> None:
+        self._uploads = uploads
+        self._may_upload = True
+        """False from a failed upload until the queue is empty, so that only one batch waits for it."""
         self._mount = mount
         self._session = session
         self._tasks = tasks
@@ -209,7 +226,7 @@ class OperationQueue:
                     await self._pause(_COLLECT_S)
                 some = self._next_batch()
                 try:
-                    await self.follow(some)
+                    await self._send_batch(some)
                 except DfsError as error:
                     log.warning(event("replaying unflushed changes", changes=len(self._steps), reason=error))
                     await self._replay()
@@ -220,7 +237,28 @@ class OperationQueue:
                 self._wake_waiters()
             self._paths.clear()
         finally:
-            self._flusher = None
+            self._flusher, self._may_upload = None, True
+
+    async def _send_batch(self, steps: list[wire.Step]) -> None:
+        """Like `follow`, but send large writes straight to the datanodes.
+
+        If that fails, the namenode keeps their bytes until the datanodes accept them. Programs have closed these files,
+        so they must not be lost, and waiting would also hold up the removals that free space.
+        """
+        repeats: list[str] = []
+        is_uploaded = False
+        try:
+            if self._may_upload:
+                async with self._uploads.uploaded(steps, self._written) as commits:
+                    is_uploaded = True
+                    await self.follow(commits, repeats)
+                return
+        except DfsError as error:
+            if is_uploaded and not isinstance(error, BlockGone):
+                raise
+            log.warning(event("sending closed files through the namenode", reason=error))
+            self._may_upload = is_uploaded
+        await self.follow(steps, repeats)
 
     async def _replay(self) -> None:
         """Apply all steps one by one. What the mount has cached is wrong before that, and again after it, since the
@@ -317,24 +355,27 @@ class OperationQueue:
             if not self._opened[ino]:
                 del self._opened[ino]
 
-    async def follow(self, steps: list[wire.Step]) -> None:
-        """Make the namenode apply all of these steps exactly once. If this raises, it has applied none."""
+    async def follow(self, steps: list[wire.Step], repeats: list[str] | None = None) -> None:
+        """Make the namenode apply all of these steps exactly once. If this raises, it has applied none.
+
+        `repeats` holds earlier attempts in lost sessions, and receives those of this call.
+        """
+        repeats = [] if repeats is None else repeats
         answer = await self._send_with_retries(
-            lambda repeats: wire.Follow(steps, repeats, max(0, len(self._steps) - len(steps)), self.lost)
+            lambda: wire.Follow(steps, repeats, max(0, len(self._steps) - len(steps)), self.lost), repeats
         )
         assert isinstance(answer, wire.Followed)
         self.may_write = answer.has_room
 
     async def request(self, operation: wire.Operation) -> wire.Result:
-        return await self._send_with_retries(lambda _: operation)
+        return await self._send_with_retries(lambda: operation, [])
 
-    async def _send_with_retries(self, make: Callable[[list[str]], wire.Operation]) -> wire.Result:
-        """Send a request until it succeeds or fails permanently. `make` receives its attempts in lost sessions."""
-        repeats: list[str] = []
+    async def _send_with_retries(self, make: Callable[[], wire.Operation], repeats: list[str]) -> wire.Result:
+        """Send a request until it succeeds or fails permanently. Attempts in lost sessions are added to `repeats`."""
         delay_s = _RETRY_FIRST_S
         while True:
             try:
-                answer = await self._session.ask(make(repeats), patient=True)
+                answer = await self._session.ask(make(), patient=True)
             except SessionLost as error:
                 repeats.append(error.request)
             except DfsError as error:
@@ -360,7 +401,7 @@ def _touched(step: wire.Step) -> tuple[InodeId, ...]:
     operation = step.operation
     if isinstance(operation, wire.Rename):
         return step.ino, operation.parent, operation.new_parent
-    if isinstance(operation, (wire.SetAttr, wire.Write)):
+    if isinstance(operation, (wire.SetAttr, wire.Write, wire.Commit)):
         return (step.ino,)
     if isinstance(operation, (wire.Open, wire.Close)):
         return ()
@@ -375,5 +416,6 @@ def _destroyed(step: wire.Step) -> InodeId:
 
 
 def _size_of(step: wire.Step) -> int:
-    """Return the bytes of file content in the step."""
-    return step.operation.size if isinstance(step.operation, wire.Write) else 0
+    """Return the bytes that the step's file content takes in a frame."""
+    write = step.operation
+    return write.size + _PIECE_BYTES * len(write.pieces) if isinstance(write, wire.Write) else 0

@@ -152,7 +152,7 @@ class InProcess:
         reading = Reading(
             service, Entries(self.engine, Steps(self.engine)), Steps(self.engine), cast(ClusterStatus, None)
         )
-        delegated = Delegated(self.engine, service, self.sessions, asking, self._deferral)
+        delegated = Delegated(self.engine, service, self.sessions, asking, self._deferral, writing)
         requests = Requests(service, self.sessions, asking, reading, writing, ReclaimTokens(root_of(b"")), delegated)
         cluster = Cluster()
         self.routes = SessionRoutes(self.sessions, requests, cluster, self._tasks, NO_LIMITS)

@@ -15,7 +15,7 @@ from aiohttp import web
 
 from dfslib.errors import Stale
 from dfslib.model import Attr, FileType, InodeId
-from dfslib.namenode.blocks.deferral import DEFERRED_MAX, Deferral
+from dfslib.namenode.blocks.deferral import Deferral
 from dfslib.namenode.metadata.engine import MetadataEngine, ReadTxn
 from dfslib.namenode.namespace import content
 from dfslib.namenode.namespace.deferred import find_deferred
@@ -24,6 +24,7 @@ from dfslib.transfer.content_answer import plan
 from dfslib.wire.conditions import validators
 from dfslib.wire.content_types import sent_headers
 from dfslib.wire.ranges import ByteRange
+from dfslib.wire.session import DEFERRED_MAX
 
 _EXTENTS: Final = range(1, 65)
 """The extent counts of files that are read on the event loop, which this blocks for about 0.1 ms."""

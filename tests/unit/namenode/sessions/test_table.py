@@ -324,7 +324,7 @@ def requests_on(engine: MemoryEngine, sessions: Sessions) -> Requests:
     reading = Reading(service, Entries(engine, Steps(engine)), Steps(engine), nobody)
     room = cast(Any, SimpleNamespace(check_space=lambda *_: None))
     deferral = Deferral(engine, room, nobody, lambda: BlockId(1 << 40))
-    delegated = Delegated(engine, service, sessions, asking, deferral)
+    delegated = Delegated(engine, service, sessions, asking, deferral, writing)
     return Requests(service, sessions, asking, reading, writing, ReclaimTokens(root_of(b"")), delegated)
 
 
