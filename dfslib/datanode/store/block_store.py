@@ -25,6 +25,7 @@ from typing import Final, NamedTuple
 from dfslib.datanode.store.block_check import BlockCheck
 from dfslib.datanode.store.block_index import DIRECTORIES, BlockIndex, directory_number
 from dfslib.datanode.store.listing import Listing
+from dfslib.datanode.store.pinned_files import PinnedFiles
 from dfslib.datanode.store.unsynced import Unsynced
 from dfslib.errors import DfsError, InputOutput, NoSpace, NotFound, Unavailable
 from dfslib.model import BlockId, format_block, parse_block
@@ -122,6 +123,7 @@ class BlockStore:
         """Counts removals. A file opened concurrently with a removal is not cached, as it may be the removed one."""
         self._listings: list[Listing] = []
         self.unsynced: Final = Unsynced(executor)
+        self.unsynced_files: Final = PinnedFiles(executor)
         self._index = BlockIndex()
         for entry in self.tmp.iterdir():
             entry.unlink()  # never published, so never acknowledged
@@ -600,6 +602,7 @@ class BlockStore:
 
     def close(self) -> None:
         """Close the cached open files."""
+        self.unsynced_files.keep_only(())
         with self._tables:
             for block in list(self._open):
                 self._forget(block)

@@ -158,6 +158,10 @@ class IncomingBlock:
         if change is not None and not self._new.sync and self._store.unsynced.failures != self._failures:
             self._store.unsynced.doubt([block])  # a sync failed during the write, possibly for this data
         self._change, self._was_here = change, same
+        if change is not None and not self._new.sync:
+            self.start_sync()
+            fd, self._fd = self._fd, -1
+            self._store.unsynced_files.adopt(block, fd)
         self._close()
         return Stored(block, self._footer.size, self._footer.crc32c, created=not same)
 
@@ -261,7 +265,7 @@ def write_batch(store: BlockStore, batch: Sequence[tuple[NewBlock, Bytes]]) -> l
             results[index] = error
     each(IncomingBlock.seal)
     if len(writers) > 1:
-        each(IncomingBlock.start_sync)  # also without `sync`: it shortens the later volume sync
+        each(IncomingBlock.start_sync)
     try:
         with disk_errors():
             for writer in writers.values():

@@ -8,8 +8,9 @@ is reported, `sync` fails.
 After a power cut, an unsynced block may exist without its data. So the first sync of a new process verifies the most
 recent blocks before it declares them durable.
 
-One syncfs(2) covers all blocks. It uses a descriptor that stays open, because errors are reported once per open file
-description. On a file system that may ignore syncfs, such as FUSE, each block's file and directory is synced instead.
+A few blocks are synced one by one, with their directories. Many are synced with one syncfs(2), which also waits for
+whatever other programs have written to the file system. It uses a descriptor that stays open, because errors are
+reported once per open file description. It is never used on a file system that may ignore it, such as FUSE.
 
 Files in the volume's root:
 
@@ -121,13 +122,15 @@ class VolumeSync:
             raise InputOutput(f"the datanode's disk failed: {error}") from error
         finally:
             self._lock.release()
+            self._store.unsynced_files.keep_only(self._unsynced.waiting())
 
     def note_synced(self) -> None:
         """Advance the timestamp in the `unsynced-since` file, before which all blocks are known to be durable.
 
         Each call notes the blocks that are unsynced now. Once all of those are durable, a later call writes the time at
-        which they were noted. Not thread-safe.
+        which they were noted. It also closes the files of unsynced blocks that were deleted. Not thread-safe.
         """
+        self._store.unsynced_files.keep_only(self._unsynced.waiting())
         if not self._unsynced.is_new and all(map(self._unsynced.is_synced, self._next.unsynced)):
             if self._next.published != self._noted:
                 self._write_since(self._next)
@@ -175,7 +178,8 @@ class VolumeSync:
 
     def _sync_blocks(self, blocks: set[BlockId]) -> None:
         """Make `blocks` durable, along with any blocks that the previous process left unsynced. Raises OSError."""
-        if self._filesystem.is_effective:
+        are_few = not self._unsynced.is_new and self._store.unsynced_files.has_all(blocks)
+        if self._filesystem.is_effective and not are_few:
             self._filesystem.sync()
             return
         if self._unsynced.is_new and self._left_since_ns is not None:

@@ -21,7 +21,7 @@ from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, rule
 
 from dfslib.datanode.losses import Losses
-from dfslib.datanode.store import block_index, block_store, volume_sync
+from dfslib.datanode.store import block_index, block_store, pinned_files, volume_sync
 from dfslib.datanode.store.block_store import BlockStore, Finding
 from dfslib.datanode.store.block_writer import IncomingBlock, NewBlock, Stored, write_batch
 from dfslib.datanode.store.volume import Volume
@@ -87,6 +87,24 @@ def datanode(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Datano
 
 
 ONE, TWO, FAR = BlockId(1), BlockId(2), BlockId(DIRECTORY)
+
+
+@pytest.mark.parametrize(("count", "is_shared"), [(32, False), (33, True)])
+def test_only_many_blocks_wait_for_the_writes_of_other_programs(
+    datanode: Datanode, count: int, is_shared: bool
+) -> None:
+    datanode.sync.sync()  # the first one covers what an earlier process has left
+    descriptors = len(list(Path("/proc/self/fd").iterdir()))
+    other = os.open(datanode.root / "other", os.O_WRONLY | os.O_CREAT)
+    os.write(other, b"not a block")
+    os.close(other)
+    blocks = [BlockId(number) for number in range(1, count + 1)]
+    for block in blocks:
+        datanode.put(block, b"data", sync=False)
+    datanode.sync.sync()
+    assert all(map(datanode.has, blocks))
+    assert datanode.disk.has(datanode.root / "other") == is_shared
+    assert len(list(Path("/proc/self/fd").iterdir())) == descriptors
 
 
 def test_a_sync_that_failed_does_not_succeed_the_next_time_for_nothing(datanode: Datanode) -> None:
@@ -343,13 +361,14 @@ def test_while_the_disk_fails_everything_is_synced_at_once(datanode: Datanode) -
 class Failures(RuleBasedStateMachine):
     """Any order of writes, syncs, deletions, ends of the process, and a disk that fails and works again."""
 
-    @initialize()
-    def begin(self) -> None:
+    @initialize(synced_singly=st.sampled_from([0, 2, 32]))
+    def begin(self, synced_singly: int) -> None:
         self.stack = contextlib.ExitStack()
         root = Path(self.stack.enter_context(tempfile.TemporaryDirectory())) / "volume"
         patch = self.stack.enter_context(pytest.MonkeyPatch.context())
         for module in (block_index, block_store):  # else most of the time goes into making directories
             patch.setattr(module, "DIRECTORIES", 2)
+        patch.setattr(pinned_files, "_FILES_MAX", synced_singly)
         self.datanode = Datanode(root, patch)
         self.known: dict[BlockId, bytes] = {}
         """Acknowledged, and not deleted or told to be lost."""
