@@ -51,7 +51,7 @@ class Disk(ABC):
     def read_in_memory(self, fd: int, buffer: bytearray | memoryview, position: int) -> int:
         """Fill the buffer as far as the page cache allows, and return the byte count (preadv2(2), RWF_NOWAIT).
 
-        Raises BlockingIOError if the first byte is not cached; the kernel then starts reading it.
+        Raises BlockingIOError if the first byte is not cached. Some kernels then start reading it, but not Linux 6.1.
         """
 
     def can_sync_filesystem(self, fd: int) -> bool:

@@ -65,6 +65,8 @@ class OpenBlock:
         self.references = 0
         """The number of current users. The store maintains it under its lock."""
         self.cached = False
+        self.can_poll = False
+        """Whether `look_in_memory` has last failed only because the data was not cached."""
         self._reads_ahead = True
         try:
             self.footer: Final = self._read_footer()
@@ -145,7 +147,8 @@ class OpenBlock:
             try:
                 if self._disk.read_in_memory(self.file.fileno(), view, position) != len(view):
                     return None
-            except OSError:  # not cached, or RWF_NOWAIT is unsupported; `read` reports real errors
+            except OSError as error:  # `read` reports real errors
+                self.can_poll = error.errno == errno.EAGAIN
                 return None
             check_slices(self.footer, position, view)
         return buffer[start - low : end - low]

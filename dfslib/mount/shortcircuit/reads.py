@@ -38,6 +38,12 @@ _SMALL_BYTES: Final = 64 << 10
 """Only reads up to this size trigger read-ahead here. For larger ones, the kernel and `will_need` do."""
 _WINDOW_FIRST: Final = 64 << 10
 _WINDOW_MAX: Final = 1 << 20
+_POLLS: Final = 40
+"""How many event loop iterations a small read waits for the disk before a thread takes over: about 0.5 ms. An SSD
+answers sooner than a thread can be woken and report back.
+"""
+_UNPOLLED: Final = 64
+"""How many reads go straight to a thread after polling has failed, as it always does on a rotating disk."""
 _FOUND_MAX: Final = 256 << 10
 """The largest read served on the event loop. Copying and verifying more costs more than a switch to a thread."""
 _BUFFER_BYTES: Final = _FOUND_MAX + (128 << 10)
@@ -89,6 +95,7 @@ class LocalBlocks:
         self._avoided: OrderedDict[BlockId, float] = OrderedDict()
         """Blocks whose local read failed, with the time until which to avoid them."""
         self._late = 0
+        self._unpolled = 0
         self._buffer = memoryview(bytearray(_BUFFER_BYTES))
 
     def use(self, nodes: Sequence[Node]) -> None:
@@ -117,6 +124,9 @@ class LocalBlocks:
         if file is None or end > file.opened.size or end - start > _FOUND_MAX:
             return None
         self._read_on(file, start, end)
+        return self._look(file, start, end)
+
+    def _look(self, file: LocalFile, start: int, end: int) -> memoryview | None:
         try:
             return file.opened.look_in_memory(start, end, self._buffer)
         except BadBlock:
@@ -129,11 +139,26 @@ class LocalBlocks:
         return reading
 
     def lend(self, block: BlockId, start: int, end: int, holders: Sequence[NodeId], found: Found) -> None:
-        """Like `read`, but call `found` in the worker thread, while the data is in its CPU cache.
+        """Like `read`, but call `found` in the thread that reads, while the data is in its CPU cache.
 
         The data is valid only during that call.
         """
-        self._start(block, holders, Lending(start, end, found))
+        reading, file = Lending(start, end, found), self._files.find(block)
+        if file is None or end - start > _SMALL_BYTES or not file.opened.can_poll or self._unpolled:
+            self._unpolled = max(0, self._unpolled - 1)
+            self._start(block, holders, reading)
+        else:
+            file.opened.will_need(start, end)
+            asyncio.get_running_loop().call_soon(self._poll, file, holders, reading, _POLLS)
+
+    def _poll(self, file: LocalFile, holders: Sequence[NodeId], reading: Reading, polls_left: int) -> None:
+        if file.is_kept and (data := self._look(file, reading.start, reading.end)) is not None:
+            reading.deliver(data)
+        elif file.is_kept and polls_left:
+            asyncio.get_running_loop().call_soon(self._poll, file, holders, reading, polls_left - 1)
+        else:
+            self._unpolled = _UNPOLLED
+            self._start(file.opened.block, holders, reading)
 
     def _start(self, block: BlockId, holders: Sequence[NodeId], reading: Reading) -> None:
         reading.timer = asyncio.get_running_loop().call_later(_LATE_S, self._is_late, reading)

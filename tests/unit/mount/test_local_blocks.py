@@ -6,6 +6,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import ctypes
+import errno
 import itertools
 import mmap
 import os
@@ -16,6 +17,7 @@ import time
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterator
 from functools import partial
 from pathlib import Path
+from unittest.mock import patch
 
 import msgspec
 import pytest
@@ -129,6 +131,32 @@ def test_any_range_has_the_bytes_that_were_stored(tmp_path: Path, seed: int) -> 
             assert await here.read(0, 100, SMALL) == OTHER
             assert not here.blocks.has(BlockId(-1), here.holders), "a part of a block"
             here.blocks.will_need(BLOCK, 0, len(DATA), here.holders)
+
+    run(test())
+
+
+@pytest.mark.parametrize(
+    ("error", "misses", "needs_thread"),
+    [(errno.EAGAIN, 5, False), (errno.EAGAIN, 1000, True), (errno.ENOTSUP, 5, True)],
+)
+def test_a_small_read_needs_a_thread_only_if_the_disk_is_slow_or_cannot_be_polled(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, error: int, misses: int, needs_thread: bool
+) -> None:
+    attempts, read_in_memory = itertools.count(), DISK.read_in_memory
+
+    def read_late(fd: int, buffer: memoryview, position: int) -> int:
+        if next(attempts) < misses:
+            raise OSError(error, os.strerror(error))
+        return read_in_memory(fd, buffer, position)
+
+    async def test() -> None:
+        async with host(tmp_path) as (_, here):
+            await here.read(0, len(DATA))
+            monkeypatch.setattr(DISK, "read_in_memory", read_late)
+            with patch.object(OpenBlock, "lend", autospec=True, side_effect=OpenBlock.lend) as in_thread:
+                assert here.blocks.find(BLOCK, 8192, 12288) is None
+                assert await here.borrow(8192, 12288) == DATA[8192:12288]
+            assert in_thread.called == needs_thread
 
     run(test())
 
