@@ -9,7 +9,7 @@ from __future__ import annotations
 import errno
 import os
 import re
-from collections.abc import Iterator
+from collections.abc import Generator, Iterator
 from typing import Final
 
 import urllib3.exceptions
@@ -60,7 +60,7 @@ class RemoteContent:
                 if not retries.pause(failure.reason):
                     raise failure.as_os_error(self._filename) from failure
 
-    def pieces(self, start: int = 0, end: int | None = None) -> Iterator[bytes]:
+    def pieces(self, start: int = 0, end: int | None = None) -> Generator[bytes, None, None]:
         """Yield the bytes from `start` up to `end` (default: the end of the file) in chunks.
 
         Raises ContentChanged, the OSError that a server reports, or ConnectionError if none responds in time.

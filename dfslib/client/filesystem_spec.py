@@ -11,30 +11,36 @@ import glob
 import os
 import posixpath
 from collections.abc import Callable, Iterator
-from pathlib import PurePosixPath
+from contextlib import AbstractContextManager, closing, nullcontext
+from functools import partial
+from itertools import chain
+from pathlib import Path, PurePosixPath
 from typing import Any, ClassVar, cast
 
 from fsspec import AbstractFileSystem
-from fsspec.callbacks import Callback
+from fsspec.callbacks import Callback, NoOpCallback
 from fsspec.compression import compr
 from fsspec.core import get_compression
 from fsspec.implementations.local import LocalFileSystem, make_path_posix
 from fsspec.utils import infer_storage_options, stringify_path
 
+from dfslib.client.content import RemoteContent
 from dfslib.client.copying import check_not_inside
 from dfslib.client.file_objects import BinaryReader, RemoteTextWriter, RemoteWriter, TextReader
 from dfslib.client.fsspec_files import DfsReader, DfsWriter
 from dfslib.client.fsspec_patterns import looks_like_pattern, pattern_of, transfer_pairs
 from dfslib.client.namenode import HttpNameNode
 from dfslib.client.operations import Operations
+from dfslib.client.parallel import Tally, Workers
 from dfslib.client.results import FileInfo
-from dfslib.client.transfers import TransferOptions
+from dfslib.client.transfers import JOBS, TransferOptions
 from dfslib.client.trees.moving import remove_copied, require_no_link
 from dfslib.client.trees.remote_side import RemoteSide
 from dfslib.server_urls import DEFAULT_PORT, server_url
 
 Details = dict[str, Any]
 OnError = str | Callable[[OSError], object] | None
+_SMALL_BYTES = 1 << 20
 _NOTHING_THERE = (errno.ENOENT, errno.ENOTDIR, errno.ELOOP, errno.ENAMETOOLONG)
 
 
@@ -320,7 +326,28 @@ class DfsFileSystem(AbstractFileSystem):  # type: ignore[misc]  # it has no type
         if isinstance(lpath, str) and looks_like_pattern(self, rpath):
             into = lpath.endswith(("/", os.sep)) or LocalFileSystem().isdir(lpath)
             rpath, lpath = transfer_pairs(self, rpath, make_path_posix(lpath), into, recursive, maxdepth)
-        super().get(rpath, lpath, recursive, Callback.as_callback(callback), maxdepth, **options)
+        with self._parallel(callback) as workers:
+            super().get(rpath, lpath, recursive, Callback.as_callback(callback), maxdepth, workers=workers, **options)
+
+    def get_file(
+        self, rpath: str, lpath: Any = None, *more: Any, workers: Workers | None = None, **options: Any
+    ) -> None:
+        is_plain = workers is not None and isinstance(lpath, str) and options.keys() <= {"callback"}
+        generic = partial(super().get_file, rpath, lpath, *more, **options)
+        _run(workers, partial(self._download, rpath, Path(lpath)) if is_plain else generic)
+
+    def _download(self, path: str, local: Path) -> None:
+        """Download a file, or create a directory, without the two lookups of fsspec's `get_file`."""
+        pieces = RemoteContent(self._dfs.transport, self._strip_protocol(path)).pieces()
+        try:
+            first = next(pieces, b"")
+        except IsADirectoryError:
+            local.mkdir(parents=True, exist_ok=True)
+            return
+        with closing(pieces):
+            local.parent.mkdir(parents=True, exist_ok=True)
+            with local.open("wb") as file:
+                file.writelines(chain([first], pieces))
 
     def put(
         self,
@@ -337,7 +364,29 @@ class DfsFileSystem(AbstractFileSystem):  # type: ignore[misc]  # it has no type
             lpath, rpath = transfer_pairs(local, lpath, self._strip_protocol(rpath), into, recursive, maxdepth)
         elif isinstance(rpath, str) and isinstance(lpath, list):
             lpath = [glob.escape(one) if looks_like_pattern(local, one) else one for one in map(stringify_path, lpath)]
-        super().put(lpath, rpath, recursive, Callback.as_callback(callback), maxdepth, **options)
+        with self._parallel(callback) as workers:
+            super().put(lpath, rpath, recursive, Callback.as_callback(callback), maxdepth, workers=workers, **options)
+
+    def put_file(
+        self, lpath: str, rpath: str, callback: Callback | None = None, mode: str = "overwrite",
+        workers: Workers | None = None, **options: Any,
+    ) -> None:  # fmt: skip
+        """Upload a file. A small one takes one request, instead of the four of fsspec's version."""
+        progress, local = Callback.as_callback(callback), Path(lpath)
+
+        def put_small() -> None:
+            data = local.read_bytes()
+            progress.set_size(len(data))
+            self.pipe_file(rpath, data, mode)
+            progress.relative_update(len(data))
+
+        is_small = not options and local.is_file() and local.stat().st_size <= _SMALL_BYTES
+        _run(workers, put_small if is_small else partial(super().put_file, lpath, rpath, progress, mode, **options))
+
+    def _parallel(self, callback: Callback | None) -> AbstractContextManager[Workers | None]:
+        """Return threads for the files of one transfer, or None if a callback or transaction needs them in order."""
+        is_ordered = self._intrans or not isinstance(Callback.as_callback(callback), NoOpCallback)
+        return nullcontext() if is_ordered else Workers(JOBS, Tally(None))
 
     # Content
 
@@ -413,6 +462,13 @@ class DfsFileSystem(AbstractFileSystem):  # type: ignore[misc]  # it has no type
         if "r" in mode and not autocommit:  # fsspec registers the other modes itself
             self.transaction.files.append(writer)
         return writer
+
+
+def _run(workers: Workers | None, task: Callable[[], None]) -> None:
+    if workers is None:
+        task()
+    else:
+        workers.submit(task)
 
 
 def _details(path: str, entry: FileInfo, target: FileInfo) -> Details:
