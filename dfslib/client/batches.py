@@ -5,6 +5,7 @@ from __future__ import annotations
 import errno
 import io
 from collections.abc import Iterable, Iterator
+from contextlib import suppress
 from itertools import islice
 from typing import Any, BinaryIO, Final
 from urllib.parse import urljoin
@@ -13,6 +14,7 @@ from dfslib.client import remote_paths
 from dfslib.client.bodies import Body
 from dfslib.client.content import RemoteContent
 from dfslib.client.remote_paths import RemotePath
+from dfslib.client.results import FileInfo
 from dfslib.client.transport import NoAnswer, Transport, error_of, failure_of, os_error, read_all
 from dfslib.errors import DfsError, Exported
 from dfslib.wire import messages, routes, tar
@@ -33,7 +35,7 @@ def read_many(transport: Transport, paths: Iterable[RemotePath]) -> Iterator[tup
         retries = transport.retries()
         while some:
             try:
-                for data in _read(transport, some):
+                for data in _read(transport, [messages.BatchPart(_encoded(path)) for path in some]):
                     retries.progressed()
                     yield some.pop(0), data
             except NoAnswer as failure:
@@ -48,12 +50,24 @@ def read_many(transport: Transport, paths: Iterable[RemotePath]) -> Iterator[tup
                     raise os_error(refusal, refusal.path or None) from refusal
 
 
-def _read(transport: Transport, paths: list[RemotePath]) -> Iterator[bytes]:
-    """Request the files at `paths` in one batch, without retries, and yield their contents.
+def read_unchanged(transport: Transport, files: Iterable[tuple[RemotePath, FileInfo]]) -> list[bytes]:
+    """Return the content of the listed versions of these files, from one request without retries.
 
-    Raises NoAnswer or DfsError.
+    The list ends at the first failure. Read the other files singly, which waits for servers and reports each error.
     """
-    wanted = [messages.BatchPart(encode_path(remote_paths.to_bytes(path))) for path in paths]
+    wanted = [messages.BatchPart(_encoded(path), etag=info.etag) for path, info in files]
+    found: list[bytes] = []
+    with suppress(NoAnswer, DfsError, OSError):
+        found.extend(_read(transport, wanted))
+    return found
+
+
+def _encoded(path: RemotePath) -> str:
+    return encode_path(remote_paths.to_bytes(path))
+
+
+def _read(transport: Transport, wanted: list[messages.BatchPart]) -> Iterator[bytes]:
+    """Request the files in one batch, without retries, and yield their contents. Raises NoAnswer or DfsError."""
     server = transport.url
     url = server[:-1] + routes.BATCH
     found = transport.stream_with_token("POST", url, {}, may_repeat=True)
@@ -66,7 +80,7 @@ def _read(transport: Transport, paths: list[RemotePath]) -> Iterator[bytes]:
         if answer.status_code != 200:
             raise error_of(answer, read_all(answer, url), url)
         archive: BinaryIO = io.BufferedReader(_Bytes(answer.raw, url), _PIECE_BYTES)
-        for _ in wanted:  # not `paths`, which the caller shortens meanwhile
+        for _ in wanted:
             yield _next_file(archive, url)
     finally:
         answer.close()

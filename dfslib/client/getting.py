@@ -41,11 +41,21 @@ class Downloader:
         for part in left:
             part.unlink()
 
-    def get(self, operations: Operations, remote: str, local: str, info: FileInfo, set_metadata: SetMetadata) -> None:
-        """Download the DFS file `remote`, atomically replacing `local`. Raises OSError, or Stopped if cancelled."""
+    def get(
+        self, operations: Operations, remote: str, local: str, info: FileInfo, set_metadata: SetMetadata,
+        data: bytes | None = None,
+    ) -> None:  # fmt: skip
+        """Download the DFS file `remote`, atomically replacing `local`. Raises OSError, or Stopped if cancelled.
+
+        `data` is the content of a small file, if a batch has fetched it.
+        """
         part = self._open_part(local, info)
         try:
-            info = self._fill(part, operations, remote, local, info)
+            if data is not None and len(data) == info.size:
+                part.write(data)
+                self._tally.add(len(data), local)
+            else:
+                info = self._fill(part, operations, remote, local, info)
             part.finish(lambda descriptor: set_metadata(descriptor, info))
         except OSError:
             if part.resumable:

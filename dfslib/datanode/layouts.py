@@ -19,7 +19,7 @@ import msgspec
 
 from dfslib.datanode.namenode_client import NamenodeClient
 from dfslib.errors import InputOutput
-from dfslib.model import BLOCK_SIZE, SHORT_EXTENT_BYTES, TAIL_BYTES, BlockId, InodeId
+from dfslib.model import BLOCK_SIZE, SHORT_EXTENT_BYTES, TAIL_BYTES, Attr, BlockId, FileType, InodeId, format_etag
 from dfslib.wire.inline_layouts import decode_inline
 from dfslib.wire.messages import LayoutBody
 
@@ -69,6 +69,11 @@ def count_short_tail(pieces: Sequence[BodyPiece]) -> int:
     """
     lengths = takewhile(lambda length: length < SHORT_EXTENT_BYTES, map(len, reversed(pieces[-_SHORT_MAX:])))
     return sum(1 for _ in takewhile(lambda total: total <= TAIL_BYTES, accumulate(lengths)))
+
+
+def etag_of(body: LayoutBody) -> str:
+    """Return the entity tag of the file version that a layout describes."""
+    return format_etag(Attr(ino=InodeId(body.ino), type=FileType.FILE, mode=0, version=body.version))
 
 
 class VersionLayout:

@@ -503,11 +503,15 @@ class LayoutBody(msgspec.Struct, frozen=True):
 
 
 class BatchPart(msgspec.Struct, frozen=True):
-    """Bytes [start, end) of a file in a batch download. `path` is absolute and percent-encoded as in a URL."""
+    """Bytes [start, end) of a file in a batch download. `path` is absolute and percent-encoded as in a URL.
+
+    With `etag`, the request fails unless the file has that entity tag.
+    """
 
     path: str
     start: Amount = 0
     end: Amount | None = None
+    etag: str = ""
 
 
 class BatchBody(msgspec.Struct, frozen=True):

@@ -6,11 +6,15 @@ import io
 import json
 import tarfile
 from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
 from typing import Any
+from unittest.mock import patch
 
 import pytest
 import requests
 
+from dfslib.client import batches, getting
+from dfslib.client.batches import read_unchanged
 from dfslib.client.connections import Response
 from http_client import HttpNameNode
 from tests.cluster.real_cluster import Cluster, MakeCluster
@@ -78,3 +82,30 @@ def test_a_datanode_that_dies_is_no_end(make_cluster: MakeCluster) -> None:
             cluster.datanodes[0].kill()
         found.append((read, data.decode()))
     assert found == [(path, path) for path in paths]
+
+
+def small_tree(dfs: HttpNameNode, top: str) -> dict[str, bytes]:
+    files = {f"file{number}": b"%d" % number * 100 for number in range(20)}
+    for name, data in files.items():
+        dfs.tee(f"{top}/{name}", data, parents=True)
+    return files
+
+
+def test_the_small_files_of_a_tree_are_downloaded_together(dfs: HttpNameNode, tmp_path: Path) -> None:
+    files = small_tree(dfs, "/together")
+    with patch.object(getting, "RemoteContent", side_effect=AssertionError("a file was downloaded singly")):
+        dfs.get("/together", tmp_path / "copy")
+    assert {path.name: path.read_bytes() for path in (tmp_path / "copy").iterdir()} == files
+
+
+def test_a_file_that_changes_after_it_was_listed_arrives_with_its_new_time(dfs: HttpNameNode, tmp_path: Path) -> None:
+    files = small_tree(dfs, "/changing") | {"file3": b"x" * 100}
+
+    def change_first(*arguments: Any) -> list[bytes]:
+        dfs.tee("/changing/file3", files["file3"])
+        return read_unchanged(*arguments)
+
+    with patch.object(batches, "read_unchanged", change_first):
+        dfs.get("/changing", tmp_path / "copy")
+    assert {path.name: path.read_bytes() for path in (tmp_path / "copy").iterdir()} == files
+    assert (tmp_path / "copy/file3").stat().st_mtime_ns == dfs.stat("/changing/file3").mtime_ns

@@ -3,7 +3,7 @@
 Operations on DFS are sent in batches where possible. A batch is one transaction, and first creates the directories that
 it needs, so batches may arrive in any order. A failed batch changes nothing, and its operations are then run one by
 one. That identifies the entries at fault, and also works in exports. Operations outside a batch create their
-directories on demand as well.
+directories on demand as well. Small downloads are batched too: one request fetches their content.
 """
 
 from __future__ import annotations
@@ -14,7 +14,8 @@ import os
 import stat
 import threading
 from collections.abc import Container, Iterator
-from typing import Final
+from itertools import zip_longest
+from typing import Final, cast
 
 import msgspec
 from msgspec.structs import replace
@@ -142,7 +143,7 @@ class Carrier:
         self._run = run
         self._tally = run.tally
         self._setting_up = threading.Lock()
-        self._may_batch = isinstance(b, RemoteSide) and not run.options.checked
+        self._may_batch = not run.options.checked
         rate = run.options.rate_bytes_s
         self._batch_bytes_max = _BATCH_BYTES if rate is None else min(_BATCH_BYTES, rate // 16)
         self._batch: list[Step] = []
@@ -203,9 +204,11 @@ class Carrier:
     def _is_batchable(self, step: Step) -> bool:
         if not self._may_batch or not step.path or step.if_equal is not None:
             return False
+        source = step.source
+        if isinstance(self._b, LocalSide):
+            return step.action is Action.WRITE and isinstance(source, FileInfo) and _is_small_and_dense(source)
         if step.action not in (Action.WRITE, Action.COPY):
             return True
-        source = step.source
         if _has_other_names(step.present):
             return False
         if isinstance(source, FileInfo):
@@ -215,7 +218,18 @@ class Carrier:
     def _flush(self) -> None:
         steps, self._batch, self._batch_bytes = self._batch, [], 0
         if steps:
-            self._run.workers.submit(functools.partial(self._run_batch, steps))
+            run = self._download_batch if isinstance(self._b, LocalSide) else self._run_batch
+            self._run.workers.submit(functools.partial(run, steps))
+
+    def _download_batch(self, steps: list[Step]) -> None:
+        from dfslib.client.batches import read_unchanged  # imported on demand: tarfile is slow to load
+
+        assert isinstance(self._a, RemoteSide)
+        files = [(self._a.place(step.path), cast(FileInfo, step.source)) for step in steps]
+        contents = read_unchanged(self._a.operations.transport, files) if len(steps) > 1 else []
+        for step, data in zip_longest(steps, contents):
+            self._tally.check()
+            self._run_alone(step, data)
 
     def _run_batch(self, steps: list[Step]) -> None:
         with self._run.batches:
@@ -304,7 +318,8 @@ class Carrier:
 
     # Single steps
 
-    def _run_alone(self, step: Step) -> None:
+    def _run_alone(self, step: Step, data: bytes | None = None) -> None:
+        """Run one operation, and report its failure. `data` is the content for a download, if it is known."""
         try:
             if step.if_equal is not None and same_content(self._a, self._b, step.path, self._tally):
                 self._run.count(skipped=1)
@@ -312,14 +327,14 @@ class Carrier:
                 self._set(step, step.if_equal)
                 return
             if self.prepare(step.directory):
-                self._apply(step)
+                self._apply(step, data)
                 return
         except OSError as error:
             self._run.fail(error)
         if step.source.st_nlink > 1 and not stat.S_ISDIR(step.source.st_mode):
             self.failed_links.add(step.path)
 
-    def _apply(self, step: Step) -> None:
+    def _apply(self, step: Step, data: bytes | None) -> None:
         source = step.source
         if step.action is Action.SET:
             self._set(step, step.metadata)
@@ -330,14 +345,14 @@ class Carrier:
             self._b.make_node(step.path, source, target)
             self._set(step, step.metadata)
         else:
-            size = self._download(step) if isinstance(self._b, LocalSide) else self._store(step)
+            size = self._download(step, data) if isinstance(self._b, LocalSide) else self._store(step)
             self._run.options.on_file(self._a.place(step.path), size)
 
     def _set(self, step: Step, metadata: Metadata) -> None:
         if not self._b.set_metadata(step.path, metadata, is_link=stat.S_ISLNK(step.source.st_mode)):
             self._run.count(owners_dropped=1)
 
-    def _download(self, step: Step) -> int:
+    def _download(self, step: Step, data: bytes | None) -> int:
         assert isinstance(self._a, RemoteSide) and isinstance(step.source, FileInfo)
         given = self._b.place(step.path)
         local = given if step.path else special_files.resolved(given)  # a link that the user names is followed
@@ -351,7 +366,7 @@ class Carrier:
             if not step.path and special_files.is_special(local):
                 self._run.downloader.write_into(*arguments)
             else:
-                self._run.downloader.get(*arguments, set_metadata)
+                self._run.downloader.get(*arguments, set_metadata, data)
         except OSError as error:
             if error.filename == local:
                 error.filename = given
@@ -398,6 +413,10 @@ def _unprepared(directory: Directory | None, known: Container[Directory] = ()) -
 def _setup_of(directory: Directory) -> Change:
     action = Action.SET if directory.exists else Action.MAKE
     return Change(action, os.fsencode(directory.path), FileType.DIRECTORY, directory.setup or Metadata())
+
+
+def _is_small_and_dense(file: FileInfo) -> bool:
+    return file.ino < FIRST_EXPORT_INODE and 0 < file.size <= min(file.allocated, FILE_BYTES_MAX)
 
 
 def _has_other_names(found: Status | None) -> bool:

@@ -11,15 +11,15 @@ from urllib.parse import quote_from_bytes
 
 from aiohttp import web
 
-from dfslib.datanode.layouts import VersionLayout
+from dfslib.datanode.layouts import VersionLayout, etag_of
 from dfslib.datanode.services import SERVICES
 from dfslib.datanode.web.archive import Archive, Member
 from dfslib.datanode.web.tree_walk import Found, TreeWalk
-from dfslib.errors import InvalidArgument
+from dfslib.errors import ConditionFailed, InvalidArgument
 from dfslib.transfer.body import whole_body
 from dfslib.transfer.http_errors import Handler
 from dfslib.wire import tar
-from dfslib.wire.messages import AttrBody, BatchBody, decode
+from dfslib.wire.messages import AttrBody, BatchBody, BatchPart, LayoutBody, decode
 from dfslib.wire.paths import decode_component, parse_query
 
 _TYPES: Final = {
@@ -89,12 +89,15 @@ async def get_batch(request: web.Request) -> web.StreamResponse:
     within = parse_query(request.rel_url.raw_query_string).get("within", b"")
     batch = decode(await whole_body(request, _BATCH_BYTES_MAX), BatchBody)
     bodies = await services.namenode.layouts(batch.files, within)
+    for part, body in zip(batch.files, bodies, strict=True):
+        if body is not None:
+            _require_etag(part, body)
     response = web.StreamResponse(headers={"Content-Type": "application/x-tar"})
     await response.prepare(request)
     archive = Archive(services, response, request.rel_url.raw_query_string)
     try:
         for part, body in zip(batch.files, bodies, strict=True):
-            layout = VersionLayout(body or await services.namenode.layout_of(part, within))
+            layout = VersionLayout(body or _require_etag(part, await services.namenode.layout_of(part, within)))
             end = layout.body.size if part.end is None else min(part.end, layout.body.size)
             start = min(part.start, end)
             name = decode_component(part.path).lstrip(b"/")
@@ -104,6 +107,12 @@ async def get_batch(request: web.Request) -> web.StreamResponse:
     except Exception as error:  # noqa: BLE001 - after the headers, aborting is the only way to report it
         await archive.abort(request, error)
     return response
+
+
+def _require_etag(part: BatchPart, body: LayoutBody) -> LayoutBody:
+    if part.etag and part.etag != etag_of(body):
+        raise ConditionFailed("the file no longer has the requested etag", part.path)
+    return body
 
 
 def member_of(path: bytes, entry: AttrBody) -> tarfile.TarInfo | None:

@@ -11,12 +11,12 @@ from typing import Final
 
 from aiohttp import web
 
-from dfslib.datanode.layouts import BodyPiece, VersionLayout, collect
+from dfslib.datanode.layouts import BodyPiece, VersionLayout, collect, etag_of
 from dfslib.datanode.services import SERVICES, Services
 from dfslib.datanode.web.answers import Representation, answer
 from dfslib.datanode.web.sending import SMALL_BYTES, Replan
 from dfslib.errors import DfsError, InputOutput, InvalidArgument, NotEnoughDatanodes, NotFound, RangeNotSatisfiable
-from dfslib.model import FILE_SIZE_MAX, Attr, FileType, InodeId, format_etag
+from dfslib.model import FILE_SIZE_MAX, InodeId
 from dfslib.runtime.logs import event
 from dfslib.wire import routes
 from dfslib.wire.conditions import parse_conditions
@@ -64,11 +64,10 @@ async def get_file(request: web.Request) -> web.StreamResponse:
 
 async def _answer(request: web.Request, layout: VersionLayout, encoded: str) -> web.StreamResponse:
     body, services = layout.body, request.app[SERVICES]
-    attr = Attr(ino=InodeId(body.ino), type=FileType.FILE, mode=0, version=body.version)
     content = Representation(
         what=f"file {display(encoded)!r} (inode {body.ino})",
         size=body.size,
-        etag=format_etag(attr),
+        etag=etag_of(body),
         pieces=layout.pieces,
         mtime_ns=body.mtime_ns,
         headers=_headers(request, decode_component(encoded)),
