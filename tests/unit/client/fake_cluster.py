@@ -6,7 +6,7 @@ import os
 from collections.abc import Callable
 from typing import Any
 
-from dfslib.errors import Exists, Exported, IsADirectory, NotADirectory, NotEmpty, NotFound, NotSupported
+from dfslib.errors import Exists, Exported, IsADirectory, NotADirectory, NotEmpty, NotFound
 from dfslib.model import Attr, FileType, InodeId, format_etag
 from dfslib.wire.attributes import attr_body, attr_headers
 from dfslib.wire.messages import ListingBody, encode, encode_error
@@ -132,7 +132,7 @@ class FakeCluster:
     def _post(self, name: bytes, query: dict[str, bytes], seen: Seen) -> Reply:
         match query.get("op"):
             case None:  # a batch download; the client then reads the files singly
-                raise NotSupported
+                raise NotFound
             case b"mkdir":
                 if name in self.attrs:
                     raise Exists
