@@ -29,11 +29,12 @@ from dfslib.client.copying import check_not_inside
 from dfslib.client.file_objects import BinaryReader, RemoteTextWriter, RemoteWriter, TextReader
 from dfslib.client.fsspec_files import DfsReader, DfsWriter
 from dfslib.client.fsspec_patterns import looks_like_pattern, pattern_of, transfer_pairs
+from dfslib.client.fsspec_transfers import Transfers
 from dfslib.client.namenode import HttpNameNode
 from dfslib.client.operations import Operations
-from dfslib.client.parallel import Tally, Workers
+from dfslib.client.parallel import Tally
 from dfslib.client.results import FileInfo
-from dfslib.client.transfers import JOBS, TransferOptions
+from dfslib.client.transfers import TransferOptions
 from dfslib.client.trees.moving import remove_copied, require_no_link
 from dfslib.client.trees.remote_side import RemoteSide
 from dfslib.server_urls import DEFAULT_PORT, server_url
@@ -326,17 +327,18 @@ class DfsFileSystem(AbstractFileSystem):  # type: ignore[misc]  # it has no type
         if isinstance(lpath, str) and looks_like_pattern(self, rpath):
             into = lpath.endswith(("/", os.sep)) or LocalFileSystem().isdir(lpath)
             rpath, lpath = transfer_pairs(self, rpath, make_path_posix(lpath), into, recursive, maxdepth)
-        with self._parallel(callback) as workers:
-            super().get(rpath, lpath, recursive, Callback.as_callback(callback), maxdepth, workers=workers, **options)
+        with self._parallel(callback, options) as later:
+            super().get(rpath, lpath, recursive, Callback.as_callback(callback), maxdepth, later=later, **options)
 
     def get_file(
-        self, rpath: str, lpath: Any = None, *more: Any, workers: Workers | None = None, **options: Any
+        self, rpath: str, lpath: Any = None, *more: Any, later: Transfers | None = None, **options: Any
     ) -> None:
-        is_plain = workers is not None and isinstance(lpath, str) and options.keys() <= {"callback"}
-        generic = partial(super().get_file, rpath, lpath, *more, **options)
-        _run(workers, partial(self._download, rpath, Path(lpath)) if is_plain else generic)
+        if later is not None and isinstance(lpath, str | os.PathLike):
+            later.add(os.path.realpath(lpath), partial(self._download, rpath, Path(lpath), later.tally))
+        else:
+            super().get_file(rpath, lpath, *more, **options)
 
-    def _download(self, path: str, local: Path) -> None:
+    def _download(self, path: str, local: Path, tally: Tally) -> None:
         """Download a file, or create a directory, without the two lookups of fsspec's `get_file`."""
         pieces = RemoteContent(self._dfs.transport, self._strip_protocol(path)).pieces()
         try:
@@ -347,7 +349,9 @@ class DfsFileSystem(AbstractFileSystem):  # type: ignore[misc]  # it has no type
         with closing(pieces):
             local.parent.mkdir(parents=True, exist_ok=True)
             with local.open("wb") as file:
-                file.writelines(chain([first], pieces))
+                for piece in chain([first], pieces):
+                    file.write(piece)
+                    tally.check()
 
     def put(
         self,
@@ -364,12 +368,12 @@ class DfsFileSystem(AbstractFileSystem):  # type: ignore[misc]  # it has no type
             lpath, rpath = transfer_pairs(local, lpath, self._strip_protocol(rpath), into, recursive, maxdepth)
         elif isinstance(rpath, str) and isinstance(lpath, list):
             lpath = [glob.escape(one) if looks_like_pattern(local, one) else one for one in map(stringify_path, lpath)]
-        with self._parallel(callback) as workers:
-            super().put(lpath, rpath, recursive, Callback.as_callback(callback), maxdepth, workers=workers, **options)
+        with self._parallel(callback, options) as later:
+            super().put(lpath, rpath, recursive, Callback.as_callback(callback), maxdepth, later=later, **options)
 
     def put_file(
         self, lpath: str, rpath: str, callback: Callback | None = None, mode: str = "overwrite",
-        workers: Workers | None = None, **options: Any,
+        later: Transfers | None = None, **options: Any,
     ) -> None:  # fmt: skip
         """Upload a file. A small one takes one request, instead of the four of fsspec's version."""
         progress, local = Callback.as_callback(callback), Path(lpath)
@@ -381,12 +385,16 @@ class DfsFileSystem(AbstractFileSystem):  # type: ignore[misc]  # it has no type
             progress.relative_update(len(data))
 
         is_small = not options and local.is_file() and local.stat().st_size <= _SMALL_BYTES
-        _run(workers, put_small if is_small else partial(super().put_file, lpath, rpath, progress, mode, **options))
+        task = put_small if is_small else partial(super().put_file, lpath, rpath, progress, mode, **options)
+        if later is None:
+            task()
+        else:  # a large upload in a thread would go on after Ctrl-C, and replace its target
+            later.add(self._strip_protocol(rpath), task, in_thread=is_small or local.is_dir())
 
-    def _parallel(self, callback: Callback | None) -> AbstractContextManager[Workers | None]:
-        """Return threads for the files of one transfer, or None if a callback or transaction needs them in order."""
-        is_ordered = self._intrans or not isinstance(Callback.as_callback(callback), NoOpCallback)
-        return nullcontext() if is_ordered else Workers(JOBS, Tally(None))
+    def _parallel(self, callback: Callback | None, options: dict[str, Any]) -> AbstractContextManager[Transfers | None]:
+        """Return a collector for the files of one call, or None if a callback, option or transaction needs order."""
+        is_ordered = self._intrans or options or not isinstance(Callback.as_callback(callback), NoOpCallback)
+        return nullcontext() if is_ordered else Transfers()
 
     # Content
 
@@ -462,13 +470,6 @@ class DfsFileSystem(AbstractFileSystem):  # type: ignore[misc]  # it has no type
         if "r" in mode and not autocommit:  # fsspec registers the other modes itself
             self.transaction.files.append(writer)
         return writer
-
-
-def _run(workers: Workers | None, task: Callable[[], None]) -> None:
-    if workers is None:
-        task()
-    else:
-        workers.submit(task)
 
 
 def _details(path: str, entry: FileInfo, target: FileInfo) -> Details:
