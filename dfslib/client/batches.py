@@ -12,7 +12,7 @@ from urllib.parse import urljoin
 
 from dfslib.client import remote_paths
 from dfslib.client.bodies import Body
-from dfslib.client.content import RemoteContent
+from dfslib.client.content import STALL_S, RemoteContent
 from dfslib.client.remote_paths import RemotePath
 from dfslib.client.results import FileInfo
 from dfslib.client.transport import NoAnswer, Transport, error_of, failure_of, os_error, read_all
@@ -58,7 +58,7 @@ def read_unchanged(transport: Transport, files: Iterable[tuple[RemotePath, FileI
     wanted = [messages.BatchPart(_encoded(path), etag=info.etag) for path, info in files]
     found: list[bytes] = []
     with suppress(NoAnswer, DfsError, OSError):
-        found.extend(_read(transport, wanted))
+        found.extend(_read(transport, wanted, min(STALL_S, transport.timeout_s)))
     return found
 
 
@@ -66,8 +66,11 @@ def _encoded(path: RemotePath) -> str:
     return encode_path(remote_paths.to_bytes(path))
 
 
-def _read(transport: Transport, wanted: list[messages.BatchPart]) -> Iterator[bytes]:
-    """Request the files in one batch, without retries, and yield their contents. Raises NoAnswer or DfsError."""
+def _read(transport: Transport, wanted: list[messages.BatchPart], stall_s: float | None = None) -> Iterator[bytes]:
+    """Request the files in one batch, without retries, and yield their contents. Raises NoAnswer or DfsError.
+
+    `stall_s` is how long the datanode may stay silent, by default the transport's timeout.
+    """
     server = transport.url
     url = server[:-1] + routes.BATCH
     found = transport.stream_with_token("POST", url, {}, may_repeat=True)
@@ -75,7 +78,7 @@ def _read(transport: Transport, wanted: list[messages.BatchPart]) -> Iterator[by
     if found.status_code != 307:
         raise error_of(found, data, url)
     url = urljoin(url, found.headers["Location"])
-    answer = transport.stream("POST", url, {}, Body(messages.encode(messages.BatchBody(wanted))))
+    answer = transport.stream("POST", url, {}, Body(messages.encode(messages.BatchBody(wanted))), stall_s)
     try:
         if answer.status_code != 200:
             raise error_of(answer, read_all(answer, url), url)

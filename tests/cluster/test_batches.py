@@ -109,3 +109,13 @@ def test_a_file_that_changes_after_it_was_listed_arrives_with_its_new_time(dfs: 
         dfs.get("/changing", tmp_path / "copy")
     assert {path.name: path.read_bytes() for path in (tmp_path / "copy").iterdir()} == files
     assert (tmp_path / "copy/file3").stat().st_mtime_ns == dfs.stat("/changing/file3").mtime_ns
+
+
+def test_a_batch_of_a_tree_gives_up_on_a_hung_datanode_as_soon_as_a_single_download(make_cluster: MakeCluster) -> None:
+    cluster = make_cluster(1)
+    dfs = HttpNameNode(cluster.url, timeout_s=1e6)
+    files = [(f"/hung/{name}", dfs.stat(f"/hung/{name}")) for name in small_tree(dfs, "/hung")]
+    cluster.datanodes[0].pause()
+    with patch.object(batches, "STALL_S", 0.1):
+        assert read_unchanged(dfs.transport, files) == []
+    cluster.datanodes[0].resume()
