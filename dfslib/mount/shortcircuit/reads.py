@@ -144,7 +144,8 @@ class LocalBlocks:
         The data is valid only during that call.
         """
         reading, file = Lending(start, end, found), self._files.find(block)
-        if file is None or end - start > _SMALL_BYTES or not file.opened.can_poll or self._unpolled:
+        is_small = file is not None and end - start <= _SMALL_BYTES and end <= file.opened.size
+        if file is None or not is_small or not file.opened.can_poll or self._unpolled:
             self._unpolled = max(0, self._unpolled - 1)
             self._start(block, holders, reading)
         else:

@@ -161,6 +161,17 @@ def test_a_small_read_needs_a_thread_only_if_the_disk_is_slow_or_cannot_be_polle
     run(test())
 
 
+def test_polling_returns_no_bytes_beyond_the_end_of_a_block(tmp_path: Path) -> None:
+    async def test() -> None:
+        async with host(tmp_path) as (_, here):
+            await here.read(0, len(DATA))
+            with patch.object(DISK, "read_in_memory", side_effect=BlockingIOError(errno.EAGAIN, "not cached")):
+                assert here.blocks.find(BLOCK, 0, 4096) is None
+            assert await here.borrow(len(DATA) - 3, len(DATA) + 5000) is None
+
+    run(test())
+
+
 def test_what_lies_behind_small_reads_is_read_ahead(tmp_path: Path) -> None:
     """As files that were written together do, each of which is asked for by itself."""
 
