@@ -4,12 +4,18 @@ from __future__ import annotations
 
 import os
 import random
-from asyncio import sleep
+from asyncio import Event, sleep
 from collections.abc import Sequence
 from unittest.mock import patch
 
+import pytest
+
+from dfslib.errors import DfsError
 from dfslib.model import ROOT, InodeId
+from dfslib.namenode.metadata.engine import ReadTxn
+from dfslib.namenode.operations.queries import ReadDeferred
 from dfslib.namenode.sessions.session import Session
+from dfslib.vfs.data.datanodes import Datanodes
 from dfslib.vfs.filesystem import LockOwner
 from dfslib.wire.session import STEP_BYTES_MAX
 from tests.simulation.cluster import Mount
@@ -122,3 +128,61 @@ async def test_the_block_has_the_replicas_that_the_directory_asks_for(scene: Sce
     await copy(scene, own, directory.ino, [200_000])
     await sleep(0.2)
     assert await scene.copies() == (2, 1)
+
+
+async def hang(*_: object, **__: object) -> None:
+    await Event().wait()
+
+
+@scenario(2, DFS_SESSION_GRACE="3")
+async def test_a_mount_is_not_evicted_while_its_upload_hangs(scene: Scene) -> None:
+    own, other, directory = await own_directory(scene)
+    with patch.object(Datanodes, "put", hang):
+        await copy(scene, own, directory, [200_000])
+        assert (await scene.world.run(other.process, other.vfs.lookup(caller(), directory, b"200000"))).size == 200_000
+
+
+@scenario(2)
+async def test_an_http_request_outlasts_an_upload_that_hangs(scene: Scene) -> None:
+    own, _, directory = await own_directory(scene)
+    with patch.object(Datanodes, "put", hang):
+        await copy(scene, own, directory, [200_000])
+        assert await scene.read("/own/200000") == content(200_000)
+
+
+@scenario(2)
+async def test_reading_a_piece_of_a_file_on_the_namenode_does_not_fetch_all_of_it(scene: Scene) -> None:
+    own, other, directory = await own_directory(scene)
+    for datanode in scene.datanodes:
+        scene.kill(datanode)
+    await copy(scene, own, directory, [size := STEP_BYTES_MAX - 7])
+    fetched, read_deferred = [], ReadDeferred.read
+
+    def counting(query: ReadDeferred, txn: ReadTxn) -> bytes:
+        fetched.append(len(data := read_deferred(query, txn)))
+        return data
+
+    async def read() -> None:
+        file = await other.vfs.lookup(caller(), directory, b"%d" % size)
+        opened = await other.vfs.open(caller(), file.ino, os.O_RDONLY)
+        for start in range(0, size, 100_000):
+            pieces = await other.vfs.read(opened.handle, start, 100_000)
+            assert b"".join(pieces) == content(size)[start : start + 100_000]
+
+    with patch.object(ReadDeferred, "read", counting):
+        await scene.world.run(other.process, read())
+    assert 0 < sum(fetched) < 2 * size
+
+
+@scenario(0, 3)
+async def test_a_group_without_datanodes_takes_no_large_file(scene: Scene) -> None:
+    own, _, directory = await own_directory(scene)
+
+    async def write(size: int) -> None:
+        _, opened = await own.vfs.create(caller(), directory, b"%d" % size, 0o666, os.O_WRONLY | os.O_CREAT)
+        await own.vfs.write(caller(), opened.handle, 0, content(size), append=False)
+        await own.vfs.flush(opened.handle, LockOwner(1))
+
+    await scene.world.run(own.process, write(10))
+    with pytest.raises(DfsError):
+        await scene.world.run(own.process, write(500_000))

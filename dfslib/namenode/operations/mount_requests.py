@@ -13,6 +13,7 @@ from dfslib.namenode.metadata.engine import Txn
 from dfslib.namenode.namespace import keys, records
 from dfslib.namenode.namespace.attrs import AttrChange
 from dfslib.namenode.namespace.create import NewInode
+from dfslib.namenode.namespace.deferred import add_deferred
 from dfslib.namenode.namespace.extents import add_block
 from dfslib.namenode.namespace.lookup import is_in_tree
 from dfslib.namenode.operations.attributes import SetAcl, SetAttributes
@@ -42,7 +43,7 @@ class Step(NamedTuple):
     `found` lists the inode that each name must refer to (NOTHING if it must not exist), so that the operation cannot
     remove, move or replace another client's entry. `file` is the file that it modifies; if that is gone, the operation
     is skipped, or fails if `named` is set. `version` is the mount's version of the file that loses the last name in
-    `found`, or 0.
+    `found`, or 0. `deferred` are the new blocks that hold the bytes of a write.
     """
 
     operation: Operation
@@ -51,6 +52,7 @@ class Step(NamedTuple):
     file: InodeId = wire.NOTHING
     version: int = 0
     named: bool = False
+    deferred: Sequence[Deferred] = ()
 
 
 class Follow(Operation, frozen=True):
@@ -87,6 +89,8 @@ class Follow(Operation, frozen=True):
             self._require_as_found(txn, step)
             if step.found:  # it removes a name: make that a separate event
                 txn.end_step()
+            for one in step.deferred:
+                add_deferred(txn, one.block, one.data)
             step.operation.run(txn, clamped_time(step.time_ns))
             if step.found:
                 txn.end_step()
@@ -165,9 +169,8 @@ def _step(step: wire.Step, new_block: Callable[[], BlockId]) -> Step:
     found: list[tuple[Named, InodeId]] = []
     if isinstance(request, wire.Write):
         require_pieces(request.pieces)
-        deferred = Deferred(new_block(), b"".join(piece.data for piece in request.pieces))
-        write = write_of(request, wire.placed(request.pieces, deferred.block, 0), deferred=deferred)
-        return Step(write, step.time_ns, file=step.ino, named=step.named)
+        deferred, extents = _in_deferred_blocks(request.pieces, new_block)
+        return Step(write_of(request, extents), step.time_ns, file=step.ino, named=step.named, deferred=deferred)
     if isinstance(request, wire.Commit):
         return Step(write_of(request, request.extents), step.time_ns, file=step.ino, named=step.named)
     if isinstance(request, wire.SetAttr):
@@ -179,6 +182,24 @@ def _step(step: wire.Step, new_block: Callable[[], BlockId]) -> Step:
     if isinstance(request, wire.Rename):
         found.append((Named(request.new_parent, request.new_name), step.replaced))
     return Step(operation_of(request, step.ino), step.time_ns, found, version=step.version if found else 0)
+
+
+def _in_deferred_blocks(
+    pieces: Sequence[wire.Piece], new_block: Callable[[], BlockId]
+) -> tuple[list[Deferred], list[Extent]]:
+    """Divide the pieces among blocks of up to DEFERRED_MAX bytes, because readers fetch a deferred block whole."""
+    data, size = b"".join(piece.data for piece in pieces), wire.DEFERRED_MAX
+    blocks = [Deferred(new_block(), data[start : start + size]) for start in range(0, len(data), size)]
+    extents: list[Extent] = []
+    position = 0
+    for piece in pieces:
+        offset, end = piece.offset, piece.offset + len(piece.data)
+        while offset < end:
+            index, block_offset = divmod(position, size)
+            length = min(end - offset, size - block_offset)
+            extents.append(Extent(offset, length, blocks[index].block, block_offset))
+            offset, position = offset + length, position + length
+    return blocks, extents
 
 
 def write_of(

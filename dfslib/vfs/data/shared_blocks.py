@@ -16,8 +16,10 @@ from dfslib.vfs.data.grants import BlockGrants
 from dfslib.vfs.session.client import SessionClient
 from dfslib.wire import session as wire
 
-_UPLOAD_S: Final = 10.0
-"""All later operations of the mount wait for an upload, and so do other clients that have recalled a directory."""
+_UPLOAD_S: Final = 8.0
+"""All later operations of the mount wait for an upload, and so do other clients that have recalled a directory. An HTTP
+request does so for 10 s, and detecting a hung datanode, which later uploads then avoid, takes 7 s.
+"""
 
 
 class SharedBlocks:
@@ -45,11 +47,12 @@ class SharedBlocks:
         if (grants := self._grants.get(replication)) is None:
             request = wire.Allocate(wire.NOTHING, replication=replication)
             grants = self._grants[replication] = BlockGrants(request, self._session.ask, self._datanodes)
+        limit_s = min(_UPLOAD_S, self._session.grace_s / 2)  # a mount that ignores a recall for longer is evicted
         try:
-            async with asyncio.timeout(_UPLOAD_S):
+            async with asyncio.timeout(limit_s):
                 ref = await grants.store([piece.data for write in large.values() for piece in write.pieces], sync=True)
         except TimeoutError:
-            raise Unavailable(f"the datanodes did not store a block within {_UPLOAD_S:g} s") from None
+            raise Unavailable(f"the datanodes did not store a block within {limit_s:g} s") from None
         try:
             yield _committing(steps, large, ref)
         except BaseException:

@@ -188,7 +188,7 @@ class HeldDelegations:
                 self.release([directory])
             elif self._is_settled:
                 self._keys.give(answer.attr, answer.entries, whole=answer.whole)
-                self._steps.may_write = answer.has_room
+                self._steps.note_space(answer.has_room)
                 self.keep_numbers()
         except DfsError as error:
             log.info(event("delegation not granted", inode=directory, reason=error))
@@ -273,7 +273,7 @@ class HeldDelegations:
                 self.release([directory])
             else:
                 self._keys.upgrade(directory)
-                self._steps.may_write = answer.has_room
+                self._steps.note_space(answer.has_room)
         except DfsError as error:
             log.info(event("directory not resumed", inode=directory, reason=error))
             self.release([directory])

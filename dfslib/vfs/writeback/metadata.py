@@ -128,7 +128,7 @@ class MetadataWriteback:
             with self._disowning_in_doubt(files):
                 answer = await ask(operation)
         if isinstance(operation, wire.Write | wire.Commit):
-            self._steps.may_write = True  # the cluster has free space
+            self._steps.note_direct_write()
         for attr in attrs_in(answer):
             self._keys.learn_version(attr)
         if isinstance(answer, wire.Attributes) and self._steps.have_touched(answer.attr.ino, mark):
@@ -434,8 +434,7 @@ class MetadataWriteback:
         self._directories.require_quiet_file(request.ino)
         self._keys.require_changeable(request.ino)
         if (
-            not self._steps.may_write
-            or not 0 < request.size <= wire.STEP_BYTES_MAX
+            not 0 < request.size <= self._steps.write_bytes_max
             or request.generation or request.repeats or request.version
         ):  # fmt: skip
             raise NotDelegated

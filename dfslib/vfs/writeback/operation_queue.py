@@ -100,8 +100,8 @@ class OperationQueue:
         """Unexpected errors since the last successful flush."""
         self.losses = 0
         """The total number of steps that have conflicted or were lost."""
-        self.may_write = False
-        """Whether steps may carry file content."""
+        self.write_bytes_max = 0
+        """The most file content that a new step may carry."""
 
     def __len__(self) -> int:
         return len(self._steps)
@@ -115,6 +115,14 @@ class OperationQueue:
     def opens(self) -> Mapping[InodeId, int]:
         """The net number of opens of each file among the steps."""
         return self._opened
+
+    def note_space(self, has_room: bool) -> None:
+        """Record whether the namenode allows steps to carry file content."""
+        self.write_bytes_max = wire.STEP_BYTES_MAX if has_room else 0
+
+    def note_direct_write(self) -> None:
+        """Allow small writes after one that was not queued has succeeded. That does not show that datanodes exist."""
+        self.write_bytes_max = max(self.write_bytes_max, wire.DEFERRED_MAX)
 
     def made(self) -> set[InodeId]:
         """Return the inodes that the steps create."""
@@ -365,7 +373,7 @@ class OperationQueue:
             lambda: wire.Follow(steps, repeats, max(0, len(self._steps) - len(steps)), self.lost), repeats
         )
         assert isinstance(answer, wire.Followed)
-        self.may_write = answer.has_room
+        self.note_space(answer.has_room)
 
     async def request(self, operation: wire.Operation) -> wire.Result:
         return await self._send_with_retries(lambda: operation, [])
