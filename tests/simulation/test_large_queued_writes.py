@@ -16,7 +16,7 @@ from dfslib.namenode.metadata.engine import ReadTxn
 from dfslib.namenode.operations.queries import ReadDeferred
 from dfslib.namenode.sessions.session import Session
 from dfslib.vfs.data.datanodes import Datanodes
-from dfslib.vfs.filesystem import LockOwner
+from dfslib.vfs.filesystem import AttrUpdate, LockOwner
 from dfslib.wire.session import STEP_BYTES_MAX
 from tests.simulation.cluster import Mount
 from tests.simulation.kernel import caller
@@ -29,13 +29,15 @@ def content(size: int) -> bytes:
     return random.Random(size).randbytes(size)
 
 
-async def copy(scene: Scene, mount: Mount, directory: InodeId, sizes: Sequence[int]) -> None:
+async def copy(scene: Scene, mount: Mount, directory: InodeId, sizes: Sequence[int], mtime_ns: int = 0) -> None:
     """Append `content(size)` to a new file that is named after the size, and check that nothing waits."""
 
     async def work() -> None:
         for size in sizes:
-            _, opened = await mount.vfs.create(caller(), directory, b"%d" % size, 0o666, os.O_WRONLY | os.O_CREAT)
+            file, opened = await mount.vfs.create(caller(), directory, b"%d" % size, 0o666, os.O_WRONLY | os.O_CREAT)
             await mount.vfs.write(caller(), opened.handle, 0, content(size), append=True)
+            if mtime_ns:
+                await mount.vfs.setattr(caller(), file.ino, AttrUpdate(mtime_ns=mtime_ns), opened.handle)
             await mount.vfs.flush(opened.handle, LockOwner(1))
             await mount.vfs.release(opened.handle)
 
@@ -66,6 +68,14 @@ async def test_large_files_share_a_block_that_the_mount_uploads(scene: Scene) ->
     for datanode in scene.datanodes:
         (block,) = blocks(datanode).values()
         assert block.read_bytes().startswith(b"".join(map(content, sizes)))
+    await require_stored(scene, own, sizes)
+
+
+@scenario(2)
+async def test_setting_the_time_before_the_close_as_tar_does_waits_for_nothing(scene: Scene) -> None:
+    own, other, directory = await own_directory(scene)
+    await copy(scene, own, directory, sizes := (200_000, STEP_BYTES_MAX), mtime_ns=12345)
+    assert (await scene.world.run(other.process, other.vfs.lookup(caller(), directory, b"200000"))).mtime_ns == 12345
     await require_stored(scene, own, sizes)
 
 

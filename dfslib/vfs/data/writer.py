@@ -314,6 +314,8 @@ class Writer:
         if sync and self._current is not None and not self._queue and not self.file.unsynced:
             self._current.sync = True
             self.commit_here()  # needs no task if it succeeds
+        elif not sync and self._current is not None and not self._current.fits_inline:
+            self.commit_here()  # once sealed, it would be uploaded by itself
         self.seal()
         if self._queue and (lost := await self._wait_for(self._queue)) is not None:
             return lost
