@@ -95,7 +95,7 @@ def test_a_volume_is_handed_out_again_after_its_mount_died(
 RENAME_WHAT_CANNOT_BE_WRITTEN = """
 import os
 f = os.open("d/x", os.O_WRONLY | os.O_CREAT)
-os.write(f, bytes(1_000_000))
+os.write(f, bytes(2_000_000))  # too large for the write-back queue
 os.rename("d/x", "d/y")
 """
 
