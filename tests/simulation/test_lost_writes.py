@@ -21,12 +21,14 @@ from dfslib.namenode.operations.context import Context
 from dfslib.namenode.operations.operation import Operation
 from dfslib.namenode.operations.service import Service
 from dfslib.vfs.filesystem import Handle, LockOwner
-from dfslib.wire.session import Commit
+from dfslib.wire.session import STEP_BYTES_MAX, Commit
 from tests.simulation.cluster import Mount
 from tests.simulation.held_changes import held
 from tests.simulation.kernel import caller
 from tests.simulation.scenario import scenario
 from tests.simulation.scene import Scene, blocks
+
+TOO_LARGE_TO_QUEUE = bytes(STEP_BYTES_MAX + 1)
 
 
 async def mount_with_directory(scene: Scene) -> tuple[Mount, InodeId]:
@@ -54,7 +56,7 @@ async def test_the_close_of_a_child_takes_no_error_from_the_writer(scene: Scene)
     mount, directory = await mount_with_directory(scene)
 
     async def program(vfs: VFS) -> None:
-        ino, handle = await write_new(vfs, directory, bytes(200_000))
+        ino, handle = await write_new(vfs, directory, TOO_LARGE_TO_QUEUE)
         for call in (
             lambda: vfs.flush(handle, LockOwner(2)),
             lambda: vfs.link(caller(), ino, directory, b"g"),
@@ -83,7 +85,7 @@ async def sync_across_a_restart(scene: Scene, *, is_block_lost: bool) -> None:
         await sleep(1)
 
     async def program(vfs: VFS) -> None:
-        _, handle = await write_new(vfs, directory, bytes(200_000))
+        _, handle = await write_new(vfs, directory, TOO_LARGE_TO_QUEUE)
         await vfs.flush(handle, LockOwner(1))
         await vfs.fsync(handle, data_only=False)
 
