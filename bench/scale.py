@@ -84,6 +84,11 @@ def copies_of_seed(txn: ReadTxn, files: int) -> Iterator[tuple[bytes, bytes]]:
         ((keys.chunk(InodeId(ino), 0), extents) for ino in inodes),
         ((keys.inode(ino), encode(replace(root, ino=ino, nlink=2))) for ino in directories),
         ((keys.inode(InodeId(ino)), encode(replace(seed, ino=InodeId(ino)))) for ino in inodes),
+        ((keys.name(ino, ROOT, b"d%06d" % number), b"") for number, ino in enumerate(directories)),
+        (
+            (keys.name(InodeId(ino), directories[number // IN_DIRECTORY], b"file-%03d" % (number % IN_DIRECTORY)), b"")
+            for number, ino in enumerate(inodes)
+        ),
         ((keys.reference(block, InodeId(ino), 0), b"") for ino in inodes),
     )
 

@@ -23,8 +23,15 @@ NodeId = NewType("NodeId", str)
 """A datanode's UUID, as 32 hexadecimal digits. It is stored on the datanode's volume and moves with it."""
 
 ROOT: Final = InodeId(1)
+INODES_END: Final = 1 << 40
+"""The live tree's inode numbers are lower, so that a snapshot can number its version of each (history/numbers.py)."""
+FIRST_SNAPSHOT_INODE: Final = 1 << 60
+"""Inode numbers from here up to those of exports belong to snapshots, and are read-only."""
 FIRST_EXPORT_INODE: Final = 1 << 62
-"""Inode numbers from here up belong to exports. Those of the tree itself are lower."""
+"""Inode numbers from here up belong to exports."""
+
+SNAPSHOTS: Final = b".snapshots"
+"""The unlisted entry through which each directory shows its snapshots. A stored entry of that name hides it."""
 
 BLOCK_SIZE: Final = 64 << 20
 """The maximum block size, and the length of a chunk: no extent crosses the border between two chunks of a file."""
@@ -110,6 +117,7 @@ class Attr(msgspec.Struct, frozen=True, array_like=True, gc=False):
     `btime_ns` is the birth time, or 0 for an inode from before format 8 or in an export.
     `acl` (see namespace/acls.py), `default_acl` and `capability` (`security.capability`) are empty if absent. They are
     stored here because permission checks and writes need them without another request.
+    `project` is the top directory of the project that the inode belongs to, or 0.
     """
 
     ino: InodeId
@@ -133,6 +141,7 @@ class Attr(msgspec.Struct, frozen=True, array_like=True, gc=False):
     acl: bytes = b""
     default_acl: bytes = b""
     capability: bytes = b""
+    project: InodeId = InodeId(0)
 
     @property
     def is_dir(self) -> bool:
@@ -219,6 +228,11 @@ def parse_block(text: str) -> BlockId:
 def format_etag(attr: Attr) -> str:
     """Return the strong ETag of a file's content (RFC 9110, 8.8.3), including the quotes."""
     return f'"{attr.ino:x}-{attr.version:x}"'
+
+
+def is_in_snapshot(ino: int) -> bool:
+    """Return whether an inode number belongs to a `.snapshots` directory or to something below one."""
+    return FIRST_SNAPSHOT_INODE <= ino < FIRST_EXPORT_INODE
 
 
 def is_exporter(node: str) -> bool:

@@ -100,7 +100,8 @@ def renumbered(key: bytes) -> bytes:
 def test_the_store_is_sound_and_has_every_kind_of_key() -> None:
     assert problems_after(lambda _: None) == []
     assert {prefix_of(key) for key in GOOD} == {
-        keys.INODES, keys.DENTRIES, keys.CHUNKS, keys.BLOCKS, keys.DEFERRED, keys.REFERENCES, keys.XATTRS, keys.GARBAGE,
+        keys.INODES, keys.DENTRIES, keys.NAMES,
+        keys.CHUNKS, keys.BLOCKS, keys.DEFERRED, keys.REFERENCES, keys.XATTRS, keys.GARBAGE,
         keys.SPARSE, keys.DETACHED, keys.ORPHANS, keys.REQUESTS, keys.REQUEST_TIMES, keys.HOLDINGS, keys.UNSETTLED,
         keys.RECOPIED, keys.IMMUTABLES, b"sk", prefix_of(CHECKSUMS),
     }  # fmt: skip

@@ -11,6 +11,7 @@ have entries.
 | `#checksums`        | (empty)         | present if the engine stores a checksum with each value |
 | `i` ino             | Attr            | an inode; nlink = its entries, or for a directory 2 + its subdirectories |
 | `d` parent name     | Dentry          | a directory entry; the inode exists and has this type |
+| `m` ino parent name | (empty)         | present exactly if that entry refers to the inode |
 | `e` ino page        | extents         | never empty, sorted, not overlapping, and inside the page and its chunk |
 | `f` ino chunk       | offsets         | the sorted offsets of the chunk's pages other than 0; never empty |
 | `b` block           | BlockRecord     | a block; live = total length of the extents that refer to it |
@@ -83,6 +84,7 @@ GENERATION: Final = b"skreading"
 
 INODES: Final = b"i"
 DENTRIES: Final = b"d"
+NAMES: Final = b"m"
 CHUNKS: Final = b"e"
 PAGE_LISTS: Final = b"f"
 BLOCKS: Final = b"b"
@@ -133,6 +135,19 @@ def name_of(dentry_key: bytes) -> bytes:
 
 def parent_of(dentry_key: bytes) -> InodeId:
     return InodeId(_ID.unpack_from(dentry_key)[1])
+
+
+def name(ino: InodeId, parent: InodeId, entry: bytes) -> bytes:
+    return _ID2.pack(NAMES, ino, parent) + entry
+
+
+def names(ino: InodeId) -> bytes:
+    return _ID.pack(NAMES, ino)
+
+
+def place_of(name_key: bytes) -> tuple[InodeId, bytes]:
+    """Return the directory and the name in an `m` key."""
+    return InodeId(_ID2.unpack_from(name_key)[2]), name_key[_ID2.size :]
 
 
 def chunk_of(offset: int) -> int:

@@ -10,9 +10,21 @@ from typing import Final
 import msgspec
 from crc32c import crc32c
 
-from dfslib.errors import Exported, NotADirectory, NotFound
+from dfslib.errors import Exported, NoSpace, NotADirectory, NotFound
 from dfslib.migrations import FIRST_FORMAT
-from dfslib.model import BLOCK_SIZE, FILE_SIZE_MAX, ROOT, Attr, BlockId, Entry, Extent, FileType, InodeId, NodeId
+from dfslib.model import (
+    BLOCK_SIZE,
+    FILE_SIZE_MAX,
+    INODES_END,
+    ROOT,
+    Attr,
+    BlockId,
+    Entry,
+    Extent,
+    FileType,
+    InodeId,
+    NodeId,
+)
 from dfslib.namenode.metadata.engine import CHECKSUMS, DamagedMetadata, ReadTxn, Txn, prefix_end
 from dfslib.namenode.namespace import keys
 from dfslib.version import FORMAT_VERSION
@@ -210,11 +222,25 @@ def put_dentry(txn: Txn, parent: InodeId, name: bytes, ino: InodeId, kind: FileT
     """Create or replace a directory entry. Raises Exported if the directory is an export (exports.py)."""
     if txn.get(keys.export(parent)) is not None:
         raise Exported("the new name is in an exported directory, whose files are on another machine")
+    _drop_name(txn, parent, name)
     txn.put(keys.dentry(parent, name), encode(Dentry(ino, kind)))
+    txn.put(keys.name(ino, parent, name), b"")
 
 
 def delete_dentry(txn: Txn, parent: InodeId, name: bytes) -> None:
+    _drop_name(txn, parent, name)
     txn.delete(keys.dentry(parent, name))
+
+
+def _drop_name(txn: Txn, parent: InodeId, name: bytes) -> None:
+    if (dentry := get_dentry(txn, parent, name)) is not None:
+        txn.delete(keys.name(dentry.ino, parent, name))
+
+
+def scan_names(txn: ReadTxn, ino: InodeId) -> Iterator[tuple[InodeId, bytes]]:
+    """Yield the directory and the name of each entry that refers to an inode."""
+    for key, _ in txn.scan(keys.names(ino), prefix_end(keys.names(ino))):
+        yield keys.place_of(key)
 
 
 def scan_dentries(txn: ReadTxn, parent: InodeId, after: bytes = b"") -> Iterator[tuple[bytes, Dentry]]:
@@ -416,8 +442,10 @@ def next_inode(txn: Txn) -> InodeId:
 
 
 def reserve_inodes(txn: Txn, count: int) -> tuple[InodeId, InodeId]:
-    """Allocate `count` inode numbers, and return them as a range [first, end)."""
+    """Allocate `count` inode numbers, and return them as a range [first, end). Raises NoSpace."""
     first = last_inode(txn) + 1
+    if first + count > INODES_END:
+        raise NoSpace("the cluster has used all of its inode numbers")
     txn.put(keys.LAST_INODE, encode(first + count - 1))
     return InodeId(first), InodeId(first + count)
 

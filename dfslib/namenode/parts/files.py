@@ -20,6 +20,7 @@ from dfslib.namenode.content.storing import BodyStore
 from dfslib.namenode.content.uploads import Uploads
 from dfslib.namenode.exports.client import ExportedFiles
 from dfslib.namenode.exports.relaying import RelayRoutes
+from dfslib.namenode.history.engine import TreeEngine
 from dfslib.namenode.http.files.app import FileRoutes
 from dfslib.namenode.http.files.changes import ChangeRoutes
 from dfslib.namenode.http.files.deferred import DeferredFiles
@@ -61,7 +62,8 @@ class Files:
     ) -> None:
         settings, chance, stamp = context.settings, context.ports.chance, context.stamps.now
         wall_ns, monotonic_s = context.ports.clock
-        engine, registry, trust, cluster = store.engine, peers.registry, peers.trust, durability.recovery.cluster
+        engine = TreeEngine(store.engine)
+        registry, trust, cluster = peers.registry, peers.trust, durability.recovery.cluster
         writer, deferral, status = blocks.writer, blocks.deferral, blocks.status
         self.sessions: Final = Sessions(
             engine,

@@ -24,6 +24,8 @@ from dfslib.version import FORMAT_VERSION
 _PAGE_BITS: Final = 1 << 15
 _PAGES_CACHED: Final = 4096
 """Decoded pages cached during the block scan. Blocks with adjacent ids mostly belong to the same pages."""
+_NAMES_FORMAT: Final = 9
+"""The first format with the index of names."""
 _DIRECTORY_LINKS: Final = 2
 """The link count of a directory without subdirectories: its own name and its '.'."""
 
@@ -57,6 +59,8 @@ def check(txn: ReadTxn) -> Iterator[Problem]:
     names = _Names()
     yield from _check_dentries(txn, names)
     yield from _check_inodes(txn, names)
+    if records.get_format(txn) >= _NAMES_FORMAT or txn.get(keys.CLUSTER) is None:
+        yield from _check_name_index(txn)
     yield from _check_detached(txn)
     yield from _check_orphans(txn)
     yield from _check_immutable(txn)
@@ -130,6 +134,18 @@ def _check_dentries(txn: ReadTxn, names: _Names) -> Iterator[Problem]:
             yield Problem(
                 f"entry {name!r} of inode {parent} refers to a directory whose parent is {attr.parent}", dentry.ino
             )
+
+
+def _check_name_index(txn: ReadTxn) -> Iterator[Problem]:
+    """Check that the `m` keys and the directory entries match one to one."""
+    indexed = 0
+    for parent, name, dentry in records.scan_all_dentries(txn):
+        if txn.get(keys.name(dentry.ino, parent, name)) is None:
+            yield Problem(f"entry {name!r} of inode {parent} is missing from the index of names", dentry.ino)
+        else:
+            indexed += 1
+    if extra := sum(1 for _ in txn.scan(keys.NAMES, prefix_end(keys.NAMES))) - indexed:
+        yield Problem(f"the index of names has {extra} keys without a directory entry")
 
 
 def _check_inodes(txn: ReadTxn, names: _Names) -> Iterator[Problem]:

@@ -27,7 +27,7 @@ from dfslib.model import (
     numbered,
 )
 from dfslib.namenode.metadata.engine import Txn
-from dfslib.namenode.namespace import content, extents, holders, records
+from dfslib.namenode.namespace import content, extents, holders, keys, records
 from dfslib.namenode.namespace.create import NewInode, create
 
 _DIRECTORY: Final = NewInode(type=FileType.DIRECTORY, mode=0o700)
@@ -64,6 +64,9 @@ def link_lost_inode(txn: Txn, ino: InodeId, now_ns: int) -> None:
     """Link an inode as `/lost+found/inode-NUMBER`, to replace a directory entry that was overwritten."""
     lost_found, attr = _make_directory(txn, [LOST_FOUND], now_ns), records.get_attr(txn, ino)
     name = next(one for one in numbered(b"inode-%d" % ino) if records.get_dentry(txn, lost_found, one) is None)
+    for parent, lost in records.scan_names(txn, ino):
+        if (dentry := records.get_dentry(txn, parent, lost)) is None or dentry.ino != ino:
+            txn.delete(keys.name(ino, parent, lost))
     records.put_dentry(txn, lost_found, name, ino, attr.type)
     if attr.is_dir:
         records.put_attr(txn, replace(attr, parent=lost_found))

@@ -12,6 +12,7 @@ from typing import Final
 
 from dfslib.errors import InputOutput
 from dfslib.model import BlockId, BlockRef, NodeId, format_block
+from dfslib.namenode.history.engine import change_tree
 from dfslib.namenode.metadata.engine import MetadataEngine, Txn
 from dfslib.namenode.namespace.fsck.lost_found import FoundBlock, adopt
 from dfslib.runtime.logs import event
@@ -55,7 +56,8 @@ class Finder:
                 for block, nodes in batch:
                     later.setdefault(block, set()).update(nodes)
                 described = [found for one in batch if (found := await self._describe(*one)) is not None]
-                total += await self._engine.transact(partial(_adopt_all, described, self._wall_ns()))
+                adopt_all = partial(_adopt_all, described, self._wall_ns())
+                total += await self._engine.transact(partial(change_tree, adopt_all))
                 for found in described:
                     del later[found.ref.block]
         finally:  # also if a transaction fails: they would not be reported again before they could be deleted

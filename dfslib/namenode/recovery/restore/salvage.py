@@ -15,6 +15,7 @@ from itertools import islice
 from typing import Final
 
 from dfslib.model import InodeId
+from dfslib.namenode.history.engine import change_tree
 from dfslib.namenode.metadata.engine import CHECKSUMS, DamagedMetadata, MetadataEngine, ReadTxn, Txn
 from dfslib.namenode.namespace.fsck.check import check, missing_names
 from dfslib.namenode.namespace.fsck.lost_found import link_lost_inode
@@ -43,7 +44,7 @@ async def salvage(engine: MetadataEngine, now_ns: int) -> bool:
         inodes = await asyncio.to_thread(engine.read, _nameless)
         if not inodes:  # the digest is unexplained: a file may be wrong, and another copy correct
             return False
-        await engine.transact(partial(_give_names, inodes, now_ns))
+        await engine.transact(partial(change_tree, partial(_give_names, inodes, now_ns)))
         await asyncio.to_thread(engine.read, _require_invariants)
     except _Unsound as error:
         log.critical(event("changes that were made on a damaged store cannot be kept", reason=error))

@@ -1,0 +1,62 @@
+"""The metadata engine as seen by everything that reads or changes the tree for a client."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+from typing import TypeVar
+
+from dfslib.namenode.metadata.engine import MetadataEngine, ReadTxn, Short, Txn, Watch, Writes
+from dfslib.namenode.metadata.history import History
+
+T = TypeVar("T")
+
+
+def change_tree(fn: Callable[[Txn], T], txn: Txn) -> T:
+    """Run a transaction that may change the tree, and then the steps that follow from what it has written."""
+    return fn(txn)
+
+
+class TreeEngine:
+    """A `MetadataEngine` whose transactions run through `change_tree`.
+
+    Work that only moves data between blocks, or fills the store from a checkpoint, uses the engine below it.
+    """
+
+    def __init__(self, engine: MetadataEngine) -> None:
+        self._engine = engine
+
+    def read(self, fn: Callable[[ReadTxn], T]) -> T:
+        return self._engine.read(fn)
+
+    def read_long(self, fn: Callable[[ReadTxn], T]) -> T:
+        return self._engine.read_long(fn)
+
+    async def transact(self, fn: Callable[[Txn], T], by: object = None) -> T:
+        change = partial(change_tree, fn)
+        return await self._engine.transact(Short(change) if isinstance(fn, Short) else change, by)
+
+    async def adopt(self, number: int, writes: Writes) -> None:
+        await self._engine.adopt(number, writes)
+
+    def watch(self, listener: Watch) -> None:
+        self._engine.watch(listener)
+
+    @property
+    def history(self) -> History:
+        return self._engine.history
+
+    @property
+    def positions(self) -> tuple[int, int]:
+        return self._engine.positions
+
+    @property
+    def is_shared(self) -> bool:
+        return self._engine.is_shared
+
+    @property
+    def run(self) -> bytes:
+        return self._engine.run
+
+    def close(self) -> None:
+        self._engine.close()

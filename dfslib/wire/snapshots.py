@@ -1,0 +1,122 @@
+"""The bodies of `/snapshots` and `/history`.
+
+A field that ends in `_bytes` after the name of a path is that path percent-encoded. It is present only if the path is
+not valid UTF-8.
+"""
+
+from __future__ import annotations
+
+import enum
+from typing import Literal
+
+import msgspec
+
+from dfslib.wire.messages import AttrBody
+
+
+class SnapshotBody(msgspec.Struct, frozen=True, kw_only=True):
+    """A snapshot of the directory `path`. Ids increase with time.
+
+    `kind` is `named`, `hourly`, `daily`, `monthly`, `auto`, or `delete` for an automatic one that precedes a recursive
+    delete. It keeps the old versions of everything below `retains`: the root, or the project that contains `path`.
+    `frees` is the size in bytes of the data that no other snapshot holds, or null if that is not known yet.
+    """
+
+    id: int
+    name: str
+    path: str
+    path_bytes: str = ""
+    kind: str
+    created_ns: int
+    expires_ns: int | None = None
+    retains: str = "/"
+    frees: int | None = None
+
+
+class SnapshotsBody(msgspec.Struct, frozen=True):
+    """The snapshots that contain a directory, and those of its subdirectories, oldest first."""
+
+    snapshots: list[SnapshotBody]
+
+
+class NewSnapshotBody(msgspec.Struct, frozen=True):
+    """A snapshot that was just created. It does not include the files of `exports`, the exports below its directory."""
+
+    snapshot: SnapshotBody
+    exports: list[str]
+
+
+class VersionBody(msgspec.Struct, frozen=True, kw_only=True):
+    """A version of the entry at `path`.
+
+    `snapshot` names the newest snapshot that has it, taken at `snapshot_ns`. Both are null for the live version.
+    `attr.path` is where the version can be read, usually below a `.snapshots` directory.
+    """
+
+    path: str
+    path_bytes: str = ""
+    snapshot: str | None
+    snapshot_ns: int | None
+    attr: AttrBody
+
+
+class VersionsBody(msgspec.Struct, frozen=True):
+    """The versions of one path, newest first, or the deleted entries below a directory, sorted by path.
+
+    A deleted directory stands for everything in it. `more` is set if the list was cut at its limit.
+    """
+
+    versions: list[VersionBody]
+    more: bool = False
+
+
+class DifferenceBody(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):
+    """A difference between two states of a directory. `path` is relative to it, and empty for the directory itself.
+
+    An `added` or `removed` directory stands for everything in it. `modified` means that the content or attributes
+    differ; for a directory, only its own attributes. A rename is a removal and an addition. If a directory replaces an
+    entry or is replaced, `removed` directly precedes `added`.
+    """
+
+    change: Literal["added", "removed", "modified"]
+    path: str
+    path_bytes: str = ""
+    type: str
+
+
+class DifferencesBody(msgspec.Struct, frozen=True):
+    """All differences, in no particular order."""
+
+    differences: list[DifferenceBody]
+
+
+class RestoreMode(enum.Enum):
+    """What a restore does with the entries that exist at its destination."""
+
+    KEEP = enum.auto()
+    OVERWRITE = enum.auto()
+    MIRROR = enum.auto()
+    """Overwrite them, and remove those that the snapshot lacks."""
+
+
+class RestoreBody(msgspec.Struct, frozen=True, kw_only=True):
+    """The result of one step of a restore or rollback from `snapshot`.
+
+    The counts are of entries in this step: `kept` existed, differ from the snapshot and were left alone. Unless `after`
+    is null, repeat the request with it as the parameter `after`. The first step of a rollback returns the name of the
+    snapshot that it took as `saved_as`.
+    """
+
+    snapshot: str
+    restored: int = 0
+    kept: int = 0
+    removed: int = 0
+    after: str | None = None
+    saved_as: str | None = None
+
+
+class PurgeBody(msgspec.Struct, frozen=True):
+    """The number of files removed from all snapshots so far. Unless `done`, repeat the request to wait for the rest."""
+
+    files: int
+    done: bool
