@@ -21,6 +21,7 @@ from dfslib.cli.invocation import Invocation
 from dfslib.cli.parsers import Parser, subparser
 from dfslib.cli.paths import SCHEME, either_path, remote_path
 from dfslib.cli.profiles import namenode_url, profiles_path, read
+from dfslib.cli.snapshot import snapshot_name
 from dfslib.config import ConfigError
 
 MAX_CANDIDATES: Final = 1000
@@ -164,6 +165,14 @@ def _remote(before: Sequence[str], word: str) -> list[str]:
     return found
 
 
+def _snapshots(before: Sequence[str], word: str) -> list[str]:
+    """Complete the name of a snapshot, of the first DFS path typed so far."""
+    paths = [remote_path(other) for other in before if other.startswith(("/", f"{SCHEME}/"))]
+    namenode = _invocation(before).namenode
+    path = paths[0] if paths and namenode.isdir(paths[0]) else "/"
+    return [snapshot.name for snapshot in namenode.snapshots(path) if snapshot.name.startswith(word)]
+
+
 def _local(_before: Sequence[str], word: str) -> list[str]:
     directory, slash, prefix = word.rpartition("/")
     folder = Path(f"{directory}{slash}" or ".").expanduser()
@@ -184,5 +193,5 @@ def _either(before: Sequence[str], word: str) -> list[str]:
 
 
 _PATHS: Final[dict[object, Callable[[Sequence[str], str], list[str]]]] = {
-    remote_path: _remote, either_path: _either, local_name: _local, local_path: _local,
+    remote_path: _remote, either_path: _either, local_name: _local, local_path: _local, snapshot_name: _snapshots,
 }  # fmt: skip

@@ -9,9 +9,9 @@ from typing import Any, Final, NoReturn
 
 _DESTRUCTIVE: Final = frozenset({
     "rm", "rmdir", "delete", "remove", "purge", "forget", "evict", "revoke", "drain", "restore", "release",
-    "force", "yes", "mkfs", "new-cluster", "insecure",
+    "rollback", "force", "yes", "mkfs", "new-cluster", "insecure",
 })  # fmt: skip
-"""Commands and options that destroy data or skip a safeguard. A similar word may mean the opposite: `undelete`."""
+"""Commands and options that destroy data or skip a safeguard. A similar word may mean the opposite: `unevict`."""
 
 
 def did_you_mean(word: str, names: Iterable[str], other_words: Mapping[str, str] = MappingProxyType({})) -> str:

@@ -11,6 +11,7 @@ from dfslib.client.results import (
     ClusterHealth,
     ClusterStatus,
     DatanodeInfo,
+    Difference,
     DiskUsage,
     FileInfo,
     Finding,
@@ -18,6 +19,10 @@ from dfslib.client.results import (
     MetadataState,
     Problem,
     RepairProgress,
+    Restored,
+    SnapshotInfo,
+    Version,
+    Versions,
 )
 from dfslib.client.watching import Event
 
@@ -27,6 +32,7 @@ __all__ = [
     "ClusterStatus",
     "DatanodeInfo",
     "DfsPath",
+    "Difference",
     "DiskUsage",
     "Entry",
     "Event",
@@ -38,6 +44,10 @@ __all__ = [
     "MetadataState",
     "Problem",
     "RepairProgress",
+    "Restored",
+    "SnapshotInfo",
+    "Version",
+    "Versions",
 ]
 
 

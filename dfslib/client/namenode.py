@@ -8,6 +8,7 @@ import hashlib
 import io
 import os
 from collections.abc import Callable, Iterable, Iterator
+from datetime import datetime
 from pathlib import Path
 from types import TracebackType
 from typing import IO, TYPE_CHECKING, Any, ClassVar, Literal, Self, overload
@@ -21,8 +22,9 @@ from dfslib.client.entry import Entry
 from dfslib.client.operations import AttributeChange, Operations, WriteOptions
 from dfslib.client.parallel import Progress
 from dfslib.client.remote_paths import RemotePath, local_path
-from dfslib.client.results import FileInfo
+from dfslib.client.results import Difference, FileInfo, NewSnapshot, Restored, SnapshotInfo, Versions
 from dfslib.client.retrying import Timing
+from dfslib.client.snapshots import Snapshots
 from dfslib.client.special_files import Sink, write_all
 from dfslib.client.transfers import JOBS, TransferOptions, ignore_file, raise_error
 from dfslib.client.transport import Transport
@@ -83,6 +85,7 @@ class HttpNameNode(Administration):
         """
         super().__init__(self.transport_kind(url, timeout_s, timing, token=token, session=session))
         self._operations = Operations(self.transport)
+        self._snapshots = Snapshots(self.transport)
 
     def __repr__(self) -> str:
         return f"{type(self).__name__}({self.url!r})"
@@ -156,10 +159,10 @@ class HttpNameNode(Administration):
         info = self._found(path)
         return info is not None and info.is_file
 
-    def _found(self, path: RemotePath) -> FileInfo | None:
+    def _found(self, path: RemotePath, *, follow: bool = True) -> FileInfo | None:
         """Return the attributes of `path`, or None if it does not exist."""
         try:
-            return self._operations.attributes(path)
+            return self._operations.attributes(path, follow=follow)
         except OSError as error:
             if error.errno in (errno.ENOENT, errno.ENOTDIR, errno.ELOOP, errno.ENAMETOOLONG):
                 return None
@@ -573,6 +576,79 @@ class HttpNameNode(Administration):
             jobs=jobs, rate_bytes_s=rate_bytes_s, on_error=on_error, on_file=on_file, archive=archive, keep_times=False
         )
         self.copy_within(src, dst, options)
+
+    # Snapshots and history
+
+    def history(self, path: RemotePath) -> Versions:
+        """Return the versions of a path, newest first. Raises FileNotFoundError if it is neither live nor in a
+        snapshot.
+        """
+        return self._snapshots.versions(path)
+
+    def deleted(self, path: RemotePath = "/") -> Versions:
+        """Return the deleted entries below a directory, sorted by path. A directory stands for everything in it."""
+        return self._snapshots.deleted(path)
+
+    def undelete(
+        self,
+        path: RemotePath,
+        *,
+        snapshot: str | None = None,
+        at: float | datetime | None = None,
+        to: RemotePath | None = None,
+        force: bool = False,
+        on_error: Callable[[OSError], None] = raise_error,
+    ) -> Restored:
+        """Restore a file or a tree from history, with its owners, times, links and extended attributes.
+
+        The source is `snapshot`, or the last snapshot before the time `at` (seconds since the epoch, or a datetime), or
+        else the newest that has the path. Without either, a directory that still exists gets back each entry that
+        `deleted` lists, and `on_error` is called for those that fail.
+
+        `to` is the full path of the result, by default `path`. Directories are merged. Existing files are kept unless
+        `force` is set; if the path itself is such a file, FileExistsError is raised.
+        """
+        live = self._found(path, follow=False)
+        is_directory = live is not None and live.is_dir
+        return self._snapshots.undelete(
+            path, snapshot=snapshot, at=at, to=to, force=force, is_directory=is_directory, on_error=on_error
+        )
+
+    def snapshots(self, path: RemotePath = "/", *, sizes: bool = False) -> list[SnapshotInfo]:
+        """Return the snapshots that contain a directory, and those of its subdirectories, oldest first.
+
+        With `sizes`, also report what deleting each one would free.
+        """
+        return self._snapshots.existing(path, sizes=sizes)
+
+    def create_snapshot(self, path: RemotePath, name: str, *, ttl_s: int | None = None) -> NewSnapshot:
+        """Take a snapshot of a directory, readable at `path/.snapshots/name`. Raises FileExistsError for a used name.
+
+        It has every file that was closed on any mount before the call. With `ttl_s`, it deletes itself after that time.
+        """
+        return self._snapshots.create(path, name, ttl_s)
+
+    def delete_snapshot(self, path: RemotePath, name: str) -> None:
+        """Delete a snapshot of a directory. Needs an admin token."""
+        self._snapshots.delete(path, name)
+
+    def diff_snapshots(self, path: RemotePath, old: str, new: str | None = None) -> list[Difference]:
+        """Return what changed in a directory from the snapshot `old` to `new`, or to the live tree. Sorted by path."""
+        return self._snapshots.differences(path, old, new)
+
+    def rollback(self, path: RemotePath, name: str) -> Restored:
+        """Make a directory equal to a snapshot, after taking a snapshot of its present state.
+
+        This is not atomic. After an interruption, call it again.
+        """
+        return self._snapshots.rollback(path, name)
+
+    def purge(self, path: RemotePath) -> int:
+        """Remove the files at or below `path` from every snapshot, for good, and return their number.
+
+        Live files stay. Needs an admin token.
+        """
+        return self._snapshots.purge(path)
 
     # Watching
 

@@ -391,6 +391,83 @@ class Health(Result, frozen=True):
     problems: tuple[Problem, ...]
 
 
+class SnapshotInfo(Result, frozen=True):
+    """A snapshot of the directory `path`. Ids increase with time.
+
+    - `kind`: `named`; `hourly`, `daily` or `monthly` from a schedule; `auto`; or `delete`, before a recursive delete.
+    - `expires_ns`: when it deletes itself, if it was created with a lifetime.
+    - `retains`: the directory below which it keeps old data: the root, or the project that contains `path`.
+    - `frees`: the bytes that only this snapshot holds, or None if that was not requested or is not known yet.
+    """
+
+    id: int
+    name: str
+    path: str
+    kind: str
+    created_ns: int
+    expires_ns: int | None
+    retains: str
+    frees: int | None
+
+
+class NewSnapshot(SnapshotInfo, frozen=True):
+    """A newly created snapshot. It lacks the files of `exports`, the exports below its directory."""
+
+    exports: tuple[str, ...]
+
+
+class Version(Result, frozen=True):
+    """A version of the entry at `path`, which can be read at the path `source`.
+
+    `snapshot` is the newest snapshot that has it, taken at `snapshot_ns`. Both are None for the live version.
+    """
+
+    path: str
+    snapshot: str | None
+    snapshot_ns: int | None
+    source: str
+    info: FileInfo
+
+    def as_json(self) -> dict[str, Any]:
+        return super().as_json() | {"info": self.info.as_json()}
+
+
+class Versions(Result, frozen=True):
+    """A list of versions. `more` is set if the namenode cut it at its limit."""
+
+    versions: tuple[Version, ...]
+    more: bool
+
+    def as_json(self) -> dict[str, Any]:
+        return {"versions": [version.as_json() for version in self.versions], "more": self.more}
+
+
+class Difference(Result, frozen=True):
+    """An entry that was `added`, `removed` or `modified` between two states of a directory.
+
+    `path` is relative to that directory. An added or removed directory stands for everything in it, and a modified one
+    only for its own attributes. A rename is a removal and an addition.
+    """
+
+    change: str
+    path: str
+    type: str
+
+
+class Restored(Result, frozen=True):
+    """The result of an undelete or a rollback from `snapshots`, counted in entries.
+
+    `kept` entries differ from the snapshot and were not overwritten. `saved_as` is the snapshot that a rollback took
+    first.
+    """
+
+    snapshots: tuple[str, ...]
+    restored: int
+    kept: int
+    removed: int
+    saved_as: str | None
+
+
 def info_of_attr(attr: Attr) -> FileInfo:
     """Convert attributes parsed from the headers of a HEAD response."""
     return FileInfo(

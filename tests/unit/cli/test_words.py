@@ -67,7 +67,7 @@ def test_a_mount_at_a_folder_named_like_a_namenode(run: Run, mounts: list[MountS
 @pytest.mark.parametrize(
     ("words", "said"),
     [
-        ("lss /", "did you mean ls?"), ("copy /x /y", "did you mean cp?"), ("undelete /x", "'undelete' (see"),
+        ("lss /", "did you mean ls?"), ("copy /x /y", "did you mean cp?"), ("unevict x", "'unevict' (see"),
         ("unforget x", "'unforget' (see"), ("sync a b --no-delete", "--no-delete (see"),
         ("file host", "'file'"), ("host mnt", "'host'"), ("none host", "'none'"), ("help lss", "did you mean ls?"),
         ("version", "did you mean --version?"), ("ls --jsn", "did you mean --json?"), ("ls -R --jso /", "[]"),

@@ -1,0 +1,173 @@
+"""The `dfs snapshot` command: create, list, delete, compare and roll back snapshots, and purge files from them."""
+
+from __future__ import annotations
+
+import argparse
+import sys
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+from dfslib.cli.arguments import nonempty, period
+from dfslib.cli.command import Command, add_json
+from dfslib.cli.invocation import Invocation
+from dfslib.cli.paths import remote_path
+from dfslib.cli.quoting import on_one_line
+from dfslib.cli.sizes import human
+from dfslib.cli.status import format_time
+from dfslib.cli.tables import align
+
+if TYPE_CHECKING:
+    from dfslib.client.results import NewSnapshot
+
+
+class _Action(NamedTuple):
+    """A subcommand. `operands` is its usage, with optional ones in brackets. `options` are those that only it takes."""
+
+    run: Callable[[argparse.Namespace, Invocation], None]
+    operands: str
+    options: tuple[str, ...] = ()
+
+
+def snapshot_name(text: str) -> str:
+    """Parse the name of a snapshot. Shell completion recognises this type."""
+    return nonempty(text)
+
+
+def entries(count: int) -> str:
+    return "1 entry" if count == 1 else f"{count} entries"
+
+
+def _configure(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument("action", choices=tuple(_ACTIONS), metavar="|".join(_ACTIONS), help="see the examples")
+    parser.add_argument("path", metavar="DIR", nargs="?", type=remote_path, help="a directory; for purge, any path")
+    parser.add_argument("names", metavar="NAME", nargs="*", type=snapshot_name, default=[], help="a snapshot's name")
+    parser.add_argument("--ttl", metavar="TIME", type=period, help="create: delete it after this time, such as 30d")
+    parser.add_argument("-y", "--yes", action="store_true", default=None, help="purge: do not ask for confirmation")
+    add_json(parser)
+
+
+def _run(args: argparse.Namespace, invocation: Invocation) -> None:
+    if problem := _usage_error(args):
+        invocation.complain(problem)
+        raise SystemExit(2)
+    _ACTIONS[args.action].run(args, invocation)
+
+
+def _usage_error(args: argparse.Namespace) -> str:
+    """Return a usage error message, or "" if the arguments are valid."""
+    for name, action in _ACTIONS.items():
+        for option in action.options:
+            if name != args.action and getattr(args, option) is not None:
+                return f"--{option} applies only to: dfs snapshot {name}"
+    operands = _ACTIONS[args.action].operands.split()
+    required = sum(not operand.startswith("[") for operand in operands)
+    if not required <= (args.path is not None) + len(args.names) <= len(operands):
+        return f"usage: dfs snapshot {args.action} {' '.join(operands)}"
+    return ""
+
+
+def _create(args: argparse.Namespace, invocation: Invocation) -> None:
+    from dfslib.client.snapshots import view_of  # imported late to keep --help fast
+
+    made = invocation.namenode.create_snapshot(args.path, args.names[0], ttl_s=args.ttl)
+    if args.json:
+        invocation.json(made.as_json())
+    elif not invocation.quiet:
+        invocation.line(f"created {on_one_line(view_of(made.path, made.name))}")
+        if made.retains != made.path:
+            kept = "the whole tree" if made.retains == "/" else f"the project {on_one_line(made.retains)}"
+            invocation.write_error(
+                f"dfs: while it exists, deleted data is retained for {kept}, not only for {on_one_line(made.path)}"
+            )
+    warn_of_exports(made, invocation)
+
+
+def warn_of_exports(made: NewSnapshot, invocation: Invocation) -> None:
+    """Name the exports that a new snapshot lacks, even with --quiet."""
+    if made.exports:
+        invocation.write_error(f"dfs: exports are not included: {', '.join(map(on_one_line, made.exports))}")
+
+
+def _list(args: argparse.Namespace, invocation: Invocation) -> None:
+    snapshots = invocation.namenode.snapshots(args.path or "/", sizes=True)
+    if args.json:
+        invocation.json([snapshot.as_json() for snapshot in snapshots])
+        return
+    if not snapshots:
+        invocation.line("there are no snapshots")
+        return
+    rows = [["NAME", "KIND", "CREATED", "EXPIRES", "FREES", "PATH"]]
+    for one in snapshots:
+        expires = "-" if one.expires_ns is None else format_time(one.expires_ns / 1e9)
+        frees = "?" if one.frees is None else human(one.frees)
+        created = format_time(one.created_ns / 1e9)
+        rows.append([on_one_line(one.name), one.kind, created, expires, frees, on_one_line(one.path)])
+    for line in align(rows, "llllrl"):
+        invocation.line(line)
+
+
+def _remove(args: argparse.Namespace, invocation: Invocation) -> None:
+    invocation.namenode.delete_snapshot(args.path, args.names[0])
+
+
+def _diff(args: argparse.Namespace, invocation: Invocation) -> None:
+    differences = invocation.namenode.diff_snapshots(args.path, *args.names)
+    if args.json:
+        invocation.json([difference.as_json() for difference in differences])
+        return
+    for one in differences:
+        invocation.line(f"{one.change:8} {invocation.name(one.path or '.')}{'/' * (one.type == 'directory')}")
+
+
+def _rollback(args: argparse.Namespace, invocation: Invocation) -> None:
+    done = invocation.namenode.rollback(args.path, args.names[0])
+    if args.json:
+        invocation.json(done.as_json())
+    elif not invocation.quiet:
+        invocation.line(f"restored {entries(done.restored)} and removed {done.removed}")
+        if done.saved_as is not None:
+            invocation.line(f"the previous state is in the snapshot {on_one_line(done.saved_as)}")
+
+
+def _purge(args: argparse.Namespace, invocation: Invocation) -> None:
+    path = on_one_line(args.path)
+    if not args.yes and not sys.stdin.isatty():
+        invocation.complain(
+            "snapshot purge cannot be undone and needs confirmation: run it on a terminal, or add --yes"
+        )
+        raise SystemExit(2)
+    question = f"Remove all files at or below {path} from every snapshot? This cannot be undone. [y/N] "
+    if not args.yes and not invocation.confirmed(question):
+        invocation.complain("nothing was purged")
+        return
+    files = invocation.namenode.purge(args.path)
+    if args.json:
+        invocation.json({"files": files})
+    elif not invocation.quiet:
+        invocation.line(f"purged {files} file{'s' * (files != 1)} from all snapshots")
+    if invocation.namenode.exists(args.path):
+        invocation.write_error(f"dfs: {path} still exists, and new snapshots will include it")
+
+
+_ACTIONS: Final = {
+    "create": _Action(_create, "DIR NAME", ("ttl",)),
+    "ls": _Action(_list, "[DIR]"),
+    "rm": _Action(_remove, "DIR NAME"),
+    "diff": _Action(_diff, "DIR OLD [NEW]"),
+    "rollback": _Action(_rollback, "DIR NAME"),
+    "purge": _Action(_purge, "PATH", ("yes",)),
+}
+
+COMMAND = Command(
+    examples="""\
+  dfs snapshot create /team v1              readable at /team/.snapshots/v1
+  dfs snapshot ls [/team]                   with the space that deleting each would free
+  dfs snapshot diff /team v1 [v2]           what changed since v1, or from v1 to v2
+  dfs snapshot rollback /team v1            make /team equal to v1; takes a snapshot first
+  dfs snapshot rm /team v1
+  dfs snapshot purge /team/secret.key       remove files from all snapshots, for good
+
+rm and purge need an admin token. To restore single files, see dfs history and dfs undelete.""",
+    configure=_configure,
+    run=_run,
+)

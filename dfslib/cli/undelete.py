@@ -1,0 +1,92 @@
+"""The `dfs undelete` command: restore deleted files or older versions from snapshots."""
+
+from __future__ import annotations
+
+import argparse
+
+from dfslib.cli.command import Command, add_human, add_json
+from dfslib.cli.history import size_of
+from dfslib.cli.invocation import Invocation, describe
+from dfslib.cli.moments import moment
+from dfslib.cli.paths import remote_path
+from dfslib.cli.quoting import on_one_line
+from dfslib.cli.snapshot import entries, snapshot_name
+from dfslib.cli.status import format_time
+from dfslib.cli.tables import align
+
+
+def _configure(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument("path", metavar="PATH", type=remote_path, help="what to restore; patterns are not expanded")
+    parser.add_argument("-l", "--list", action="store_true", help="only list what was deleted below the directory")
+    source = parser.add_mutually_exclusive_group()
+    source.add_argument("--at", metavar="TIME", type=moment, help="restore from the last snapshot before this time")
+    source.add_argument("--snapshot", metavar="NAME", type=snapshot_name, help="restore from this snapshot")
+    parser.add_argument("--to", metavar="PATH", type=remote_path, help="restore to this DFS path instead")
+    parser.add_argument("-f", "--force", action="store_true", help="overwrite existing files")
+    add_human(parser)
+    add_json(parser)
+
+
+def _run(args: argparse.Namespace, invocation: Invocation) -> None:
+    if not args.list:
+        _restore(args, invocation)
+    elif args.force or any(option is not None for option in (args.at, args.snapshot, args.to)):
+        invocation.complain("--list cannot be combined with --at, --snapshot, --to or --force")
+        raise SystemExit(2)
+    else:
+        _list(args, invocation)
+
+
+def _restore(args: argparse.Namespace, invocation: Invocation) -> None:
+    try:
+        done = invocation.namenode.undelete(
+            args.path, snapshot=args.snapshot, at=args.at, to=args.to, force=args.force, on_error=invocation.report
+        )
+    except FileExistsError as error:
+        error.filename = args.to or args.path
+        invocation.complain(describe(error))
+        invocation.complain("nothing was restored: use --to PATH for another name, or --force to overwrite")
+        return
+    if args.json:
+        invocation.json(done.as_json())
+    elif not invocation.quiet and done.restored:
+        source = on_one_line(done.snapshots[0]) if len(done.snapshots) == 1 else f"{len(done.snapshots)} snapshots"
+        invocation.line(f"restored {entries(done.restored)} from {source} to {on_one_line(args.to or args.path)}")
+    elif not invocation.quiet and not invocation.failed:
+        invocation.line(f"nothing to restore; dfs history {invocation.name(args.path)} lists older versions")
+    if done.kept:
+        invocation.write_error(f"dfs: kept {entries(done.kept)} that changed since; --force overwrites them")
+
+
+def _list(args: argparse.Namespace, invocation: Invocation) -> None:
+    found = invocation.namenode.deleted(args.path)
+    if args.json:
+        invocation.json(found.as_json())
+        return
+    if not found.versions:
+        invocation.line(f"no snapshot has a deleted entry below {on_one_line(args.path)}")
+        return
+    rows = [["LAST SEEN", "SIZE", "SNAPSHOT", "PATH"]]
+    for version in found.versions:
+        seen, size = format_time((version.snapshot_ns or 0) / 1e9), size_of(version, is_human=args.human)
+        rows.append([seen, size, on_one_line(version.snapshot or ""), on_one_line(version.path)])
+    for line in align(rows, "lrll"):
+        invocation.line(line)
+    if found.more:
+        invocation.write_error(f"dfs: only the first {len(found.versions)} are shown; list a subdirectory for more")
+
+
+COMMAND = Command(
+    examples="""\
+  dfs undelete /team/project                  the newest version of a deleted file or directory
+  dfs undelete --list /team                   what was deleted below a directory
+  dfs undelete /team                          restore all of that
+  dfs undelete /team --at '2 hours ago' --to /team-before
+  dfs undelete /team/report.odt --at yesterday --force
+
+TIME is an age ('2 hours ago', 90m, yesterday for 24 hours), a local time (14:30, 'yesterday 14:30',
+'2027-01-09 14:30') or ISO 8601 with a zone. Restoring copies no data, and keeps owners, times, links and extended
+attributes. It removes nothing, and overwrites nothing without --force.""",
+    configure=_configure,
+    run=_run,
+)
