@@ -168,6 +168,18 @@ class Exported(DfsError):
     rest: tuple[bytes, ...] = ()
 
 
+class CrossesProjects(DfsError):
+    """A rename or hard link would cross the border of a project."""
+
+    code, errno, http_status = "EXPROJECT", _errno.EXDEV, 409
+
+
+class QuotaExceeded(DfsError):
+    """The change does not fit into its project's quota. Unlike NoSpace, it says nothing about any disk."""
+
+    code, errno, http_status = "EDQUOT", _errno.EDQUOT, 507
+
+
 class ReadOnly(DfsError):
     """The export or the mount is read-only."""
 

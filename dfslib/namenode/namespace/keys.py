@@ -37,6 +37,12 @@ have entries.
 | `ss` id             | name            | a mount session that has not ended |
 | `sl` ino            | session id      | that session holds the directory's exclusive lease, or has just returned it |
 | `o` ino             | ExportRecord    | an empty directory whose files are on another machine (exports.py) |
+| `j`                 | int             | the number of projects; absent if there is none (projects.py) |
+| `jp` ino            | ProjectRecord   | a project's usage and quota; present exactly if the directory has its own id |
+| `js` ino            | project ids     | the file has names in these projects, and on both sides of a border |
+| `jg` ino session    | Grant           | the part of the project's quota that a mount may use (quotas.py) |
+| `sj` ino            | Phase           | the project is being created or removed |
+| `sj` ino directory  | name            | the directory's entries after this name may still have the wrong project id |
 | `t` id              | TokenRecord     | a client token |
 | `t`                 | (empty), `admin` | present once any token was created; `admin` once an admin token was |
 | `sk` `cluster`      | ClusterRecord   | the cluster's id, format version and epoch |
@@ -111,6 +117,11 @@ SESSIONS: Final = b"ss"
 LEASES: Final = b"sl"
 TOKENS: Final = b"t"
 EXPORTS: Final = b"o"
+PROJECT_COUNT: Final = b"j"
+PROJECTS: Final = b"jp"
+SHARED: Final = b"js"
+GRANTS: Final = b"jg"
+CHANGING: Final = b"sj"
 
 
 def inode(ino: InodeId) -> bytes:
@@ -289,6 +300,35 @@ def export(ino: InodeId) -> bytes:
 
 def export_of(export_key: bytes) -> InodeId:
     return InodeId(_ID.unpack(export_key)[1])
+
+
+def project(ino: InodeId) -> bytes:
+    return _STATE.pack(PROJECTS, ino)
+
+
+def shared(ino: InodeId) -> bytes:
+    return _STATE.pack(SHARED, ino)
+
+
+def grants(project_id: InodeId) -> bytes:
+    return _STATE.pack(GRANTS, project_id)
+
+
+def grant(project_id: InodeId, session_id: str) -> bytes:
+    return grants(project_id) + session_id.encode()
+
+
+def grant_of(grant_key: bytes) -> tuple[InodeId, str]:
+    """Return the project and the session id in a `jg` key."""
+    return InodeId(_STATE.unpack_from(grant_key)[1]), grant_key[_STATE.size :].decode()
+
+
+def phase(project_id: InodeId) -> bytes:
+    return _STATE.pack(CHANGING, project_id)
+
+
+def unmarked(project_id: InodeId, directory: InodeId) -> bytes:
+    return _STATE2.pack(CHANGING, project_id, directory)
 
 
 def owner(key: bytes) -> int:

@@ -1,0 +1,41 @@
+"""The bodies of `/projects` and `/quotas`."""
+
+from __future__ import annotations
+
+from typing import Final, Literal
+
+import msgspec
+
+NO_LIMIT: Final = "none"
+"""As the value of `max_bytes` or `max_files` in a request: remove that limit."""
+LIMIT_MAX: Final = 1 << 60
+State = Literal["marking", "ready", "removing"]
+
+
+class ProjectBody(msgspec.Struct, frozen=True, kw_only=True):
+    """A project: a directory with usage counters and an optional quota. `id` is the directory's inode number.
+
+    While `state` is `marking`, existing files are still being counted. `bytes` is the data in its files, without holes
+    and replicas. It includes `unnamed_bytes`, the data of unfinished uploads and of deleted files that are not freed
+    yet. `files` counts inodes of all types, including the `directories`. A limit is null if there is none.
+    `shared_files` have hard links both inside and outside. `path_bytes` is the percent-encoded path, or empty if the
+    path is valid UTF-8.
+    """
+
+    id: int
+    path: str
+    path_bytes: str = ""
+    state: State
+    bytes: int
+    files: int
+    directories: int
+    max_bytes: int | None
+    max_files: int | None
+    unnamed_bytes: int = 0
+    shared_files: int = 0
+
+
+class ProjectsBody(msgspec.Struct, frozen=True):
+    """The project that contains a path, or the projects below that path, sorted by path."""
+
+    projects: list[ProjectBody]
