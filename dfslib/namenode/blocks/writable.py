@@ -50,12 +50,13 @@ class WritableNodes:
         """Return the candidates for a streamed block of `size` bytes (None if unknown).
 
         A stream cannot be resent, so datanodes that may run out of space are skipped, fullest first, unless that would
-        cost a replica or a failure domain. Raises NotEnoughDatanodes or NoSpace.
+        cost a replica or a failure domain. That includes those which the block would leave full: between heartbeats,
+        free space is an estimate that omits footers and the metadata archive. Raises NotEnoughDatanodes or NoSpace.
         """
         size_max = _size_max(size)
         nodes = self._enough(copies)
         usual = self._without_slow(nodes, self._required(copies))
-        chosen = {node.id: node for node in usual if self._unreserved(node) >= size_max}
+        chosen = {node.id: node for node in usual if self._unreserved(node) - size_max >= node.full_at_bytes}
         if copies == REPLICATION_ALL or len(chosen) == len(usual):
             return usual
         spare = [node for node in self._likeliest_first(nodes, usual, size_max) if node.id not in chosen]

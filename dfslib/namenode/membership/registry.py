@@ -148,9 +148,13 @@ class Datanode:
         return self.free - self.taken
 
     @property
+    def full_at_bytes(self) -> int:
+        """The free space at which the datanode counts as full: less than one block, or 5% of a very small disk."""
+        return min(BLOCK_SIZE - 1, self.capacity // 20)
+
+    @property
     def is_full(self) -> bool:
-        """Whether the datanode has less than one block free. On a very small disk the limit is 5% of its capacity."""
-        return self.present and self.free <= min(BLOCK_SIZE - 1, self.capacity // 20)
+        return self.present and self.free <= self.full_at_bytes
 
     @property
     def has_ended(self) -> bool:

@@ -13,11 +13,11 @@ from dfslib.namenode.membership.registry import Datanode, Registry
 from dfslib.wire.messages import JoinRequest
 
 
-def cluster(**free: int) -> tuple[Registry, WritableNodes]:
-    """Bytes by datanodes; the first letter of each is its host."""
+def cluster(capacity: int = 0, **free: int) -> tuple[Registry, WritableNodes]:
+    """Free bytes by datanode; the first letter of each is its host. Without a `capacity`, placement keeps no margin."""
     registry = Registry(5.0, 60.0)
     for port, (name, size) in enumerate(free.items(), 1):
-        request = JoinRequest(NodeId(name), "", 1, port, "", "", BLOCK_SIZE, BLOCK_SIZE - size, size, 1)
+        request = JoinRequest(NodeId(name), "", 1, port, "", "", capacity, 0, size, 1)
         registry.report(registry.join(request, f"http://{name[0]}:{port}", 0.0, 0), 0.0, first=True, last=True)
     return registry, WritableNodes(registry, lambda: 0.0, lambda copies: 1 if copies == 1 else 2)
 
@@ -40,6 +40,11 @@ def test_a_stream_passes_over_the_fullest_where_that_costs_no_copy_and_no_host(
     free: dict[str, int], copies: int, writable: str
 ) -> None:
     assert names(cluster(**free)[1].for_stream(copies, 100)) == writable
+
+
+@pytest.mark.parametrize(("a", "b", "writable"), [(101, 900, "b"), (101, 120, "b"), (120, 101, "a"), (150, 900, "a b")])
+def test_a_stream_avoids_a_datanode_on_which_it_barely_fits(a: int, b: int, writable: str) -> None:
+    assert names(cluster(1000, a=a, b=b)[1].for_stream(1, 100)) == writable
 
 
 def test_a_stream_of_unknown_size_keeps_a_host_that_may_have_enough_room() -> None:
