@@ -58,6 +58,14 @@ class Disk(ABC):
         """Return whether `sync_filesystem` makes writes durable on the file system of this file."""
         return True
 
+    def syncs_allocation(self, fd: int) -> bool:
+        """Return whether `sync_file` is known to also make a new file's allocation durable on this file's file system.
+
+        Without a journal, ext4 leaves its bitmaps in memory. After a power cut, the file's inode and blocks then count
+        as free until e2fsck has run. Never raises.
+        """
+        return True
+
     def pin(self, fd: int, name: Path) -> Path:
         """Return a path that leads to the open directory `fd` even if its disk is unmounted from `name`."""
         return name

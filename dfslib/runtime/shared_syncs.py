@@ -24,6 +24,8 @@ class FilesystemSync:
         self._fd = os.open(folder, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
         self.is_effective = disk.can_sync_filesystem(self._fd)
         """False if `sync` may succeed without making anything durable."""
+        self.is_required = not disk.syncs_allocation(self._fd)
+        """True if syncing a new file and its directory may leave the file's allocation unwritten."""
 
     def sync(self) -> None:
         """Make all earlier writes durable. Raises OSError if any may not be on disk."""

@@ -41,6 +41,13 @@ def _since_boot_s() -> float:
     return time.clock_gettime(time.CLOCK_BOOTTIME) if hasattr(time, "CLOCK_BOOTTIME") else time.monotonic()
 
 
+def _has_journal(fd: int) -> bool:
+    """Return whether the ext4 file system of this file has a journal. Raises OSError."""
+    device = os.fstat(fd).st_dev
+    name = Path(f"/sys/dev/block/{os.major(device)}:{os.minor(device)}").readlink().name
+    return Path("/sys/fs/ext4", name, "journal_task").read_text().strip() != "<none>"
+
+
 class SystemDisk(Disk):
     """The `Disk` that makes real system calls."""
 
@@ -59,6 +66,13 @@ class SystemDisk(Disk):
 
     def can_sync_filesystem(self, fd: int) -> bool:
         return filesystem_type(fd) in _HONOUR_SYNCFS
+
+    def syncs_allocation(self, fd: int) -> bool:
+        try:
+            name = _HONOUR_SYNCFS.get(filesystem_type(fd))
+            return _has_journal(fd) if name == "ext4" else name not in (None, "overlay")  # it hides what is below it
+        except OSError:  # for example, /sys is not mounted
+            return False
 
     def pin(self, fd: int, name: Path) -> Path:
         return pinned_path(fd, name)

@@ -30,6 +30,8 @@ class SickDisk:
     def __init__(self, folder: Path, *, journal: bool) -> None:
         self.mount = folder / "sick"
         self._host = folder / "sick-host"
+        self._saved = folder / "sick-image"
+        self._has_journal = journal
         for path in (self.mount, self._host):
             path.mkdir()
         subprocess.run(["mount", "-t", "tmpfs", "-o", f"size={_ROOM_BYTES}", "tmpfs", str(self._host)], check=True)
@@ -60,17 +62,34 @@ class SickDisk:
     def heal(self) -> None:
         self.ballast.unlink(missing_ok=True)
 
-    def cut_power(self) -> None:
-        """What is on disk is there, and nothing else. Nobody may use it now."""
+    def cut_power(self, *, repair: bool = True) -> None:
+        """Keep what is on disk and nothing else, and mount it again. Nobody may use it now.
+
+        With `repair`, a file system without a journal is repaired with e2fsck first.
+        """
         root = os.open(self.mount, os.O_RDONLY)
         try:
             fcntl.ioctl(root, _EXT4_IOC_SHUTDOWN, _NO_LOG_FLUSH)  # else umount would write what is not synced
         finally:
             os.close(root)
-        detach(self._image, self.mount)
+        if self._has_journal:
+            detach(self._image, self.mount)
+        else:  # umount still writes the metadata buffers, so the image is put back as it was before
+            self._copy(self._image, self._saved)
+            detach(self._image, self.mount)
+            self._copy(self._saved, self._image)
+            self._saved.unlink()
+            if repair:
+                done = subprocess.run(["e2fsck", "-fy", str(self._image)], capture_output=True, text=True)
+                assert done.returncode in (0, 1), done.stdout[-2000:]
         attach(self._image, self.mount)
 
+    @staticmethod
+    def _copy(source: Path, target: Path) -> None:
+        subprocess.run(["cp", "--sparse=auto", str(source), str(target)], check=True)
+
     def close(self) -> None:
-        detach(self._image, self.mount)
+        if self.mount.is_mount():  # not if `cut_power` has failed
+            detach(self._image, self.mount)
         # The loop device lets go of the image a moment later.
         wait_until(lambda: subprocess.run(["umount", str(self._host)]).returncode == 0, "the image is free")

@@ -71,14 +71,17 @@ class Sick:
         assert answer.status_code in (200, 404), answer.text
         return answer.content if answer.status_code == 200 else None
 
-    def after_a_power_cut(self) -> None:
+    def cut_power(self, *, repair: bool = True) -> None:
         self.server.kill()
         # Any container that starts on this machine may keep the file system in memory, as this namespace tries to.
         keeping = ["unshare", "--mount", "sh", "-c", "exec cat >/dev/null"]
         with subprocess.Popen(keeping, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as keeper:
             assert keeper.stdout is not None
             keeper.stdout.read()
-            self.disk.cut_power()
+            self.disk.cut_power(repair=repair)
+
+    def after_a_power_cut(self, *, repair: bool = True) -> None:
+        self.cut_power(repair=repair)
         self.start()
 
 
@@ -97,15 +100,53 @@ def test_a_sync_that_failed_succeeds_only_once_all_is_on_disk(sick: Sick) -> Non
     before, small, large = new_id(), new_id(), new_id()
     assert sick.put(before, SMALL, sync=False) == 201
     assert sick.sync() == 204
-    assert sick.put(small, SMALL, sync=False) == 201
     assert sick.put(large, LARGE, sync=False) == 201
     sick.disk.fail()
+    assert sick.put(small, SMALL, sync=False) == 201  # its writeback starts at once, so the disk must fail first
     assert [sick.sync() for _ in range(3)] == [500, 500, 500]
     assert sick.get(small) == SMALL  # the memory has it
     sick.disk.heal()
     wait_until(lambda: sick.sync() == 204, "the disk works again")
     sick.after_a_power_cut()
     assert [sick.get(block) for block in (before, small, large)] == [SMALL, SMALL, LARGE]
+
+
+@pytest.mark.parametrize("sick", ["no journal", "journal"], indirect=True)
+def test_the_space_of_synced_blocks_is_not_reused_after_a_power_cut(sick: Sick) -> None:
+    blocks = {new_id(): os.urandom(size) for size in (30_000, 30_000, 3 << 20, 5 << 20)}
+    assert sick.sync() == 204
+    assert {sick.put(block, data, sync=False) for block, data in blocks.items()} == {201}
+    assert sick.sync() == 204
+    sick.after_a_power_cut(repair=False)
+    statuses = {sick.put(new_id(), data, sync=True) for data in [SMALL, LARGE] * 8}
+    sick.after_a_power_cut()
+    assert [block for block, data in blocks.items() if sick.get(block) != data] == []
+    assert statuses == {201}
+
+
+@pytest.mark.parametrize(("sick", "is_shared"), [("no journal", True), ("journal", False)], indirect=["sick"])
+def test_a_sync_writes_the_files_of_other_programs_only_without_a_journal(sick: Sick, is_shared: bool) -> None:
+    other = sick.disk.mount / "other"
+    assert sick.sync() == 204
+    other.write_bytes(SMALL)
+    assert sick.put(new_id(), SMALL, sync=False) == 201
+    assert sick.sync() == 204
+    sick.cut_power()
+    assert (other.exists() and other.read_bytes() == SMALL) == is_shared
+
+
+@pytest.mark.parametrize("sick", ["no journal"], indirect=True)
+def test_a_datanode_does_not_free_a_block_on_a_file_system_that_needs_fsck(sick: Sick) -> None:
+    block = new_id()
+    assert sick.sync() == 204
+    assert sick.put(block, SMALL, sync=True) == 201
+    sick.cut_power(repair=False)
+    sick.server.start()
+    wait_until(lambda: not sick.server.running(), "it ends")
+    assert "run fsck" in sick.server.log.read_text().splitlines()[-1]
+    sick.disk.cut_power()
+    sick.start()
+    assert sick.get(block) == SMALL
 
 
 @pytest.mark.parametrize("sick", ["no journal", "journal"], indirect=True)
@@ -127,9 +168,10 @@ def test_a_block_that_could_not_be_synced_is_not_acknowledged_by_another_attempt
 def test_a_file_system_that_has_given_up_acknowledges_nothing_more(sick: Sick) -> None:
     block = new_id()
     assert sick.sync() == 204
-    assert sick.put(block, SMALL, sync=False) == 201
     sick.disk.fail()
+    assert sick.put(block, SMALL, sync=False) == 201
     statuses = [sick.sync() for _ in range(2)]
+    assert statuses == [500, 500]
     sick.disk.heal()
     statuses += [sick.sync() for _ in range(2)]
     acknowledged = 204 in statuses
@@ -152,8 +194,8 @@ def test_a_datanode_that_cannot_start_on_such_a_one_names_its_folder(sick: Sick)
 def test_a_process_answers_for_what_the_one_before_it_left(sick: Sick) -> None:
     block = new_id()
     assert sick.sync() == 204
-    assert sick.put(block, SMALL, sync=False) == 201
     sick.disk.fail()
+    assert sick.put(block, SMALL, sync=False) == 201
     sick.server.kill()
     sick.start()
     assert sick.sync() == 500

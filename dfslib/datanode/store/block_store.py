@@ -11,6 +11,7 @@ Locks: `_names` is held while an entry in blocks/ changes (rename, unlink), whic
 from __future__ import annotations
 
 import enum
+import errno
 import logging
 import mmap
 import os
@@ -126,6 +127,7 @@ class BlockStore:
         self.unsynced_files: Final = PinnedFiles(executor)
         self._index = BlockIndex()
         for entry in self.tmp.iterdir():
+            self._require_unshared(entry)
             entry.unlink()  # never published, so never acknowledged
         for directory in self._directories:
             directory.mkdir(exist_ok=True)
@@ -138,6 +140,19 @@ class BlockStore:
         for path in sorted(self._quarantine.iterdir()):
             with suppress(ValueError):  # a metadata archive file, or one put there by hand
                 self.quarantined.append(QuarantinedFile(parse_block(path.stem), path))
+
+    def _require_unshared(self, temporary: Path) -> None:
+        """Raise OSError if deleting a leftover temporary file would free the inode of a stored block.
+
+        A power cut can leave both names of a renamed file on a file system without a journal, with a link count of 1.
+        """
+        try:
+            leftover, stored = temporary.lstat(), self.path(parse_block(temporary.stem)).lstat()
+        except (ValueError, FileNotFoundError):
+            return
+        if os.path.samestat(leftover, stored) and stored.st_nlink == 1:
+            reason = "the file system is inconsistent after a crash; unmount it and run fsck on it"
+            raise OSError(errno.EIO, reason, str(self._root))
 
     # Opening
 

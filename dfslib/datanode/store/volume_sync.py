@@ -10,7 +10,8 @@ recent blocks before it declares them durable.
 
 A few blocks are synced one by one, with their directories. Many are synced with one syncfs(2), which also waits for
 whatever other programs have written to the file system. It uses a descriptor that stays open, because errors are
-reported once per open file description. It is never used on a file system that may ignore it, such as FUSE.
+reported once per open file description. It is never used on a file system that may ignore it, such as FUSE. It is
+always used on ext4 without a journal, where nothing else writes the allocation bitmaps.
 
 Files in the volume's root:
 
@@ -179,7 +180,7 @@ class VolumeSync:
     def _sync_blocks(self, blocks: set[BlockId]) -> None:
         """Make `blocks` durable, along with any blocks that the previous process left unsynced. Raises OSError."""
         are_few = not self._unsynced.is_new and self._store.unsynced_files.has_all(blocks)
-        if self._filesystem.is_effective and not are_few:
+        if self._filesystem.is_effective and (self._filesystem.is_required or not are_few):
             self._filesystem.sync()
             return
         if self._unsynced.is_new and self._left_since_ns is not None:

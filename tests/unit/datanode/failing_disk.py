@@ -59,6 +59,7 @@ class FailingDisk:
             monkeypatch.setattr(os, name, self._followed(getattr(os, name), getattr(self, f"_{name}")))
         monkeypatch.setattr(os, "fsync", self._fsync)
         monkeypatch.setattr(system, "_libc_syncfs", self._syncfs)
+        monkeypatch.setattr(system.SystemDisk, "syncs_allocation", lambda disk, fd: True)  # whatever the host's does
 
     def has(self, path: Path) -> bool:
         """Whether the disk has this name with all of its file: what is there after a power cut."""
