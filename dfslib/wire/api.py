@@ -13,7 +13,7 @@ from typing import Final, Literal, NamedTuple
 
 import msgspec
 
-from dfslib.wire import balance, messages, routes, trees
+from dfslib.wire import balance, messages, routes, snapshots, trees
 from dfslib.wire.events import CONTENT_TYPE
 from dfslib.wire.group import GroupBody
 from dfslib.wire.members import MembersBody
@@ -64,17 +64,20 @@ class Endpoint(NamedTuple):
 
 
 PARAMETERS: Final = {
-    "after": Parameter("path", "start after this name; for events, after this position"),
+    "after": Parameter("path", "start after this name; for events and restores, after this position"),
     "append": Parameter("flag", "append the upload to the file"),
     "archive": Parameter("text", "`tar`: download a directory recursively as one archive"),
+    "at": Parameter("seconds", "use the newest snapshot that was taken by this time"),
     "atime": Parameter("seconds", "the time of the last access"),
     "below": Parameter("path", "a directory, relative to the one in the URL"),
     "cancel": Parameter("flag", "stop draining the datanode"),
     "create": Parameter("flag", "fail if the attribute exists"),
     "download": Parameter("flag", "make browsers save the file instead of displaying it"),
     "follow": Parameter("flag", "`false`: act on a symbolic link itself instead of its target"),
-    "force": Parameter("flag", "proceed even if the metadata may be outdated or blocks would be lost"),
-    "from": Parameter("text", "the URL of the datanode whose metadata archive is restored"),
+    "force": Parameter("flag", "proceed even if metadata may be outdated, or blocks or files would be lost"),
+    "from": Parameter(
+        "text", "the URL of the datanode whose metadata archive is restored, or the first snapshot to compare"
+    ),
     "gid": Parameter("number", "the group id"),
     "groups": Parameter("text", "supplementary group ids, separated by commas"),
     "holes": Parameter("number", "the number of bytes that were not sent and read as zeros"),
@@ -83,7 +86,7 @@ PARAMETERS: Final = {
     "mode": Parameter("mode", "permissions, in octal"),
     "umask": Parameter("mode", "bits to remove from `mode`; a default ACL of the directory limits it instead"),
     "mtime": Parameter("seconds", "the time of the last modification"),
-    "name": Parameter("text", "the name of the extended attribute or of the token"),
+    "name": Parameter("text", "the name of the extended attribute, token or snapshot"),
     "namenode": Parameter("text", "a namenode's number in its group; to add one, with its address: `3@host:8180`"),
     "mount": Parameter("text", "a mount's name: host:/mount/point"),
     "node": Parameter("text", "a datanode's id, a prefix of at least 8 characters of it, or its URL"),
@@ -103,13 +106,17 @@ PARAMETERS: Final = {
     "replication": Parameter("text", "replicas of each block: a number, `all`, or `default`"),
     "rights": Parameter("text", "`ro` to read, `rw` to read and write, `admin` for everything"),
     "size": Parameter("number", "the size in bytes"),
-    "to": Parameter("path", "the destination path, or the target of a symbolic link"),
-    "ttl": Parameter("number", "the token's lifetime in seconds; by default it never expires"),
+    "sizes": Parameter("flag", "include the space that deleting each snapshot would free"),
+    "snapshot": Parameter("text", "the name of a snapshot"),
+    "to": Parameter("path", "the destination path, the target of a symbolic link, or the second snapshot to compare"),
+    "ttl": Parameter("number", "the lifetime in seconds; by default it never expires"),
     "uid": Parameter("number", "the user id"),
     "upload": Parameter("text", "the id that `op=upload` returned"),
 }
 
 _FILE: Final = f"{routes.FS}/{{path}}"
+_SNAPSHOTS: Final = f"{routes.SNAPSHOTS}/{{path}}"
+_HISTORY: Final = f"{routes.HISTORY}/{{path}}"
 _GET: Final = ("redirect", "follow", "limit", "after", "op", "download", "archive")
 _ATTR: Final = messages.AttrBody
 _MADE: Final = (201, 200)
@@ -213,6 +220,44 @@ ENDPOINTS: Final = (
         CONTENT_TYPE,
         ("path", "after"),
     ),
+    Endpoint(Who.CLIENT, "GET", _SNAPSHOTS, "List snapshots", snapshots.SnapshotsBody, ("sizes",)),
+    Endpoint(
+        Who.CLIENT,
+        "POST",
+        _SNAPSHOTS,
+        "Take a snapshot of a directory",
+        snapshots.NewSnapshotBody,
+        ("name", "ttl"),
+        statuses=(201,),
+    ),
+    Endpoint(Who.ADMIN, "DELETE", _SNAPSHOTS, "Delete a snapshot", None, ("name",), statuses=(204,)),
+    Endpoint(
+        Who.CLIENT,
+        "GET",
+        _HISTORY,
+        "List a path's versions, the deleted entries below it (`op=deleted`), or its changes (`op=diff`)",
+        snapshots.VersionsBody,
+        ("op", "from", "to"),
+    ),
+    Endpoint(
+        Who.CLIENT,
+        "POST",
+        _HISTORY,
+        "Restore a file or a tree from a snapshot",
+        snapshots.RestoreBody,
+        ("snapshot", "at", "to", "force", "after"),
+        "restore",
+    ),
+    Endpoint(
+        Who.CLIENT,
+        "POST",
+        _HISTORY,
+        "Take a snapshot, then return a directory to its state in an earlier one",
+        snapshots.RestoreBody,
+        ("snapshot", "after"),
+        "rollback",
+    ),
+    Endpoint(Who.ADMIN, "DELETE", _HISTORY, "Remove files from all snapshots", snapshots.PurgeBody),
     Endpoint(
         Who.CLIENT,
         "GET",

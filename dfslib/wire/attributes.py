@@ -31,6 +31,10 @@ _TYPE_NAMES = {
 _TYPES = {name: kind for kind, name in _TYPE_NAMES.items()}
 
 
+def type_name(kind: FileType) -> str:
+    return _TYPE_NAMES[kind]
+
+
 def format_replication(replication: int) -> str:
     if replication == REPLICATION_ALL:
         return "all"

@@ -18,6 +18,7 @@ from dfslib.namenode.operations.names import Create, MakeDirectories
 from dfslib.namenode.operations.operation import Operation, Query
 from dfslib.namenode.operations.places import ByNumber, ByPath, Named, followed
 from dfslib.namenode.operations.queries import FindWritable, GetAttr
+from dfslib.namenode.operations.snapshots import RestorePart
 from dfslib.namenode.operations.targets import RequestPath
 
 _ALLOWED_ON_ANCESTORS: Final = (GetAttr, FindWritable)
@@ -103,7 +104,8 @@ def require_within(txn: ReadTxn, what: Operation | Query[object], path: Sequence
         raise AccessDenied("a token that is limited to a directory must address files by path")
     for field, place in places.items():
         with place.naming():
-            _require_place(Bounds(txn, path), what, place, is_changed=field != "inode")
+            is_changed = field != "inode" and not isinstance(what, RestorePart)  # it never replaces a directory there
+            _require_place(Bounds(txn, path), what, place, is_changed=is_changed)
 
 
 def _require_place(bounds: Bounds, what: Operation | Query[object], place: ByPath, *, is_changed: bool) -> None:

@@ -14,7 +14,7 @@ from dfslib.model import Attr, Entry, FileType, InodeId
 from dfslib.namenode.access.known_names import KnownNames
 from dfslib.namenode.metadata.engine import ReadTxn, Txn
 from dfslib.namenode.namespace.tokens import find_token
-from dfslib.namenode.operations import attributes, contents, names, uploads
+from dfslib.namenode.operations import attributes, contents, names, snapshots, uploads
 from dfslib.namenode.operations.context import Context
 from dfslib.namenode.operations.mount_requests import Follow
 from dfslib.namenode.operations.operation import Done, Operation, Query
@@ -137,6 +137,17 @@ class _Recorded(Operation, frozen=True):
                 values = asdict(change) | {"mode": None if change.mode is None else f"{change.mode:04o}", "size": size}
                 given = {name: value for name, value in values.items() if value is not None}
                 return {"action": "setattr" if size is None else "truncate", "path": path(inode), **given}
+            case snapshots.TakeSnapshot(inode, name):
+                return {"action": "snapshot", "path": path(inode), "name": _text(name)}
+            case snapshots.DeleteSnapshot(target, name):
+                return {"action": "delete-snapshot", "path": _text(target.raw), "name": _text(name)}
+            case snapshots.RestorePart(inode, _, place):
+                return {
+                    "action": "restore",
+                    "path": path(inode),
+                    "to": path(place),
+                    "mode": operation.mode.name.lower(),
+                }
             case attributes.Touch(place):
                 return {"action": "touch", "path": path(place)}
             case attributes.SetXattr(inode, name):

@@ -119,6 +119,10 @@ class WriteView(ReadView):
         self._renamed.clear()  # a name changed by one operation of a batch grants no permission to the next
         self._txn.end_step()
 
+    @property
+    def initial(self) -> ReadTxn:
+        return self._txn.initial
+
     def before(self, key: bytes) -> bytes | None:
         return self._txn.before(key)
 

@@ -20,6 +20,7 @@ from typing import Final, NamedTuple
 from dfslib.errors import DfsError, NoSpace, NotEnoughDatanodes, Unavailable
 from dfslib.model import REPLICATION_ALL, Attr, BlockId, InodeId, format_block
 from dfslib.namenode.blocks.moving import Mover, UsedPiece, Writer, pieces_of
+from dfslib.namenode.history.view import SnapshotView
 from dfslib.namenode.metadata.engine import MetadataEngine, ReadTxn, Txn
 from dfslib.namenode.namespace import records
 from dfslib.namenode.namespace.deferred import drop_unused, find_deferred, scan_deferred
@@ -336,6 +337,7 @@ def _count_bytes(txn: ReadTxn) -> int:
 
 
 def _deferred_of(txn: ReadTxn, ino: InodeId) -> dict[BlockId, bytes]:
+    txn = SnapshotView(txn)
     if (extents := records.few_extents(txn, ino, _BATCH_PIECES)) is None:
         return {block: data for block, data in scan_deferred(txn) if any(records.scan_references(txn, block, ino))}
     blocks = {extent.block for extent in extents}

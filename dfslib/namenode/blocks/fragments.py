@@ -184,7 +184,7 @@ def _choose(movable: Sequence[Extent], blocks: Mapping[BlockId, BlockRecord], po
 
     Every move removes extents or frees space, so a file at rest is not rewritten forever.
     """
-    short = [run for run in _runs([one for one in movable if one.length < _LONG_BYTES]) if len(run) > 1]
+    short = [run for run in extents.runs([one for one in movable if one.length < _LONG_BYTES]) if len(run) > 1]
     merged = [one for run in short for one in run]
     if len(merged) - len(short) < max(_SAVED_MIN, extents.allocated(merged) // policy.bytes_per_extent):
         merged = []
@@ -192,19 +192,10 @@ def _choose(movable: Sequence[Extent], blocks: Mapping[BlockId, BlockRecord], po
     if extents.allocated(wasteful) < max(_WASTEFUL_MIN_BYTES, extents.allocated(movable) // 16):
         wasteful = []
     chosen = {*merged, *wasteful}
-    runs = list(_runs(movable))
+    runs = list(extents.runs(movable))
     if len(runs) > PIECES_MAX or 2 * extents.allocated(chosen) <= extents.allocated(movable):
-        runs = list(_runs([one for one in movable if one in chosen]))  # otherwise the rest is worth moving too
+        runs = list(extents.runs([one for one in movable if one in chosen]))  # otherwise the rest is worth moving too
     return [one for run in runs[:PIECES_MAX] for one in run]
-
-
-def _runs(found: Sequence[Extent]) -> Iterator[Sequence[Extent]]:
-    """Split sorted extents at the gaps between them."""
-    first = 0
-    for at in range(1, len(found) + 1):
-        if at == len(found) or found[at - 1].end != found[at].offset:
-            yield found[first:at]
-            first = at
 
 
 def _spare_shared(

@@ -8,19 +8,21 @@ from itertools import islice
 from operator import attrgetter
 from typing import Final
 
-from dfslib.model import ROOT, InodeId, NodeId, format_block
+from msgspec.structs import replace
+
+from dfslib.model import InodeId, NodeId, format_block, is_in_snapshot
 from dfslib.namenode.blocks.capacity import Space, storable
 from dfslib.namenode.blocks.placement import is_misplaced
 from dfslib.namenode.cluster import State
 from dfslib.namenode.exports.exporters import Exporters
 from dfslib.namenode.health.census import Reach
+from dfslib.namenode.history.check import check
 from dfslib.namenode.membership.registry import Registry
 from dfslib.namenode.metadata.engine import MetadataEngine, ReadTxn
 from dfslib.namenode.namespace import keys, records
 from dfslib.namenode.namespace.copies import wanted_copies
-from dfslib.namenode.namespace.export_places import path_of
 from dfslib.namenode.namespace.exports import scan_exports
-from dfslib.namenode.namespace.fsck.check import check
+from dfslib.namenode.namespace.lookup import path_of
 from dfslib.namenode.namespace.records import Totals
 from dfslib.namenode.recovery.standby import Standby
 from dfslib.namenode.recovery.startup.lifecycle import Recovery
@@ -124,7 +126,7 @@ class ClusterStatus:
         now = self._monotonic()
         found = []
         for ino, record in scan_exports(txn):
-            path = path_of(txn, ino, record.path)
+            path = path_of(txn, ino)
             if path is None:  # it was removed
                 continue
             exporter = self._exporters.find(record.exporter)
@@ -246,34 +248,14 @@ def _count_garbage(txn: ReadTxn) -> int:
 
 
 def _with_paths(txn: ReadTxn, problems: list[ProblemBody]) -> list[ProblemBody]:
-    """Replace the inode numbers in `problems` by paths, found in one pass over all directory entries."""
-    wanted = {InodeId(int(problem.path)) for problem in problems if problem.path.isdigit()}
-    if not wanted:
-        return problems
-    paths: dict[str, str] = {}
-    for parent, name, dentry in records.scan_all_dentries(txn):
-        if dentry.ino in wanted:
-            paths[str(dentry.ino)] = _path(txn, parent, name)
-    return [
-        ProblemBody(
-            problem.kind,
-            paths.get(problem.path, problem.path),
-            problem.detail,
-            problem.block,
-            problem.copies,
-            problem.wanted,
-        )
-        for problem in problems
-    ]
+    """Replace the inode numbers in `problems` by paths, as far as they have any."""
+    return [replace(one, path=_path(txn, InodeId(int(one.path)))) if one.path.isdigit() else one for one in problems]
 
 
-def _path(txn: ReadTxn, parent: InodeId, name: bytes) -> str:
-    parts = [name]
-    while parent != ROOT:
-        above = records.get_directory(txn, parent).parent
-        found = next((entry for entry, dentry in records.scan_dentries(txn, above) if dentry.ino == parent), None)
-        if found is None:
-            break
-        parts.append(found)
-        parent = above
-    return "/" + b"/".join(reversed(parts)).decode("utf-8", "replace")
+def _path(txn: ReadTxn, ino: InodeId) -> str:
+    if is_in_snapshot(ino):
+        return "(an old version in a snapshot)"
+    for parent, name in records.scan_names(txn, ino):
+        if (directory := path_of(txn, parent)) is not None:
+            return (directory + b"/" + name).decode("utf-8", "replace")
+    return str(ino)

@@ -3,22 +3,29 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from functools import partial
 from typing import TypeVar
 
+from dfslib.namenode.history.saving import save_old_values
+from dfslib.namenode.history.view import SnapshotView, TreeTxn
 from dfslib.namenode.metadata.engine import MetadataEngine, ReadTxn, Short, Txn, Watch, Writes
 from dfslib.namenode.metadata.history import History
 
 T = TypeVar("T")
 
 
-def change_tree(fn: Callable[[Txn], T], txn: Txn) -> T:
-    """Run a transaction that may change the tree, and then the steps that follow from what it has written."""
-    return fn(txn)
+def change_tree(fn: Callable[[Txn], T], txn: Txn, by_path: bool = False) -> T:
+    """Run a transaction that may change the tree, and then the steps that follow from what it has written.
+
+    It sees the entries named `.snapshots` only if it works `by_path`, where they can lead to the source of a copy. A
+    mount has already told its programs whether that name is free.
+    """
+    result = fn(TreeTxn(txn, by_path))
+    save_old_values(txn)
+    return result
 
 
 class TreeEngine:
-    """A `MetadataEngine` whose transactions run through `change_tree`.
+    """A `MetadataEngine` whose reads see `.snapshots`, and whose transactions run through `change_tree`.
 
     Work that only moves data between blocks, or fills the store from a checkpoint, uses the engine below it.
     """
@@ -27,13 +34,15 @@ class TreeEngine:
         self._engine = engine
 
     def read(self, fn: Callable[[ReadTxn], T]) -> T:
-        return self._engine.read(fn)
+        return self._engine.read(lambda txn: fn(SnapshotView(txn)))
 
     def read_long(self, fn: Callable[[ReadTxn], T]) -> T:
-        return self._engine.read_long(fn)
+        return self._engine.read_long(lambda txn: fn(SnapshotView(txn)))
 
     async def transact(self, fn: Callable[[Txn], T], by: object = None) -> T:
-        change = partial(change_tree, fn)
+        def change(txn: Txn) -> T:
+            return change_tree(fn, txn, by is None)
+
         return await self._engine.transact(Short(change) if isinstance(fn, Short) else change, by)
 
     async def adopt(self, number: int, writes: Writes) -> None:

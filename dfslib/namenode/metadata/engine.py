@@ -85,6 +85,11 @@ class Txn(ReadTxn, Protocol):
         """Return the value that the key had when the transaction began."""
         ...
 
+    @property
+    def initial(self) -> ReadTxn:
+        """The whole state in which the transaction began."""
+        ...
+
     def end_step(self) -> None:
         """End one operation within this transaction, so that the event feed can tell the order of its renames."""
         ...

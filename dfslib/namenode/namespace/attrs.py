@@ -6,7 +6,7 @@ import msgspec
 from msgspec.structs import replace
 
 from dfslib.errors import InvalidArgument
-from dfslib.model import ID_MAX, Attr, InodeId, clamped_time
+from dfslib.model import ID_MAX, Attr, InodeId, clamped_time, is_in_snapshot
 from dfslib.namenode.metadata.engine import Txn
 from dfslib.namenode.namespace import records
 from dfslib.namenode.namespace.immutable import require_mutable
@@ -52,7 +52,7 @@ def set_attrs(txn: Txn, ino: InodeId, change: AttrChange, now_ns: int) -> Attr:
 def note_access(txn: Txn, ino: InodeId, atime_ns: int) -> None:
     """Set a file's atime after a read, leaving its ctime unchanged. Do nothing if the file no longer exists."""
     attr = records.find_attr(txn, ino)
-    if attr is not None:
+    if attr is not None and not is_in_snapshot(ino):
         records.put_attr(txn, replace(attr, atime_ns=atime_ns))
 
 

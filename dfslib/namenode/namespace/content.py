@@ -41,7 +41,7 @@ def replace_content(txn: Txn, ino: InodeId, size: int, pieces: Sequence[Extent],
     if any(piece.end > size for piece in pieces):
         raise InvalidArgument("an extent ends past the given file size")
     freed = _cut_from(txn, ino, 0) if old.size else 0
-    return _finish_change(txn, file, -freed, _write_extents(txn, ino, pieces), now_ns)
+    return _finish_change(txn, file, -freed, write_extents(txn, ino, pieces), now_ns)
 
 
 def write_content(txn: Txn, ino: InodeId, offset: int, pieces: Sequence[Extent], now_ns: int) -> Attr:
@@ -54,7 +54,7 @@ def _write(txn: Txn, file: Attr, offset: int, pieces: Sequence[Extent], now_ns: 
         raise InvalidArgument("the offset must not be negative")
     moved = [Extent(offset + piece.offset, piece.length, piece.block, piece.block_offset) for piece in pieces]
     file = _resized(file, max([file.size, *(piece.end for piece in moved)]))
-    return _finish_change(txn, file, 0, _write_extents(txn, file.ino, moved), now_ns)
+    return _finish_change(txn, file, 0, write_extents(txn, file.ino, moved), now_ns)
 
 
 def written(file: Attr, pieces: Sequence[tuple[int, int]], now_ns: int) -> Attr | None:
@@ -114,7 +114,7 @@ def copy_range(txn: Txn, source: Range, target: InodeId, target_offset: int, now
     ]
     file = _resized(file, max(file.size, target_offset + length))
     freed = _cut(txn, target, target_offset, target_offset + length)
-    return _finish_change(txn, file, -freed, _write_extents(txn, target, pieces), now_ns)
+    return _finish_change(txn, file, -freed, write_extents(txn, target, pieces), now_ns)
 
 
 def read_range(txn: ReadTxn, ino: InodeId, start: int, end: int) -> list[Extent]:
@@ -186,7 +186,8 @@ def _resized(file: Attr, size: int) -> Attr:
     return replace(file, size=size)
 
 
-def _write_extents(txn: Txn, ino: InodeId, pieces: Sequence[Extent]) -> int:
+def write_extents(txn: Txn, ino: InodeId, pieces: Sequence[Extent]) -> int:
+    """Lay extents over a file's pages, and return the growth in allocated bytes. The caller updates the inode."""
     parts = extents.lay_all([], [part for piece in pieces for _, part in extents.by_chunk(piece)])
     edits: list[extents.Edit] = []
     for pages in reversed(list(extents.page_runs(txn, ino, ((part.offset, part.end) for part in parts)))):

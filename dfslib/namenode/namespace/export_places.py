@@ -40,21 +40,3 @@ def place_export(txn: Txn, record: ExportRecord, like: AttrChange, now_ns: int) 
         set_attrs(txn, ino, like, now_ns)
     put_export(txn, ino, record)
     return ino
-
-
-def path_of(txn: ReadTxn, directory: InodeId, before: bytes) -> bytes | None:
-    """Return the current path of an export's directory, or None if it was removed. The path `before` is tried first."""
-    if not is_in_tree(txn, directory):
-        return None
-    here = ROOT
-    for name in before.split(b"/")[1:]:
-        dentry = records.get_dentry(txn, here, name)
-        here = dentry.ino if dentry is not None else ROOT
-    if here == directory:
-        return before
-    names: list[bytes] = []
-    while directory != ROOT:
-        parent = records.get_directory(txn, directory).parent
-        names += [name for name, dentry in records.scan_dentries(txn, parent) if dentry.ino == directory][:1]
-        directory = parent
-    return b"/" + b"/".join(reversed(names))

@@ -127,6 +127,15 @@ def join(extents: Sequence[Extent]) -> list[Extent]:
     return joined
 
 
+def runs(found: Sequence[Extent]) -> Iterator[Sequence[Extent]]:
+    """Split sorted extents at the gaps between them."""
+    first = 0
+    for at in range(1, len(found) + 1):
+        if at == len(found) or found[at - 1].end != found[at].offset:
+            yield found[first:at]
+            first = at
+
+
 def by_chunk(extent: Extent) -> Iterator[tuple[int, Extent]]:
     """Split an extent at chunk boundaries, and yield each piece with its chunk index."""
     offset = extent.offset

@@ -45,6 +45,15 @@ have entries.
 | `sj` ino directory  | name            | the directory's entries after this name may still have the wrong project id |
 | `t` id              | TokenRecord     | a client token |
 | `t`                 | (empty), `admin` | present once any token was created; `admin` once an admin token was |
+| `Sr` slot           | Snapshot        | a snapshot (history/table.py); its slot follows from its generation |
+| `Sn` name 0 slot    | (empty)         | present exactly if that snapshot has this name |
+| `H` key 0 tag       | Row             | an old value of an `i`, `d`, `m` or `x` key (history/rows.py) |
+| `D` group key       | (empty)         | one for each row; a snapshot sees it, unless an `shf` sweep has yet to pass |
+| `G` ino end         | start           | a range that was a hole, in a shadow file (history/shadows.py) |
+| `shh`               | Head            | the counters of history |
+| `shn`               | map             | the newest snapshot of each project; absent if there are no snapshots |
+| `shf` generation    | position in `D` | a deleted snapshot whose rows are being freed |
+| `shp` ino           | (empty)         | a purged shadow file, which belongs to no row and is being freed |
 | `sk` `cluster`      | ClusterRecord   | the cluster's id, format version and epoch |
 | `sk` `totals`       | Totals          | sums over all inodes |
 | `sk` `inode`        | int             | the last allocated inode number |
@@ -53,6 +62,8 @@ have entries.
 | `sk` `index`        | IndexRecord     | how complete `h`, `p` and `u` are |
 | `sk` `reading`      | GenerationRecord | the generation of the read key that datanodes share |
 | `sk` `lineage`, `runs` | private      | the engine's hash chain and timelines (hash_chain.py) |
+
+A shadow file has `i`, `e`, `f` and `r` keys like an orphan, but no `so` key, and it is not counted in the totals.
 
 The cluster record states the format version of this schema. A change that an older release would misread needs a new
 format version and a migration (migrations/).
@@ -87,6 +98,8 @@ INDEX: Final = b"skindex"
 RESTORED: Final = b"skrestored"
 RESTORING: Final = b"skrestoring"
 GENERATION: Final = b"skreading"
+HISTORY_HEAD: Final = b"shh"
+NEWEST_SNAPSHOTS: Final = b"shn"
 
 INODES: Final = b"i"
 DENTRIES: Final = b"d"
@@ -122,6 +135,13 @@ PROJECTS: Final = b"jp"
 SHARED: Final = b"js"
 GRANTS: Final = b"jg"
 CHANGING: Final = b"sj"
+SNAPSHOTS: Final = b"Sr"
+SNAPSHOT_NAMES: Final = b"Sn"
+ROWS: Final = b"H"
+ROW_INDEX: Final = b"D"
+HOLES: Final = b"G"
+UNFREED: Final = b"shf"
+PURGED: Final = b"shp"
 
 
 def inode(ino: InodeId) -> bytes:
@@ -254,7 +274,7 @@ def misplaced(block_id: BlockId) -> bytes:
 
 
 def last_number(key: bytes) -> BlockId:
-    """Return the block id at the end of a `b`, `h`, `p` or `u` key."""
+    """Return the number at the end of a key, such as the block id in `b`, `h`, `p` and `u`."""
     return BlockId(_NUMBER.unpack_from(key, len(key) - _NUMBER.size)[0])
 
 
@@ -329,6 +349,34 @@ def phase(project_id: InodeId) -> bytes:
 
 def unmarked(project_id: InodeId, directory: InodeId) -> bytes:
     return _STATE2.pack(CHANGING, project_id, directory)
+
+
+def snapshot(slot: int) -> bytes:
+    return SNAPSHOTS + _NUMBER.pack(slot)
+
+
+def snapshot_name(label: bytes, slot: int) -> bytes:
+    return snapshot_names(label) + _NUMBER.pack(slot)
+
+
+def snapshot_names(label: bytes) -> bytes:
+    return SNAPSHOT_NAMES + label + b"\0"
+
+
+def hole(shadow: InodeId, end: int) -> bytes:
+    return _ID2.pack(HOLES, shadow, end)
+
+
+def holes(shadow: InodeId) -> bytes:
+    return _ID.pack(HOLES, shadow)
+
+
+def unfreed(generation: int) -> bytes:
+    return UNFREED + _NUMBER.pack(generation)
+
+
+def purged(shadow: InodeId) -> bytes:
+    return PURGED + _NUMBER.pack(shadow)
 
 
 def owner(key: bytes) -> int:

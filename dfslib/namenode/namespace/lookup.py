@@ -162,3 +162,14 @@ def is_within(txn: ReadTxn, ino: InodeId, ancestor: InodeId) -> bool:
             return False
         ino = records.get_directory(txn, ino).parent
     return True
+
+
+def path_of(txn: ReadTxn, directory: InodeId) -> bytes | None:
+    """Return a directory's absolute path, which is empty for the root, or None if it has been removed."""
+    names: list[bytes] = []
+    while directory != ROOT:
+        if (place := next(records.scan_names(txn, directory), None)) is None:
+            return None
+        directory = place[0]
+        names.append(place[1])
+    return b"".join(b"/" + name for name in reversed(names))

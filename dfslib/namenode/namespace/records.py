@@ -15,6 +15,7 @@ from dfslib.migrations import FIRST_FORMAT
 from dfslib.model import (
     BLOCK_SIZE,
     FILE_SIZE_MAX,
+    FIRST_SNAPSHOT_INODE,
     INODES_END,
     ROOT,
     Attr,
@@ -209,7 +210,8 @@ def delete_attr(txn: Txn, ino: InodeId) -> None:
 
 
 def scan_attrs(txn: ReadTxn) -> Iterator[Attr]:
-    for _, value in txn.scan(keys.INODES, prefix_end(keys.INODES)):
+    """Yield the inodes of the live tree, without the shadow files of snapshots."""
+    for _, value in txn.scan(keys.INODES, keys.inode(InodeId(FIRST_SNAPSHOT_INODE))):
         yield decode_attr(value)
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from functools import partial
 from typing import Final
 
 from dfslib.namenode.access.change_audit import ChangeAudit
@@ -21,11 +22,15 @@ from dfslib.namenode.content.uploads import Uploads
 from dfslib.namenode.exports.client import ExportedFiles
 from dfslib.namenode.exports.relaying import RelayRoutes
 from dfslib.namenode.history.engine import TreeEngine
+from dfslib.namenode.history.freeing import free_all
 from dfslib.namenode.http.files.app import FileRoutes
 from dfslib.namenode.http.files.changes import ChangeRoutes
 from dfslib.namenode.http.files.deferred import DeferredFiles
 from dfslib.namenode.http.files.locations import LocationRoutes
 from dfslib.namenode.http.files.trees import TreeRoutes
+from dfslib.namenode.http.history.changes import HistoryChangeRoutes
+from dfslib.namenode.http.history.reading import HistoryReadRoutes
+from dfslib.namenode.http.history.snapshots import SnapshotRoutes
 from dfslib.namenode.http.traffic import Traffic
 from dfslib.namenode.operations.by_path.paths import Paths
 from dfslib.namenode.operations.service import Service
@@ -45,6 +50,7 @@ from dfslib.namenode.sessions.writing import Writing
 from dfslib.runtime.clocks import Clocks
 
 _COLLECT_EVERY_S: Final = 2
+_FREE_HISTORY_EVERY_S: Final = 0.5
 _SESSIONS_EVERY_S: Final = 0.5
 _UPLOADS_EVERY_S: Final = 60
 
@@ -150,6 +156,9 @@ class Files:
         self.routes: Final = [
             *file_routes.routes(),
             *TreeRoutes(paths, service, writer, packer, limits, settings["DFS_BODY_TIMEOUT"]).routes(),
+            *SnapshotRoutes(engine, paths, service).routes(),
+            *HistoryReadRoutes(engine, paths).routes(),
+            *HistoryChangeRoutes(engine, paths, service, monotonic_s).routes(),
             *session_routes.routes(),
             *locations.routes(),
             *self.traffic.routes(),
@@ -157,6 +166,7 @@ class Files:
         ]
         self.periodic_tasks: Final = (
             PeriodicTask(collector.run_once, _COLLECT_EVERY_S, "garbage"),
+            PeriodicTask(partial(free_all, store.engine), _FREE_HISTORY_EVERY_S, "history"),
             PeriodicTask(self.sessions.tick, _SESSIONS_EVERY_S, "sessions"),
             PeriodicTask(uploads.expire, _UPLOADS_EVERY_S, "uploads"),
         )

@@ -10,7 +10,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from dfslib.errors import AccessDenied, DfsError, InvalidArgument
-from dfslib.model import FileType, InodeId
+from dfslib.model import FileType, InodeId, is_in_snapshot
 from dfslib.namenode.access.clients import require_writing
 from dfslib.namenode.blocks.deferral import Deferral
 from dfslib.namenode.metadata.engine import MetadataEngine, ReadTxn, Txn
@@ -36,7 +36,9 @@ def _describe(txn: ReadTxn, ino: InodeId, *, with_names: bool) -> wire.Grant:
     The result has no attributes if the directory cannot be delegated.
     """
     attr = records.get_directory(txn, ino)
-    if txn.get(keys.export(ino)) is not None or not is_in_tree(txn, ino):  # reaping a detached tree recalls nothing
+    if txn.get(keys.export(ino)) is not None or is_in_snapshot(ino):
+        return wire.Grant(None)
+    if not is_in_tree(txn, ino):  # reaping a detached tree recalls nothing
         return wire.Grant(None)
     if not with_names:
         return wire.Grant(attr)

@@ -19,10 +19,10 @@ from msgspec.structs import replace
 from dfslib.errors import DfsError, Unavailable
 from dfslib.migrations import too_new
 from dfslib.model import ROOT
+from dfslib.namenode.history.check import check
 from dfslib.namenode.metadata.engine import CHECKSUMS, KEY_MAX, ReadTxn, prefix_end
 from dfslib.namenode.metadata.hash_chain import LINEAGE, Digest, decode_lineage, timelines_of
 from dfslib.namenode.namespace import keys, records
-from dfslib.namenode.namespace.fsck.check import check
 from dfslib.namenode.namespace.fsck.problem import Problem
 from dfslib.namenode.store.checkpoint import write_snapshot
 from dfslib.namenode.store.checkpoint_format import Header

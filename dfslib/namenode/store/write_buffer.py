@@ -42,6 +42,10 @@ class WriteBuffer:
         if self._steps[-1]:
             self._steps.append({})
 
+    @property
+    def initial(self) -> ReadTxn:
+        return self._base
+
     def before(self, key: bytes) -> bytes | None:
         return self._base.get(key)
 

@@ -1,4 +1,7 @@
-"""Checks the invariants listed in keys.py, for fsck and for tests. It only reads and repairs nothing."""
+"""Checks the invariants that keys.py lists for the live tree and the blocks. It only reads and repairs nothing.
+
+history/check.py adds those of snapshots.
+"""
 
 from __future__ import annotations
 

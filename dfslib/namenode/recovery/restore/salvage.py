@@ -15,9 +15,10 @@ from itertools import islice
 from typing import Final
 
 from dfslib.model import InodeId
+from dfslib.namenode.history.check import check
 from dfslib.namenode.history.engine import change_tree
 from dfslib.namenode.metadata.engine import CHECKSUMS, DamagedMetadata, MetadataEngine, ReadTxn, Txn
-from dfslib.namenode.namespace.fsck.check import check, missing_names
+from dfslib.namenode.namespace.fsck.check import missing_names
 from dfslib.namenode.namespace.fsck.lost_found import link_lost_inode
 from dfslib.namenode.store.store_check import UNREADABLE_RECORD
 from dfslib.runtime.logs import event

@@ -1,0 +1,1 @@
+"""The routes for snapshots and old versions."""

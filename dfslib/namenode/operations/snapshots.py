@@ -1,0 +1,156 @@
+"""Operations on snapshots: take one, delete one, and restore from one."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+from contextlib import suppress
+from typing import Final
+
+import msgspec
+
+from dfslib.errors import DfsError, Exists, InvalidArgument, NoSpace, NotADirectory, NotFound, NotPermitted, Stale
+from dfslib.model import Attr, Rights, is_in_snapshot
+from dfslib.namenode.history import numbers, table
+from dfslib.namenode.history.restoring import Position, Restore
+from dfslib.namenode.history.table import Kind, Snapshot
+from dfslib.namenode.metadata.engine import Txn
+from dfslib.namenode.namespace.create import make_directories
+from dfslib.namenode.namespace.exports import require_entries
+from dfslib.namenode.namespace.lookup import TreePath, find, path_of, resolve
+from dfslib.namenode.operations.operation import Done, Operation
+from dfslib.namenode.operations.places import ByPath
+from dfslib.namenode.operations.principal import Principal
+from dfslib.namenode.operations.targets import RequestPath
+from dfslib.wire.snapshots import RestoreMode
+
+_NAME_MAX: Final = 200
+"""In bytes. A file name has room for `@ID` after it."""
+_RESERVED: Final = re.compile(r"(auto|hourly|daily|monthly)-\d{8}-\d{6}")
+_UNPRIVILEGED_MAX: Final = table.SNAPSHOTS_MAX // 2
+_ADMIN_MAX: Final = table.SNAPSHOTS_MAX - 200
+"""Clients leave room in the table, so that they cannot keep scheduled and automatic snapshots from being taken."""
+
+
+def check_snapshot_name(name: bytes) -> None:
+    """Raise InvalidArgument unless a client may give a snapshot this name."""
+    text = name.decode("utf-8", "surrogateescape")
+    is_plain = text.isprintable() and text == text.strip() and not {"/", "@"} & set(text)
+    if not (is_plain and 0 < len(name) <= _NAME_MAX) or text in (".", ".."):
+        raise InvalidArgument(
+            f"a snapshot's name must be 1 to {_NAME_MAX} bytes of printable text, without '/', '@' or outer spaces"
+        )
+    if _RESERVED.fullmatch(text):
+        raise InvalidArgument("names of this form are reserved for automatic and scheduled snapshots")
+
+
+class TakeSnapshot(Operation, frozen=True):
+    """Take a named snapshot of a directory. It expires after `ttl_ns`, unless that is 0.
+
+    Raises Exists if the directory has one of this name, NotPermitted for a user who does not own it, and NoSpace.
+    """
+
+    inode: ByPath
+    name: bytes
+    ttl_ns: int
+    who: Principal
+
+    def run(self, txn: Txn, now_ns: int) -> Done:
+        directory = self.inode.attr(txn)
+        if not directory.is_dir:
+            raise NotADirectory("only directories have snapshots")
+        if is_in_snapshot(directory.ino):
+            raise InvalidArgument("the directory is already in a snapshot")
+        require_entries(txn, directory.ino)
+        if self.who.user is not None and self.who.user.uid != directory.uid:
+            raise NotPermitted("only the owner of a directory can take a snapshot of it")
+        if any(one.root == directory.ino for one in table.find_labelled(txn, self.name)):
+            raise Exists(f"the directory already has a snapshot named {self.name.decode()!r}")
+        count = table.get_head(txn).snapshots
+        if count >= (_ADMIN_MAX if self.who.rights is Rights.ADMIN else _UNPRIVILEGED_MAX):
+            raise NoSpace(
+                f"the cluster has {count} snapshots: an administrator must delete some with `dfs snapshot rm`"
+            )
+        table.take(txn, directory, self.name, Kind.NAMED, now_ns, self.ttl_ns and now_ns + self.ttl_ns)
+        return Done(directory, created=True)
+
+
+class DeleteSnapshot(Operation, frozen=True):
+    """Delete the snapshot NAME or NAME@ID of the directory at `target`, which may have been removed.
+
+    Raises NotFound, and InvalidArgument if the name is ambiguous.
+    """
+
+    target: RequestPath
+    label: bytes
+
+    def run(self, txn: Txn, now_ns: int) -> Done:
+        path = self.target.raw
+        with suppress(NotFound, NotADirectory):
+            path = path_of(txn, find(txn, self.target.path).ino) or path
+        found = [one for one in table.find_labelled(txn, self.label) if table.current_path(txn, one) == path]
+        if not found:
+            raise NotFound(f"the directory has no snapshot named {self.label.decode('utf-8', 'replace')!r}")
+        if len(found) > 1:
+            labels = ", ".join(sorted(one.label_with_id.decode() for one in found))
+            raise InvalidArgument(f"several snapshots have this name: give one of {labels}")
+        table.remove(txn, found[0].generation)
+        return Done(None)
+
+
+class Progress(msgspec.Struct):
+    """The result of the last run of a `RestorePart`. `position` is None at the end."""
+
+    position: Position | None = None
+    restored: int = 0
+    kept: int = 0
+    removed: int = 0
+
+
+class RestorePart(Operation, frozen=True):
+    """Restore the next entries from `inode`, which is in `snapshot`, to `place`, and fill in `progress`.
+
+    Missing parents are created. If `place` is the entry's own path, they get their old owners and permissions.
+    """
+
+    inode: ByPath
+    snapshot: Snapshot
+    place: ByPath
+    is_in_place: bool
+    mode: RestoreMode
+    position: Position | None
+    who: Principal
+    progress: Progress
+
+    def run(self, txn: Txn, now_ns: int) -> Done:
+        restore = Restore(txn, self._in_snapshot(txn, self.inode.attr(txn)), self.mode, self.who.user, now_ns)
+        names = self.place.target.path.names
+        try:
+            if self.position is None and self.is_in_place:
+                self._restore_parents(txn, restore, names)
+            elif self.position is None:
+                make_directories(txn, names[:-1], now_ns)
+            target = self.place.entry(txn)
+            if target.attr is not None and is_in_snapshot(target.attr.ino):
+                raise InvalidArgument("the destination is in a snapshot")
+            self.progress.position = restore.run(target, self.position)
+        except DfsError as error:
+            error.path = b"/".join([b"", *names, *restore.path]).decode("utf-8", "replace")
+            raise
+        self.progress.restored, self.progress.kept = restore.restored, restore.kept
+        self.progress.removed = restore.removed
+        return Done(None)
+
+    def _in_snapshot(self, txn: Txn, attr: Attr) -> Attr:
+        if table.find(txn, self.snapshot.generation) is None:
+            raise Stale("the snapshot was deleted meanwhile")
+        if not is_in_snapshot(attr.ino) or numbers.split(attr.ino).slot != self.snapshot.slot:
+            raise NotFound("a symbolic link in the path leads out of the snapshot")
+        return attr
+
+    def _restore_parents(self, txn: Txn, restore: Restore, names: Sequence[bytes]) -> None:
+        for depth in range(1, len(names)):
+            parent, name, live = resolve(txn, TreePath(names[:depth]))
+            if live is None:
+                old = find(txn, TreePath(self.inode.target.path.names[: depth - len(names)], must_be_dir=True))
+                restore.create_like(self._in_snapshot(txn, old), parent, name)
