@@ -12,18 +12,21 @@ from msgspec.structs import replace
 
 from dfslib.datanode.store.block_writer import IncomingBlock
 from dfslib.errors import DfsError
-from dfslib.model import BlockId, InodeId
+from dfslib.model import BlockId, InodeId, is_in_snapshot
 from dfslib.namenode.blocks.deferral import Deferral, _count_bytes, _Counted
+from dfslib.namenode.blocks.garbage import GarbageCollector
 from dfslib.namenode.blocks.in_flight import InFlight
 from dfslib.namenode.events.event_store import EventStore
 from dfslib.namenode.events.feed import Feed
 from dfslib.namenode.heartbeats import joining
+from dfslib.namenode.history import shadows
 from dfslib.namenode.log.raft import leading
 from dfslib.namenode.log.raft.driver import RaftLog
 from dfslib.namenode.log.segments import SegmentWriter
 from dfslib.namenode.membership.incarnations import Admitted, Decision, Verdict
 from dfslib.namenode.metadata.engine import Txn
 from dfslib.namenode.metadata.history import Relation
+from dfslib.namenode.namespace import holders, records
 from dfslib.namenode.operations.mount_requests import Follow
 from dfslib.namenode.operations.operation import Done
 from dfslib.namenode.recovery.standby import Standby
@@ -248,10 +251,39 @@ def untold_commits() -> None:
     Feed._require_next_commit = skip_to_head  # type: ignore[method-assign,assignment]
 
 
+def freed_history() -> None:
+    """The garbage collector deletes a block that no live file uses, although a snapshot holds it."""
+    collect = GarbageCollector.run_once
+
+    def collect_held(txn: Txn) -> list[tuple[BlockId, records.BlockRecord]]:
+        held = [
+            (block, record)
+            for block, record in records.scan_blocks(txn)
+            if record.wants_copies and all(map(is_in_snapshot, records.scan_users(txn, block)))
+        ]
+        for block, record in held:
+            holders.delete_block(txn, block, record)
+        return held
+
+    async def run_once(collector: GarbageCollector) -> int:
+        for block, record in await collector._engine.transact(collect_held):
+            collector._orders.delete([block], record.nodes)
+        return await collect(collector)
+
+    GarbageCollector.run_once = run_once  # type: ignore[method-assign,assignment]
+
+
+def dropped_shadow() -> None:
+    """Deleting a snapshot frees old bytes of a file that an earlier snapshot still needs."""
+    dissolve = shadows.dissolve
+    shadows.dissolve = lambda txn, ino, limit, key=b"", heir=None: dissolve(txn, ino, limit)
+
+
 PLANTS: Final[dict[str, Callable[[], None]]] = {
     "cached-record": cached_record,
     "discarded-conflicts": discarded_conflicts,
     "dropped-push": dropped_push,
+    "dropped-shadow": dropped_shadow,
     "early-answer": early_answer,
     "early-fence": early_fence,
     "early-grant": early_grant,
@@ -260,6 +292,7 @@ PLANTS: Final[dict[str, Callable[[], None]]] = {
     "endless-lease": endless_lease,
     "false-sync": false_sync,
     "forgotten-grants": forgotten_grants,
+    "freed-history": freed_history,
     "late-steps": late_steps,
     "lost-ledger": lost_ledger,
     "misplaced-append": misplaced_append,

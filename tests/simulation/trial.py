@@ -32,6 +32,7 @@ from tests.simulation.restores import lose_folders
 from tests.simulation.scene import Scene
 from tests.simulation.sharing import share_blocks
 from tests.simulation.simulation import Simulation
+from tests.simulation.snapshots import keep_snapshots
 from tests.simulation.views import compare_views
 from tests.simulation.watchers import watch_changes
 from tests.simulation.workload import Workload
@@ -167,6 +168,7 @@ TRIALS: Final[dict[str, Callable[[Simulation], Awaitable[None]]]] = {
     "members": harm_members,
     "sharing": share_blocks,
     "capacity": change_capacity,
+    "snapshots": keep_snapshots,
 }
 """What a seed may be spent on: all of a trial, that with a group of namenodes, its turns of three mounts alone, or
 the narrow trial in the file of that name."""
