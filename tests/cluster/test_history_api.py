@@ -196,6 +196,21 @@ def test_a_purge_removes_a_file_under_all_its_names_and_frees_its_blocks(admin):
     wait_until(lambda: admin.ok("GET", "/cluster/fsck").json()["blocks"] == 0, "no block is in use")
 
 
+def test_fsck_names_an_old_version_that_is_lost(make_cluster):
+    cluster = make_cluster(1)
+    client = Client(cluster.url)
+    client.put("/d/f", os.urandom(1 << 20))
+    client.take("/d", "s")
+    client.put("/d/f", b"")
+    cluster.datanodes[0].kill()
+
+    def lost():
+        return [one["path"] for one in client.ok("GET", "/cluster/fsck").json()["problems"] if one["kind"] == "lost"]
+
+    wait_until(lost, "the datanode is missed")
+    assert lost() == ["/d/f (in snapshot s)"]
+
+
 def test_only_an_admin_destroys_history(admin):
     admin.put("/team/f", b"data")
     writer, reader = admin.with_token(rights="rw"), admin.with_token(rights="ro")

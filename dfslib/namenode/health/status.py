@@ -17,6 +17,7 @@ from dfslib.namenode.cluster import State
 from dfslib.namenode.exports.exporters import Exporters
 from dfslib.namenode.health.census import Reach
 from dfslib.namenode.history.check import check
+from dfslib.namenode.history.locating import describe_shadow
 from dfslib.namenode.membership.registry import Registry
 from dfslib.namenode.metadata.engine import MetadataEngine, ReadTxn
 from dfslib.namenode.namespace import keys, records
@@ -254,7 +255,7 @@ def _with_paths(txn: ReadTxn, problems: list[ProblemBody]) -> list[ProblemBody]:
 
 def _path(txn: ReadTxn, ino: InodeId) -> str:
     if is_in_snapshot(ino):
-        return "(an old version in a snapshot)"
+        return (describe_shadow(txn, ino) or b"(in a snapshot)").decode("utf-8", "replace")
     for parent, name in records.scan_names(txn, ino):
         if (directory := path_of(txn, parent)) is not None:
             return (directory + b"/" + name).decode("utf-8", "replace")

@@ -9,12 +9,14 @@ from collections.abc import Sequence
 from contextlib import suppress
 
 from dfslib.errors import Exported, InvalidArgument, NotADirectory, NotFound, TooManySymlinks
-from dfslib.model import ROOT, SNAPSHOTS, Attr, is_in_snapshot
+from dfslib.model import ROOT, SNAPSHOTS, Attr, InodeId, is_in_snapshot
+from dfslib.namenode.history import rows, table
+from dfslib.namenode.history.past import Past
 from dfslib.namenode.history.shown import Shown
 from dfslib.namenode.history.table import Snapshot
 from dfslib.namenode.metadata.engine import ReadTxn
-from dfslib.namenode.namespace import records
-from dfslib.namenode.namespace.lookup import TreePath, find
+from dfslib.namenode.namespace import keys, records
+from dfslib.namenode.namespace.lookup import TreePath, find, path_of
 
 
 def live_directories(txn: ReadTxn, names: Sequence[bytes]) -> list[Attr]:
@@ -70,3 +72,15 @@ class Locator:
             is_virtual = entry is not None and is_in_snapshot(entry.ino)
             self._shown[depth] = Shown(self._txn, directory) if is_virtual else None
         return self._shown[depth]
+
+
+def describe_shadow(txn: ReadTxn, ino: InodeId) -> bytes | None:
+    """Return the path of the file whose old bytes a shadow holds, with the name of a snapshot that has them."""
+    file, snapshots = records.named_attr(txn, ino).parent, table.read_all(txn)
+    for row in rows.scan(txn, keys.inode(file)):
+        for snapshot in reversed(row.group.readers(snapshots)) if row.shadow == ino else ():
+            past = Past(txn, snapshot)
+            for parent, name in records.scan_names(past, file):
+                if (directory := path_of(past, parent)) is not None:
+                    return b"%b/%b (in snapshot %b)" % (directory, name, snapshot.name)
+    return None

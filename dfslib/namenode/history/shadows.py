@@ -4,8 +4,8 @@ A shadow belongs to one row of the file's inode. It has the old extents, at thei
 changed while that row was the newest, and it lists the changed ranges that were holes. A snapshot reads a file by
 laying the shadows of its row and of all later rows over the live extents, the oldest on top.
 
-To the block layer a shadow is an ordinary file without a name. So its blocks are counted, repaired, compacted and
-collected like all others, and moving bytes never touches a row.
+To the block layer a shadow is an ordinary file without a name, whose `parent` is the file. So its blocks are
+counted, repaired, compacted and collected like all others, and moving bytes never touches a row.
 """
 
 from __future__ import annotations
@@ -68,8 +68,9 @@ def save(txn: Txn, key: bytes, row: Row, lost: Sequence[Extent], file: Attr) -> 
         )
         rows.update(txn, key, row)
         shadow = Attr(
-            row.shadow, FileType.FILE, 0, nlink=0, size=row.reach, version=file.version, replication=file.replication
-        )
+            row.shadow, FileType.FILE, 0, nlink=0, size=row.reach, version=file.version,
+            parent=InodeId(keys.owner(key)), replication=file.replication,
+        )  # fmt: skip
     for piece in pieces:
         if piece.block == _HOLE:
             _add_hole(txn, row.shadow, piece.offset, piece.end)

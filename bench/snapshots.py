@@ -1,0 +1,123 @@
+"""Measure snapshots of a small and a large tree: create, diff, restore and delete, and the stalls that they cause."""
+
+from __future__ import annotations
+
+import argparse
+import itertools
+import statistics
+import tempfile
+import time
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
+from functools import partial
+from pathlib import Path
+from typing import Any, Final
+
+import requests
+
+from bench.load import timed
+from bench.scale import CONTENT, IN_DIRECTORY, fill, path_of, seconds_to_serve
+from tests.cluster.real_cluster import AT_ONCE, Cluster, wait_until
+
+_CHANGES: Final = 100
+_REPEATS: Final = 21
+_TIMEOUT_S: Final = 3600.0
+
+
+class Bench:
+    def __init__(self, cluster: Cluster, files: int) -> None:
+        self._cluster = cluster
+        self._files = files
+        self._http = requests.Session()
+        self._numbers = itertools.count()
+
+    def _send(self, method: str, path: str, data: bytes = b"") -> Any:
+        answer = self._http.request(method, self._cluster.url + path.lstrip("/"), data=data, timeout=_TIMEOUT_S)
+        answer.raise_for_status()
+        return answer.json() if answer.content else None
+
+    def run(self) -> None:
+        took_s = [timed(partial(self._send, "POST", f"snapshots/?name=s{number}")) for number in range(_REPEATS)]
+        print(f"create: median {statistics.median(took_s) * 1e3:.1f} ms, at most {max(took_s) * 1e3:.1f} ms")
+        for number in range(0, self._files, self._files // _CHANGES):
+            self._send("PUT", path_of(number), b"changed")
+        self._send("POST", "snapshots/?name=changed")
+        print(
+            f"diff after {_CHANGES} changes: {timed(lambda: self._send('GET', 'history/?op=diff&from=s0&to=changed')):.3f} s"
+        )
+        print(f"versions of a file: {timed(lambda: self._send('GET', f'history/{path_of(0)[4:]}')):.3f} s")
+        directories = [f"d{number:06}" for number in range(min(20, self._files // IN_DIRECTORY))]
+        count = len(directories) * IN_DIRECTORY
+        print("idle:", self._stalls(lambda: time.sleep(3)))
+        print(f"restore {count:,} files:", self._stalls(lambda: [self._restore(one) for one in directories]))
+        print(f"delete {count:,} files:", self._stalls(lambda: self._delete(directories)))
+        print(f"list deleted entries: {timed(lambda: self._send('GET', 'history/?op=deleted')):.3f} s")
+        print("delete a snapshot that frees nothing:", self._stalls(lambda: self._remove(["s5"])))
+        names = [one["name"] for one in self._send("GET", "snapshots/")["snapshots"]]
+        print(f"delete the snapshots that hold {count:,} files:", self._stalls(lambda: self._remove(names)))
+
+    def _restore(self, directory: str) -> None:
+        request = f"history/{directory}?op=restore&snapshot=s0&to=/restored/{directory}"
+        after = self._send("POST", request)["after"]
+        while after:
+            after = self._send("POST", f"{request}&after={after}")["after"]
+
+    def _delete(self, directories: list[str]) -> None:
+        left = self._send("GET", "cluster/df")["files"] - len(directories) * IN_DIRECTORY
+        for directory in directories:
+            self._send("DELETE", f"fs/{directory}?recursive=true")
+        wait_until(lambda: self._send("GET", "cluster/df")["files"] <= left, "the files are freed", _TIMEOUT_S)
+
+    def _remove(self, names: list[str]) -> None:
+        for name in names:
+            self._send("DELETE", f"snapshots/?name={name}")
+        wait_until(lambda: not self._cluster.namenode.metric("dfs_snapshots_freeing"), "they are freed", _TIMEOUT_S)
+
+    def _stalls(self, work: Callable[[], object]) -> str:
+        """Run `work` while another client creates directories, and describe how long both took."""
+        waits_s: list[float] = []
+        with ThreadPoolExecutor(1) as pool, requests.Session() as http:
+            running = pool.submit(timed, work)
+            while not running.done() or len(waits_s) < 2:
+                url = f"{self._cluster.url}fs/probe-{next(self._numbers)}?op=mkdir"
+                waits_s.append(timed(lambda url=url: http.post(url, timeout=_TIMEOUT_S).raise_for_status()))  # type: ignore[misc]
+                time.sleep(0.005)
+        shares = statistics.quantiles(waits_s, n=100, method="inclusive")
+        return (
+            f"{running.result():.2f} s; a concurrent mkdir takes {shares[49] * 1e3:.1f} ms, "
+            f"p99 {shares[98] * 1e3:.1f} ms, at most {max(waits_s) * 1e3:.1f} ms"
+        )
+
+
+def measure(cluster: Cluster, files: int) -> None:
+    requests.put(f"{cluster.url}fs/seed", CONTENT, timeout=60).raise_for_status()
+    cluster.namenode.stop()
+    for name in (*AT_ONCE, "DFS_NEW_CLUSTER"):
+        del cluster.namenode.env[name]
+    checkpoints = partial((cluster.folder / "data1" / "metadata").glob, "checkpoint-*[0-9]")
+    before = set(checkpoints())
+    fill(Path(cluster.namenode.env["DFS_DB_PATH"]), files)
+    seconds_to_serve(cluster, path_of(files - 1))
+    wait_until(lambda: set(checkpoints()) - before, "a datanode has a checkpoint", _TIMEOUT_S, pause_s=1.0)
+    print(f"{files:,} files")
+    Bench(cluster, files).run()
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--thousands", type=int, nargs="+", default=[1, 1000], help="thousands of files in each tree")
+    for thousands in parser.parse_args().thousands:
+        with tempfile.TemporaryDirectory(prefix="bench-", dir=Path.cwd()) as folder:
+            cluster = Cluster(Path(folder), 3, **AT_ONCE)
+            cluster.start()
+            try:
+                measure(cluster, thousands * IN_DIRECTORY)
+            except BaseException:
+                print(cluster.logs())
+                raise
+            finally:
+                cluster.stop()
+
+
+if __name__ == "__main__":
+    main()
