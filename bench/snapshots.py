@@ -42,19 +42,20 @@ class Bench:
         for number in range(0, self._files, self._files // _CHANGES):
             self._send("PUT", path_of(number), b"changed")
         self._send("POST", "snapshots/?name=changed")
-        print(
-            f"diff after {_CHANGES} changes: {timed(lambda: self._send('GET', 'history/?op=diff&from=s0&to=changed')):.3f} s"
-        )
-        print(f"versions of a file: {timed(lambda: self._send('GET', f'history/{path_of(0)[4:]}')):.3f} s")
+        self._time(f"diff after {_CHANGES} changes", "history/?op=diff&from=s0&to=changed")
+        self._time("versions of a file", path_of(0).replace("/fs/", "history/"))
         directories = [f"d{number:06}" for number in range(min(20, self._files // IN_DIRECTORY))]
         count = len(directories) * IN_DIRECTORY
         print("idle:", self._stalls(lambda: time.sleep(3)))
         print(f"restore {count:,} files:", self._stalls(lambda: [self._restore(one) for one in directories]))
         print(f"delete {count:,} files:", self._stalls(lambda: self._delete(directories)))
-        print(f"list deleted entries: {timed(lambda: self._send('GET', 'history/?op=deleted')):.3f} s")
+        self._time("list deleted entries", "history/?op=deleted")
         print("delete a snapshot that frees nothing:", self._stalls(lambda: self._remove(["s5"])))
         names = [one["name"] for one in self._send("GET", "snapshots/")["snapshots"]]
         print(f"delete the snapshots that hold {count:,} files:", self._stalls(lambda: self._remove(names)))
+
+    def _time(self, what: str, path: str) -> None:
+        print(f"{what}: {timed(partial(self._send, 'GET', path)):.3f} s")
 
     def _restore(self, directory: str) -> None:
         request = f"history/{directory}?op=restore&snapshot=s0&to=/restored/{directory}"
@@ -80,7 +81,7 @@ class Bench:
             running = pool.submit(timed, work)
             while not running.done() or len(waits_s) < 2:
                 url = f"{self._cluster.url}fs/probe-{next(self._numbers)}?op=mkdir"
-                waits_s.append(timed(lambda url=url: http.post(url, timeout=_TIMEOUT_S).raise_for_status()))  # type: ignore[misc]
+                waits_s.append(timed(partial(http.post, url, timeout=_TIMEOUT_S)))
                 time.sleep(0.005)
         shares = statistics.quantiles(waits_s, n=100, method="inclusive")
         return (
