@@ -412,6 +412,10 @@ SETTINGS: Final[tuple[Setting, ...]] = (
         "DFS_BODY_TIMEOUT", _seconds, "60", ("namenode", "datanode"),
         "seconds without data before an upload is aborted",
     ),
+    Setting(
+        "DFS_AUTO_SNAPSHOTS", _flag, "false", ("namenode",),
+        "whether automatic snapshots are taken, until `dfs snapshot schedule --auto` has been used",
+    ),
     Setting("DFS_GARBAGE_DELAY", _seconds, "60", ("namenode",), "seconds that unused blocks are kept"),
     Setting(
         "DFS_SESSION_GRACE", _seconds, "60", ("namenode",),

@@ -13,7 +13,7 @@ from typing import Final, Literal, NamedTuple
 
 import msgspec
 
-from dfslib.wire import balance, messages, routes, snapshots, trees
+from dfslib.wire import balance, messages, routes, schedules, snapshots, trees
 from dfslib.wire.events import CONTENT_TYPE
 from dfslib.wire.group import GroupBody
 from dfslib.wire.members import MembersBody
@@ -69,9 +69,11 @@ PARAMETERS: Final = {
     "archive": Parameter("text", "`tar`: download a directory recursively as one archive"),
     "at": Parameter("seconds", "use the newest snapshot that was taken by this time"),
     "atime": Parameter("seconds", "the time of the last access"),
+    "auto": Parameter("flag", "turn automatic snapshots of the whole tree on or off"),
     "below": Parameter("path", "a directory, relative to the one in the URL"),
     "cancel": Parameter("flag", "stop draining the datanode"),
     "create": Parameter("flag", "fail if the attribute exists"),
+    "daily": Parameter("number", "the number of daily snapshots to keep; 0 stops them"),
     "download": Parameter("flag", "make browsers save the file instead of displaying it"),
     "follow": Parameter("flag", "`false`: act on a symbolic link itself instead of its target"),
     "force": Parameter("flag", "proceed even if metadata may be outdated, or blocks or files would be lost"),
@@ -81,10 +83,12 @@ PARAMETERS: Final = {
     "gid": Parameter("number", "the group id"),
     "groups": Parameter("text", "supplementary group ids, separated by commas"),
     "holes": Parameter("number", "the number of bytes that were not sent and read as zeros"),
+    "hourly": Parameter("number", "the number of hourly snapshots to keep; 0 stops them"),
     "id": Parameter("text", "a token's id"),
     "limit": Parameter("number", "the maximum number of entries, up to 10000"),
     "mode": Parameter("mode", "permissions, in octal"),
     "umask": Parameter("mode", "bits to remove from `mode`; a default ACL of the directory limits it instead"),
+    "monthly": Parameter("number", "the number of monthly snapshots to keep; 0 stops them"),
     "mtime": Parameter("seconds", "the time of the last modification"),
     "name": Parameter("text", "the name of the extended attribute, token or snapshot"),
     "namenode": Parameter("text", "a namenode's number in its group; to add one, with its address: `3@host:8180`"),
@@ -116,6 +120,7 @@ PARAMETERS: Final = {
 
 _FILE: Final = f"{routes.FS}/{{path}}"
 _SNAPSHOTS: Final = f"{routes.SNAPSHOTS}/{{path}}"
+_SCHEDULES: Final = f"{routes.SCHEDULES}/{{path}}"
 _HISTORY: Final = f"{routes.HISTORY}/{{path}}"
 _GET: Final = ("redirect", "follow", "limit", "after", "op", "download", "archive")
 _ATTR: Final = messages.AttrBody
@@ -231,6 +236,17 @@ ENDPOINTS: Final = (
         statuses=(201,),
     ),
     Endpoint(Who.ADMIN, "DELETE", _SNAPSHOTS, "Delete a snapshot", None, ("name",), statuses=(204,)),
+    Endpoint(Who.CLIENT, "GET", _SCHEDULES, "List snapshot schedules", schedules.SchedulesBody),
+    Endpoint(
+        Who.ADMIN,
+        "PUT",
+        _SCHEDULES,
+        "Set or change a directory's snapshot schedule, or turn automatic snapshots on or off",
+        None,
+        ("hourly", "daily", "monthly", "auto"),
+        statuses=(204,),
+    ),
+    Endpoint(Who.ADMIN, "DELETE", _SCHEDULES, "Remove a schedule, but not its snapshots", statuses=(204,)),
     Endpoint(
         Who.CLIENT,
         "GET",

@@ -21,6 +21,7 @@ from dfslib.namenode.operations.operation import Done, Operation, Query
 from dfslib.namenode.operations.places import ByNumber, ByPath, Inode, Named, Place
 from dfslib.namenode.operations.queries import GetAttr, Page, ReadDirectory
 from dfslib.namenode.operations.trees import ApplyBatch
+from dfslib.namenode.schedules import schedule
 from dfslib.runtime.audit import ANONYMOUS, audit
 from dfslib.runtime.logs import Event, event
 from dfslib.wire.trees import Action, Change
@@ -141,6 +142,12 @@ class _Recorded(Operation, frozen=True):
                 return {"action": "snapshot", "path": path(inode), "name": _text(name)}
             case snapshots.DeleteSnapshot(target, name):
                 return {"action": "delete-snapshot", "path": _text(target.raw), "name": _text(name)}
+            case schedule.SetSchedule(inode, kept):
+                return {"action": "schedule", "path": path(inode), **{kind.value: n for kind, n in kept.items()}}
+            case schedule.RemoveSchedule(target):
+                return {"action": "delete-schedule", "path": _text(target.raw)}
+            case schedule.SwitchAutomatic(on):
+                return {"action": "auto-snapshots-on" if on else "auto-snapshots-off", "path": "/"}
             case snapshots.RestorePart(inode, _, place):
                 return {
                     "action": "restore",

@@ -21,7 +21,15 @@ from dfslib.wire.params import Params
 
 _NAME: Final = "dfs_token"
 _PATHS: Final = (routes.FS, routes.BROWSE, routes.EVENTS, routes.CLUSTER)
-_PATHS_OF_BROWSERS: Final = (*_PATHS, routes.TREE, routes.RANGES, routes.SNAPSHOTS, routes.HISTORY, routes.LOGIN)
+_PATHS_OF_BROWSERS: Final = (
+    *_PATHS,
+    routes.TREE,
+    routes.RANGES,
+    routes.SNAPSHOTS,
+    routes.SCHEDULES,
+    routes.HISTORY,
+    routes.LOGIN,
+)
 _PATHS_OF_PROGRAMS: Final = (*_PATHS, routes.METRICS)
 _PAGE: Final = re.compile(r"/([A-Za-z0-9._~%!$&'()*+=:@-]+/){0,20}", re.ASCII)
 _PORT: Final = re.compile(r":(\d{1,5})$", re.ASCII)

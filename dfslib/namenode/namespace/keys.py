@@ -50,6 +50,8 @@ have entries.
 | `H` key 0 tag       | Row             | an old value of an `i`, `d`, `m` or `x` key (history/rows.py) |
 | `D` group key       | (empty)         | one for each row; a snapshot sees it, unless an `shf` sweep has yet to pass |
 | `G` ino end         | start           | a range that was a hole, in a shadow file (history/shadows.py) |
+| `Ss` ino            | Schedule        | a directory's snapshot schedule; the directory may be gone (schedules/) |
+| `sha`               | State           | the switch, pins and clock of automatic snapshots (schedules/automatic.py) |
 | `shh`               | Head            | the counters of history |
 | `shn`               | map             | the newest snapshot of each project; absent if there are no snapshots |
 | `shf` generation    | position in `D` | a deleted snapshot whose rows are being freed |
@@ -100,6 +102,7 @@ RESTORING: Final = b"skrestoring"
 GENERATION: Final = b"skreading"
 HISTORY_HEAD: Final = b"shh"
 NEWEST_SNAPSHOTS: Final = b"shn"
+AUTOMATIC: Final = b"sha"
 
 INODES: Final = b"i"
 DENTRIES: Final = b"d"
@@ -137,6 +140,7 @@ GRANTS: Final = b"jg"
 CHANGING: Final = b"sj"
 SNAPSHOTS: Final = b"Sr"
 SNAPSHOT_NAMES: Final = b"Sn"
+SCHEDULES: Final = b"Ss"
 ROWS: Final = b"H"
 ROW_INDEX: Final = b"D"
 HOLES: Final = b"G"
@@ -361,6 +365,10 @@ def snapshot_name(label: bytes, slot: int) -> bytes:
 
 def snapshot_names(label: bytes) -> bytes:
     return SNAPSHOT_NAMES + label + b"\0"
+
+
+def schedule(directory: InodeId) -> bytes:
+    return _STATE.pack(SCHEDULES, directory)
 
 
 def hole(shadow: InodeId, end: int) -> bytes:

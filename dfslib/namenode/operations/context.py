@@ -8,7 +8,7 @@ from contextlib import AbstractContextManager, nullcontext
 import msgspec
 
 from dfslib.model import InodeId
-from dfslib.namenode.metadata.engine import ReadTxn
+from dfslib.namenode.metadata.engine import ReadTxn, Txn
 from dfslib.namenode.operations.fingerprints import Identity
 from dfslib.namenode.operations.learned import Learned
 from dfslib.namenode.operations.principal import ANYBODY, Principal
@@ -28,6 +28,7 @@ class Context(msgspec.Struct, frozen=True, kw_only=True):
     - `identity`: the id by which a retry is recognized.
     - `holding`: a context manager entered around the operation in the transaction, but not for a recognized retry. If
       it raises, the operation is rolled back.
+    - `prepare`: called inside `holding` before the operation, without the client's restrictions.
     - `directories`: the directories whose attributes are returned after the change.
     - `address`, `mount`: the client's address and mount name, for the audit log.
     """
@@ -38,6 +39,7 @@ class Context(msgspec.Struct, frozen=True, kw_only=True):
     learned: Learned | None = None
     identity: Identity | None = None
     holding: Callable[[ReadTxn], AbstractContextManager[None]] = _no_conditions
+    prepare: Callable[[Txn], None] | None = None
     directories: Sequence[InodeId] = ()
     address: str = ""
     mount: str = ""

@@ -174,6 +174,8 @@ class Service:
             def run() -> Done:
                 recorded = operation if trail is None else trail.recording(txn, operation, context)
                 with context.holding(txn):
+                    if context.prepare is not None:
+                        context.prepare(txn)
                     if gate is None:
                         return recorded.run(txn, self.now_ns())
                     return gate.run(txn, recorded, context, self.now_ns())

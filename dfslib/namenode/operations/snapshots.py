@@ -26,9 +26,9 @@ from dfslib.wire.snapshots import RestoreMode
 
 _NAME_MAX: Final = 200
 """In bytes. A file name has room for `@ID` after it."""
-_RESERVED: Final = re.compile(r"(auto|hourly|daily|monthly)-\d{8}-\d{6}")
-_UNPRIVILEGED_MAX: Final = table.SNAPSHOTS_MAX // 2
-_ADMIN_MAX: Final = table.SNAPSHOTS_MAX - 200
+_RESERVED: Final = re.compile(r"(auto|hourly|daily|monthly)-\d{8}-\d{6}(-\d+)?")
+UNPRIVILEGED_MAX: Final = table.SNAPSHOTS_MAX // 2
+ADMIN_MAX: Final = table.SNAPSHOTS_MAX - 200
 """Clients leave room in the table, so that they cannot keep scheduled and automatic snapshots from being taken."""
 
 
@@ -67,7 +67,7 @@ class TakeSnapshot(Operation, frozen=True):
         if any(one.root == directory.ino for one in table.find_labelled(txn, self.name)):
             raise Exists(f"the directory already has a snapshot named {self.name.decode()!r}")
         count = table.get_head(txn).snapshots
-        if count >= (_ADMIN_MAX if self.who.rights is Rights.ADMIN else _UNPRIVILEGED_MAX):
+        if count >= (ADMIN_MAX if self.who.rights is Rights.ADMIN else UNPRIVILEGED_MAX):
             raise NoSpace(
                 f"the cluster has {count} snapshots: an administrator must delete some with `dfs snapshot rm`"
             )

@@ -30,6 +30,7 @@ from dfslib.namenode.http.files.locations import LocationRoutes
 from dfslib.namenode.http.files.trees import TreeRoutes
 from dfslib.namenode.http.history.changes import HistoryChangeRoutes
 from dfslib.namenode.http.history.reading import HistoryReadRoutes
+from dfslib.namenode.http.history.schedules import ScheduleRoutes
 from dfslib.namenode.http.history.snapshots import SnapshotRoutes
 from dfslib.namenode.http.traffic import Traffic
 from dfslib.namenode.operations.by_path.paths import Paths
@@ -40,6 +41,8 @@ from dfslib.namenode.parts.context import NodeContext, PeriodicTask
 from dfslib.namenode.parts.durability import Durability
 from dfslib.namenode.parts.peers import Peers
 from dfslib.namenode.parts.store import Store
+from dfslib.namenode.schedules.scheduler import Scheduler
+from dfslib.namenode.schedules.undo import Undo
 from dfslib.namenode.sessions.app import SessionRoutes
 from dfslib.namenode.sessions.contexts import Contexts
 from dfslib.namenode.sessions.delegated import Delegated
@@ -51,6 +54,7 @@ from dfslib.runtime.clocks import Clocks
 
 _COLLECT_EVERY_S: Final = 2
 _FREE_HISTORY_EVERY_S: Final = 0.5
+_SNAPSHOTS_EVERY_S: Final = 2
 _SESSIONS_EVERY_S: Final = 0.5
 _UPLOADS_EVERY_S: Final = 60
 
@@ -138,6 +142,8 @@ class Files:
             return context.works_without_datanodes or is_one_disk_enough or durability.standby.node is not None
 
         paths = Paths(engine, service, self.sessions.leases, exported, entries)
+        undo = Undo(store.engine, wall_ns, monotonic_s, lambda: True, default=settings["DFS_AUTO_SNAPSHOTS"])
+        self.scheduler: Final = Scheduler(store.engine, paths, context.tasks, wall_ns, monotonic_s)
         changes = ChangeRoutes(
             service,
             paths,
@@ -147,6 +153,7 @@ class Files:
             settings["DFS_BODY_TIMEOUT"],
             Fetcher(exported, service, receiver, writer),
             uploads,
+            undo,
         )
         deferred = DeferredFiles(engine, deferral, lambda: chance.randbytes(16).hex())
         file_routes = FileRoutes(
@@ -157,8 +164,9 @@ class Files:
             *file_routes.routes(),
             *TreeRoutes(paths, service, writer, packer, limits, settings["DFS_BODY_TIMEOUT"]).routes(),
             *SnapshotRoutes(engine, paths, service).routes(),
+            *ScheduleRoutes(engine, paths, service, self.scheduler, undo).routes(),
             *HistoryReadRoutes(engine, paths).routes(),
-            *HistoryChangeRoutes(engine, paths, service, monotonic_s).routes(),
+            *HistoryChangeRoutes(engine, paths, service, undo, monotonic_s).routes(),
             *session_routes.routes(),
             *locations.routes(),
             *self.traffic.routes(),
@@ -167,6 +175,9 @@ class Files:
         self.periodic_tasks: Final = (
             PeriodicTask(collector.run_once, _COLLECT_EVERY_S, "garbage"),
             PeriodicTask(partial(free_all, store.engine), _FREE_HISTORY_EVERY_S, "history"),
+            PeriodicTask(undo.take_periodic, _SNAPSHOTS_EVERY_S, "automatic snapshots"),
+            PeriodicTask(undo.expire, _SNAPSHOTS_EVERY_S, "snapshot expiry"),
+            PeriodicTask(self.scheduler.run_once, _SNAPSHOTS_EVERY_S, "schedules"),
             PeriodicTask(self.sessions.tick, _SESSIONS_EVERY_S, "sessions"),
             PeriodicTask(uploads.expire, _UPLOADS_EVERY_S, "uploads"),
         )

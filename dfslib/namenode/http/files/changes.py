@@ -46,6 +46,7 @@ from dfslib.namenode.operations.queries import FindWritable, Writable
 from dfslib.namenode.operations.service import Service
 from dfslib.namenode.operations.targets import RequestPath, naming
 from dfslib.namenode.operations.uploads import AbortUpload, BeginUpload, CommitUpload, FindUpload, WritePart
+from dfslib.namenode.schedules.undo import Undo
 from dfslib.transfer.answers import answer_json
 from dfslib.transfer.body import pieces, whole_body
 from dfslib.wire import routes
@@ -75,6 +76,7 @@ class ChangeRoutes:
         body_timeout_s: float,
         fetcher: Fetcher,
         uploads: Uploads,
+        undo: Undo,
     ) -> None:
         self._service = service
         self._paths = paths
@@ -84,6 +86,7 @@ class ChangeRoutes:
         self._body_timeout_s = body_timeout_s
         self._fetcher = fetcher
         self._uploads = uploads
+        self._undo = undo
         self._posts: dict[str, Handler] = {
             "mkdir": self._mkdir,
             "rename": self._rename,
@@ -134,9 +137,12 @@ class ChangeRoutes:
         path, query = await open_path(self._paths, request, is_deep=True)
         params = Params(query, allowed("DELETE", routes.FS))
         what = names.RemovalKind.TREE if params.flag("recursive") else names.RemovalKind.EITHER
-        return answer_change(
-            await self._run(request, path, params, names.Remove(ByPath(path.target, entry_itself), what)), b""
-        )
+        place = ByPath(path.target, entry_itself)
+        context = _context(request, path.target, _identified(request, path.target, params))
+        if what is names.RemovalKind.TREE:
+            context = replace(context, prepare=partial(self._undo.before_delete, place))
+        done = await path.change(names.Remove(place, what), context, parse_conditions(request.headers))
+        return answer_change(done, b"")
 
     async def post(self, request: web.Request) -> web.StreamResponse:
         path, query = await open_path(self._paths, request, is_deep=True)

@@ -24,6 +24,7 @@ from dfslib.namenode.operations.context import Context
 from dfslib.namenode.operations.service import Service
 from dfslib.namenode.operations.snapshots import Progress, RestorePart, TakeSnapshot
 from dfslib.namenode.operations.targets import naming
+from dfslib.namenode.schedules.undo import Undo
 from dfslib.transfer.answers import answer_json
 from dfslib.wire import routes
 from dfslib.wire.api import allowed
@@ -57,7 +58,10 @@ class _Purge(msgspec.Struct):
 
 
 class HistoryChangeRoutes:
-    def __init__(self, engine: MetadataEngine, paths: Paths, service: Service, monotonic: Callable[[], float]) -> None:
+    def __init__(
+        self, engine: MetadataEngine, paths: Paths, service: Service, undo: Undo, monotonic: Callable[[], float]
+    ) -> None:
+        self._undo = undo
         self._engine = engine
         self._paths = paths
         self._service = service
@@ -129,7 +133,9 @@ class HistoryChangeRoutes:
         while True:
             done = Progress()
             part = RestorePart(source.place, source.snapshot, by_names(to), to == own, mode, position, path.who, done)
-            await self._service.run(part, context)
+            is_first_overwrite = mode is RestoreMode.OVERWRITE and position is None
+            prepare = partial(self._undo.before_overwrite, part.place, source.snapshot) if is_first_overwrite else None
+            await self._service.run(part, msgspec.structs.replace(context, prepare=prepare))
             restored, kept, removed = restored + done.restored, kept + done.kept, removed + done.removed
             if (position := done.position) is None or self._monotonic() >= until_s:
                 break

@@ -89,12 +89,12 @@ class SnapshotRoutes:
         with naming(path.target.text):
             versions = Versions(self._engine, path)
             containing = {one.snapshot for one in await versions.all()}
-            top = self._engine.read(partial(_canonical, versions.live, path.target.raw))
+            top = self._engine.read(partial(canonical, versions.live, path.target.raw))
             sizes = await self._sizes() if params.flag("sizes") and not path.who.is_bound else {}
             found: list[SnapshotBody] = []
             for snapshot in self._engine.read(table.read_all):
                 where = self._engine.read(partial(table.current_path, snapshot=snapshot))
-                if snapshot in containing or (_is_below(where, top) and _may_reach(path, where)):
+                if snapshot in containing or (is_below(where, top) and may_reach(path, where)):
                     found.append(self._engine.read(partial(_body, snapshot, sizes.get(snapshot.generation))))
                 await asyncio.sleep(0)
             if not found and versions.live is None:
@@ -102,17 +102,17 @@ class SnapshotRoutes:
         return answer_json(SnapshotsBody(found))
 
 
-def _canonical(live: Attr | None, requested: bytes, txn: ReadTxn) -> bytes:
+def canonical(live: Attr | None, requested: bytes, txn: ReadTxn) -> bytes:
     """Return a directory's path without symbolic links."""
     found = path_of(txn, live.ino) if live is not None and live.is_dir else None
     return requested if found is None else found
 
 
-def _is_below(path: bytes, top: bytes) -> bool:
+def is_below(path: bytes, top: bytes) -> bool:
     return (path + b"/").startswith(top.rstrip(b"/") + b"/")
 
 
-def _may_reach(client: ClientPath, path: bytes) -> bool:
+def may_reach(client: ClientPath, path: bytes) -> bool:
     try:
         client.look(FindUsable(by_names(path.split(b"/")[1:])))
     except AccessDenied:
@@ -145,5 +145,5 @@ def _describe_new(directory: InodeId, name: bytes, txn: ReadTxn) -> NewSnapshotB
     top = table.current_path(txn, snapshot)
     exports = (path_of(txn, ino) for ino, _ in scan_exports(txn))
     return NewSnapshotBody(
-        _body(snapshot, 0, txn), [exact_text(one)[0] for one in exports if one and _is_below(one, top)]
+        _body(snapshot, 0, txn), [exact_text(one)[0] for one in exports if one and is_below(one, top)]
     )
