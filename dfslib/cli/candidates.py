@@ -183,6 +183,8 @@ def _local(_before: Sequence[str], word: str) -> list[str]:
 
 def _either(before: Sequence[str], word: str) -> list[str]:
     """Complete a local or DFS path. If another word has the `dfs:` prefix, an unprefixed one is local."""
+    if word.startswith(f"{SCHEME}//"):  # another cluster, whose name may be incomplete
+        return []
     if word.startswith(SCHEME):
         return _remote(before, word)
     found = [f"{SCHEME}/"] if SCHEME.startswith(word) else []

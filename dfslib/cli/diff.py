@@ -50,6 +50,7 @@ COMMAND = Command(
     examples="""\
   dfs diff site dfs:/site
   dfs diff dfs:/projects dfs:/archive/projects
+  dfs diff dfs:/team dfs://offsite/team      with another cluster; see dfs help sync
   dfs diff --checksum --exclude .git src dfs:/src
 
 Two files are compared by content. Within directories, contents are compared if sizes match but times differ, or always

@@ -75,6 +75,12 @@ class Invocation:
         self._waiting_since: float | None = None
         self._wait_reported = False
 
+    def at(self, url: str, token: TokenSource) -> Invocation:
+        """Return a context with the same settings, for its client of another cluster."""
+        other = Invocation(url, self.timeout_s, wait=self._wait, quiet=self.quiet)
+        other.token = token
+        return other
+
     @cached_property
     def namenode(self) -> HttpNameNode:
         """The namenode client, created on first use. Raises ConnectionError if no namenode is listening.

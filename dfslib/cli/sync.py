@@ -3,12 +3,25 @@
 from __future__ import annotations
 
 import argparse
+from typing import TYPE_CHECKING, Final
 
+from dfslib.cli.arguments import period
 from dfslib.cli.command import Command
 from dfslib.cli.invocation import Invocation
 from dfslib.cli.paths import either_path
-from dfslib.cli.transferring import add_archive_argument, add_transfer_arguments, counting, transferring
+from dfslib.cli.quoting import on_one_line
+from dfslib.cli.transferring import Transfer, add_archive_argument, add_transfer_arguments, counting, transferring
 from dfslib.cli.tree_pairs import add_selection_arguments, selection_of, two_trees
+
+if TYPE_CHECKING:
+    from dfslib.client.trees.carrying import Summary
+    from dfslib.client.trees.copier import Mirroring
+    from dfslib.client.trees.sides import Side
+
+_TTL_DAYS: Final = 15
+"""A weekly backup stays incremental even if one run is missed."""
+_KEEP_DAYS: Final = 60
+"""Hourly backups then stay below the number of snapshots that an --rw token may create."""
 
 
 def _configure(parser: argparse.ArgumentParser) -> None:
@@ -21,14 +34,29 @@ def _configure(parser: argparse.ArgumentParser) -> None:
         "-c", "--checksum", action="store_true", help="compare files of equal size by content, not by time"
     )
     parser.add_argument("-f", "--force", action="store_true", help="with --delete: proceed even if A is empty")
+    parser.add_argument(
+        "--snapshot", action="store_true", help="copy a new snapshot of A, and on later runs only what has changed"
+    )
+    parser.add_argument(
+        "--ttl", metavar="TIME", type=period, help=f"with --snapshot: lifetime of A's snapshot (default: {_TTL_DAYS}d)"
+    )
+    parser.add_argument(
+        "--keep",
+        metavar="TIME",
+        type=period,
+        help=f"with --snapshot: lifetime of the snapshot left at B, if B is in DFS (default: {_KEEP_DAYS}d)",
+    )
     add_selection_arguments(parser)
     add_transfer_arguments(parser)
 
 
 def _run(args: argparse.Namespace, invocation: Invocation) -> None:
+    if not args.snapshot and (args.ttl or args.keep):
+        invocation.complain("--ttl and --keep require --snapshot")
+        raise SystemExit(2)
     a, b = two_trees(invocation, args.a, args.b, may_be_new=True, lists_xattrs=args.archive)
     from dfslib.client.trees.comparing import Reading  # imported late to keep --help fast
-    from dfslib.client.trees.copier import EmptySource, Mirroring, copy_trees
+    from dfslib.client.trees.copier import EmptySource, Mirroring
 
     changes: list[dict[str, str]] = []
 
@@ -41,8 +69,13 @@ def _run(args: argparse.Namespace, invocation: Invocation) -> None:
     reading = Reading.ALWAYS if args.checksum else Reading.NEVER
     mirroring = Mirroring(args.delete, args.force, reading, selection_of(args), show if args.dry_run else None)
     with counting(invocation, args) if args.dry_run else transferring(invocation, "sync", args) as transfer:
+        transfer.options = transfer.options._replace(follow_sources=True, skip_equal=True)
         try:
-            summary = copy_trees([(a, b)], transfer.options._replace(follow_sources=True, skip_equal=True), mirroring)
+            summary = (
+                _back_up(args, invocation, (a, b), transfer, mirroring)
+                if args.snapshot
+                else _copy((a, b), transfer, mirroring)
+            )
         except EmptySource:
             invocation.complain(
                 f"{args.a} is empty: --delete would remove everything in {args.b}; add -f to allow that"
@@ -58,16 +91,58 @@ def _run(args: argparse.Namespace, invocation: Invocation) -> None:
             invocation.complain("nothing was deleted, because some files could not be read or copied")
 
 
+def _copy(sides: tuple[Side, Side], transfer: Transfer, mirroring: Mirroring) -> Summary:
+    from dfslib.client.trees.backup_state import mark_incomplete
+    from dfslib.client.trees.copier import copy_trees
+
+    if mirroring.on_change is None:
+        mark_incomplete(sides[1])
+    return copy_trees([sides], transfer.options, mirroring)
+
+
+def _back_up(
+    args: argparse.Namespace, invocation: Invocation, sides: tuple[Side, Side], transfer: Transfer, mirroring: Mirroring
+) -> Summary:
+    from dfslib.cli.snapshot import warn_of_exports
+    from dfslib.client.trees.backing_up import Backup, back_up
+    from dfslib.client.trees.remote_side import RemoteSide
+    from dfslib.client.trees.selection import Rule
+
+    a, b = sides
+    if not isinstance(a, RemoteSide):
+        invocation.complain("--snapshot needs a source in DFS")
+        raise SystemExit(2)
+
+    def notify(text: str) -> None:
+        if not invocation.quiet:
+            invocation.write_error(f"dfs: {on_one_line(text)}")
+
+    backup = Backup(
+        [Rule(*rule) for rule in args.rules],
+        args.ttl or _TTL_DAYS * 86400,
+        args.keep or _KEEP_DAYS * 86400,
+        notify,
+        lambda made: warn_of_exports(made, invocation),
+    )
+    outcome = back_up(a, b, transfer.options, mirroring, backup)
+    transfer.more.update(comparison=outcome.comparison, snapshot=outcome.snapshot, saved_as=outcome.saved_as)
+    return outcome.summary
+
+
 COMMAND = Command(
     examples="""\
   dfs sync site dfs:/site                 copy new and changed files
   dfs sync --delete site dfs:/site        also remove files that are not in site
   dfs sync -n --delete dfs:/site site     preview the opposite direction
-  dfs sync -a --delete dfs:/ /backup      a faithful backup, if run as root
+  dfs sync -a --snapshot --delete dfs:/ /backup      a faithful backup of one moment, if run as root
+  dfs sync -a --snapshot dfs:/team dfs://offsite/team      to another cluster, after dfs login offsite
   dfs sync --exclude .git --exclude '*.o' src dfs:/src
 
 Files with the same size and time count as equal, so a second run copies only what is left. --delete removes files only
 after everything was read and copied, except for those in the way of a copy. It never removes excluded files.
+
+With --snapshot, later runs visit only what the snapshots' diff names; add --checksum to verify all of B. A source
+dfs:DIR/.snapshots/NAME uses that snapshot. In dfs://HOST/PATH, HOST is a host, HOST:PORT or the name of a profile.
 
 The first matching --include or --exclude decides. Unmatched files are included, unless the last rule is an --include.
 '*.o' matches at any depth, '/build' only at the top, 'docs/**' everything below docs, and 'tmp/' only directories.""",

@@ -9,10 +9,12 @@ import stat
 from typing import TYPE_CHECKING, Any
 
 from dfslib.cli.arguments import nonempty
+from dfslib.cli.clusters import split_cluster
 from dfslib.cli.invocation import Invocation
 from dfslib.cli.paths import SCHEME, SidedPath, classify_paths, local_only_error
 
 if TYPE_CHECKING:
+    from dfslib.client.namenode import HttpNameNode
     from dfslib.client.trees.selection import Selection
     from dfslib.client.trees.sides import Side
 
@@ -46,27 +48,34 @@ def two_trees(
     Raises SystemExit if it is unclear which path is in DFS. Raises OSError if the first is missing, the second is
     missing without `may_be_new`, only one is a directory, or they overlap.
     """
-    places = classify_paths([first, second])
+    (of_a, word_a), (of_b, word_b) = (split_cluster(invocation, word) for word in (first, second))
+    if of_a.url == of_b.url:
+        of_b = of_a
+    places = classify_paths([word_a, word_b])
+    shown = [
+        str(place) if given is invocation else word
+        for place, given, word in zip(places, (of_a, of_b), (first, second), strict=True)
+    ]
     both = all(place.is_remote for place in places)
     if both and not all(word.startswith(("/", SCHEME)) for word in (first, second)):
         invocation.complain("cannot determine which path is in DFS: begin it with dfs:, as in dfs:/projects")
         raise SystemExit(2)
-    a, b = (_side(invocation, place, lists_xattrs=lists_xattrs) for place in places)
+    a, b = _side(of_a, places[0], lists_xattrs=lists_xattrs), _side(of_b, places[1], lists_xattrs=lists_xattrs)
     found, there = a.status("", follow=True), b.status("", follow=True)
     if found is None:
-        if both and os.path.lexists(places[0].path):
+        if both and of_a is invocation and os.path.lexists(places[0].path):
             raise local_only_error(places[0].path)
         text = os.strerror(errno.ENOENT)
         if there is not None:
-            text += f", but {places[1]} exists: the source comes first"
-        raise FileNotFoundError(errno.ENOENT, text, str(places[0]))
+            text += f", but {shown[1]} exists: the source comes first"
+        raise FileNotFoundError(errno.ENOENT, text, shown[0])
     if there is not None and stat.S_ISDIR(found.st_mode) != stat.S_ISDIR(there.st_mode):
         text = "one is a directory and the other is not"
-        raise OSError(errno.EISDIR, text, str(places[0]), None, str(places[1]))
+        raise OSError(errno.EISDIR, text, shown[0], None, shown[1])
     if there is None and not may_be_new:
-        raise FileNotFoundError(errno.ENOENT, os.strerror(errno.ENOENT), str(places[1]))
-    if both:
-        _check_apart(invocation, places[0].path, places[1].path)
+        raise FileNotFoundError(errno.ENOENT, os.strerror(errno.ENOENT), shown[1])
+    if both and (of_a is of_b or of_a.namenode.status().cluster_id == of_b.namenode.status().cluster_id):
+        _check_apart(of_a.namenode, places[0].path, of_b.namenode, places[1].path)
     return a, b
 
 
@@ -79,28 +88,29 @@ def _side(invocation: Invocation, place: SidedPath, *, lists_xattrs: bool) -> Si
     return LocalSide(place.path)
 
 
-def _check_apart(invocation: Invocation, a: str, b: str) -> None:
+def _check_apart(of_a: HttpNameNode, a: str, of_b: HttpNameNode, b: str) -> None:
     """Raise OSError if two DFS paths are the same or nested. Inodes are compared, so symbolic links are detected."""
-    lines = [_inodes(invocation, path) for path in (a, b)]
+    lines = [_inodes(of_a, a), _inodes(of_b, b)]
     if lines[0][:1] == lines[1][:1] and lines[0][0] is not None:
         raise OSError(errno.EINVAL, "both paths are the same file", a, None, b)
     if lines[0][0] in lines[1] or (lines[1][0] is not None and lines[1][0] in lines[0]):
         raise OSError(errno.EINVAL, "one path is inside the other", a, None, b)
 
 
-def _inodes(invocation: Invocation, path: str) -> list[int | None]:
+def _inodes(namenode: HttpNameNode, path: str) -> list[int | None]:
     """Return the inode numbers of a path and its ancestors, with None for those that do not exist.
 
     The ancestors of an existing directory are found through `..`, because a symbolic link's target has different
-    ancestors than the link.
+    ancestors than the link. A snapshot is not inside the live directory through which it is reached.
     """
     from dfslib.client import remote_paths
+    from dfslib.model import is_in_snapshot
 
     found: list[int | None] = []
     place = remote_paths.plain(path)
     while True:
         try:
-            info = invocation.namenode.stat(place)
+            info = namenode.stat(place)
         except FileNotFoundError:
             info = None
         except PermissionError:
@@ -108,6 +118,8 @@ def _inodes(invocation: Invocation, path: str) -> list[int | None]:
                 raise
             return found  # the token cannot reach further ancestors by this route
         if info is not None and info.is_dir and place.endswith("/..") and found[-1:] == [info.ino]:
+            return found
+        if found and is_in_snapshot(found[-1] or 0) and not (info and is_in_snapshot(info.ino)):
             return found
         found.append(None if info is None else info.ino)
         place = f"{place}/.." if info is not None and info.is_dir else os.fsdecode(remote_paths.parent(place))

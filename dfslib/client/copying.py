@@ -1,4 +1,4 @@
-"""Copies of single files within the cluster. No data moves, except from and to exports."""
+"""Copies of single files within a cluster or to another. Within one, no data moves, except from and to exports."""
 
 from __future__ import annotations
 
@@ -9,8 +9,10 @@ from typing import BinaryIO, cast
 
 from dfslib.client import remote_paths
 from dfslib.client.bodies import PIECE_BYTES, Body, Sent
-from dfslib.client.file_objects import open_file
+from dfslib.client.file_objects import BinaryReader, open_file
+from dfslib.client.holes import data_ranges
 from dfslib.client.operations import AttributeChange, Operations, WriteOptions
+from dfslib.client.parallel import Tally
 from dfslib.client.remote_paths import RemotePath
 from dfslib.client.results import FileInfo
 from dfslib.model import FIRST_EXPORT_INODE
@@ -64,6 +66,20 @@ def _read_and_write(
         with suppress(PermissionError):  # only root may chown, so the caller keeps the copy
             made = operations.set_attributes(destination, AttributeChange(uid=info.uid, gid=info.gid))
     return made
+
+
+def copy_between(reader: Operations, source: str, writer: Operations, destination: str, tally: Tally) -> int:
+    """Stream a file from one cluster to another without its holes, and return its size.
+
+    The copy is private until the caller sets its attributes. Raises ContentChanged if the source changes meanwhile.
+    """
+    info = reader.attributes(source)
+    ranges = list(data_ranges(reader.transport, source, info, 0)) if info.allocated < info.size else None
+    with BinaryReader(reader, source, info.etag) as file:
+        body = Body(cast(BinaryIO, file), lambda count: tally.add(count, source), info.size, ranges)
+        writer.write(destination, body, WriteOptions(mode=0o600))
+    tally.skip(body.holes, source)
+    return info.size
 
 
 def check_not_inside(source: bytes, destination: bytes) -> None:

@@ -119,7 +119,7 @@ def query(**parameters: str | int | bool | bytes | None) -> str:
     return "&".join(parts)
 
 
-def _before(name: bytes) -> bytes | None:
+def name_before(name: bytes) -> bytes | None:
     """Return the greatest possible name that sorts before `name`, or None to list from the start."""
     last = name[-1] - 1 if name else 0
     if last == ord("/"):  # no name contains a slash
@@ -148,7 +148,7 @@ class Operations:
     def entries(self, path: RemotePath, begin: str = "") -> Iterator[Entry]:
         """Yield a directory's entries in byte order, page by page, from the first name that is at least `begin`."""
         directory = remote_paths.plain(path)
-        after = _before(os.fsencode(begin))
+        after = name_before(os.fsencode(begin))
         while True:
             parameters = f"limit={PAGE_ENTRIES}" + ("" if after is None else f"&after={encode_name(after)}")
             answer = self._send(HttpRequest("GET", remote_paths.target(path, parameters), filename=os.fspath(path)))

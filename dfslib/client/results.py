@@ -398,6 +398,7 @@ class SnapshotInfo(Result, frozen=True):
     - `expires_ns`: when it deletes itself, if it was created with a lifetime.
     - `retains`: the directory below which it keeps old data: the root, or the project that contains `path`.
     - `frees`: the bytes that only this snapshot holds, or None if that was not requested or is not known yet.
+    - `revision`: changes when a purge may have removed files from it.
     """
 
     id: int
@@ -408,6 +409,7 @@ class SnapshotInfo(Result, frozen=True):
     expires_ns: int | None
     retains: str
     frees: int | None
+    revision: int
 
 
 class NewSnapshot(SnapshotInfo, frozen=True):

@@ -174,6 +174,11 @@ class _StoredToken:
         return advice
 
 
+def stored_token(urls: Sequence[str]) -> TokenSource:
+    """Return a source of the token that `dfs login` has stored for these addresses, whatever the environment sets."""
+    return _StoredToken(urls).read
+
+
 def decode_text(data: bytes) -> str:
     """Decode a small file as editors and shells save it: UTF-8 with or without a BOM, or UTF-16 with one."""
     is_wide = data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))

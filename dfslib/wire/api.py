@@ -280,7 +280,7 @@ ENDPOINTS: Final = (
         f"{routes.TREE}/{{path}}",
         "List a directory and the directories that follow it, for copying a tree",
         trees.CONTENT_TYPE,
-        ("below", "after", "xattrs"),
+        ("below", "after", "xattrs", "limit"),
     ),
     Endpoint(
         Who.CLIENT,

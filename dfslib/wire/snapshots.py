@@ -20,6 +20,7 @@ class SnapshotBody(msgspec.Struct, frozen=True, kw_only=True):
     `kind` is `named`, `hourly`, `daily`, `monthly`, `auto`, or `delete` for an automatic one that precedes a recursive
     delete. It keeps the old versions of everything below `retains`: the root, or the project that contains `path`.
     `frees` is the size in bytes of the data that no other snapshot holds, or null if that is not known yet.
+    `revision` changes when a purge may have removed files from it.
     """
 
     id: int
@@ -31,6 +32,7 @@ class SnapshotBody(msgspec.Struct, frozen=True, kw_only=True):
     expires_ns: int | None = None
     retains: str = "/"
     frees: int | None = None
+    revision: int = 0
 
 
 class SnapshotsBody(msgspec.Struct, frozen=True):

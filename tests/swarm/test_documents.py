@@ -98,7 +98,7 @@ def test_from_a_bare_swarm_to_a_file_and_to_the_next_image(
         content = _put_and_get(stack, checkout)
         _update(stack, images, checkout)
         here = {"http://10.0.0.1:8180/": stack.url, "/backup/dfs": f"{tmp_path}/backup"}
-        documents.run(documents.block("./dfs.py --url http://10.0.0.1:8180/ sync -a dfs:/"), here, checkout)
+        documents.run(documents.block("./dfs.py --url http://10.0.0.1:8180/ sync -a --snapshot dfs:/"), here, checkout)
         documents.run(documents.block("./dfs.py --url http://10.0.0.1:8180/ sync -a /backup"), here, checkout)
         assert [path.read_bytes() for path in (tmp_path / "backup").rglob("report.pdf")] == [content]
     except BaseException:

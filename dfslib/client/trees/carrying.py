@@ -3,7 +3,8 @@
 Operations on DFS are sent in batches where possible. A batch is one transaction, and first creates the directories that
 it needs, so batches may arrive in any order. A failed batch changes nothing, and its operations are then run one by
 one. That identifies the entries at fault, and also works in exports. Operations outside a batch create their
-directories on demand as well. Small downloads are batched too: one request fetches their content.
+directories on demand as well. Small downloads are batched too: one request fetches their content, also for
+a copy to another cluster.
 """
 
 from __future__ import annotations
@@ -21,7 +22,7 @@ import msgspec
 from msgspec.structs import replace
 
 from dfslib.client import special_files
-from dfslib.client.copying import copy_file
+from dfslib.client.copying import copy_between, copy_file
 from dfslib.client.getting import Downloader
 from dfslib.client.holes import may_be_sparse
 from dfslib.client.operations import WriteOptions
@@ -31,7 +32,7 @@ from dfslib.client.results import FileInfo
 from dfslib.client.transfers import TransferOptions
 from dfslib.client.trees.comparing import same_content
 from dfslib.client.trees.local_side import LocalSide, set_local_metadata
-from dfslib.client.trees.remote_side import RemoteSide, type_of
+from dfslib.client.trees.remote_side import RemoteSide, in_one_cluster, type_of
 from dfslib.client.trees.sides import Side, Status, is_directory
 from dfslib.model import FIRST_EXPORT_INODE, FileType
 from dfslib.wire.trees import CHANGES_MAX, FILE_BYTES_MAX, Action, Change, Metadata
@@ -140,6 +141,7 @@ class Carrier:
 
     def __init__(self, a: Side, b: Side, run: Run) -> None:
         self._a, self._b = a, b
+        self._is_within = in_one_cluster(a, b)
         self._run = run
         self._tally = run.tally
         self._setting_up = threading.Lock()
@@ -211,6 +213,8 @@ class Carrier:
             return True
         if _has_other_names(step.present):
             return False
+        if isinstance(source, FileInfo) and step.action is Action.WRITE:
+            return not source.size or _is_small_and_dense(source)
         if isinstance(source, FileInfo):
             return source.ino < FIRST_EXPORT_INODE and source.size <= _SHARED_BYTES_MAX
         return source.st_size <= FILE_BYTES_MAX and not may_be_sparse(source)
@@ -222,14 +226,17 @@ class Carrier:
             self._run.workers.submit(functools.partial(run, steps))
 
     def _download_batch(self, steps: list[Step]) -> None:
+        for step, data in zip_longest(steps, self._fetch(steps) if len(steps) > 1 else []):
+            self._tally.check()
+            self._run_alone(step, data)
+
+    def _fetch(self, steps: list[Step]) -> list[bytes]:
+        """Return the contents of these steps' small files in DFS, up to the first that cannot be read."""
         from dfslib.client.batches import read_unchanged  # imported on demand: tarfile is slow to load
 
         assert isinstance(self._a, RemoteSide)
         files = [(self._a.place(step.path), cast(FileInfo, step.source)) for step in steps]
-        contents = read_unchanged(self._a.operations.transport, files) if len(steps) > 1 else []
-        for step, data in zip_longest(steps, contents):
-            self._tally.check()
-            self._run_alone(step, data)
+        return read_unchanged(self._a.operations.transport, files)
 
     def _run_batch(self, steps: list[Step]) -> None:
         with self._run.batches:
@@ -245,10 +252,14 @@ class Carrier:
         directories: set[Directory] = set()
         sent: list[tuple[Step, int]] = []
         left: list[Step] = []
+        remote = [
+            one for one in steps if one.action is Action.WRITE and isinstance(one.source, FileInfo) and one.source.size
+        ]
+        fetched = dict(zip((one.path for one in remote), self._fetch(remote), strict=False)) if remote else {}
         for step in steps:
             needed = list(_unprepared(step.directory, directories))
             fits = len(changes) + len(needed) < CHANGES_MAX and not any(one.has_failed for one in needed)
-            if not fits or (change := self._change_of(step)) is None:
+            if not fits or (change := self._change_of(step, fetched.get(step.path, b""))) is None:
                 left.append(step)
                 continue
             directories.update(needed)
@@ -259,7 +270,7 @@ class Carrier:
             return left
         self._tally.pace(sum(len(change.data) for change in changes))
         try:
-            dropped = self._b.apply(changes, self._a if isinstance(self._a, RemoteSide) else None)
+            dropped = self._b.apply(changes, cast(RemoteSide, self._a) if self._is_within else None)
         except OSError as error:
             if error.errno == errno.EMSGSIZE:  # a proxy limits the size of requests
                 return left + self._send_halves([step for step, _ in sent])
@@ -291,27 +302,27 @@ class Carrier:
         middle = len(steps) // 2
         return self._send(steps[:middle]) + self._send(steps[middle:])
 
-    def _change_of(self, step: Step) -> Change | None:
-        """Convert a copy operation to an entry of a batch request.
+    def _change_of(self, step: Step, data: bytes) -> Change | None:
+        """Convert a copy operation to an entry of a batch request. `data` was fetched from another cluster.
 
         Return None if the source file has changed or cannot be read. The operation then runs individually, which
         reports the error.
         """
-        data, source = b"", step.source
+        source = step.source
         try:
-            if step.action is Action.WRITE:
+            if step.action is Action.WRITE and not isinstance(source, FileInfo):
                 descriptor = os.open(self._a.place(step.path), _READ_FLAGS)
                 try:
                     data = os.read(descriptor, source.st_size + 1)
                 finally:
                     os.close(descriptor)
-                if len(data) != source.st_size:
-                    return None
             elif step.action is Action.LINK:
                 data = os.fsencode(step.linked)
             elif step.action is Action.MAKE and stat.S_ISLNK(source.st_mode):
                 data = os.fsencode(self._a.target(step.path, source))
         except OSError:
+            return None
+        if step.action is Action.WRITE and len(data) != source.st_size:
             return None
         rdev = getattr(source, "st_rdev", 0) if step.action is Action.MAKE else 0
         return Change(step.action, os.fsencode(step.path), type_of(source), step.metadata, data, rdev)
@@ -374,7 +385,7 @@ class Carrier:
         return step.source.size
 
     def _store(self, step: Step) -> int:
-        """Upload a file, or copy it within DFS."""
+        """Upload a file, or copy it within DFS or from another cluster."""
         b, path, metadata, present = self._b, step.path, step.metadata, step.present
         assert isinstance(b, RemoteSide)
         if path and present is not None and not stat.S_ISREG(present.st_mode):  # a write would follow a link
@@ -382,6 +393,10 @@ class Carrier:
         elif path and present is not None and _has_other_names(present):
             b.set_apart(path, present)
         source = self._a.place(path)
+        if isinstance(self._a, RemoteSide) and not self._is_within:
+            size = copy_between(self._a.operations, source, b.operations, b.place(path), self._tally)
+            self._set(step, metadata)
+            return size
         if isinstance(step.source, FileInfo):
             size = copy_file(b.operations, source, b.place(path), self._tally.pace, step.source).size
             self._tally.skip(step.source.size, source)

@@ -14,6 +14,7 @@ from dfslib.client.parallel import Tally, Workers
 from dfslib.client.results import FileInfo
 from dfslib.client.transfers import JOBS, raise_error
 from dfslib.client.trees.pairing import Leave, Pair, Walk
+from dfslib.client.trees.remote_side import in_one_cluster
 from dfslib.client.trees.selection import Selection
 from dfslib.client.trees.sides import Side, Status, above, is_directory
 
@@ -95,7 +96,7 @@ def compare(a: Side, b: Side, options: Options) -> Outcome:
                 for one in (*(unselected.pop(path) for path in above(pair.path) if path in unselected), pair):
                     if (kind := difference(a, b, one, options.reading)) is not None:
                         outcome.differences.append(Difference(one.path, kind))
-                    elif must_read(b, one, options.reading):
+                    elif must_read(a, b, one, options.reading):
                         workers.submit(functools.partial(read, one.path))
             except OSError as error:
                 options.on_error(error)
@@ -121,11 +122,15 @@ def difference(a: Side, b: Side, pair: Pair, reading: Reading) -> Kind | None:
     return None if is_same else Kind.CONTENT
 
 
-def must_read(b: Side, pair: Pair, reading: Reading) -> bool:
+def must_read(a: Side, b: Side, pair: Pair, reading: Reading) -> bool:
     """Whether two files with matching attributes still need their contents compared, under the policy `reading`."""
     if reading is Reading.NEVER or pair.a is None or pair.b is None:
         return False
-    if not stat.S_ISREG(pair.a.st_mode) or not pair.a.st_size or _same_version(pair.a, pair.b):
+    if (
+        not stat.S_ISREG(pair.a.st_mode)
+        or not pair.a.st_size
+        or (in_one_cluster(a, b) and _same_version(pair.a, pair.b))
+    ):
         return False
     return reading is Reading.ALWAYS or not b.same_time(pair.a.st_mtime_ns, pair.b)
 

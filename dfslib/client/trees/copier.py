@@ -31,7 +31,8 @@ from dfslib.client.trees.comparing import Kind, Reading, difference, must_read, 
 from dfslib.client.trees.keeping import Keeping
 from dfslib.client.trees.local_side import LocalSide
 from dfslib.client.trees.pairing import Leave, Pair, Walk, folded, name_clash
-from dfslib.client.trees.remote_side import RemoteSide
+from dfslib.client.trees.remote_side import RemoteSide, in_one_cluster
+from dfslib.client.trees.scope import Scope
 from dfslib.client.trees.selection import Selection
 from dfslib.client.trees.sides import Side, Status, is_directory
 from dfslib.wire.trees import Action, Metadata
@@ -48,6 +49,7 @@ class Mirroring(NamedTuple):
 
     - `may_empty`: delete even if the source is empty.
     - `on_change(verb, path, is_directory)`: makes this a dry run, and is called for each planned step.
+    - `scope`: what is known to have changed since an earlier sync.
     """
 
     delete: bool = False
@@ -55,6 +57,7 @@ class Mirroring(NamedTuple):
     reading: Reading = Reading.NEVER
     selection: Selection | None = None
     on_change: Callable[[str, str, bool], None] | None = None
+    scope: Scope | None = None
 
 
 class EmptySource(Exception):
@@ -158,7 +161,8 @@ class _Tops:
         options = self._run.options
         if not is_directory(source):
             return source.st_size if stat.S_ISREG(source.st_mode) else 0
-        if options.progress is None:
+        scope = self._mirroring and self._mirroring.scope
+        if options.progress is None or (scope and scope.is_partial):
             return 0
         dry = Run(options._replace(progress=None, on_error=lambda _: None))
         selection = self._mirroring and self._mirroring.selection
@@ -214,7 +218,7 @@ class _Copier:
         self._on_change = self._mirroring.on_change
         self._keeping = Keeping(a, b, run.options)
         self._carrier = Carrier(a, b, run)
-        self._is_within = isinstance(a, RemoteSide) and isinstance(b, RemoteSide)
+        self._is_within = in_one_cluster(a, b)
         self._expected_bytes = estimate
         self.planned_bytes = 0
         self._open: _Open | None = None
@@ -231,7 +235,7 @@ class _Copier:
         self._refusals = 0
 
     def copy(self, top: Pair) -> None:
-        failed = self._run.summary.failed
+        failed, scope = self._run.summary.failed, self._mirroring.scope
         settle = self._carrier.settle
         walk = Walk(
             self._a,
@@ -240,6 +244,7 @@ class _Copier:
             self._run.fail,
             settle=settle,
             visits_extra=self._mirroring.delete,
+            names_in=None if scope is None else scope.names_in,
         )
         for item in walk.pairs(top):
             self._run.tally.check()
@@ -441,7 +446,12 @@ class _Copier:
             self._require_other_file(pair)
         present = pair.b
         stays = kind_of_change is None and (options.skip_equal or not is_file) and not self._is_taken(source, present)
-        is_unsure = stays and must_read(self._b, pair, self._mirroring.reading)
+        scope = self._mirroring.scope
+        if scope is not None:
+            scope.count_links(pair, stays=stays)
+        is_unsure = stays and (
+            must_read(self._a, self._b, pair, self._mirroring.reading) or (scope is not None and scope.is_suspect(pair))
+        )
         if is_unsure and (self._on_change is not None or (options.archive and source.st_nlink > 1)):
             stays, is_unsure = same_content(self._a, self._b, pair.path, self._run.tally), False
         if source.st_nlink > 1 and pair.path and self._link(pair, parent, stays=stays):
@@ -533,6 +543,8 @@ class _Copier:
 
     def _doom(self, pair: Pair, parent: _Open | None) -> None:
         assert pair.b is not None
+        if self._mirroring.scope is not None:
+            self._mirroring.scope.count_links(pair, stays=False)
         self._doomed.append(_Doomed(pair.path, pair.b, parent.directory if parent else None))
         if parent is not None:
             parent.is_changed = True
@@ -560,6 +572,8 @@ class _Copier:
                 found = entry.found
                 if found.st_nlink > 1 and not is_directory(found):  # this run may have set its time by another name
                     found = self._b.status(entry.path) or found
+                if is_directory(found) and isinstance(self._b, LocalSide):
+                    self._b.remove_parts(entry.path)
                 self._b.remove(entry.path, found)
                 self._run.count(deleted=1)
             except OSError as error:

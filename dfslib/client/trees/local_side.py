@@ -1,6 +1,6 @@
 """The source or destination tree of a copy, on a local disk."""
 # Names are any bytes and are kept exactly as given; Path rewrites them.
-# ruff: noqa: PTH101, PTH104, PTH106, PTH108, PTH115, PTH116, PTH118, PTH120, PTH123, PTH211
+# ruff: noqa: PTH101, PTH104, PTH106, PTH108, PTH115, PTH116, PTH118, PTH120, PTH123, PTH208, PTH211
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ import hashlib
 import os
 import re
 import stat
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from typing import Final
 
 from dfslib.client.bodies import Sent
@@ -51,6 +51,15 @@ class LocalSide:
                     with contextlib.suppress(FileNotFoundError):  # removed since it was listed
                         found[entry.name] = entry.stat(follow_symlinks=False)
         return found
+
+    def lookup(self, path: str, names: Collection[str]) -> dict[str, Status] | None:
+        found: dict[str, Status] = {}
+        for name in names:
+            if not (self._hides_parts and _PART.fullmatch(name)):
+                with contextlib.suppress(FileNotFoundError):
+                    found[name] = os.lstat(os.path.join(self.place(path), name))
+        # On a disk that ignores case, a name may have led to an entry that is spelled differently.
+        return None if found and found.keys() - os.listdir(self.place(path)) else found
 
     def target(self, path: str, found: Status) -> str:
         return os.readlink(self.place(path))
@@ -131,6 +140,12 @@ class LocalSide:
         if (now.st_ino, now.st_size, now.st_mtime_ns) != (found.st_ino, found.st_size, found.st_mtime_ns):
             raise changed(place)
         os.unlink(place)
+
+    def remove_parts(self, path: str) -> None:
+        """Remove the temporary files that killed downloads have left in a directory, if it holds nothing else."""
+        names = os.listdir(self.place(path))
+        for name in names if all(map(_PART.fullmatch, names)) else ():
+            os.unlink(os.path.join(self.place(path), name))
 
     def make_durable(self, path: str, found: Status) -> None:
         # other file types are synced with their directory

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import errno
 import unicodedata
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterator, Mapping
 
 import msgspec
 
@@ -49,6 +49,7 @@ class Walk:
     - `settle`: waits until all pairs so far have been copied. Pass it if B is being written; the walk then detects
       different names that B treats as one file.
     - `visits_extra`: also yield entries that exist only in B.
+    - `names_in`: for a directory that both trees have, the only names to visit, or None for all.
     """
 
     def __init__(
@@ -60,12 +61,14 @@ class Walk:
         *,
         settle: Callable[[], None] | None = None,
         visits_extra: bool = True,
+        names_in: Callable[[str], Collection[str] | None] | None = None,
     ) -> None:
         self._a, self._b = a, b
         self._selection = selection
         self._on_error = on_error
         self._settle = settle
         self._visits_extra = visits_extra
+        self._names_in = names_in
 
     def pairs(self, top: Pair) -> Iterator[Pair | Leave]:
         """Walk both trees from `top`, and yield a `Pair` of attributes for each path.
@@ -94,8 +97,7 @@ class Walk:
                 yield pair
                 continue
             try:
-                in_a = self._a.entries(pair.path) if is_directory(pair.a) else {}
-                in_b = self._b.entries(pair.path) if is_directory(pair.b) else {}
+                in_a, in_b = self._listings(pair)
             except OSError as error:  # an empty directory in its place would look like a complete copy
                 if parents:
                     parents[-1].holds_unselected = True
@@ -104,6 +106,19 @@ class Walk:
             yield pair
             parents.append(pair)
             levels.append(iter(()) if pair.is_pruned else self._children(pair.path, in_a, in_b))
+
+    def _listings(self, pair: Pair) -> tuple[dict[str, Status], dict[str, Status]]:
+        names = self._names_in(pair.path) if self._names_in and is_directory(pair.a) and is_directory(pair.b) else None
+        if (
+            names is not None
+            and (in_b := self._b.lookup(pair.path, names)) is not None
+            and (in_a := self._a.lookup(pair.path, names)) is not None
+        ):
+            return in_a, in_b
+        return (
+            self._a.entries(pair.path) if is_directory(pair.a) else {},
+            self._b.entries(pair.path) if is_directory(pair.b) else {},
+        )
 
     def _children(self, path: str, in_a: Mapping[str, Status], in_b: dict[str, Status]) -> Iterator[Pair]:
         prefix = f"{path}/" if path else ""

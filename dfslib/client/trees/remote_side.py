@@ -9,7 +9,7 @@ import os
 import posixpath
 import secrets
 import stat
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Sequence
 from typing import Final
 
 import msgspec
@@ -18,10 +18,10 @@ from dfslib.client import remote_paths
 from dfslib.client.bodies import Body, Sent
 from dfslib.client.content import RemoteContent
 from dfslib.client.copying import copy_file
-from dfslib.client.operations import AttributeChange, Operations, query
+from dfslib.client.operations import AttributeChange, Operations, name_before, query
 from dfslib.client.results import FileInfo, info_of_attr
 from dfslib.client.transport import HttpRequest, Repeat, Transport
-from dfslib.client.trees.sides import Status, Xattrs, changed, is_portable
+from dfslib.client.trees.sides import Side, Status, Xattrs, changed, is_portable
 from dfslib.model import CAPABILITY_XATTR, TYPE_BITS, FileType
 from dfslib.security.acl import ACCESS_XATTR, ACL_XATTRS
 from dfslib.wire import routes
@@ -29,6 +29,9 @@ from dfslib.wire.trees import CONTENT_TYPE, Action, Batch, Change, Listed, Metad
 from dfslib.wire.undecodable import UNDECODABLE
 
 _TYPES: Final = {bits: kind for kind, bits in TYPE_BITS.items()}
+_PAGE_GROWTH: Final = 8
+"""A request costs about as much as this many entries. After a lookup, pages start at this size and grow by it."""
+_PAGE_MAX: Final = 1000
 
 
 class _WithXattrs(FileInfo, frozen=True):
@@ -53,6 +56,11 @@ class RemoteSide:
         self._prefix = top.rstrip("/") + "/"
         self._lists_xattrs = lists_xattrs
         self._read_ahead: dict[bytes, list[Listed]] = {}
+        self._page_entries = _PAGE_MAX
+
+    def at(self, top: str) -> RemoteSide:
+        """Return another tree of the same cluster."""
+        return RemoteSide(self.operations.transport, top, lists_xattrs=self._lists_xattrs)
 
     def place(self, path: str) -> str:
         return self._prefix + path if path else self.top
@@ -84,19 +92,45 @@ class RemoteSide:
             return known
         found: list[Listed] = []
         while True:
-            text = query(below=path or None, after=found[-1].name if found else None, xattrs=self._lists_xattrs)
-            place = self.place(os.fsdecode(path))
-            answer = self.operations.transport.send(
-                HttpRequest("GET", remote_paths.target(self.top, text, routes.TREE), filename=place)
-            )
-            try:
-                page = msgspec.msgpack.decode(answer.data, type=Scan)
-            except UNDECODABLE as error:
-                raise OSError(errno.EIO, f"the namenode sent an invalid listing: {error}", place) from error
+            page = self._page(path, found[-1].name if found else None, self._page_entries)
+            self._page_entries = min(self._page_entries * _PAGE_GROWTH, _PAGE_MAX)
             found += page.entries
             if not page.more or not page.entries:
                 self._read_ahead = page.following
                 return found
+
+    def lookup(self, path: str, names: Collection[str]) -> dict[str, Status] | None:
+        """Fetch short pages of the listing that start at the wanted names, and longer ones if these are close."""
+        # Always send a request, which fails if the directory has become unreadable. No entry is named ".".
+        wanted = sorted(map(os.fsencode, names or ["."]), reverse=True)
+        found: dict[str, Status] = {}
+        self._page_entries = limit = _PAGE_GROWTH
+        while wanted:
+            try:
+                page = self._page(os.fsencode(path), name_before(wanted[-1]), limit if len(wanted) > 1 else 1)
+            except OSError as error:
+                if error.errno not in (errno.EXDEV, errno.EACCES):
+                    raise
+                return None
+            listed, count = {one.name: one for one in page.entries}, len(wanted)
+            while wanted and not (page.more and page.entries and wanted[-1] > page.entries[-1].name):
+                if (entry := listed.get(wanted.pop())) is not None:
+                    found[os.fsdecode(entry.name)] = _status_of(entry)
+            if len(wanted) == count:  # the page ended before the name at which it should have started
+                return None
+            limit = min((count - len(wanted)) * _PAGE_GROWTH, _PAGE_MAX)
+        return found
+
+    def _page(self, path: bytes, after: bytes | None, limit: int) -> Scan:
+        text = query(below=path or None, after=after, xattrs=self._lists_xattrs, limit=limit < _PAGE_MAX and limit)
+        place = self.place(os.fsdecode(path))
+        answer = self.operations.transport.send(
+            HttpRequest("GET", remote_paths.target(self.top, text, routes.TREE), filename=place)
+        )
+        try:
+            return msgspec.msgpack.decode(answer.data, type=Scan)
+        except UNDECODABLE as error:
+            raise OSError(errno.EIO, f"the namenode sent an invalid listing: {error}", place) from error
 
     def apply(self, changes: list[Change], source: RemoteSide | None = None) -> int:
         """Apply a batch of changes to the tree in one atomic transaction.
@@ -230,6 +264,11 @@ class RemoteSide:
             with contextlib.suppress(FileNotFoundError):  # the rename succeeded after all
                 self.operations.delete(self.place(copy))
             raise
+
+
+def in_one_cluster(a: Side, b: Side) -> bool:
+    """Whether both trees are reached through one client, so that inode numbers compare and copies share blocks."""
+    return isinstance(a, RemoteSide) and isinstance(b, RemoteSide) and a.operations.transport is b.operations.transport
 
 
 def _status_of(entry: Listed) -> FileInfo:

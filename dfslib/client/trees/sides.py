@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import errno
 import stat
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from os import stat_result
 from typing import Protocol
 
@@ -37,6 +37,9 @@ class Side(Protocol):
 
     def entries(self, path: str) -> dict[str, Status]:
         """Return a directory's entries, as attributes by name."""
+
+    def lookup(self, path: str, names: Collection[str]) -> dict[str, Status] | None:
+        """Return those of a directory's entries that have these names, or None if it must be listed in full."""
 
     def target(self, path: str, found: Status) -> str:
         """Return a symbolic link's target."""

@@ -80,6 +80,8 @@ class Head(msgspec.Struct, frozen=True, array_like=True):
     snapshots: int = 0
     shadows: int = 0
     held_bytes: int = 0
+    purges: int = 0
+    """The number of transactions that have purged files. Nothing else changes what a snapshot shows."""
 
 
 class Newest(NamedTuple):

@@ -215,16 +215,20 @@ def _nearest(tree: _Tree, path: bytes) -> tuple[Attr, bool]:
 
 
 class ScanTree(Query[Scan], frozen=True):
-    """List the directory `path` below `inode` after the name `after`, and then the following directories."""
+    """List the directory `path` below `inode` after the name `after`, and then the following directories.
+
+    `limit` lowers the number of entries in the answer.
+    """
 
     inode: ByPath
     path: bytes
     after: bytes
     with_xattrs: bool
+    limit: int | None = None
 
     def read(self, txn: ReadTxn) -> Scan:
         tree = _Tree(txn, self.inode)
-        scanner = _Scanner(txn, self.with_xattrs)
+        scanner = _Scanner(txn, self.with_xattrs, self.limit)
         entries, more = scanner.page(tree.directory(self.path), self.after)
         following: dict[bytes, list[Listed]] = {}
         with suppress(AccessDenied):  # an unreadable ancestor only ends the read-ahead
@@ -235,10 +239,10 @@ class ScanTree(Query[Scan], frozen=True):
 class _Scanner:
     """Lists directories until the budget of one answer is used up."""
 
-    def __init__(self, txn: ReadTxn, with_xattrs: bool) -> None:
+    def __init__(self, txn: ReadTxn, with_xattrs: bool, limit: int | None) -> None:
         self._txn = txn
         self._with_xattrs = with_xattrs
-        self._left: float = _SCAN_ENTRIES
+        self._left: float = _SCAN_ENTRIES if limit is None else min(limit + 1, _SCAN_ENTRIES)  # the directory costs 1
 
     def page(self, directory: InodeId, after: bytes = b"") -> tuple[list[Listed], bool]:
         """Return a directory's entries after the name `after`, as far as the budget allows, and whether more follow.

@@ -60,7 +60,8 @@ class TreeRoutes:
         params = Params(query, allowed("GET", routes.TREE))
         with naming(target.text):
             check_relative(path := params.raw("below") or b"")
-            scan = ScanTree(ByPath(target, followed), path, params.entry_name("after"), params.flag("xattrs"))
+            after, limit = params.entry_name("after"), params.number("limit", 1, 10_000)
+            scan = ScanTree(ByPath(target, followed), path, after, params.flag("xattrs"), limit)
             found = opened.look(scan)
         return web.Response(body=msgspec.msgpack.encode(found), content_type=trees.CONTENT_TYPE)
 

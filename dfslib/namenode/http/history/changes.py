@@ -167,7 +167,10 @@ class HistoryChangeRoutes:
 
 
 def _purge_all(files: Sequence[InodeId], txn: Txn) -> int:
-    return sum(purging.purge(txn, ino) for ino in files)
+    if count := sum(purging.purge(txn, ino) for ino in files):
+        head = table.get_head(txn)
+        table.put_head(txn, msgspec.structs.replace(head, purges=head.purges + 1))
+    return count
 
 
 def _parse_token(params: Params) -> _Token | None:

@@ -135,6 +135,7 @@ def _body(snapshot: Snapshot, frees: int | None, txn: ReadTxn) -> SnapshotBody:
         expires_ns=snapshot.expires_ns or None,
         retains=exact_text(retains or b"/")[0],
         frees=frees,
+        revision=table.get_head(txn).purges,
     )
 
 
