@@ -43,7 +43,7 @@ def lose_namenode_after_a_write(cluster):
 
 
 @pytest.mark.parametrize(
-    "name", [pytest.param("format1", marks=pytest.mark.smoke), "level1", "level3", "format6", "format7"]
+    "name", [pytest.param("format1", marks=pytest.mark.smoke), "level1", "level3", "format6", "format7", "format8"]
 )
 def test_a_killed_and_upgraded_cluster_survives_the_loss_of_its_namenode(name, tmp_path):
     with unpacked(name, "killed", tmp_path) as cluster:
@@ -89,7 +89,7 @@ def logged_backups(cluster):
     return [Path(path) for path in re.findall(r"metadata backup .* path=(\S+)", logs)]
 
 
-@pytest.mark.parametrize("name", ["format1", "level4", "format6", "format6-raft"])
+@pytest.mark.parametrize("name", ["format1", "level4", "format6", "format6-raft", "format8", "format8-raft"])
 def test_a_restorable_backup_is_written_beside_the_store_once(name, tmp_path):
     with unpacked(name, "killed", tmp_path) as cluster:
         cluster.start()
@@ -182,6 +182,9 @@ def test_the_previous_release_opens_the_folder_until_the_migration_is_committed(
         ("format7", "kill"),
         ("format6-raft", "stop"),
         ("format7-raft", "kill"),
+        ("format8", "kill"),
+        ("format8-raft", "stop"),
+        pytest.param("format8-redis", "kill", marks=pytest.mark.database),
         pytest.param("format6-redis", "stop", marks=pytest.mark.database),
         pytest.param("format7-postgres", "kill", marks=pytest.mark.database),
     ],

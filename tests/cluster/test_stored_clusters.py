@@ -107,6 +107,34 @@ def test_commits_that_only_the_old_log_files_have_are_kept(name, lost, tmp_path)
         cluster.wait_healthy()
 
 
+def test_commits_that_only_the_log_of_format_8_has_are_kept(tmp_path):
+    folder = tmp_path / "namenode1"
+    with unpacked("format8", "killed", tmp_path) as cluster:
+        assert last_commit(folder, with_log=False) < last_commit(folder, with_log=True)
+        for path in tmp_path.glob("data*/log/*"):
+            path.unlink()
+        cluster.start()
+        assert cluster.differences() == []
+        cluster.wait_healthy()
+
+
+def test_acls_are_inherited_and_extent_pages_changed_after_the_migration(tmp_path):
+    with unpacked("format8", "stopped", tmp_path) as cluster:
+        paths = cluster.manifest["paths"]
+        with reading(tmp_path / "namenode1", with_log=True) as txn:
+            prefix = b"e" + int(paths["/many-extents"]["inode"]).to_bytes(8, "big")
+            assert len(list(txn.scan(prefix, prefix + b"\xff"))) > 2
+        cluster.start()
+        assert cluster.call("PUT", "/fs/team/new", b"new").status == 201
+        assert cluster.attributes("/team/new")["xattrs"] == paths["/team/inherited"]["xattrs"] != {}
+
+        before = cluster.read("/many-extents")
+        assert cluster.call("POST", "/fs/many-extents?op=truncate&size=2000025", b"").status < 300
+        assert cluster.call("POST", "/fs/many-extents?op=append", b"end").status < 300
+        assert cluster.read("/many-extents") == before[:2_000_025] + b"end"
+        cluster.wait_healthy()
+
+
 @stored(GROUPS)
 def test_every_member_of_a_group_can_lead(name, ending, tmp_path):
     with unpacked(name, ending, tmp_path) as cluster:

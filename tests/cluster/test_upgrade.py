@@ -15,8 +15,8 @@ import pytest
 from dfslib.version import FORMAT_VERSION, PROTOCOL_VERSION, VERSION
 from tests.cluster.real_cluster import ROOT, wait_until
 from tests.deadline import DEADLINE_S
-from tests.fixtures.old_builds import FORMAT_7, RELEASED, check_out_or_skip, environment_of, run_cli
-from tests.fixtures.stored import unpacked
+from tests.fixtures.old_builds import RELEASED, check_out_or_skip, environment_of, run_cli
+from tests.fixtures.stored import RECIPES, unpacked
 
 OLD_CLIENT = """
 import sys
@@ -211,13 +211,17 @@ def test_namenodes_on_a_database_are_updated_one_by_one(name, leader_first, rele
         "format7-raft",
         pytest.param("format7-redis", marks=pytest.mark.database),
         pytest.param("format7-postgres", marks=pytest.mark.database),
+        "format8",
+        "format8-raft",
+        pytest.param("format8-redis", marks=pytest.mark.database),
+        pytest.param("format8-postgres", marks=pytest.mark.database),
     ],
 )
 @pytest.mark.parametrize("order", ["leader first", "datanodes first"])
-def test_an_update_from_format_7_converges(name, order, tmp_path):
+def test_an_update_from_an_unreleased_format_converges(name, order, tmp_path):
     """Builds of two formats share a cluster. A namenode that exits is restarted with its build, as Swarm would."""
     with unpacked(name, "stopped", tmp_path) as cluster:
-        cluster.start(check_out_or_skip(FORMAT_7, tmp_path / "previous"))
+        cluster.start(check_out_or_skip(RECIPES[name].last_run_by, tmp_path / "previous"))
         cluster.wait_all_ready()
         leader = cluster.leader()
         servers = [leader, *(one for one in cluster.servers if one is not leader)]
