@@ -178,6 +178,7 @@ class QuotaExceeded(DfsError):
     """The change does not fit into its project's quota. Unlike NoSpace, it says nothing about any disk."""
 
     code, errno, http_status = "EDQUOT", _errno.EDQUOT, 507
+    project: int = 0
 
 
 class ReadOnly(DfsError):

@@ -76,6 +76,8 @@ COMMANDS: Final = (
     Listed("mkdir", "create directories"),
     Listed("stat", "show all attributes of files", "show_stat"),
     Listed("df", "show used and free space"),
+    Listed("quota", "set, list and remove quotas"),
+    Listed("project", "create, list and remove projects: directories with usage counters"),
     Listed("du", "show the space that directories use"),
     Listed("status", "show the cluster's health, its servers and its mounts"),
     Listed("top", "show live traffic by token and by mount"),

@@ -55,6 +55,15 @@ class _Counter:
                 stack[-1].size += top.size
             yield top.path, top.size
 
+    def of_project(self, path: str) -> int | None:
+        """Return the total of a project from its counters, or None if `path` must be walked."""
+        dfs = self._invocation.namenode
+        info = dfs.lstat(path)
+        project = dfs.project_of(path, flush=True) if info.is_dir else None
+        if project is None or project.id != info.ino or project.state != "ready":
+            return None
+        return None if project.shared_files or project.exports else project.bytes - project.unnamed_bytes
+
     def _open(self, path: str) -> _Directory:
         directory = _Directory(path)
         with self._invocation.reporting():
@@ -80,7 +89,8 @@ def _run(args: argparse.Namespace, invocation: Invocation) -> None:
     found = []
     for path in expand_for_read(invocation, args.paths):
         with invocation.reporting():
-            for below, total in counter.totals(path):
+            known = counter.of_project(path) if args.summarize else None
+            for below, total in counter.totals(path) if known is None else [(path, known)]:
                 if args.summarize and below != path:
                     continue
                 if args.json:
@@ -94,7 +104,9 @@ def _run(args: argparse.Namespace, invocation: Invocation) -> None:
 COMMAND = Command(
     examples="""\
   dfs du -sh /projects
-  dfs du -b /""",
+  dfs du -b /
+
+With -s, the total of a project comes from its counters, without a walk.""",
     configure=_configure,
     run=_run,
 )

@@ -66,7 +66,7 @@ def _links_to(invocation: Invocation, source: str, target: str) -> bool:
 
 
 def _rename(invocation: Invocation, transfer: Transfer, source: str, target: str, *, replace: bool) -> None:
-    """Rename within DFS. If either path is in an export, copy, verify and then remove the source instead."""
+    """Rename within DFS. Across the border of an export or a project, copy, verify and remove the source instead."""
     dfs = invocation.namenode
     if replace and _links_to(invocation, source, target):
         raise FileExistsError(errno.EEXIST, f"{source} is a link to this file and would overwrite it", target)
@@ -127,8 +127,8 @@ COMMAND = Command(
   dfs mv photos dfs:/                     from a local disk
   dfs mv dfs:/photos /mnt/disk            to a local disk
 
-Within DFS, each source is renamed atomically. To or from a local disk or an export, it is copied as with cp -a, and the
-source is removed only after both sides are read back and compared, so an interruption loses nothing.""",
+Within DFS, each source is renamed atomically. To or from a local disk, an export or a project, it is copied as with
+cp -a. The source is removed only after both sides are read back and compared, so an interruption loses nothing.""",
     configure=_configure,
     run=_run,
 )

@@ -16,8 +16,9 @@ from dfslib.cli.command import Command
 from dfslib.cli.invocation import Invocation, describe
 from dfslib.cli.paths import remote_path
 from dfslib.client.namenode import HttpNameNode
-from dfslib.errors import DfsError, Unavailable
+from dfslib.errors import DfsError, InvalidArgument, Unavailable
 from dfslib.mount.volumes.catalog import WAIT_S
+from dfslib.mount.volumes.definitions import Definition
 from dfslib.mount.volumes.serving import PluginSettings, run_plugin
 from dfslib.runtime.checkout import command_of
 from dfslib.runtime.logs import configure_logging
@@ -27,7 +28,7 @@ from dfslib.runtime.shown_token import token_of_file
 class _DefinitionsFile:
     """The volume definitions file in DFS; implements `SharedFile`. Each call reconnects to pick up a new token."""
 
-    def __init__(self, connect: Callable[[], HttpNameNode], folder: str) -> None:
+    def __init__(self, connect: Callable[..., HttpNameNode], folder: str) -> None:
         self._connect = connect
         self._folder = folder
         self._path = posixpath.join(folder, "volumes.json")
@@ -58,18 +59,47 @@ class _DefinitionsFile:
             raise self._failure(error) from error
         return True
 
+    def limit(self, volume: Definition, size_bytes: int, *, is_new: bool) -> None:
+        try:
+            with self._connect(volume.token_file) as namenode:
+                _limit(namenode, volume.subdir, size_bytes, is_new=is_new)
+        except ConnectionError as error:
+            raise Unavailable(describe(error)) from error
+        except (OSError, ValueError) as error:
+            raise InvalidArgument(f"cannot set the size: {describe(error)}") from error
+
     def _failure(self, error: OSError | ValueError) -> Unavailable:
         is_refused = isinstance(error, OSError) and error.errno in (errno.EACCES, errno.EPERM, errno.EROFS)
         hint = f"; the volume plugin needs a token that may write {self._folder}" if is_refused else ""
         return Unavailable(describe(error) + hint)
 
 
-def _connect(invocation: Invocation, mount_options: list[str]) -> HttpNameNode:
+def _limit(namenode: HttpNameNode, directory: str, size_bytes: int, *, is_new: bool) -> None:
+    """Create a directory with a quota, which any token may. Changing an existing one takes an admin token."""
+    if not namenode.exists(directory):
+        namenode.makedirs(posixpath.dirname(directory), exist_ok=True)
+        with suppress(FileExistsError):  # another host was faster
+            namenode.mkdir_project(directory, size_bytes)
+            return
+    project = namenode.project_of(directory)
+    is_own = project is not None and project.id == namenode.stat(directory).ino
+    limit = project.max_bytes if project is not None and is_own else None
+    if limit is None or (is_new and limit != size_bytes):
+        try:
+            namenode.set_quota(directory, size_bytes)
+        except PermissionError:
+            raise InvalidArgument(
+                f"cannot set the size: {directory} already exists, and only an administrator can change its quota; "
+                "use `dfs quota set`, or leave out the option `size`"
+            ) from None
+
+
+def _connect(invocation: Invocation, mount_options: list[str], token_file: str = "") -> HttpNameNode:
     """Return a client with the token and the CA that the plugin's mounts use. The cluster need not be running."""
     options = dict(option.partition("=")[::2] for option in ",".join(mount_options).split(","))
     if ca := options.get("tls_ca"):
         os.environ["DFS_TLS_CA"] = str(Path(ca).absolute())
-    file = options.get("token_file")
+    file = token_file or options.get("token_file")
     token = partial(token_of_file, Path(file).absolute()) if file else invocation.token
     return HttpNameNode(invocation.url, WAIT_S, token=token)
 
@@ -113,6 +143,7 @@ COMMAND = Command(
     examples="""\
   dfs --url http://10.0.0.1:8180/ volume-plugin
   docker volume create -d dfs -o subdir=/projects web
+  docker volume create -d dfs -o size=10G web
   docker volume create -d dfs -o token_file=/etc/dfs/web.token web
   docker run -v web:/data alpine ls /data
 

@@ -34,6 +34,7 @@ if TYPE_CHECKING:
     from dfslib.client.balance import Balance
     from dfslib.client.members import MemberInfo
     from dfslib.client.mounts import MountInfo
+    from dfslib.client.projects import Limit, ProjectInfo
     from dfslib.client.remote_paths import RemotePath
     from dfslib.client.tokens import NewToken, TokenInfo
     from dfslib.client.traffic import Traffic
@@ -61,6 +62,63 @@ class Administration:
         """Return the cluster's capacity and usage in bytes."""
         answer = self.transport.send(HttpRequest("GET", routes.CLUSTER_DF))
         return usage_of_body(self.transport.decode(answer, messages.DfBody))
+
+    def projects(self, path: RemotePath = "/") -> list[ProjectInfo]:
+        """Return the project that contains `path`, or else the projects below it, sorted by path."""
+        from dfslib.client import projects  # imported on demand, for a fast start
+
+        return projects.existing(self.transport, path)
+
+    def project_of(self, path: RemotePath, *, flush: bool = False) -> ProjectInfo | None:
+        """Return the project that contains `path`, or None.
+
+        With `flush`, its usage reflects the changes that mounts have queued below `path`, and recursive deletes.
+        """
+        from dfslib.client import projects
+
+        return next(iter(projects.existing(self.transport, path, containing=True, flush=flush)), None)
+
+    def create_project(self, path: RemotePath, *, parents: bool = False) -> ProjectInfo:
+        """Make a directory a project, and with `parents` create it if it is missing. Needs an admin token.
+
+        Its existing files are counted in the background, while the result's `state` is `marking`.
+        """
+        from dfslib.client import projects
+
+        return projects.change(self.transport, "PUT", routes.PROJECTS, path, parents=parents)
+
+    def mkdir_project(
+        self, path: RemotePath, max_bytes: int | None = None, max_files: int | None = None
+    ) -> ProjectInfo:
+        """Create a new directory as a project with a quota. Needs no admin token. Raises FileExistsError."""
+        from dfslib.client import projects
+
+        return projects.change(self.transport, "POST", routes.PROJECTS, path, max_bytes=max_bytes, max_files=max_files)
+
+    def remove_project(self, path: RemotePath) -> None:
+        """Make a project a plain directory, keeping its files. It ends in the background. Needs an admin token."""
+        from dfslib.client import projects
+
+        projects.remove(self.transport, path)
+
+    def set_quota(
+        self, path: RemotePath, max_bytes: Limit = None, max_files: Limit = None, *, parents: bool = False
+    ) -> ProjectInfo:
+        """Limit a directory's bytes or inodes, and make it a project as `create_project` does. Needs an admin token.
+
+        A limit of None stays as it is, and `"none"` removes it.
+        """
+        from dfslib.client import projects
+
+        return projects.change(
+            self.transport, "PUT", routes.QUOTAS, path, max_bytes=max_bytes, max_files=max_files, parents=parents
+        )
+
+    def remove_quota(self, path: RemotePath) -> ProjectInfo:
+        """Remove both limits of a project. Needs an admin token."""
+        from dfslib.client import projects
+
+        return projects.change(self.transport, "DELETE", routes.QUOTAS, path)
 
     def balance(self) -> Balance:
         """Return the plan and the progress of rebalancing, which moves blocks between datanodes automatically."""

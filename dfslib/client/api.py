@@ -6,6 +6,7 @@ from dfslib.client.datanode import HttpDataNode
 from dfslib.client.entry import Entry
 from dfslib.client.namenode import HttpNameNode
 from dfslib.client.path import DfsPath
+from dfslib.client.projects import ProjectInfo
 from dfslib.client.results import (
     BackupInfo,
     ClusterHealth,
@@ -43,6 +44,7 @@ __all__ = [
     "HttpNameNode",
     "MetadataState",
     "Problem",
+    "ProjectInfo",
     "RepairProgress",
     "Restored",
     "SnapshotInfo",

@@ -288,7 +288,7 @@ class DfsFileSystem(AbstractFileSystem):  # type: ignore[misc]  # it has no type
         except OSError as error:
             if error.errno != errno.EXDEV:
                 raise
-            # Into or out of an export. Any failure raises before the removal.
+            # Into or out of an export or a project. Any failure raises before the removal.
             a, b = (RemoteSide(self._dfs.transport, path) for path in (source, target))
             options = TransferOptions(archive=True)
             require_no_link(a, b)

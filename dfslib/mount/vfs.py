@@ -10,6 +10,7 @@ import os
 import stat
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
+from functools import partial
 from typing import Final
 
 from dfslib.errors import (
@@ -21,7 +22,7 @@ from dfslib.errors import (
     Stale,
     Unavailable,
 )
-from dfslib.model import TYPE_BITS, Attr, FileType, InodeId
+from dfslib.model import ROOT, TYPE_BITS, Attr, FileType, InodeId
 from dfslib.mount.revalidate.path_calls import PathCalls
 from dfslib.mount.revalidate.reconnect import Revalidation
 from dfslib.mount.shortcircuit.passthrough import Passthrough, writes
@@ -45,6 +46,7 @@ from dfslib.vfs.data.datanodes import Datanodes
 from dfslib.vfs.data.open_files import OpenFiles
 from dfslib.vfs.data.parts import Parts
 from dfslib.vfs.data.prefetch import Prefetcher
+from dfslib.vfs.data.quota_grants import RETURN_EVERY_S, QuotaGrants
 from dfslib.vfs.data.reader import Reader
 from dfslib.vfs.data.salvage import Salvage
 from dfslib.vfs.data.shared_blocks import SharedBlocks
@@ -81,6 +83,7 @@ from dfslib.vfs.ops.xattrs import Xattrs
 from dfslib.vfs.options import Options
 from dfslib.vfs.session.client import Call, SessionClient
 from dfslib.vfs.session.dead_sessions import DeadSessions
+from dfslib.vfs.writeback.lost_found import look
 from dfslib.vfs.writeback.metadata import MetadataWriteback
 from dfslib.wire import session as wire
 from dfslib.wire.open_modes import OpenMode, Probe
@@ -151,6 +154,7 @@ class VFS:
         )  # fmt: skip
         if options.completes:
             self._session.writeback = self._files.writeback = self._writeback
+        self._quotas = QuotaGrants(self._session, self._files, self._writeback, self._tasks)
         self._syncing = Syncer(
             self._session, self._files, self._writeback, self._salvage, self._tasks, options.timeout_s
         )
@@ -217,6 +221,7 @@ class VFS:
         await self._session.start()
         self._tasks.spawn(run_forever(self._tick, _TICK_S, "mount"), "mount tick")
         self._tasks.spawn(run_forever(self._write_back, _WRITE_BACK_S, "write-back"), "write-back")
+        self._tasks.spawn(run_forever(self._quotas.return_unused, RETURN_EVERY_S, "quotas"), "quotas")
 
     async def close(self) -> int:
         """Flush everything and end the session. Return how many files and operations could not be flushed in time."""
@@ -281,6 +286,9 @@ class VFS:
         self._reserve.renew(self._session.reserve)
         self._datanodes.use(nodes)
         self._local.use(nodes)
+
+    def quotas_changed(self) -> None:
+        self._quotas.changed()
 
     def disconnected(self) -> None:
         self._changes += 1
@@ -498,7 +506,12 @@ class VFS:
     ) -> int:
         self._changes += 1
         opened = self._files.get(handle)
-        count = await self._reserve.write(caller, handle, offset, data, append=append, kill_privileges=kill_privileges)
+        store = partial(self._reserve.write, caller, handle, offset, data)
+        if self._quotas.applies_to(opened.file):
+            async with self._quotas.reserving(opened.file, None if append else offset, len(data)):
+                count = await store(append=append, kill_privileges=kill_privileges)
+        else:
+            count = await store(append=append, kill_privileges=kill_privileges)
         self._written_bytes += count
         if opened.mode is OpenMode.DIRECT:
             await self._sharing.wrote_directly(opened)
@@ -593,10 +606,12 @@ class VFS:
         assert isinstance(answer, wire.Exporter)
         return self._session.url + answer.url if answer.url.startswith("/") else answer.url
 
-    async def statfs(self, _: InodeId) -> Space:
-        answer = await self._session.call(wire.GetSpace())
+    async def statfs(self, ino: InodeId) -> Space:
+        attr = None if ino == ROOT else self.find_attr(ino) or await look(self._session.call, wire.GetAttr(ino))
+        answer = await self._session.call(wire.GetSpace() if attr is None else wire.GetSpace(attr.project, ino))
         assert isinstance(answer, wire.SpaceAnswer)
-        return Space(answer.total, answer.available, answer.available, answer.files, _FREE_INODES)
+        free_files = _FREE_INODES if answer.free_files is None else answer.free_files
+        return Space(answer.total, answer.available, answer.available, answer.files, free_files)
 
     # --------------------------------------------------------------------------- extended attributes, locks
 

@@ -6,6 +6,7 @@ import msgspec
 
 from dfslib.model import Attr, BlockId, Entry, Extent, InodeId, NodeId
 from dfslib.wire.leases import Grant
+from dfslib.wire.quotas import QuotaGrant
 
 
 class Done(msgspec.Struct, frozen=True, array_like=True, tag=1):
@@ -147,13 +148,16 @@ class SpaceAnswer(msgspec.Struct, frozen=True, array_like=True, tag=9):
     """Namenode to mount: the file system's capacity, free space and number of files.
 
     Sizes are usable bytes: raw space divided by the replication factor. `reserve` is the number of bytes that the mount
-    may accept from programs before datanodes have stored them.
+    may accept from programs before datanodes have stored them. `free_files` and `quota_bytes` are what a project's
+    quota leaves, or None without such a limit.
     """
 
     total: int
     available: int
     files: int
     reserve: int | None = None
+    free_files: int | None = None
+    quota_bytes: int | None = None
 
 
 class Exporter(msgspec.Struct, frozen=True, array_like=True, tag=10):
@@ -184,7 +188,7 @@ class Followed(msgspec.Struct, frozen=True, array_like=True, tag=13):
 
 Result = (
     Done | Attributes | Entries | Layout | BlockGrants | Value | Names | LockAnswer | SpaceAnswer | Exporter | Grant
-    | Numbers | Followed
+    | Numbers | Followed | QuotaGrant
 )  # fmt: skip
 
 

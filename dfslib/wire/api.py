@@ -18,6 +18,7 @@ from dfslib.wire.events import CONTENT_TYPE
 from dfslib.wire.group import GroupBody
 from dfslib.wire.members import MembersBody
 from dfslib.wire.mounts import MountsBody
+from dfslib.wire.projects import ProjectBody, ProjectsBody
 from dfslib.wire.tokens import LoginBody, NewTokenBody, TokensBody
 from dfslib.wire.traffic import TrafficBody
 from dfslib.wire.versions import Role
@@ -72,9 +73,11 @@ PARAMETERS: Final = {
     "auto": Parameter("flag", "turn automatic snapshots of the whole tree on or off"),
     "below": Parameter("path", "a directory, relative to the one in the URL"),
     "cancel": Parameter("flag", "stop draining the datanode"),
+    "containing": Parameter("flag", "list only the project that contains the path"),
     "create": Parameter("flag", "fail if the attribute exists"),
     "daily": Parameter("number", "the number of daily snapshots to keep; 0 stops them"),
     "download": Parameter("flag", "make browsers save the file instead of displaying it"),
+    "flush": Parameter("flag", "first apply recursive deletes, and the changes that mounts have queued"),
     "follow": Parameter("flag", "`false`: act on a symbolic link itself instead of its target"),
     "force": Parameter("flag", "proceed even if metadata may be outdated, or blocks or files would be lost"),
     "from": Parameter(
@@ -86,6 +89,8 @@ PARAMETERS: Final = {
     "hourly": Parameter("number", "the number of hourly snapshots to keep; 0 stops them"),
     "id": Parameter("text", "a token's id"),
     "limit": Parameter("number", "the maximum number of entries, up to 10000"),
+    "max_bytes": Parameter("text", "the quota in bytes; in `/quotas`, `none` removes this limit"),
+    "max_files": Parameter("text", "the quota in inodes of all types; in `/quotas`, `none` removes this limit"),
     "mode": Parameter("mode", "permissions, in octal"),
     "umask": Parameter("mode", "bits to remove from `mode`; a default ACL of the directory limits it instead"),
     "monthly": Parameter("number", "the number of monthly snapshots to keep; 0 stops them"),
@@ -122,6 +127,8 @@ _FILE: Final = f"{routes.FS}/{{path}}"
 _SNAPSHOTS: Final = f"{routes.SNAPSHOTS}/{{path}}"
 _SCHEDULES: Final = f"{routes.SCHEDULES}/{{path}}"
 _HISTORY: Final = f"{routes.HISTORY}/{{path}}"
+_PROJECT: Final = f"{routes.PROJECTS}/{{path}}"
+_QUOTA: Final = f"{routes.QUOTAS}/{{path}}"
 _GET: Final = ("redirect", "follow", "limit", "after", "op", "download", "archive")
 _ATTR: Final = messages.AttrBody
 _MADE: Final = (201, 200)
@@ -300,6 +307,35 @@ ENDPOINTS: Final = (
         trees.DataRanges,
         ("start",),
     ),
+    Endpoint(
+        Who.CLIENT,
+        "GET",
+        _PROJECT,
+        "List the project that contains a path, or those below it",
+        ProjectsBody,
+        ("containing", "flush"),
+    ),
+    Endpoint(Who.ADMIN, "PUT", _PROJECT, "Make a directory a project", ProjectBody, ("parents",), statuses=_MADE),
+    Endpoint(
+        Who.CLIENT,
+        "POST",
+        _PROJECT,
+        "Create a new directory as a project with a quota",
+        ProjectBody,
+        ("max_bytes", "max_files"),
+        statuses=(201,),
+    ),
+    Endpoint(Who.ADMIN, "DELETE", _PROJECT, "Make a project a plain directory, keeping its files", statuses=(204,)),
+    Endpoint(
+        Who.ADMIN,
+        "PUT",
+        _QUOTA,
+        "Set a quota, and make the directory a project; a limit that is not given stays",
+        ProjectBody,
+        ("max_bytes", "max_files", "parents"),
+        statuses=_MADE,
+    ),
+    Endpoint(Who.ADMIN, "DELETE", _QUOTA, "Remove a project's quota", ProjectBody),
     Endpoint(Who.CLIENT, "GET", f"{routes.BROWSE}/{{path}}", "List a directory as HTML", "text/html"),
     Endpoint(Who.CLIENT, "GET", routes.CLUSTER, "Get the status of the cluster and its datanodes", _CLUSTER),
     Endpoint(Who.CLIENT, "GET", routes.CLUSTER_DF, "Get used and free space", messages.DfBody),

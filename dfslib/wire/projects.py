@@ -18,8 +18,8 @@ class ProjectBody(msgspec.Struct, frozen=True, kw_only=True):
     While `state` is `marking`, existing files are still being counted. `bytes` is the data in its files, without holes
     and replicas. It includes `unnamed_bytes`, the data of unfinished uploads and of deleted files that are not freed
     yet. `files` counts inodes of all types, including the `directories`. A limit is null if there is none.
-    `shared_files` have hard links both inside and outside. `path_bytes` is the percent-encoded path, or empty if the
-    path is valid UTF-8.
+    `shared_files` have hard links both inside and outside. `exports` is the number of exports in it, whose files are
+    not counted. `path_bytes` is the percent-encoded path, or empty if the path is valid UTF-8.
     """
 
     id: int
@@ -33,6 +33,7 @@ class ProjectBody(msgspec.Struct, frozen=True, kw_only=True):
     max_files: int | None
     unnamed_bytes: int = 0
     shared_files: int = 0
+    exports: int = 0
 
 
 class ProjectsBody(msgspec.Struct, frozen=True):

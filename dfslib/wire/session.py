@@ -67,6 +67,7 @@ from dfslib.wire.answers import (
 from dfslib.wire.leases import ALL_OF_THEM, RENEW, Acquire, Grant, Inode, Level, Recall, Release
 from dfslib.wire.open_modes import OpenMode, OpenModes, Probe, Probed
 from dfslib.wire.pushes import Node, Nodes, Waiting
+from dfslib.wire.quotas import ClaimQuota, QuotasChanged
 from dfslib.wire.versions import Version
 
 __all__ = [
@@ -538,7 +539,13 @@ class CancelLock(msgspec.Struct, frozen=True, array_like=True, tag=26):
 
 
 class GetSpace(msgspec.Struct, frozen=True, array_like=True, tag=27):
-    """Mount to namenode: get the capacity and free space. Returns `SpaceAnswer`."""
+    """Mount to namenode: get the capacity and free space. Returns `SpaceAnswer`.
+
+    With `project`, the result is limited by its quota. `inode` is an inode of that project which the mount may use.
+    """
+
+    project: Inode = NOTHING
+    inode: Inode = NOTHING
 
 
 class Goodbye(msgspec.Struct, frozen=True, array_like=True, tag=29):
@@ -638,6 +645,7 @@ Operation = (
     | Allocate | Commit | Write | Abandon | Sync | GetXattr | SetXattr | ListXattrs | RemoveXattr | Punch
     | CopyRange | GetLock | SetLock | CancelLock | GetSpace | Goodbye | NoteAccess
     | ReadDeferred | GetExport | Release | Acquire | Reserve | Follow | Probed | Transferred | CreateUnnamed | Resolve
+    | ClaimQuota
 )  # fmt: skip
 
 
@@ -683,7 +691,7 @@ class Failure(msgspec.Struct, frozen=True, array_like=True, tag=2):
     message: str = ""
 
 
-FromNamenode = Welcome | Answer | Failure | Nodes | Recall | Waiting | Probe
+FromNamenode = Welcome | Answer | Failure | Nodes | Recall | Waiting | Probe | QuotasChanged
 
 encode: Final = msgspec.msgpack.Encoder().encode
 decode_greeting: Final = msgspec.msgpack.Decoder(Greeting).decode

@@ -6,9 +6,15 @@ import ast
 from pathlib import Path
 
 NAMENODE = Path(__file__).resolve().parents[2] / "dfslib/namenode"
-ITS_OWN = {"content/uploads.py", "sessions/delegated.py", "sessions/leases.py", "sessions/table.py"}
-"""They expire uploads, reserve inode numbers, clear returned leases, and begin and end sessions. None of these is part
-of the tree."""
+ITS_OWN = {
+    "content/uploads.py",
+    "sessions/delegated.py",
+    "sessions/leases.py",
+    "sessions/quota_grants.py",
+    "sessions/table.py",
+}
+"""They expire uploads, reserve inode numbers, clear returned leases, grant quota, and begin and end sessions. None of
+these is part of the tree."""
 
 
 def transacting(path: Path) -> bool:

@@ -46,7 +46,9 @@ async def addresses_of(folder: Path) -> set[tuple[str, str]]:
 def path_of(resource: web.AbstractResource | None) -> str:
     """With plain names for what is a pattern."""
     assert resource is not None
-    return re.sub(r"^(/fs|/browse|/tree|/ranges|/snapshots|/history)\{path\}$", r"\1/{path}", resource.canonical)
+    return re.sub(
+        r"^(/fs|/browse|/tree|/ranges|/snapshots|/history|/projects|/quotas)\{path\}$", r"\1/{path}", resource.canonical
+    )
 
 
 @pytest.mark.parametrize("endpoint", [e for e in ENDPOINTS if e.method == "GET"], ids=lambda e: e.path)

@@ -34,9 +34,11 @@ from dfslib.namenode.namespace import records
 from dfslib.namenode.namespace.create import make_root
 from dfslib.namenode.operations.service import Service
 from dfslib.namenode.operations.steps import Steps
+from dfslib.namenode.projects.room import Room
 from dfslib.namenode.repair.survey import Survey
 from dfslib.namenode.sessions.contexts import Contexts
 from dfslib.namenode.sessions.delegated import Delegated
+from dfslib.namenode.sessions.quota_grants import QuotaGrants
 from dfslib.namenode.sessions.reading import Reading
 from dfslib.namenode.sessions.requests import Requests
 from dfslib.namenode.sessions.table import Sessions
@@ -110,7 +112,10 @@ class Parts:
         reading = Reading(self.service, Entries(self.engine, Steps(self.engine)), Steps(self.engine), stand_in)
         delegated = Delegated(self.engine, self.service, self.sessions, asking, self.deferral, self.writing)
         receipts = ReclaimTokens(root_of(b""))
-        self.requests = Requests(self.service, self.sessions, asking, reading, self.writing, receipts, delegated)
+        quotas = QuotaGrants(self.engine, self.service, Room(self.engine, self.sessions, self.now_ns))
+        self.requests = Requests(
+            self.service, self.sessions, asking, reading, self.writing, receipts, delegated, quotas
+        )
 
     def now_ns(self) -> int:
         return next(self._time)

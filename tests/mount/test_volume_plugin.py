@@ -369,3 +369,23 @@ def test_no_volume_is_in_use_when_the_host_has_started_anew(
     run(["umount", place, str(plugin.mountpoint)])
     plugin.start()
     plugin.driver("Remove", Name="left")
+
+
+def test_a_volume_with_a_size_is_a_project_that_the_plugin_cannot_enlarge(
+    make_cluster: MakeCluster, make_plugin: Callable[[str], Plugin], tmp_path: Path
+) -> None:
+    cluster = make_cluster(1)
+    with administering(cluster) as admin:
+        (tmp_path / "token").write_text(admin.create_token("/volumes").token)
+        plugin = make_plugin(cluster.url, "-o", f"token_file={tmp_path}/token")
+        assert "must be a size" in plugin("VolumeDriver.Create", Name="web", Opts={"size": "big"})["Err"]
+        plugin.driver("Create", Name="web", Opts={"size": "1M"})
+        place = plugin.driver("Mount", Name="web", ID="x")["Mountpoint"]
+        assert run(f"df --output=size {place}").split()[-1] == "1024"
+        assert "quota exceeded" in attempt(f"head -c 2M /dev/zero > {place}/f").stderr
+        plugin.driver("Unmount", Name="web", ID="x")
+        admin.set_quota("/volumes/web", 2 << 20)
+        plugin.driver("Create", Name="web", Opts={"size": "1M"})  # as Swarm does on every node
+        plugin.driver("Remove", Name="web")
+        assert "only an administrator" in plugin("VolumeDriver.Create", Name="web", Opts={"size": "9M"})["Err"]
+        assert [(one.path, one.max_bytes) for one in admin.projects()] == [("/volumes/web", 2 << 20)]

@@ -17,7 +17,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from dfslib.errors import Exists, InputOutput, NotFound, Unavailable
-from dfslib.mount.volumes.definitions import Definition, Definitions, SharedFile, check_name, define, update
+from dfslib.mount.volumes.definitions import Definition, Definitions, SharedFile, check_name, define, size_of, update
 from dfslib.mount.volumes.state import DockerVolume, State
 from dfslib.runtime.clocks import Clock, format_utc
 from dfslib.runtime.logs import event
@@ -85,6 +85,7 @@ class Catalog:
     async def create(self, name: str, options: dict[str, str]) -> None:
         """Define a volume. Raises InvalidArgument, Unavailable, or Exists if it has another directory or token file."""
         new = define(name, options, format_utc(self._clock.wall_ns()))
+        size_bytes = size_of(options)
 
         def add(found: Definitions) -> Definitions:
             local, shared = self._state.volumes.get(name), found.get(name)
@@ -96,6 +97,9 @@ class Catalog:
                 return {}
             return {name: new}
 
+        if size_bytes is not None:  # first, so that no host can use the volume without its quota
+            is_new = bool(add(await self._update(lambda _: {}, WAIT_S)))
+            await asyncio.to_thread(self._file.limit, new, size_bytes, is_new=is_new)
         await self._update(add, WAIT_S)
 
     async def remove(self, volume: DockerVolume) -> None:

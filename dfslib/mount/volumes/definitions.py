@@ -12,6 +12,7 @@ from typing import Final, Protocol
 import msgspec
 
 from dfslib.errors import InvalidArgument, Unavailable
+from dfslib.units import parse_size
 from dfslib.wire.undecodable import UNDECODABLE
 
 _NAME_MAX: Final = 255
@@ -37,7 +38,7 @@ Definitions = dict[str, Definition]
 
 
 class SharedFile(Protocol):
-    """A file in the cluster. The methods block for a bounded time, and raise Unavailable for any failure."""
+    """The cluster's file of definitions. The methods block for a bounded time, and raise Unavailable for a failure."""
 
     def read(self) -> bytes | None:
         """Return the content, or None if the file does not exist."""
@@ -45,6 +46,13 @@ class SharedFile(Protocol):
 
     def replace(self, old: bytes | None, new: bytes) -> bool:
         """Write `new` if the file still holds `old`; return whether it did."""
+        ...
+
+    def limit(self, volume: Definition, size_bytes: int, *, is_new: bool) -> None:
+        """Give a volume's directory a quota. Unless the volume `is_new`, a quota that it already has stays.
+
+        Raises InvalidArgument if the cluster refuses.
+        """
         ...
 
 
@@ -81,11 +89,24 @@ def check_name(name: str) -> None:
         raise InvalidArgument(f"{name!r} is not a valid volume name")
 
 
+def size_of(options: dict[str, str]) -> int | None:
+    """Return the quota in bytes that the options of `docker volume create` ask for. Raises InvalidArgument."""
+    if "size" not in options:
+        return None
+    try:
+        size = parse_size(options["size"])
+    except ValueError as error:
+        raise InvalidArgument(f"size={options['size']}: {error}") from None
+    if not size:
+        raise InvalidArgument("size must be more than 0")
+    return size
+
+
 def define(name: str, options: dict[str, str], created: str) -> Definition:
     """Build a definition from the options of `docker volume create`. Raises InvalidArgument."""
     check_name(name)
-    if unknown := set(options) - {"subdir", "token_file"}:
-        raise InvalidArgument(f"unknown option {min(unknown)!r}: use `subdir` or `token_file`")
+    if unknown := set(options) - {"subdir", "token_file", "size"}:
+        raise InvalidArgument(f"unknown option {min(unknown)!r}: use `subdir`, `token_file` or `size`")
     subdir = options.get("subdir") or f"/volumes/{name}"
     parts = [part for part in subdir.split("/") if part not in ("", ".")]
     if not subdir.startswith("/") or ".." in parts or "\0" in subdir:

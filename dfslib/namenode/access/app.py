@@ -5,6 +5,7 @@ from __future__ import annotations
 import logging
 import re
 from collections.abc import Callable
+from functools import partial
 from random import Random
 from typing import Final
 
@@ -18,6 +19,7 @@ from dfslib.namenode.access.clients import Clients
 from dfslib.namenode.access.cookies import answer_with_cookies, log_out, page_path
 from dfslib.namenode.access.setup import USED, SetupCode
 from dfslib.namenode.cluster import Cluster, State
+from dfslib.namenode.history.engine import change_tree
 from dfslib.namenode.metadata.engine import MetadataEngine, ReadTxn, Txn
 from dfslib.namenode.namespace.create import make_directories
 from dfslib.namenode.namespace.lookup import TreePath, resolve
@@ -127,7 +129,7 @@ class TokenRoutes:
             put_token(txn, record)
             return text, record
 
-        text, record = await self._engine.transact(insert)
+        text, record = await self._engine.transact(partial(change_tree, insert))  # it may create directories
         log.info(event("token created", token=record.id, rights=rights, path=_text(path)))
         body = NewTokenBody(token=text, **msgspec.structs.asdict(_body(record)))
         return answer_json(body, 201, {"Cache-Control": "no-store"})

@@ -14,7 +14,7 @@ from dfslib.model import Attr, Entry, FileType, InodeId
 from dfslib.namenode.access.known_names import KnownNames
 from dfslib.namenode.metadata.engine import ReadTxn, Txn
 from dfslib.namenode.namespace.tokens import find_token
-from dfslib.namenode.operations import attributes, contents, names, snapshots, uploads
+from dfslib.namenode.operations import attributes, contents, names, projects, snapshots, uploads
 from dfslib.namenode.operations.context import Context
 from dfslib.namenode.operations.mount_requests import Follow
 from dfslib.namenode.operations.operation import Done, Operation, Query
@@ -163,6 +163,17 @@ class _Recorded(Operation, frozen=True):
                 return {"action": "setxattr" if value else "removexattr", "path": path(inode), "name": _text(name)}
             case attributes.RemoveXattr(inode, name):
                 return {"action": "removexattr", "path": path(inode), "name": _text(name)}
+            case projects.SetProject(place):
+                limits = {"max_bytes": operation.max_bytes, "max_files": operation.max_files}
+                given = {name: limit.value or "none" for name, limit in limits.items() if limit is not None}
+                return {"action": "set-quota" if given else "create-project", "path": path(place), **given}
+            case projects.MakeProjectDirectory(place, max_bytes, max_files):
+                given = {"max_bytes": max_bytes or "none", "max_files": max_files or "none"}
+                return {"action": "create-project", "path": path(place), **given}
+            case projects.RemoveQuota(place):
+                return {"action": "remove-quota", "path": path(place)}
+            case projects.RemoveProject(place):
+                return {"action": "remove-project", "path": path(place)}
         return {"action": type(operation).__name__}
 
     def _path(self, where: Place | Inode) -> str:

@@ -16,10 +16,14 @@ from dfslib.namenode.operations.operation import Done
 from dfslib.namenode.operations.places import ByPath
 from dfslib.namenode.operations.queries import FindWritable
 from dfslib.namenode.operations.service import Service
+from dfslib.namenode.projects.room import Room
 
 
 class Fetcher:
-    def __init__(self, exported: ExportedFiles, service: Service, receiver: Receiver, writer: BlockWriter) -> None:
+    def __init__(
+        self, exported: ExportedFiles, service: Service, receiver: Receiver, writer: BlockWriter, room: Room
+    ) -> None:
+        self._room = room
         self._exported = exported
         self._service = service
         self._receiver = receiver
@@ -37,7 +41,8 @@ class Fetcher:
             raise not_a_file(attr)
         asking = Context(who=context.who)
         with target.naming():
-            present, replication = self._service.look(FindWritable(target, bool(parents)), asking)
+            present, replication, project = self._service.look(FindWritable(target, bool(parents)), asking)
+            await self._room.require(project, attr.size - (present.allocated if present else 0), is_new=not present)
             origin = Origin(target.target.raw, present.ino if present else InodeId(0), 0, 0)
             change = AttrChange() if present else AttrChange(mode=attr.mode, uid=attr.uid, gid=attr.gid)
             copies = self._writer.copies(replication)

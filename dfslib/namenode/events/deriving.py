@@ -150,14 +150,14 @@ def _event(
 def _is_changed(before: Attr, after: Attr, entries: bool) -> bool:
     """Return whether an inode's change needs a `changed` event.
 
-    Changes of the atime do not. Nor do those that other events report: of the link count or, with `entries`, of a
-    directory's entries.
+    Changes of the atime or the project do not. Nor do those that other events report: of the link count or, with
+    `entries`, of a directory's entries.
     """
     if entries:
         before = replace(before, mtime_ns=after.mtime_ns, ctime_ns=after.ctime_ns, nlink=after.nlink)
     elif before.nlink != after.nlink:
         before = replace(before, ctime_ns=after.ctime_ns, nlink=after.nlink)
-    return replace(before, atime_ns=after.atime_ns) != after
+    return replace(before, atime_ns=after.atime_ns, project=after.project) != after
 
 
 def _paths(names: Names, attr: Attr) -> list[bytes]:

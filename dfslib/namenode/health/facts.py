@@ -8,6 +8,7 @@ from typing import NamedTuple
 
 from dfslib.wire.messages import ClusterBody
 from dfslib.wire.mounts import MountBody
+from dfslib.wire.projects import ProjectBody
 
 
 class BlockCounts(NamedTuple):
@@ -66,3 +67,4 @@ class Facts(NamedTuple):
     """Servers that wait for approval."""
     mounts: Sequence[MountBody] = ()
     skews: Sequence[Skew] = ()
+    projects: Sequence[ProjectBody] = ()

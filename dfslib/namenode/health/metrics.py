@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+
 from prometheus_client.core import GaugeMetricFamily
 
 from dfslib.namenode.health.facts import Facts
 from dfslib.namenode.health.rules import assess
 from dfslib.wire.health import LEVELS, ClusterHealthBody
+from dfslib.wire.projects import ProjectBody
 
 
 def state_metrics(health: ClusterHealthBody) -> list[GaugeMetricFamily]:
@@ -31,3 +34,19 @@ def health_metrics(facts: Facts) -> list[GaugeMetricFamily]:
         ("misplaced", "Blocks with replicas in too few failure domains", facts.blocks.misplaced),
     )
     return [*found, *(GaugeMetricFamily(f"dfs_blocks_{name}", text, value=n) for name, text, n in counts)]
+
+
+def project_metrics(projects: Sequence[ProjectBody]) -> list[GaugeMetricFamily]:
+    """Return the usage and limits of each project. A limit that is not set has no sample."""
+    found = []
+    for name, text, field in (
+        ("bytes", "Bytes of file data in a project", "bytes"),
+        ("files", "Inodes in a project, including directories", "files"),
+        ("quota_bytes", "A project's limit on bytes", "max_bytes"),
+        ("quota_files", "A project's limit on inodes", "max_files"),
+    ):
+        found.append(GaugeMetricFamily(f"dfs_project_{name}", text, labels=["path"]))
+        for project in projects:
+            if (value := getattr(project, field)) is not None:
+                found[-1].add_metric([project.path_bytes or project.path], value)
+    return found

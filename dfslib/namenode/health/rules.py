@@ -16,6 +16,7 @@ from typing import Final
 from dfslib.namenode.health.facts import BlockCounts, Facts, Skew
 from dfslib.wire.health import CRITICAL, DEGRADED, INFO, LEVELS, OK, ClusterHealthBody, FindingBody
 from dfslib.wire.messages import NodeBody
+from dfslib.wire.projects import ProjectBody
 
 SKEW_MAX_S: Final = 5.0
 """The largest clock skew that is not reported. It is far more than NTP leaves or a message takes, and less than the
@@ -23,6 +24,7 @@ time between an edit and the next build.
 """
 _LOW_SHARE: Final = 0.1
 _LOW_BYTES: Final = 1 << 30
+_QUOTA_PERCENT: Final = 90
 _NAMED_MAX: Final = 3
 _REACHABLE: Final = ("alive", "draining")
 
@@ -33,7 +35,20 @@ def assess(facts: Facts) -> ClusterHealthBody:
     """Return the state and the findings, worst first."""
     is_serving = facts.has_leader and facts.cluster.metadata.state == "open"
     rules = (
-        (_reads, _writes, _replicas, _datanodes, _layout, _space, _metadata, _group, _admission, _clients, _clocks)
+        (
+            _reads,
+            _writes,
+            _replicas,
+            _datanodes,
+            _layout,
+            _space,
+            _metadata,
+            _group,
+            _admission,
+            _clients,
+            _quotas,
+            _clocks,
+        )
         if is_serving
         else (_outage, _admission)
     )
@@ -374,6 +389,24 @@ def _clients(facts: Facts) -> _Findings:
             "The files below cannot be read. They are on the exporter's disk, not on the datanodes.",
             "Start the exporter, or remove the export's directory.",
         )
+
+
+def _quotas(facts: Facts) -> _Findings:
+    full = [(percent, one.path) for one in facts.projects if (percent := _quota_percent(one)) >= _QUOTA_PERCENT]
+    if full:
+        names = [f"{path} ({percent} %)" for percent, path in sorted(full, reverse=True)]
+        yield FindingBody(
+            "quota_nearly_full",
+            INFO,
+            f"{_count(len(full), 'project has', 'projects have')} a full or nearly full quota: {_names(names)}.",
+            "Writes that exceed a quota fail with EDQUOT. Other projects are not affected.",
+            "Delete files there, or raise the quota with `dfs quota set`. `dfs quota ls` shows the usage.",
+        )
+
+
+def _quota_percent(project: ProjectBody) -> int:
+    limits = (project.bytes, project.max_bytes), (project.files, project.max_files)
+    return max((100 * used // limit for used, limit in limits if limit), default=0)
 
 
 def _clocks(facts: Facts) -> _Findings:

@@ -9,6 +9,7 @@ from dfslib.namenode.history.saving import save_old_values
 from dfslib.namenode.history.view import SnapshotView, TreeTxn
 from dfslib.namenode.metadata.engine import MetadataEngine, ReadTxn, Short, Txn, Watch, Writes
 from dfslib.namenode.metadata.history import History
+from dfslib.namenode.namespace.quotas import count_usage
 
 T = TypeVar("T")
 
@@ -21,6 +22,7 @@ def change_tree(fn: Callable[[Txn], T], txn: Txn, by_path: bool = False) -> T:
     """
     result = fn(TreeTxn(txn, by_path))
     save_old_values(txn)
+    count_usage(txn)
     return result
 
 

@@ -11,7 +11,7 @@ from prometheus_client.registry import Collector
 from dfslib.namenode.access.limits import BYTES, REQUESTS, SESSIONS
 from dfslib.namenode.group.metrics import GroupCollector
 from dfslib.namenode.health.facts import Facts
-from dfslib.namenode.health.metrics import health_metrics
+from dfslib.namenode.health.metrics import health_metrics, project_metrics
 from dfslib.namenode.http.traffic import Traffic
 from dfslib.namenode.recovery.archive.shipper import Shipper
 from dfslib.namenode.sessions.metrics import DelegationsCollector, MountsCollector
@@ -91,7 +91,7 @@ class _ClusterCollector(Collector):
                 ("directories", "Directories", "directories"),
             )
         ]
-        return [*health_metrics(facts), nodes, garbage, *values]
+        return [*health_metrics(facts), nodes, garbage, *values, *project_metrics(facts.projects)]
 
 
 class _ArchiveCollector(Collector):

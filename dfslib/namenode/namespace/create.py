@@ -10,7 +10,7 @@ import msgspec
 from dfslib.errors import Exists, InvalidArgument, NameTooLong, NotADirectory
 from dfslib.model import PATH_MAX, ROOT, Attr, FileType, InodeId
 from dfslib.namenode.metadata.engine import Txn
-from dfslib.namenode.namespace import keys, records
+from dfslib.namenode.namespace import keys, projects, records
 from dfslib.namenode.namespace.acls import inherit
 from dfslib.namenode.namespace.attrs import touch_directory
 from dfslib.namenode.namespace.exports import require_entries
@@ -105,6 +105,7 @@ def _store_inode(txn: Txn, directory: Attr, new: NewInode, now_ns: int, *, nlink
         btime_ns=now_ns,
         acl=acl,
         default_acl=directory.default_acl if is_dir else b"",
+        project=projects.inherited(txn, directory) if nlink else projects.wanted(txn, directory),
     )
     records.put_attr(txn, attr)
     records.add_totals(txn, files=int(not is_dir), directories=int(is_dir))

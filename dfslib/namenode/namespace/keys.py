@@ -41,6 +41,7 @@ have entries.
 | `jp` ino            | ProjectRecord   | a project's usage and quota; present exactly if the directory has its own id |
 | `js` ino            | project ids     | the file has names in these projects, and on both sides of a border |
 | `jg` ino session    | Grant           | the part of the project's quota that a mount may use (quotas.py) |
+| `sj`                | (empty)         | present exactly if there is an `sj` ino key |
 | `sj` ino            | Phase           | the project is being created or removed |
 | `sj` ino directory  | name            | the directory's entries after this name may still have the wrong project id |
 | `t` id              | TokenRecord     | a client token |

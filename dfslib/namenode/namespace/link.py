@@ -7,7 +7,7 @@ from msgspec.structs import replace
 from dfslib.errors import Exists, NotFound, NotPermitted, TooManyLinks
 from dfslib.model import Attr, InodeId
 from dfslib.namenode.metadata.engine import Txn
-from dfslib.namenode.namespace import keys, records
+from dfslib.namenode.namespace import keys, projects, records
 from dfslib.namenode.namespace.attrs import touch_parent
 from dfslib.namenode.namespace.create import LINKABLE
 from dfslib.namenode.namespace.immutable import require_mutable
@@ -19,13 +19,13 @@ _LINKS_MAX = 65000
 def link(txn: Txn, ino: InodeId, parent: InodeId, name: bytes, now_ns: int) -> Attr:
     """Create the entry `name` in `parent` as a hard link to `ino`, which may be a file from `create_unnamed`.
 
-    Raises NotPermitted for a directory or an immutable file, Exists, TooManyLinks, and NotFound or NotADirectory for
-    the parent.
+    Raises NotPermitted for a directory or an immutable file, Exists, TooManyLinks, CrossesProjects, and NotFound or
+    NotADirectory for the parent.
     """
     attr = records.get_attr(txn, ino)
     if not attr.nlink and txn.get(keys.orphan(ino)) != LINKABLE:
         raise NotFound("cannot link to a file that was removed, even while it is open")
-    records.get_directory(txn, parent)
+    directory = records.get_directory(txn, parent)
     if not name or records.get_dentry(txn, parent, name) is not None:
         raise Exists
     if attr.is_dir:
@@ -33,10 +33,11 @@ def link(txn: Txn, ino: InodeId, parent: InodeId, name: bytes, now_ns: int) -> A
     require_mutable(attr)
     if attr.nlink >= _LINKS_MAX:
         raise TooManyLinks
+    attr = projects.for_link(txn, attr, directory)
     if not attr.nlink:
         txn.delete(keys.orphan(ino))
     attr = replace(attr, nlink=attr.nlink + 1, ctime_ns=now_ns)
     records.put_attr(txn, attr)
     records.put_dentry(txn, parent, name, ino, attr.type)
     touch_parent(txn, parent, now_ns)
-    return attr
+    return projects.after_move(txn, attr, parent)

@@ -173,3 +173,19 @@ def path_of(txn: ReadTxn, directory: InodeId) -> bytes | None:
         directory = place[0]
         names.append(place[1])
     return b"".join(b"/" + name for name in reversed(names))
+
+
+def is_below(txn: ReadTxn, directory: InodeId, known: dict[InodeId, bool]) -> bool:
+    """Return whether `directory` lies in the subtree being searched.
+
+    `known` caches the answers. The nearest ancestor in it decides, and every directory in between is added.
+    """
+    visited = []
+    while directory not in known:
+        visited.append(directory)
+        if (attr := records.find_attr(txn, directory)) is None:  # removed, or not flushed yet
+            known[directory] = False
+        else:
+            directory = attr.parent
+    known.update(dict.fromkeys(visited, known[directory]))
+    return known[directory]

@@ -87,7 +87,9 @@ def put_project(txn: Txn, project: InodeId, record: ProjectRecord) -> None:
 
 
 def delete_project(txn: Txn, project: InodeId) -> None:
-    """Delete a project's record and grants. The background walk drops what is left of its queue."""
+    """Delete a project's record and grants. If it was changing, the background walk still finishes."""
+    if find_project(txn, project) is None:
+        return
     txn.delete(keys.project(project))
     for key, _ in txn.scan(keys.grants(project), prefix_end(keys.grants(project))):
         txn.delete(key)
@@ -107,6 +109,29 @@ def first_changing(txn: ReadTxn, after: int = 0) -> InodeId | None:
     """Return the changing project with the lowest id above `after`, or None."""
     found = next(txn.scan(keys.phase(InodeId(after + 1)), prefix_end(keys.CHANGING)), None)
     return None if found is None else InodeId(keys.state_id(found[0]))
+
+
+def _any_changing(txn: ReadTxn) -> bool:
+    return txn.get(keys.CHANGING) is not None
+
+
+def begin_change(txn: Txn, project: InodeId, phase: Phase) -> None:
+    txn.put(keys.CHANGING, b"")
+    txn.put(keys.phase(project), records.encode(phase))
+    txn.put(keys.unmarked(project, project), b"")
+
+
+def end_change(txn: Txn, project: InodeId) -> None:
+    txn.delete(keys.phase(project))
+    if first_changing(txn) is None:
+        txn.delete(keys.CHANGING)
+
+
+def scan_orphans(txn: ReadTxn, project: InodeId) -> Iterator[Attr]:
+    """Yield the project's files that have no name."""
+    for number, _ in records.scan_state(txn, keys.ORPHANS):
+        if (attr := records.get_attr(txn, InodeId(number))).project == project:
+            yield attr
 
 
 def is_complete(txn: ReadTxn, project: InodeId) -> bool:
@@ -130,7 +155,7 @@ def enclosing(txn: ReadTxn, directory: Attr) -> InodeId:
 
 def is_changing(txn: ReadTxn, directory: Attr) -> bool:
     """Return whether a directory is in a project that is being created or removed."""
-    return first_changing(txn) is not None and find_phase(txn, enclosing(txn, directory)) is not None
+    return _any_changing(txn) and find_phase(txn, enclosing(txn, directory)) is not None
 
 
 def inherited(txn: ReadTxn, directory: Attr) -> InodeId:
@@ -140,7 +165,7 @@ def inherited(txn: ReadTxn, directory: Attr) -> InodeId:
 
 def wanted(txn: ReadTxn, directory: Attr) -> InodeId:
     """Return the id that the entries of a directory have once no project is changing."""
-    if first_changing(txn) is None:
+    if not _any_changing(txn):
         return directory.project
     return _id_in(txn, enclosing(txn, directory))
 
@@ -151,14 +176,10 @@ def _id_in(txn: ReadTxn, project: InodeId) -> InodeId:
 
 def require_same_project(txn: ReadTxn, source: InodeId, target: InodeId) -> None:
     """Raise CrossesProjects unless an entry may move between these directories."""
-    if source == target or txn.get(keys.PROJECT_COUNT) is None:
+    if source == target:
         return
     one, other = records.get_directory(txn, source), records.get_directory(txn, target)
-    if first_changing(txn) is None:
-        is_same = one.project == other.project
-    else:
-        is_same = enclosing(txn, one) == enclosing(txn, other)
-    if not is_same:
+    if enclosing(txn, one) != enclosing(txn, other) if _any_changing(txn) else one.project != other.project:
         raise CrossesProjects("cannot rename across the border of a project: copy and delete instead, as mv does")
 
 
@@ -167,13 +188,11 @@ def for_link(txn: ReadTxn, file: Attr, directory: Attr) -> Attr:
 
     A file that has neither a name nor a project joins that of the directory.
     """
-    if txn.get(keys.PROJECT_COUNT) is None:
-        return file
     if not file.nlink:
         project = wanted(txn, directory)
         if file.project in (NO_PROJECT, project, directory.project):
             return replace(file, project=project)
-    elif first_changing(txn) is None:
+    elif not _any_changing(txn):
         if file.project == directory.project:
             return file
     elif enclosing(txn, directory) in _homes(txn, file):
@@ -183,9 +202,15 @@ def for_link(txn: ReadTxn, file: Attr, directory: Attr) -> Attr:
 
 def after_move(txn: Txn, attr: Attr, parent: InodeId) -> Attr:
     """Give an inode that has just got a name in `parent` its id, if a project is changing. Return its attributes."""
-    if txn.get(keys.PROJECT_COUNT) is None or first_changing(txn) is None:
+    if not _any_changing(txn):
         return attr
     return assign(txn, attr, wanted(txn, records.get_directory(txn, parent)))
+
+
+def before_detach(txn: Txn, directory: InodeId, parent: InodeId) -> None:
+    """Give a directory its id before it is removed recursively. Nothing else will show which project it was in."""
+    if _any_changing(txn):
+        after_move(txn, records.get_attr(txn, directory), parent)
 
 
 def assign(txn: Txn, attr: Attr, project: InodeId) -> Attr:

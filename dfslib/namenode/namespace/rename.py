@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from dfslib.errors import Exists, InvalidArgument, IsADirectory, NotADirectory, NotEmpty, NotFound
 from dfslib.model import Attr, FileType, InodeId
 from dfslib.namenode.metadata.engine import Txn
-from dfslib.namenode.namespace import keys, records
+from dfslib.namenode.namespace import keys, projects, records
 from dfslib.namenode.namespace.attrs import touch_parent
 from dfslib.namenode.namespace.create import NewInode, create
 from dfslib.namenode.namespace.immutable import require_mutable
@@ -33,14 +33,15 @@ def rename(
     `whiteout` is the uid and gid of a whiteout to leave at `source`: the character device 0:0, with which overlayfs
     hides a name of a lower layer.
 
-    Raises NotFound; InvalidArgument for the root or a directory moved into itself; Exists with `noreplace`; and
-    IsADirectory, NotADirectory or NotEmpty if the target cannot be replaced.
+    Raises NotFound; InvalidArgument for the root or a directory moved into itself; Exists with `noreplace`;
+    CrossesProjects; and IsADirectory, NotADirectory or NotEmpty if the target cannot be replaced.
     """
     moved = _at(txn, source)
     if moved is None:
         raise NotFound
     records.get_directory(txn, target.parent)
     _require_attached_target(txn, source, target)
+    projects.require_same_project(txn, source.parent, target.parent)
     replaced = _at(txn, target)
     if replaced is not None and noreplace:
         raise Exists
@@ -52,6 +53,7 @@ def rename(
         _remove_target(txn, target, moved, replaced, now_ns)
     moved = _move(txn, moved, source, target, now_ns)
     records.delete_dentry(txn, *source)
+    moved = projects.after_move(txn, moved, target.parent)
     if whiteout is not None:
         txn.end_step()  # a separate event
         create(txn, *source, NewInode(type=FileType.CHARACTER, mode=0, uid=whiteout[0], gid=whiteout[1]), now_ns)
@@ -65,12 +67,14 @@ def exchange(txn: Txn, one: Name, other: Name, now_ns: int) -> None:
         raise NotFound
     _require_attached_target(txn, one, other)
     _require_attached_target(txn, other, one)
+    projects.require_same_project(txn, one.parent, other.parent)
     for attr, place in ((first, other), (second, one)):
         if attr.is_dir and is_within(txn, place.parent, attr.ino):
             raise InvalidArgument("a directory cannot be moved below itself")
     if first.ino != second.ino:
-        _move(txn, first, one, other, now_ns)
-        _move(txn, second, other, one, now_ns)
+        first, second = _move(txn, first, one, other, now_ns), _move(txn, second, other, one, now_ns)
+        projects.after_move(txn, first, other.parent)
+        projects.after_move(txn, second, one.parent)
 
 
 def _require_attached_target(txn: Txn, source: Name, target: Name) -> None:

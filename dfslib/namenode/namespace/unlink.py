@@ -16,7 +16,7 @@ from msgspec.structs import replace
 from dfslib.errors import InvalidArgument, IsADirectory, NotADirectory, NotEmpty, NotFound
 from dfslib.model import Attr, FileType, InodeId
 from dfslib.namenode.metadata.engine import ReadTxn, Txn, prefix_end
-from dfslib.namenode.namespace import keys, records
+from dfslib.namenode.namespace import keys, projects, records
 from dfslib.namenode.namespace.attrs import touch_parent
 from dfslib.namenode.namespace.content import release_content
 from dfslib.namenode.namespace.immutable import require_mutable, require_none_below
@@ -62,6 +62,7 @@ def detach(txn: Txn, parent: InodeId, name: bytes, now_ns: int) -> None:
         rmdir(txn, parent, name, now_ns)
     else:
         require_none_below(txn, attr.ino)
+        projects.before_detach(txn, attr.ino, parent)
         records.delete_dentry(txn, parent, name)
         touch_parent(txn, parent, now_ns, subdirectories=-1)
         records.put_state(txn, keys.detached(attr.ino))
@@ -78,6 +79,7 @@ def reap(txn: Txn, limit: int, now_ns: int) -> int:
         for name, dentry in islice(records.scan_dentries(txn, directory.ino), limit - done):
             records.delete_dentry(txn, directory.ino, name)
             if dentry.type is FileType.DIRECTORY:
+                projects.before_detach(txn, dentry.ino, directory.ino)
                 records.put_state(txn, keys.detached(dentry.ino))
                 moved += 1
             else:
@@ -95,8 +97,11 @@ def reap(txn: Txn, limit: int, now_ns: int) -> int:
 def drop_link(txn: Txn, attr: Attr, now_ns: int) -> None:
     """Decrement the link count of a non-directory. At zero, a regular file becomes an orphan; others are deleted."""
     if attr.nlink > 1 or attr.type is FileType.FILE:
-        records.put_attr(txn, replace(attr, nlink=attr.nlink - 1, ctime_ns=now_ns))
-        if attr.nlink == 1:
+        attr = replace(attr, nlink=attr.nlink - 1, ctime_ns=now_ns)
+        records.put_attr(txn, attr)
+        if attr.nlink:
+            projects.after_unlink(txn, attr)
+        else:
             records.put_state(txn, keys.orphan(attr.ino))
         return
     _delete_file(txn, attr.ino)
@@ -142,6 +147,8 @@ def _delete_file(txn: Txn, ino: InodeId) -> None:
 def _delete_directory(txn: Txn, attr: Attr) -> None:
     if txn.get(keys.export(attr.ino)) is not None:
         txn.delete(keys.export(attr.ino))  # the files stay where they are
+    if attr.project == attr.ino:
+        projects.delete_project(txn, attr.ino)
     _delete_inode(txn, attr.ino)
     records.add_totals(txn, directories=-1)
 

@@ -11,10 +11,13 @@ from collections.abc import Iterator
 from itertools import islice
 from typing import Final, NamedTuple
 
+from msgspec.structs import replace
+
 from dfslib.errors import LimitReached, Stale
 from dfslib.model import Attr, FileType, InodeId
 from dfslib.namenode.metadata.engine import ReadTxn, Txn, prefix_end
 from dfslib.namenode.namespace import keys, records
+from dfslib.namenode.namespace.projects import NO_PROJECT
 from dfslib.namenode.namespace.unlink import free_orphan
 
 UPLOADS_MAX: Final = 10_000
@@ -31,8 +34,8 @@ class Upload(NamedTuple):
     digest: bytes
 
 
-def begin_upload(txn: Txn, digest: bytes, replication: int, now_ns: int) -> Attr:
-    """Create an empty upload. Raises LimitReached."""
+def begin_upload(txn: Txn, digest: bytes, replication: int, now_ns: int, project: InodeId = NO_PROJECT) -> Attr:
+    """Create an empty upload, whose parts count against the quota of `project`. Raises LimitReached."""
     if next(islice(scan_uploads(txn), UPLOADS_MAX - 1, None), None) is not None:
         raise LimitReached(f"the cluster has {UPLOADS_MAX} unfinished uploads: wait until some finish or expire")
     attr = Attr(
@@ -46,6 +49,7 @@ def begin_upload(txn: Txn, digest: bytes, replication: int, now_ns: int) -> Attr
         version=now_ns // 1000,
         replication=replication,
         btime_ns=now_ns,
+        project=project,
     )
     records.put_attr(txn, attr)
     records.add_totals(txn, files=1)
@@ -66,8 +70,8 @@ def get_upload(txn: ReadTxn, upload: Upload) -> Attr:
 def end_upload(txn: Txn, ino: InodeId) -> None:
     """Delete an unfinished upload. If it is too large to free in one transaction, the garbage collector finishes."""
     txn.delete(keys.upload(ino))
-    if txn.get(keys.orphan(ino)) is not None:
-        free_orphan(txn, ino)
+    if txn.get(keys.orphan(ino)) is not None and not free_orphan(txn, ino):  # the rest no longer counts
+        records.put_attr(txn, replace(records.get_attr(txn, ino), project=NO_PROJECT))
 
 
 def scan_uploads(txn: ReadTxn) -> Iterator[InodeId]:

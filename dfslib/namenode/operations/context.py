@@ -31,6 +31,7 @@ class Context(msgspec.Struct, frozen=True, kw_only=True):
     - `prepare`: called inside `holding` before the operation, without the client's restrictions.
     - `directories`: the directories whose attributes are returned after the change.
     - `address`, `mount`: the client's address and mount name, for the audit log.
+    - `is_acknowledged`: a program on the mount has seen the change succeed, so no quota may refuse it.
     """
 
     who: Principal = ANYBODY
@@ -43,3 +44,4 @@ class Context(msgspec.Struct, frozen=True, kw_only=True):
     directories: Sequence[InodeId] = ()
     address: str = ""
     mount: str = ""
+    is_acknowledged: bool = False

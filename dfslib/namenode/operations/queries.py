@@ -14,6 +14,7 @@ from dfslib.namenode.namespace.content import read_some, require_whole
 from dfslib.namenode.namespace.deferred import find_deferred, find_part
 from dfslib.namenode.namespace.exports import require_entries
 from dfslib.namenode.namespace.lookup import nearest
+from dfslib.namenode.namespace.projects import inherited
 from dfslib.namenode.namespace.xattr import list_xattrs
 from dfslib.namenode.operations.contents import not_a_file
 from dfslib.namenode.operations.operation import Query
@@ -201,11 +202,12 @@ class ListXattrs(Query[dict[bytes, bytes]], frozen=True):
 class Writable(NamedTuple):
     """The file that a `Put` would replace (None if it would create one), and the replication that it would get.
 
-    That is the replication of the file, or of the nearest existing directory.
+    That is the replication of the file, or of the nearest existing directory. So is the `project`.
     """
 
     present: Attr | None
     replication: int
+    project: InodeId
 
 
 class FindWritable(Query[Writable], frozen=True):
@@ -223,9 +225,13 @@ class FindWritable(Query[Writable], frozen=True):
         except NotFound:
             if not self.parents:
                 raise
-            return Writable(None, nearest(txn, self.place.target.path.names).replication)
+            return _new_file(txn, nearest(txn, self.place.target.path.names))
         if attr is None:
-            return Writable(None, records.get_attr(txn, parent).replication)
+            return _new_file(txn, records.get_attr(txn, parent))
         if attr.type is not FileType.FILE:
             raise not_a_file(attr)
-        return Writable(attr, attr.replication)
+        return Writable(attr, attr.replication, inherited(txn, attr))
+
+
+def _new_file(txn: ReadTxn, directory: Attr) -> Writable:
+    return Writable(None, directory.replication, inherited(txn, directory))

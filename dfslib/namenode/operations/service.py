@@ -16,13 +16,14 @@ from contextlib import suppress
 from functools import partial
 from typing import Final, NamedTuple, Protocol, TypeVar
 
-from dfslib.errors import DfsError, InputOutput, NoSpace, Stale
+from dfslib.errors import DfsError, InputOutput, NoSpace, QuotaExceeded, Stale
 from dfslib.model import Attr, Entry, InodeId
 from dfslib.namenode.metadata.engine import MetadataEngine, ReadTxn, Short, Txn
 from dfslib.namenode.namespace import keys, records
 from dfslib.namenode.operations.context import Context
 from dfslib.namenode.operations.once import Remembered, find_remembered, once
 from dfslib.namenode.operations.operation import Done, Operation, Query
+from dfslib.namenode.operations.projects import check_change
 from dfslib.namenode.operations.recalls import Change, Held, Recalls
 from dfslib.runtime.logs import Event
 
@@ -133,11 +134,12 @@ class Service:
         recalls: Recalls | None = None,
         programs: Programs | None = None,
         audit: Audit | None = None,
+        reclaim: Callable[[InodeId], Awaitable[None]] | None = None,
     ) -> None:
         """Create the service. Without a `gate`, every client may do everything.
 
         `now_ns` returns nanoseconds since the epoch. `stamp` returns the timestamps by which stored results expire
-        (runtime.stamps).
+        (runtime.stamps). `reclaim` frees a project's deleted files, before a change that exceeded its quota is retried.
         """
         self._engine = engine
         self.now_ns: Final = now_ns
@@ -145,6 +147,7 @@ class Service:
         self._gate = gate
         self._recalls = recalls
         self._programs = programs
+        self._reclaim = reclaim
         self.audit: Final = audit
         self._settling: set[asyncio.Task[None]] = set()
 
@@ -153,7 +156,7 @@ class Service:
 
         Raises Stale, RequestIdReused, and the errors of the operation and of `MetadataEngine.transact`.
         """
-        gate = self._gate
+        gate, reclaim = self._gate, self._reclaim
         programs = None if context.session else self._programs
         identity = context.identity if context.session else None
         trail = None if self.audit is None else _AuditTrail(self.audit)
@@ -181,6 +184,7 @@ class Service:
                     return gate.run(txn, recorded, context, self.now_ns())
 
             done, repeated = once(txn, context.identity, run, self._stamp)
+            check_change(txn, context)
             if programs is not None and (running := programs.overwritten(txn)):
                 raise _MayBeRunning(running)
             directories = () if repeated else context.directories
@@ -197,6 +201,11 @@ class Service:
                 except _MayBeRunning as refused:
                     assert programs is not None
                     await programs.require_stopped(refused.inodes)
+                except QuotaExceeded as error:
+                    if reclaim is None:
+                        raise
+                    await reclaim(InodeId(error.project))
+                    reclaim = None
         # A failed commit fails every request in it. Do not report that for one that is refused anyway or was already
         # applied.
         except (NoSpace, InputOutput):

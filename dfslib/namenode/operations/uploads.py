@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from contextlib import suppress
 from typing import NamedTuple
 
-from dfslib.errors import InvalidArgument
+from msgspec.structs import replace
+
+from dfslib.errors import DfsError, InvalidArgument
 from dfslib.model import Attr, BlockRef, Extent, NodeId
 from dfslib.namenode.metadata.engine import ReadTxn, Txn
-from dfslib.namenode.namespace import content, extents, records
+from dfslib.namenode.namespace import content, extents, projects, records
 from dfslib.namenode.namespace.attrs import AttrChange
 from dfslib.namenode.namespace.uploads import Upload, begin_upload, end_upload, get_upload
 from dfslib.namenode.operations.contents import Put, Write
@@ -31,7 +34,7 @@ class BeginUpload(Operation, frozen=True):
     def run(self, txn: Txn, now_ns: int) -> Done:
         found = FindWritable(self.place, self.parents).read(txn)
         replication = found.replication if self.replication is None else self.replication
-        return Done(begin_upload(txn, self.digest, replication, now_ns), created=True)
+        return Done(begin_upload(txn, self.digest, replication, now_ns, found.project), created=True)
 
 
 class FoundUpload(NamedTuple):
@@ -64,7 +67,11 @@ class WritePart(Operation, frozen=True):
     blocks: Sequence[BlockRef]
 
     def run(self, txn: Txn, now_ns: int) -> Done:
-        get_upload(txn, self.upload)
+        parts = get_upload(txn, self.upload)
+        if not parts.project and projects.count_projects(txn):  # its directory may have become a project since
+            with suppress(DfsError):  # the commit reports that
+                project = FindWritable(self.place, parents=True).read(txn).project
+                records.put_attr(txn, replace(parts, project=project))
         for block in self.blocks:
             extents.add_block(txn, block)
         return Done(content.write_content(txn, self.upload.ino, self.offset, self.pieces, now_ns))

@@ -32,6 +32,7 @@ from dfslib.namenode.http.history.changes import HistoryChangeRoutes
 from dfslib.namenode.http.history.reading import HistoryReadRoutes
 from dfslib.namenode.http.history.schedules import ScheduleRoutes
 from dfslib.namenode.http.history.snapshots import SnapshotRoutes
+from dfslib.namenode.http.projects import ProjectRoutes
 from dfslib.namenode.http.traffic import Traffic
 from dfslib.namenode.operations.by_path.paths import Paths
 from dfslib.namenode.operations.service import Service
@@ -41,11 +42,14 @@ from dfslib.namenode.parts.context import NodeContext, PeriodicTask
 from dfslib.namenode.parts.durability import Durability
 from dfslib.namenode.parts.peers import Peers
 from dfslib.namenode.parts.store import Store
+from dfslib.namenode.projects.marking import Marker
+from dfslib.namenode.projects.room import Room
 from dfslib.namenode.schedules.scheduler import Scheduler
 from dfslib.namenode.schedules.undo import Undo
 from dfslib.namenode.sessions.app import SessionRoutes
 from dfslib.namenode.sessions.contexts import Contexts
 from dfslib.namenode.sessions.delegated import Delegated
+from dfslib.namenode.sessions.quota_grants import QuotaGrants
 from dfslib.namenode.sessions.reading import Reading
 from dfslib.namenode.sessions.requests import Requests
 from dfslib.namenode.sessions.table import Sessions
@@ -57,6 +61,7 @@ _FREE_HISTORY_EVERY_S: Final = 0.5
 _SNAPSHOTS_EVERY_S: Final = 2
 _SESSIONS_EVERY_S: Final = 0.5
 _UPLOADS_EVERY_S: Final = 60
+_MARK_EVERY_S: Final = 0.5
 
 
 class Files:
@@ -107,7 +112,10 @@ class Files:
             reclaiming.assess,
         )
         audit = ChangeAudit() if settings["DFS_AUDIT"] == "changes" else None
-        service = Service(engine, wall_ns, stamp, clients, self.sessions.leases, self.sessions.sharing, audit)
+        room = Room(engine, self.sessions, wall_ns)
+        service = Service(
+            engine, wall_ns, stamp, clients, self.sessions.leases, self.sessions.sharing, audit, room.reclaim
+        )
         self.service = service
         exported = ExportedFiles(engine, peers.to_exporters, peers.tunnels.session, peers.exporters, trust, monotonic_s)
         packer, contexts, entries = (
@@ -126,6 +134,7 @@ class Files:
                 writing,
                 ReclaimTokens(peers.root),
                 Delegated(engine, service, self.sessions, contexts, deferral, writing),
+                QuotaGrants(engine, service, room),
             ),
             cluster,
             context.tasks,
@@ -151,15 +160,17 @@ class Files:
             writer,
             limits,
             settings["DFS_BODY_TIMEOUT"],
-            Fetcher(exported, service, receiver, writer),
+            Fetcher(exported, service, receiver, writer, room),
             uploads,
             undo,
+            room,
         )
         deferred = DeferredFiles(engine, deferral, lambda: chance.randbytes(16).hex())
         file_routes = FileRoutes(
             engine, paths, changes, deferred, registry, monotonic_s, chance, readers, trust, limits, exported
         )
         locations = LocationRoutes(engine, paths, trust, registry, status, deferral, monotonic_s)
+        marker = Marker(engine, service, self.sessions.quotas_changed)
         self.routes: Final = [
             *file_routes.routes(),
             *TreeRoutes(paths, service, writer, packer, limits, settings["DFS_BODY_TIMEOUT"]).routes(),
@@ -167,6 +178,9 @@ class Files:
             *ScheduleRoutes(engine, paths, service, self.scheduler, undo).routes(),
             *HistoryReadRoutes(engine, paths).routes(),
             *HistoryChangeRoutes(engine, paths, service, undo, monotonic_s).routes(),
+            *ProjectRoutes(
+                engine, service, paths, self.sessions.leases, marker, room, self.sessions.quotas_changed
+            ).routes(),
             *session_routes.routes(),
             *locations.routes(),
             *self.traffic.routes(),
@@ -180,4 +194,5 @@ class Files:
             PeriodicTask(self.scheduler.run_once, _SNAPSHOTS_EVERY_S, "schedules"),
             PeriodicTask(self.sessions.tick, _SESSIONS_EVERY_S, "sessions"),
             PeriodicTask(uploads.expire, _UPLOADS_EVERY_S, "uploads"),
+            PeriodicTask(marker.run_once, _MARK_EVERY_S, "projects"),
         )

@@ -18,6 +18,7 @@ from dfslib.namenode.parts.context import NodeContext, PeriodicTask
 from dfslib.namenode.parts.durability import Durability
 from dfslib.namenode.parts.peers import Peers
 from dfslib.namenode.parts.store import Store
+from dfslib.namenode.projects.listing import RecentProjects
 from dfslib.namenode.sessions.mounts import mounts_of
 from dfslib.namenode.sessions.table import Sessions
 from dfslib.namenode.store.failures import FULL_BYTES
@@ -26,6 +27,7 @@ from dfslib.wire.messages import ClusterBody, MetadataBody
 
 _EVERY_S: Final = 0.5
 _CLOCKS_EVERY_S: Final = 10
+_PROJECTS_EVERY_S: Final = 5
 _SPEED_SAMPLES: Final = 60
 """The repair rate is averaged over about half a minute."""
 _COMMIT_BYTES: Final = 64 << 20
@@ -57,6 +59,7 @@ class Monitor:
         self._census = Census(
             store.engine, peers.registry, context.replication, self._monotonic, lambda: blocks.repair.progress
         )
+        self._projects = RecentProjects(store.engine)
         self._followers = FollowerClocks(group, peers.tls, context.ports.clock.wall_ns)
         self._copied: deque[tuple[float, int]] = deque(maxlen=_SPEED_SAMPLES)
         """Samples of (time, total replicas made), taken while repair is busy."""
@@ -66,6 +69,7 @@ class Monitor:
             PeriodicTask(self._census.run_once, _EVERY_S, "census"),
             PeriodicTask(self._sample, _EVERY_S, "health"),
             PeriodicTask(self._followers.run_once, _CLOCKS_EVERY_S, "clocks"),
+            PeriodicTask(self._projects.run_once, _PROJECTS_EVERY_S, "project usage"),
         )
 
     async def _sample(self) -> None:
@@ -82,13 +86,13 @@ class Monitor:
     def cluster(self, is_scoped: bool = False) -> ClusterBody:
         """Return the cluster's status, including its health.
 
-        Set `is_scoped` for a token that is limited to a path or a user. Exports and mounts are then left out, and do
-        not affect the health state.
+        Set `is_scoped` for a token that is limited to a path or a user. Exports, mounts and projects are then left
+        out, and do not affect the health state.
         """
         facts = self.facts()
         if is_scoped:
             servers = [skew for skew in facts.skews if skew.role != "mount"]
-            facts = facts._replace(cluster=replace(facts.cluster, exports=[]), mounts=(), skews=servers)
+            facts = facts._replace(cluster=replace(facts.cluster, exports=[]), mounts=(), skews=servers, projects=())
         return replace(facts.cluster, health=assess(facts))
 
     def facts(self) -> Facts:
@@ -108,6 +112,7 @@ class Monitor:
             waiting=self._count_waiting(),
             mounts=mounts_of(self._sessions, None).mounts,
             skews=self._skews(),
+            projects=self._projects.projects,
         )
 
     def _copies_per_s(self) -> float:

@@ -37,6 +37,7 @@ class Contexts:
         fence: Fence | None = None,
         repeats: Sequence[str] = (),
         blocks: Sequence[BlockId] = (),
+        is_acknowledged: bool = False,
     ) -> Context:
         """Return the transaction context for a session's request `seq`.
 
@@ -63,6 +64,7 @@ class Contexts:
             holding=holding,
             address=session.address,
             mount=session.name,
+            is_acknowledged=is_acknowledged,
         )
 
 

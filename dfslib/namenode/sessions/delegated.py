@@ -16,6 +16,7 @@ from dfslib.namenode.blocks.deferral import Deferral
 from dfslib.namenode.metadata.engine import MetadataEngine, ReadTxn, Txn
 from dfslib.namenode.namespace import keys, records
 from dfslib.namenode.namespace.lookup import is_in_tree
+from dfslib.namenode.namespace.projects import is_changing
 from dfslib.namenode.operations.mount_requests import commits_in, followed
 from dfslib.namenode.operations.service import Service
 from dfslib.namenode.sessions.contexts import Contexts
@@ -39,6 +40,8 @@ def _describe(txn: ReadTxn, ino: InodeId, *, with_names: bool) -> wire.Grant:
     if txn.get(keys.export(ino)) is not None or is_in_snapshot(ino):
         return wire.Grant(None)
     if not is_in_tree(txn, ino):  # reaping a detached tree recalls nothing
+        return wire.Grant(None)
+    if is_changing(txn, attr):  # the mount could not tell where the project's border is
         return wire.Grant(None)
     if not with_names:
         return wire.Grant(attr)
@@ -115,7 +118,7 @@ class Delegated:
                 self._sessions.sharing.record(session, step.ino, step.operation.open_mode)
         try:
             blocks = [ref.block for ref in operation.blocks]
-            context = self._contexts.context(session, seq, repeats=request.repeats, blocks=blocks)
+            context = self._contexts.context(session, seq, repeats=request.repeats, blocks=blocks, is_acknowledged=True)
             with self._deferral.admit_acknowledged(size), self._sessions.leases.flushing(session.leases):
                 if commits := commits_in(request.steps):
                     await self._writing.run_commits(session, operation, context, commits)

@@ -65,6 +65,7 @@ class Leases:
         """The holders that were logged as overdue."""
         self._stale_keys: set[InodeId] = set()
         """Released and idle directories whose lease keys may still be in the metadata."""
+        self._pauses = 0
         self.is_stopping = False
         """Set once this namenode has closed the mounts' connections, so that no lease will be released to it."""
         self.recalls = 0
@@ -180,10 +181,19 @@ class Leases:
 
         Returns False if the lease is unavailable. Otherwise the caller commits the grant, or calls `release`.
         """
-        if not self.table.is_available(holder, directory, self._monotonic()):
+        if self._pauses or not self.table.is_available(holder, directory, self._monotonic()):
             return False
         await self.recall_caches([directory], holder)
         return self.table.acquire(holder, directory, self._monotonic())
+
+    @contextmanager
+    def paused(self) -> Iterator[None]:
+        """Refuse new exclusive leases during the block."""
+        self._pauses += 1
+        try:
+            yield
+        finally:
+            self._pauses -= 1
 
     async def recall_caches(self, directories: Sequence[InodeId], but: Holder | None = None) -> None:
         """Make mounts drop these directories from their caches, and wait a short time for them."""

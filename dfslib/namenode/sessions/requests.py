@@ -20,12 +20,14 @@ from dfslib.namenode.operations.service import Service
 from dfslib.namenode.sessions.contexts import Contexts, Fence
 from dfslib.namenode.sessions.delegated import Delegated
 from dfslib.namenode.sessions.locking.waits import UNLOCK, WRITE
+from dfslib.namenode.sessions.quota_grants import QuotaGrants
 from dfslib.namenode.sessions.reading import Reading
 from dfslib.namenode.sessions.session import Session
 from dfslib.namenode.sessions.table import Sessions
 from dfslib.namenode.sessions.writing import Writing
 from dfslib.wire import session as wire
 from dfslib.wire.open_modes import OpenMode, Probed
+from dfslib.wire.quotas import ClaimQuota
 
 _ACCESSES_MAX: Final = 4096
 """The most access times updated per request. Further ones are dropped, because they matter little."""
@@ -47,6 +49,7 @@ class Requests:
         writing: Writing,
         reclaim_tokens: ReclaimTokens,
         delegated: Delegated,
+        quotas: QuotaGrants,
     ) -> None:
         self._service = service
         self._sessions = sessions
@@ -64,7 +67,9 @@ class Requests:
             wire.ListXattrs: reading.list_xattrs,
             wire.ReadDeferred: reading.read_deferred,
             wire.GetExport: reading.get_export,
-            wire.GetSpace: lambda _, request: replace(reading.space(), reserve=sessions.send_nodes().reserve),
+            wire.GetSpace: lambda session, request: quotas.space(
+                session, request, replace(reading.space(), reserve=sessions.send_nodes().reserve)
+            ),
             wire.Release: self._release,
             Probed: self._probed,
             wire.Open: self._open_at_once,
@@ -96,6 +101,7 @@ class Requests:
             wire.Acquire: self._delegated.acquire,
             wire.Reserve: self._delegated.reserve,
             wire.Follow: self._delegated.follow,
+            ClaimQuota: quotas.claim,
         }
 
     def look(self, session: Session, operation: wire.Operation) -> wire.Result | None:

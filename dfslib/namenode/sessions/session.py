@@ -21,6 +21,7 @@ from dfslib.namenode.operations.principal import ANYBODY, Principal
 from dfslib.namenode.sessions.connection import Connection
 from dfslib.namenode.sessions.lease_table import Holder, Written
 from dfslib.runtime.clock_offset import ClockOffset
+from dfslib.wire.quotas import QuotasChanged
 from dfslib.wire.session import Answer, Attributes, Failure, Level, Nodes, Recall, Waiting, encode
 
 _ANSWERS_BYTES: Final = 32 << 20
@@ -155,7 +156,7 @@ class Session:
     def may_ask_for_locks(self) -> bool:
         return len(self.running) - self._changes < _LOCKS_MAX
 
-    def send(self, message: Answer | Failure | Nodes | Recall | Waiting) -> None:
+    def send(self, message: Answer | Failure | Nodes | Recall | Waiting | QuotasChanged) -> None:
         if self.connection is not None:
             self.connection.send(message)
 

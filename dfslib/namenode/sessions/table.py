@@ -23,6 +23,8 @@ from dfslib.namenode.blocks.write import BlockWriter
 from dfslib.namenode.membership.registry import Registry
 from dfslib.namenode.metadata.engine import MetadataEngine, ReadTxn, Txn, Writes, prefix_end
 from dfslib.namenode.namespace import keys, records
+from dfslib.namenode.namespace.projects import count_projects
+from dfslib.namenode.namespace.quotas import drop_grants
 from dfslib.namenode.operations.principal import Principal
 from dfslib.namenode.sessions.connection import Connection
 from dfslib.namenode.sessions.evictions import Evictions
@@ -37,6 +39,7 @@ from dfslib.namenode.sessions.space_grants import space_grant
 from dfslib.namenode.sessions.unreported_opens import UnreportedOpens
 from dfslib.runtime.executor import Executor
 from dfslib.runtime.logs import event
+from dfslib.wire.quotas import QuotasChanged
 from dfslib.wire.session import ALL_OF_THEM, Node, Nodes
 
 log = logging.getLogger("dfs.sessions")
@@ -151,12 +154,15 @@ class Sessions:
         return session
 
     def connected(self, session: Session, connection: Connection) -> None:
+        has_projects = self._engine.read(count_projects)
         session.attach(connection)
         self.leases.connected(session)
         if session.known_before:  # it reopens all of its files, and nothing is freed until then
             for ino, count in list(session.opens.items()):
                 self.closed(session, ino, count)
         self.unreported_opens.returned(session.leases)
+        if has_projects:  # it may have missed a change
+            session.send(QuotasChanged())
 
     def reclaimed(self, session: Session) -> None:
         """Record that the session has reclaimed its open files and locks."""
@@ -289,6 +295,11 @@ class Sessions:
                 session.send(Nodes(seen_by(session.who, update.nodes), update.reserve))
         return update
 
+    def quotas_changed(self) -> None:
+        """Make all mounts claim their quota grants again. A disconnected one does that when it reconnects."""
+        for session in self._sessions.values():
+            session.send(QuotasChanged())
+
     def _settle(self) -> None:
         """End the reclaim period if no session from before this process can still reclaim anything."""
         if self._waiting_for_old and not any(one.known_before for one in (*self._sessions.values(), *self._ending)):
@@ -391,6 +402,7 @@ def seen_by(who: Principal, nodes: list[Node]) -> list[Node]:
 
 def _forget(session_id: str, txn: Txn) -> None:
     txn.delete(keys.session(session_id))
+    drop_grants(txn, session_id)
 
 
 def _read_sessions(txn: ReadTxn) -> list[tuple[str, str]]:

@@ -184,7 +184,9 @@ class Writing:
     def _context(self, session: Session, seq: int, request: wire.Write | wire.Commit) -> Context:
         fence = Fence(request.ino, request.generation)
         blocks = [ref.block for ref in request.blocks] if isinstance(request, wire.Commit) else []
-        return self._contexts.context(session, seq, fence=fence, repeats=request.repeats, blocks=blocks)
+        return self._contexts.context(
+            session, seq, fence=fence, repeats=request.repeats, blocks=blocks, is_acknowledged=True
+        )
 
     def _copies(self, session: Session, ino: InodeId) -> int:
         return self._writer.copies(self._service.look(FindUsable(ByNumber(ino)), session.looking).replication)

@@ -8,7 +8,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import os
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from typing import Final
 
 from dfslib.errors import BadHandle, DfsError, InputOutput, InvalidArgument, LockLost, NotFound, Stale, Unavailable
@@ -196,6 +196,14 @@ class OpenFiles:
 
     def is_open(self, ino: InodeId) -> bool:
         return ino in self._files
+
+    @property
+    def inodes(self) -> Collection[InodeId]:
+        return self._files.keys()
+
+    def pending_bytes(self, project: InodeId) -> int:
+        """Return the number of uncommitted bytes in the files of a project."""
+        return sum(one.pending_bytes for one in self._writers.values() if one.file.attr.project == project)
 
     def may_be_mapped(self, ino: InodeId) -> bool:
         file = self._files.get(ino)

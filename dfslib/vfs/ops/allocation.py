@@ -9,7 +9,15 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from dfslib.errors import ConditionFailed, FileTooLarge, InvalidArgument, NoSpace, NoSuchOffset, NotSupported
+from dfslib.errors import (
+    ConditionFailed,
+    FileTooLarge,
+    InvalidArgument,
+    NoSpace,
+    NoSuchOffset,
+    NotSupported,
+    QuotaExceeded,
+)
 from dfslib.model import FILE_SIZE_MAX, InodeId
 from dfslib.vfs.cache.file import File
 from dfslib.vfs.cache.kernel import KernelCache
@@ -38,7 +46,7 @@ class Allocation:
         self._kernel = kernel
 
     async def fallocate(self, caller: Caller, number: Handle, mode: int, offset: int, length: int) -> None:
-        """Raises NoSpace for a range that does not fit into the cluster now. Space is not reserved."""
+        """Raises NoSpace or QuotaExceeded for a range that does not fit now. Space is not reserved."""
         file = self._files.get(number).file
         if offset < 0 or length <= 0:
             raise InvalidArgument("the offset must not be negative, and the length must be positive")
@@ -62,12 +70,15 @@ class Allocation:
 
     async def _require_space(self, file: File, offset: int, length: int) -> None:
         """Count the file's stored bytes as lying in the range as far as possible, so nothing that fits is refused."""
-        if self._session.reserve is None or length <= self._session.reserve:  # None: datanodes are down
+        reserve, project = self._session.reserve, file.attr.project
+        if not project and (reserve is None or length <= reserve):  # None: datanodes are down
             return
         await self._files.states.refresh(file)
         needed = length - max(0, min(file.attr.allocated, file.attr.size - offset))
-        space = await self._session.call(wire.GetSpace())
+        space = await self._session.call(wire.GetSpace(project, file.ino))
         assert isinstance(space, wire.SpaceAnswer)
+        if space.quota_bytes is not None and needed > space.quota_bytes:
+            raise QuotaExceeded(f"cannot allocate {needed} bytes: the quota leaves {space.quota_bytes} bytes")
         if space.reserve is not None and needed > space.available:
             raise NoSpace(f"cannot allocate {needed} bytes: the cluster has {space.available} bytes free")
 

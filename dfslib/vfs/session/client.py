@@ -43,6 +43,7 @@ from dfslib.vfs.session.deadlines import Deadlines
 from dfslib.vfs.session.dialer import CONNECT_TIMEOUT_S, Dialer
 from dfslib.vfs.session.outbox import Outbox, Pending
 from dfslib.wire.open_modes import Probe
+from dfslib.wire.quotas import QuotasChanged
 from dfslib.wire.session import (
     Answer,
     Failure,
@@ -102,6 +103,7 @@ class Listener(Protocol):
     def recalled(self, recall: Recall) -> None: ...
     def probed(self, probe: Probe) -> None: ...
     def nodes_changed(self, nodes: list[Node]) -> None: ...
+    def quotas_changed(self) -> None: ...
     def may_have_changed(self, named: Recall) -> None:
         """Handle the effects of an abandoned request. The inodes that its names led to are not included."""
         ...
@@ -549,6 +551,8 @@ class SessionClient:
                 self._listener.nodes_changed(nodes)
             case Recall():
                 self._listener.recalled(message)
+            case QuotasChanged():
+                self._listener.quotas_changed()
             case Probe():
                 self._listener.probed(message)
             case Waiting(holder):

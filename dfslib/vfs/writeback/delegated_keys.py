@@ -366,6 +366,8 @@ class DelegatedKeys:
         if key[:1] == keys.EXPORTS:
             self._some_entries(keys.export_of(key))
             return None
+        if key[:2] in (keys.CHANGING, keys.SHARED):
+            return None  # a changing project is not delegated, and the namenode updates shared files during the flush
         if key[:2] in (keys.RECOPIED, keys.IMMUTABLES):
             return None  # they are only looked for to be removed with their inode
         raise NotDelegated

@@ -37,6 +37,18 @@ class LostFound:
                 return await self._store(path, put)
         return await self._store(path, put)
 
+    async def store_in_project(self, path: str, put: Callable[[Name], Awaitable[T]]) -> tuple[T, str]:
+        """Like `store`, but use the `lost+found` of the project that contains `path`, which no entry can leave."""
+        top, top_path = ROOT, b""
+        with suppress(DfsError):  # as when the project has no room for the directories
+            for name in _names(path)[:-1]:
+                if (found := await look(self._request, wire.Lookup(top, name))) is None:
+                    break
+                top, top_path = found.ino, top_path + b"/" + name
+                if found.project == found.ino:
+                    return await self._store_below(top, top_path, path, put)
+        return await self.store(path, put)
+
     async def new_file(self, path: str, like: Attr) -> tuple[InodeId, str]:
         """Create an empty file with the owner and permissions of another. Return it and its path."""
         mode = like.unprivileged_mode

@@ -22,6 +22,7 @@ from dfslib.vfs.session.client import Call, SessionClient
 from dfslib.vfs.writeback.delegated_keys import DelegatedKeys, NotDelegated
 from dfslib.vfs.writeback.delegations import HeldDelegations
 from dfslib.vfs.writeback.operation_queue import UNFLUSHED_MAX, OperationQueue, Uploads
+from dfslib.vfs.writeback.quota_shares import QuotaShares
 from dfslib.vfs.writeback.small_files import SmallFiles
 from dfslib.vfs.writeback.unclaimed_opens import UnclaimedOpens
 from dfslib.wire import session as wire
@@ -62,6 +63,8 @@ class MetadataWriteback:
         self._contents = SmallFiles()
         self._steps = OperationQueue(session, tasks, uploads, path_to, mount)
         self._directories = HeldDelegations(session, clock, tasks, self._keys, self._steps, forget)
+        self.quotas: Final = QuotaShares()
+        self.unflushed: Final = self._steps.growth
         self.completed = 0
         """The number of operations applied locally."""
         self.return_delegations: Final = self._directories.return_delegations
@@ -525,8 +528,10 @@ class MetadataWriteback:
         self._keys.require_exclusive([request.parent])
         if self._keys.find(request.parent, request.name) is not None and not request.exclusive:
             raise NotDelegated  # the reply needs the existing file's layout
-        now_ns = self._now_ns([request.parent])
-        attr = self._keys.run(request, self._keys.next_number(), now_ns)
+        now_ns, ino = self._now_ns([request.parent]), self._keys.next_number()
+        if (project := self._keys.attr(request.parent).project) and not self.quotas.take_file(project):
+            raise NotDelegated  # the namenode checks the quota
+        attr = self._keys.run(request, ino, now_ns)
         assert attr is not None
         self._directories.expect(request)
         self._steps.add_create(wire.Step(request, now_ns, attr.ino), attr)

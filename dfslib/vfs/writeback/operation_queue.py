@@ -16,6 +16,7 @@ from dfslib.runtime.tasks import Tasks
 from dfslib.vfs.session.client import SessionClient
 from dfslib.vfs.writeback.replay import Replay, located, paths_of
 from dfslib.wire import session as wire
+from dfslib.wire.quotas import Amount
 
 log = logging.getLogger("dfs.delegation")
 
@@ -127,6 +128,16 @@ class OperationQueue:
     def made(self) -> set[InodeId]:
         """Return the inodes that the steps create."""
         return {one.ino for one in self._steps if isinstance(one.operation, wire.Create)}
+
+    def growth(self, project: InodeId) -> Amount:
+        """Return the most that the steps add to a project."""
+        size = files = 0
+        for step in self._steps:
+            if isinstance(step.operation, wire.Write) and self._written[step.ino].project == project:
+                size += step.operation.size
+            elif isinstance(step.operation, wire.Create):
+                files += self._created[step.ino].project == project
+        return Amount(size, files)
 
     def removed(self) -> set[InodeId]:
         """Return the inodes that the steps may leave without a name."""

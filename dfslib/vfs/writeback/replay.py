@@ -175,7 +175,7 @@ class Replay:
             return place
 
         name = _new_name(operation)
-        place, stored = await self._lost_found.store(self._path(name), put)
+        place, stored = await self._lost_found.store_in_project(self._path(name), put)
         self._displaced[name] = _Displaced(place, stored, step, error)
 
     async def _copy(self, step: wire.Step, error: DfsError) -> None:

@@ -71,7 +71,7 @@ def test_a_mount_at_a_folder_named_like_a_namenode(run: Run, mounts: list[MountS
         ("unforget x", "'unforget' (see"), ("sync a b --no-delete", "--no-delete (see"),
         ("file host", "'file'"), ("host mnt", "'host'"), ("none host", "'none'"), ("help lss", "did you mean ls?"),
         ("version", "did you mean --version?"), ("ls --jsn", "did you mean --json?"), ("ls -R --jso /", "[]"),
-        ("stat / --forse", "--forse"), ("df / ", "too many"), ("mount mnt", "namenode"),
+        ("stat / --forse", "--forse"), ("df / /", "too many"), ("mount mnt", "namenode"),
         ("ls --lng", "unknown option --lng (see"),
         ("--url http://h mount mnt h", "not both"),
     ],

@@ -69,6 +69,8 @@ class FakeCluster:
     def _namenode(self, seen: Seen) -> Reply:
         path, _, raw = seen.target.partition("?")
         query = parse_query(raw)
+        if path.startswith("/projects"):
+            return Reply(200, b'{"projects": []}')
         if path.startswith("/cluster"):
             return self.administer(path, query)
         name = decode_component(path.removeprefix("/fs")).strip(b"/")

@@ -22,6 +22,7 @@ from dfslib.wire.group import GroupBody, NamenodeBody, WarningBody
 from dfslib.wire.members import ExportBody
 from dfslib.wire.messages import ClusterBody, MetadataBody, NodeBody, RepairBody
 from dfslib.wire.mounts import MountBody
+from dfslib.wire.projects import ProjectBody
 from tests.interleaving import chance
 
 GIB = 1 << 30
@@ -58,6 +59,9 @@ def in_domains(facts, domains):
     return cluster(facts, nodes=[replace(one, domain=name) for one, name in zip(NODES, domains, strict=True)])
 
 
+FULL_PROJECT = ProjectBody(
+    id=2, path="/a\nb", state="ready", bytes=90, files=1, directories=1, max_bytes=100, max_files=None
+)
 INDEPENDENT = {
     "blocks_unavailable": ("critical", lambda f: blocks(f, unavailable=f.blocks.unavailable + 2)),
     "blocks_lost": ("critical", lambda f: blocks(f, unavailable=f.blocks.unavailable + 1, lost=1)),
@@ -79,6 +83,7 @@ INDEPENDENT = {
     "exports_unreachable": ("degraded", lambda f: cluster(f, exports=[ExportBody("/a\nb", "x", "away")])),
     "clock_skew": ("degraded", lambda f: f._replace(skews=[Skew("mount", "m", -120), Skew("datanode", "d", 0.1)])),
     "mount_evicted": ("info", lambda f: mount(f, evicted="by an operator")),
+    "quota_nearly_full": ("info", lambda f: f._replace(projects=[FULL_PROJECT])),
     "metadata_was_damaged": ("info", lambda f: metadata(f, damage="a bad page")),
     "metadata_restored": ("info", lambda f: metadata(f, held=True)),
 }

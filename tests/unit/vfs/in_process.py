@@ -28,9 +28,11 @@ from dfslib.namenode.namespace.create import make_root
 from dfslib.namenode.namespace.deferred import find_deferred
 from dfslib.namenode.operations.service import Service
 from dfslib.namenode.operations.steps import Steps
+from dfslib.namenode.projects.room import Room
 from dfslib.namenode.sessions.app import SessionRoutes
 from dfslib.namenode.sessions.contexts import Contexts
 from dfslib.namenode.sessions.delegated import Delegated
+from dfslib.namenode.sessions.quota_grants import QuotaGrants
 from dfslib.namenode.sessions.reading import Reading
 from dfslib.namenode.sessions.requests import Requests
 from dfslib.namenode.sessions.table import Sessions
@@ -153,7 +155,10 @@ class InProcess:
             service, Entries(self.engine, Steps(self.engine)), Steps(self.engine), cast(ClusterStatus, None)
         )
         delegated = Delegated(self.engine, service, self.sessions, asking, self._deferral, writing)
-        requests = Requests(service, self.sessions, asking, reading, writing, ReclaimTokens(root_of(b"")), delegated)
+        quotas = QuotaGrants(self.engine, service, Room(self.engine, self.sessions, time.time_ns))
+        requests = Requests(
+            service, self.sessions, asking, reading, writing, ReclaimTokens(root_of(b"")), delegated, quotas
+        )
         cluster = Cluster()
         self.routes = SessionRoutes(self.sessions, requests, cluster, self._tasks, NO_LIMITS)
 

@@ -46,6 +46,7 @@ from dfslib.namenode.operations.queries import FindWritable, Writable
 from dfslib.namenode.operations.service import Service
 from dfslib.namenode.operations.targets import RequestPath, naming
 from dfslib.namenode.operations.uploads import AbortUpload, BeginUpload, CommitUpload, FindUpload, WritePart
+from dfslib.namenode.projects.room import Room
 from dfslib.namenode.schedules.undo import Undo
 from dfslib.transfer.answers import answer_json
 from dfslib.transfer.body import pieces, whole_body
@@ -77,7 +78,9 @@ class ChangeRoutes:
         fetcher: Fetcher,
         uploads: Uploads,
         undo: Undo,
+        room: Room,
     ) -> None:
+        self._room = room
         self._service = service
         self._paths = paths
         self._storing = storing
@@ -129,8 +132,10 @@ class ChangeRoutes:
             return Put(place, new.size, new.pieces, new.blocks, replication, change, parents, new.deferred, umask)
 
         with naming(target.text):
+            size, replaced = request.content_length, found.present.allocated if found.present else 0
             body = self._body(request, identified)
-            stored = await self._storing.store(body, request.content_length, origin, copies, context, put)
+            body = await self._room.admit(body, size, found.project, replaced, is_new=found.present is None)
+            stored = await self._storing.store(body, size, origin, copies, context, put)
         return answer_change(stored.done, target.raw, stored.replicas)
 
     async def delete(self, request: web.Request) -> web.StreamResponse:
@@ -264,7 +269,7 @@ class ChangeRoutes:
             return Write(ByPath(target, followed), added.pieces, added.blocks, added.deferred, append=True)
 
         with naming(target.text):
-            body = self._body(request, identified)
+            body = await self._room.admit(self._body(request, identified), request.content_length, attr.project, 0)
             stored = await self._storing.store(body, request.content_length, origin, copies, context, write)
         return answer_change(stored.done, target.raw)
 
@@ -309,7 +314,9 @@ class ChangeRoutes:
         secret = self._uploads.new_secret()
         with naming(target.text):
             copies = self._writer.copies(found.replication if replication is None else replication)
-            await self._storing.check_space(copies, params.number("size", 0, FILE_SIZE_MAX) or 0)
+            size = params.number("size", 0, FILE_SIZE_MAX) or 0
+            await self._room.require(found.project, size, is_new=found.present is None)
+            await self._storing.check_space(copies, size)
             operation = BeginUpload(place, digest_of(secret, target), replication, parents)
             attr = (await self._service.run(operation, Context(who=principal_of(request)))).done.attr
         assert attr is not None
@@ -331,8 +338,11 @@ class ChangeRoutes:
             origin, context = Origin(target.raw, InodeId(0), offset, 0), Context(who=principal_of(request))
             with self._uploads.using(upload.ino):
                 await self._writer.wait_for_datanodes(copies)
+                replaced = max(0, min(found.attr.allocated, found.attr.size - offset))  # the part may be a retry
+                body = self._body(request, None)
+                body = await self._room.admit(body, request.content_length, found.attr.project, replaced)
                 stored = await self._storing.store_on_datanodes(
-                    self._body(request, None), request.content_length, origin, copies, context, write, found.home
+                    body, request.content_length, origin, copies, context, write, found.home
                 )
         return answer_json(PartBody(size, stored.replicas or 0))
 

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections import Counter, OrderedDict
 from collections.abc import Callable, Iterator
-from itertools import repeat
+from itertools import chain, repeat
 from typing import Final
 
 from crc32c import crc32c
@@ -20,6 +20,7 @@ from dfslib.namenode.namespace.deferred import find_deferred, scan_deferred
 from dfslib.namenode.namespace.exports import scan_exports
 from dfslib.namenode.namespace.fsck.index_check import check_indexes
 from dfslib.namenode.namespace.fsck.problem import Problem
+from dfslib.namenode.namespace.fsck.project_check import check_projects
 from dfslib.namenode.namespace.holders import find_index
 from dfslib.namenode.namespace.records import BlockRecord, Totals
 from dfslib.version import FORMAT_VERSION
@@ -60,14 +61,17 @@ def check(txn: ReadTxn) -> Iterator[Problem]:
     errors if a record cannot be decoded.
     """
     names = _Names()
-    yield from _check_dentries(txn, names)
-    yield from _check_inodes(txn, names)
+    is_intact, project_ids = True, set[InodeId]()
+    for problem in chain(_check_dentries(txn, names), _check_inodes(txn, names, project_ids), _check_rooted(txn)):
+        is_intact = False
+        yield problem
+    if is_intact:
+        yield from check_projects(txn, has_ids=any(project_ids))
     if records.get_format(txn) >= _NAMES_FORMAT or txn.get(keys.CLUSTER) is None:
         yield from _check_name_index(txn)
     yield from _check_detached(txn)
     yield from _check_orphans(txn)
     yield from _check_immutable(txn)
-    yield from _check_rooted(txn)
     yield from _check_exports(txn)
     yield from _check_xattrs(txn)
     yield from _check_chunks(txn)
@@ -151,12 +155,13 @@ def _check_name_index(txn: ReadTxn) -> Iterator[Problem]:
         yield Problem(f"the index of names has {extra} keys without a directory entry")
 
 
-def _check_inodes(txn: ReadTxn, names: _Names) -> Iterator[Problem]:
-    """Check each inode, and the totals over all inodes."""
+def _check_inodes(txn: ReadTxn, names: _Names, project_ids: set[InodeId]) -> Iterator[Problem]:
+    """Check each inode, and the totals over all inodes. Add their project ids to `project_ids`."""
     files = directories = allocated = last = 0
     for attr in records.scan_attrs(txn):
         last = max(last, attr.ino)
         allocated += attr.allocated
+        project_ids.add(attr.project)
         if attr.is_dir:
             directories += 1
             yield from _check_directory(txn, attr, names.count(attr.ino))

@@ -29,6 +29,7 @@ from dfslib.model import (
 from dfslib.namenode.metadata.engine import Txn
 from dfslib.namenode.namespace import content, extents, holders, keys, records
 from dfslib.namenode.namespace.create import NewInode, create
+from dfslib.namenode.namespace.projects import find_project
 
 _DIRECTORY: Final = NewInode(type=FileType.DIRECTORY, mode=0o700)
 _FILE: Final = NewInode(type=FileType.FILE, mode=0o600)
@@ -61,8 +62,13 @@ def adopt(txn: Txn, found: FoundBlock, now_ns: int) -> bool:
 
 
 def link_lost_inode(txn: Txn, ino: InodeId, now_ns: int) -> None:
-    """Link an inode as `/lost+found/inode-NUMBER`, to replace a directory entry that was overwritten."""
-    lost_found, attr = _make_directory(txn, [LOST_FOUND], now_ns), records.get_attr(txn, ino)
+    """Link an inode as `/lost+found/inode-NUMBER`, to replace a directory entry that was overwritten.
+
+    An inode of a project goes to `lost+found` in the project's directory.
+    """
+    attr = records.get_attr(txn, ino)
+    is_inside = attr.project != ino and find_project(txn, attr.project) is not None
+    lost_found = _make_directory(txn, [LOST_FOUND], now_ns, attr.project if is_inside else ROOT)
     name = next(one for one in numbered(b"inode-%d" % ino) if records.get_dentry(txn, lost_found, one) is None)
     for parent, lost in records.scan_names(txn, ino):
         if (dentry := records.get_dentry(txn, parent, lost)) is None or dentry.ino != ino:
@@ -107,9 +113,8 @@ def _is_occupied(txn: Txn, ino: InodeId, origin: Origin) -> bool:
     return bool(content.read_range(txn, ino, origin.offset, origin.offset + origin.length))
 
 
-def _make_directory(txn: Txn, names: Sequence[bytes], now_ns: int) -> InodeId:
+def _make_directory(txn: Txn, names: Sequence[bytes], now_ns: int, here: InodeId = ROOT) -> InodeId:
     """Return the directory at `names`, creating it if needed. A name that a file has taken becomes `name (2)`."""
-    here = ROOT
     for name in names:
         for tried in numbered(name):
             dentry = records.get_dentry(txn, here, tried)

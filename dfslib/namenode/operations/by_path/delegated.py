@@ -12,7 +12,7 @@ from dfslib.errors import DfsError
 from dfslib.model import ROOT, InodeId
 from dfslib.namenode.metadata.engine import MetadataEngine, ReadTxn
 from dfslib.namenode.namespace import keys, records
-from dfslib.namenode.namespace.lookup import TreePath, resolve
+from dfslib.namenode.namespace.lookup import TreePath, is_below, resolve
 
 _EXAMINED_MAX: Final = 2000
 """Locating this many directories takes about 20 ms."""
@@ -101,20 +101,4 @@ def _below(txn: ReadTxn, top: InodeId, leases: DirectoryLeases, is_deep: bool) -
     if len(directories) > _EXAMINED_MAX:
         return directories
     known = {ROOT: False} | {top: True}
-    return [one for one in directories if _is_below(txn, one, known)]
-
-
-def _is_below(txn: ReadTxn, directory: InodeId, known: dict[InodeId, bool]) -> bool:
-    """Return whether `directory` lies in the subtree being searched.
-
-    `known` caches the answers. The nearest ancestor in it decides, and every directory in between is added.
-    """
-    visited = []
-    while directory not in known:
-        visited.append(directory)
-        if (attr := records.find_attr(txn, directory)) is None:  # not flushed yet; its parent is delegated too
-            known[directory] = False
-        else:
-            directory = attr.parent
-    known.update(dict.fromkeys(visited, known[directory]))
-    return known[directory]
+    return [one for one in directories if is_below(txn, one, known)]

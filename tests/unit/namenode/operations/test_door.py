@@ -26,6 +26,7 @@ from dfslib.namenode.operations.mount_requests import Follow, followed
 from dfslib.namenode.operations.names import Create, CreateUnnamed, Link, MakeDirectories, RemovalKind, Remove, Rename
 from dfslib.namenode.operations.operation import Done, Operation, Query
 from dfslib.namenode.operations.places import ByNumber, ByPath, Named, file_or_new
+from dfslib.namenode.operations.projects import Limit, MakeProjectDirectory, RemoveProject, RemoveQuota, SetProject
 from dfslib.namenode.operations.queries import GetAttr
 from dfslib.namenode.operations.recalls import Change, Held
 from dfslib.namenode.operations.service import Service
@@ -45,6 +46,7 @@ ONE, OTHER = InodeId(2), InodeId(3)
 BLOCK = BlockId(77)
 UPLOAD = Upload(InodeId(4), b"digest")
 UPLOADED = ByPath(parse_target("/uploaded"), file_or_new)
+PROJECT = ByPath(parse_target("/project"), places.followed)
 
 PREPARED = [
     Create(Named(ROOT, b"one"), FILE),
@@ -52,6 +54,7 @@ PREPARED = [
     SetXattr(ByNumber(ONE), b"user.a", b"1"),
     Write(ByNumber(ONE), [Extent(0, 9, BlockId(5))], deferred=Deferred(BlockId(5), b"some data")),
     BeginUpload(UPLOADED, UPLOAD.digest, None, False),
+    MakeProjectDirectory(PROJECT, 10, None),
 ]
 EXAMPLES: dict[type[Operation], Operation] = {
     Create: Create(Named(ROOT, b"new"), FILE),
@@ -82,6 +85,10 @@ EXAMPLES: dict[type[Operation], Operation] = {
     WritePart: WritePart(UPLOADED, UPLOAD, 0, [Extent(0, 4, BLOCK)], [BlockRef(BLOCK, 4, 1, (NodeId("n"),))]),
     CommitUpload: CommitUpload(UPLOADED, UPLOAD, 0, 0, False, None, AttrChange(), []),
     AbortUpload: AbortUpload(UPLOADED, UPLOAD),
+    SetProject: SetProject(PROJECT, list, max_files=Limit(5)),
+    MakeProjectDirectory: MakeProjectDirectory(ByPath(parse_target("/made"), places.followed), 10, None),
+    RemoveQuota: RemoveQuota(PROJECT),
+    RemoveProject: RemoveProject(PROJECT, list),
     ApplyBatch: ApplyBatch(
         ByPath(parse_target("/"), places.followed),
         None,

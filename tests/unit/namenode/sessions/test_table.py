@@ -30,10 +30,12 @@ from dfslib.namenode.namespace import keys, records
 from dfslib.namenode.namespace.create import NewInode, create, make_root
 from dfslib.namenode.operations.service import Service
 from dfslib.namenode.operations.steps import Steps
+from dfslib.namenode.projects.room import Room
 from dfslib.namenode.sessions.app import SessionRoutes
 from dfslib.namenode.sessions.connection import Connection
 from dfslib.namenode.sessions.contexts import Contexts
 from dfslib.namenode.sessions.delegated import Delegated
+from dfslib.namenode.sessions.quota_grants import QuotaGrants
 from dfslib.namenode.sessions.reading import Reading
 from dfslib.namenode.sessions.requests import Requests
 from dfslib.namenode.sessions.table import Sessions
@@ -325,7 +327,8 @@ def requests_on(engine: MemoryEngine, sessions: Sessions) -> Requests:
     room = cast(Any, SimpleNamespace(check_space=lambda *_: None))
     deferral = Deferral(engine, room, nobody, lambda: BlockId(1 << 40))
     delegated = Delegated(engine, service, sessions, asking, deferral, writing)
-    return Requests(service, sessions, asking, reading, writing, ReclaimTokens(root_of(b"")), delegated)
+    quotas = QuotaGrants(engine, service, Room(engine, sessions, time.time_ns))
+    return Requests(service, sessions, asking, reading, writing, ReclaimTokens(root_of(b"")), delegated, quotas)
 
 
 def test_nothing_is_done_for_a_session_behind_its_end() -> None:

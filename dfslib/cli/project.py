@@ -1,0 +1,117 @@
+"""The `dfs project` command: create, list and remove projects."""
+
+from __future__ import annotations
+
+import argparse
+import time
+from collections.abc import Sequence
+from typing import TYPE_CHECKING, Final
+
+from dfslib.cli.command import Command, add_json
+from dfslib.cli.invocation import Invocation
+from dfslib.cli.paths import remote_path
+from dfslib.cli.quoting import on_one_line
+from dfslib.cli.sizes import human
+from dfslib.cli.tables import align
+
+if TYPE_CHECKING:
+    from dfslib.client.projects import ProjectInfo
+
+_POLL_S: Final = 0.25
+
+
+def add_project_arguments(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument("-p", "--parents", action="store_true", help="create the directory if it is missing")
+    parser.add_argument("--no-wait", action="store_true", help="return while the existing files are still processed")
+    add_json(parser)
+
+
+def usage_error(invocation: Invocation, text: str) -> SystemExit:
+    invocation.complain(text)
+    return SystemExit(2)
+
+
+def show(projects: Sequence[ProjectInfo], args: argparse.Namespace, invocation: Invocation, kind: str) -> None:
+    """Print a listing. `kind` names what an empty one lacks."""
+    if args.json:
+        invocation.json([one.as_json() for one in projects])
+    elif projects:
+        _table(projects, invocation)
+    else:
+        invocation.line(f"there are no {kind}")
+
+
+def _table(projects: Sequence[ProjectInfo], invocation: Invocation) -> None:
+    rows = [["USED", "QUOTA", "USE%", "FILES", "QUOTA", "USE%", "STATE", "PATH"]]
+    for one in projects:
+        size = [human(one.bytes), human(one.max_bytes) if one.max_bytes else "-", _percent(one.bytes, one.max_bytes)]
+        files = [str(one.files), str(one.max_files or "-"), _percent(one.files, one.max_files)]
+        rows.append([*size, *files, one.state, on_one_line(one.path)])
+    for line in align(rows, "rrrrrrll"):
+        invocation.line(line)
+
+
+def _percent(used: int, limit: int | None) -> str:
+    return f"{-(-100 * used // limit)}%" if limit else "-"
+
+
+def report(project: ProjectInfo, args: argparse.Namespace, invocation: Invocation) -> None:
+    """Print a changed project, once its existing files are counted."""
+    if project.state == "marking" and not args.no_wait:
+        project = _wait(project, invocation, "counting the existing files") or project
+    if args.json:
+        invocation.json(project.as_json())
+    elif not invocation.quiet:
+        _table([project], invocation)
+    if project.shared_files and not invocation.quiet:
+        invocation.write_error(
+            f"dfs: files with hard links outside the project: {project.shared_files}; each counts in one project only"
+        )
+
+
+def _wait(project: ProjectInfo, invocation: Invocation, activity: str) -> ProjectInfo | None:
+    """Return the project once its state has changed, or None if it is gone. It may be renamed meanwhile."""
+    if not invocation.quiet:
+        invocation.write_error(f"dfs: {activity}; this continues if you interrupt the command")
+    while True:
+        now = next((one for one in invocation.namenode.projects() if one.id == project.id), None)
+        if now is None or now.state != project.state:
+            return now
+        time.sleep(_POLL_S)
+
+
+def _configure(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument("action", choices=("create", "ls", "rm"), metavar="create|ls|rm", help="see the examples")
+    parser.add_argument("path", metavar="DIR", nargs="?", type=remote_path, help="a directory")
+    add_project_arguments(parser)
+
+
+def _run(args: argparse.Namespace, invocation: Invocation) -> None:
+    if args.parents and args.action != "create":
+        raise usage_error(invocation, "--parents applies only to: dfs project create")
+    if args.action == "ls":
+        show(invocation.namenode.projects(args.path or "/"), args, invocation, "projects")
+    elif args.path is None:
+        raise usage_error(invocation, f"usage: dfs project {args.action} DIR")
+    elif args.action == "create":
+        report(invocation.namenode.create_project(args.path, parents=args.parents), args, invocation)
+    else:
+        invocation.namenode.remove_project(args.path)
+        for left in invocation.namenode.projects(args.path):
+            if left.state == "removing" and not args.no_wait:
+                _wait(left, invocation, "releasing the project's files")
+        if args.json:
+            invocation.json({"removed": args.path})
+
+
+COMMAND = Command(
+    examples="""\
+  dfs project create /team        count its usage, without a limit
+  dfs project ls
+  dfs project rm /team            make it a plain directory again; the files stay
+
+A project is a directory with usage counters and an optional quota (dfs quota). Projects do not nest. Renames and hard
+links cannot cross their borders, so mv copies. Creating and removing one needs an admin token.""",
+    configure=_configure,
+    run=_run,
+)

@@ -1,0 +1,1 @@
+"""Projects and quotas: the walk that sets project ids, listings, and the space checks before a write."""

@@ -1,0 +1,87 @@
+"""Describes projects for clients, and keeps a recent list for the metrics and the health model."""
+
+from __future__ import annotations
+
+import asyncio
+from collections import Counter
+from collections.abc import Sequence
+from typing import Final
+
+from dfslib.model import ROOT, InodeId
+from dfslib.namenode.access.permissions import reaches
+from dfslib.namenode.metadata.engine import MetadataReader, ReadTxn
+from dfslib.namenode.namespace import projects, records
+from dfslib.namenode.namespace.exports import scan_exports
+from dfslib.namenode.namespace.lookup import is_below
+from dfslib.namenode.namespace.projects import Phase, ProjectRecord
+from dfslib.namenode.operations.principal import ANYBODY, Principal
+from dfslib.wire.attributes import exact_text
+from dfslib.wire.projects import ProjectBody, State
+
+_STATES: Final[dict[Phase | None, State]] = {None: "ready", Phase.MARKING: "marking", Phase.REMOVING: "removing"}
+
+
+def list_projects(txn: ReadTxn, directory: InodeId = ROOT, who: Principal = ANYBODY) -> list[ProjectBody]:
+    """Return the project that contains a directory or the projects below it, as far as the client may see them."""
+    if found := containing(txn, directory, who):
+        return found
+    known = {ROOT: False} | {directory: True}
+    return _describe(txn, [one for one in projects.scan_projects(txn) if is_below(txn, one[0], known)], who)
+
+
+def containing(txn: ReadTxn, directory: InodeId, who: Principal) -> list[ProjectBody]:
+    """Return the project that contains a directory, as a list of at most one."""
+    attr = records.find_attr(txn, directory)
+    if attr is None or (record := projects.find_project(txn, project := projects.enclosing(txn, attr))) is None:
+        return []
+    return _describe(txn, [(project, record)], who)
+
+
+def _describe(txn: ReadTxn, found: Sequence[tuple[InodeId, ProjectRecord]], who: Principal) -> list[ProjectBody]:
+    """Describe those projects that are in the tree, and that contain the client's scope or lie in it."""
+    paths: dict[InodeId, tuple[bytes, ...] | None] = {ROOT: ()}
+    exports = Counter(records.get_attr(txn, ino).project for ino, _ in scan_exports(txn))
+    bodies = []
+    for project, record in found:
+        names = _names_of(txn, project, paths)
+        if names is None or names[: len(who.path)] != who.path[: len(names)] or not reaches(txn, who.user, project):
+            continue
+        path, path_bytes = exact_text(b"/" + b"/".join(names))
+        usage, state = record.usage, _STATES[projects.find_phase(txn, project)]
+        bodies.append(
+            ProjectBody(
+                id=project, path=path, path_bytes=path_bytes, state=state, bytes=usage.bytes, files=usage.files,
+                directories=usage.directories, max_bytes=record.max_bytes, max_files=record.max_files,
+                unnamed_bytes=usage.orphan_bytes, shared_files=record.shared, exports=exports[project],
+            )
+        )  # fmt: skip
+    return sorted(bodies, key=lambda body: body.path)
+
+
+def _names_of(
+    txn: ReadTxn, directory: InodeId, known: dict[InodeId, tuple[bytes, ...] | None]
+) -> tuple[bytes, ...] | None:
+    """Return the components of a directory's path, or None if it was removed. `known` caches the answers."""
+    below = []
+    while directory not in known:
+        if (place := next(records.scan_names(txn, directory), None)) is None:
+            known[directory] = None
+        else:
+            below.append((directory, place[1]))
+            directory = place[0]
+    names = known[directory]
+    for one, name in reversed(below):
+        names = known[one] = None if names is None else (*names, name)
+    return names
+
+
+class RecentProjects:
+    """All projects as of the last `run_once`. Listing thousands takes too long for every status request."""
+
+    def __init__(self, engine: MetadataReader) -> None:
+        self._engine = engine
+        self.projects: Sequence[ProjectBody] = ()
+
+    async def run_once(self) -> None:
+        has_any = self._engine.read(projects.count_projects)
+        self.projects = await asyncio.to_thread(self._engine.read, list_projects) if has_any else ()
