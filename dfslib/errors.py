@@ -174,6 +174,12 @@ class CrossesProjects(DfsError):
     code, errno, http_status = "EXPROJECT", _errno.EXDEV, 409
 
 
+class CrossesSnapshot(DfsError):
+    """A rename or hard link on a mount would lead into or out of a snapshot."""
+
+    code, errno, http_status = "EXSNAPSHOT", _errno.EXDEV, 409
+
+
 class QuotaExceeded(DfsError):
     """The change does not fit into its project's quota. Unlike NoSpace, it says nothing about any disk."""
 

@@ -22,7 +22,7 @@ from dfslib.errors import (
     Stale,
     Unavailable,
 )
-from dfslib.model import ROOT, TYPE_BITS, Attr, FileType, InodeId
+from dfslib.model import ROOT, SNAPSHOTS, TYPE_BITS, Attr, FileType, InodeId, is_in_snapshot
 from dfslib.mount.revalidate.path_calls import PathCalls
 from dfslib.mount.revalidate.reconnect import Revalidation
 from dfslib.mount.shortcircuit.passthrough import Passthrough, writes
@@ -39,6 +39,7 @@ from dfslib.vfs.cache.inodes import InodeCache
 from dfslib.vfs.cache.kernel import CACHE_S, KernelCache
 from dfslib.vfs.cache.leases import LeaseTable
 from dfslib.vfs.cache.open_directories import OpenDirectories
+from dfslib.vfs.cache.snapshots import SnapshotCache
 from dfslib.vfs.data.block_cache import BlockCache
 from dfslib.vfs.data.block_fetches import BlockFetches
 from dfslib.vfs.data.budget import Budget
@@ -54,6 +55,7 @@ from dfslib.vfs.data.space_grant import SpaceGrant
 from dfslib.vfs.data.writer import WriterContext
 from dfslib.vfs.filesystem import (
     FLUSH_XATTR,
+    RENAME_EXCHANGE,
     AttrUpdate,
     Buffer,
     Caller,
@@ -75,6 +77,7 @@ from dfslib.vfs.ops.estale_retries import OPEN_S, Retries
 from dfslib.vfs.ops.lookup import Lookups
 from dfslib.vfs.ops.namespace import NamespaceOps, check_name
 from dfslib.vfs.ops.open import Opener
+from dfslib.vfs.ops.read_only import require_live, require_same_side
 from dfslib.vfs.ops.readdir import DirectoryReader
 from dfslib.vfs.ops.recalls import Recalls
 from dfslib.vfs.ops.setattr import AttributeSetter
@@ -121,6 +124,7 @@ class VFS:
             DeadSessions(options.local_folders, url), options.on_session, clock.wall_ns,
         )  # fmt: skip
         self._leases = LeaseTable(InodeCache(options.names, self._queue_forget))
+        self._snapshots = SnapshotCache(ports.lease_clock.monotonic_s)
         self._open_directories = OpenDirectories()
         self._kernel = KernelCache(self._tasks, clock.monotonic_s, options.names, self._open_directories.forget)
         self._names = self._kernel.names
@@ -174,8 +178,9 @@ class VFS:
             lambda ino: self._files.is_open(ino) or self._writeback.is_asking_for(ino),
         )  # fmt: skip
         self._lookups = Lookups(
-            self._session, self._files, self._open_directories, self._leases, self._kernel, self._retries, self._forgets
-        )
+            self._session, self._files, self._open_directories, self._leases, self._kernel, self._retries,
+            self._forgets, self._snapshots,
+        )  # fmt: skip
         self._revalidation = Revalidation(
             self._session, self._kernel, self._lookups, self._retries, self._tasks, self.recalled
         )
@@ -245,6 +250,8 @@ class VFS:
         """Separate from `_tick`, which can wait for the namenode."""
         self._files.seal(self._clock.monotonic_s() - _AGE_S)
         self._writeback.downgrade_idle()
+        self._snapshots.expire()
+        self._files.states.doubt_snapshots()
 
     def _report_traffic(self) -> None:
         if self._session.connected and (self._files.read_bytes or self._written_bytes):
@@ -330,7 +337,9 @@ class VFS:
         self._sharing.receive_closes = receive_closes
 
     def cache_s(self, ino: InodeId) -> float:
-        return CACHE_S if self._session.connected and not self._retries.resumed.include(ino) else 0.0
+        if not self._session.connected or self._retries.resumed.include(ino):
+            return 0.0
+        return self._snapshots.left_s(ino) if is_in_snapshot(ino) else CACHE_S
 
     async def lookup(self, caller: Caller, parent: InodeId, name: bytes) -> Attr:
         check_name(name)
@@ -369,6 +378,7 @@ class VFS:
         return None if self._files.states.unsure_of_size(ino) else self._lookups.find_attr(ino)
 
     async def setattr(self, caller: Caller, ino: InodeId, update: AttrUpdate, handle: Handle | None) -> Attr:
+        require_live(ino)
         self._passthrough.check(ino, writes=update.size is not None)
         if handle is not None or update.size is not None:  # truncate(2) checks its path when it opens the file
             return await self._attributes.set(caller, ino, update, handle)
@@ -376,6 +386,7 @@ class VFS:
             return await self._attributes.set(caller, ino, update, None)
 
     async def set_immutable(self, caller: Caller, ino: InodeId, *, immutable: bool) -> None:
+        require_live(ino)
         if immutable:
             if self._files.may_be_mapped(ino):
                 await self._kernel.write_back(ino)
@@ -407,28 +418,43 @@ class VFS:
         return await self._make(caller, new)
 
     async def _make(self, caller: Caller, new: wire.Create) -> Attr:
+        require_live(new.parent)
         await self._revalidation.check_path(caller, (new.parent, new.name))
         return await self._naming.make(new)
 
     async def link(self, caller: Caller, ino: InodeId, parent: InodeId, name: bytes) -> Attr:
+        require_live(parent)
+        require_same_side(ino, parent)
         async with self._path_calls.checked(caller, ino):
             if not self._retries.is_retry(caller, ino):  # the kernel retries once for both paths
                 await self._revalidation.check_path(caller, (parent, name))
             return await self._naming.link(ino, parent, name)
 
     async def unlink(self, caller: Caller, parent: InodeId, name: bytes) -> None:
+        self._require_removable(parent, name)
         await self._revalidation.check_path(caller, (parent, name))
         await self._naming.unlink(parent, name)
 
     async def rmdir(self, caller: Caller, parent: InodeId, name: bytes) -> None:
+        self._require_removable(parent, name)
         await self._revalidation.check_path(caller, (parent, name))
         await self._naming.rmdir(parent, name)
 
     async def rename(
         self, caller: Caller, parent: InodeId, name: bytes, new_parent: InodeId, new_name: bytes, flags: int
     ) -> None:
+        require_same_side(parent, new_parent)
+        self._require_removable(parent, name)
+        if flags & RENAME_EXCHANGE:  # any other rename to `.snapshots` stores an entry, which hides the snapshots
+            self._require_removable(new_parent, new_name)
         await self._revalidation.check_path(caller, (parent, name), (new_parent, new_name))
         await self._naming.rename(caller, parent, name, new_parent, new_name, flags)
+
+    def _require_removable(self, parent: InodeId, name: bytes) -> None:
+        """Raise ReadOnly for a name in a snapshot, and for `.snapshots` itself unless that is a stored entry."""
+        require_live(parent)
+        if name == SNAPSHOTS:
+            require_live(self._names.find_recent(parent, name))
 
     # ------------------------------------------------------------------------------------------------- files
 
@@ -437,6 +463,7 @@ class VFS:
         kill_privileges: bool = False,
     ) -> tuple[Attr, Opened]:  # fmt: skip
         check_name(name)
+        require_live(parent)
         self._passthrough.check(None, writes=writes(flags))
         self._require_fresh_path(caller, parent)
         operation = wire.Create(
@@ -462,6 +489,7 @@ class VFS:
     async def create_unnamed(
         self, caller: Caller, parent: InodeId, mode: int, flags: int, umask: int = 0
     ) -> tuple[Attr, Opened]:
+        require_live(parent)
         self._passthrough.check(None, writes=True)
         self._require_fresh_path(caller, parent)
         operation = wire.CreateUnnamed(parent, stat.S_IMODE(mode), caller.uid, caller.gid, open_mode(flags), umask)
@@ -481,6 +509,8 @@ class VFS:
         return self._opening.find(caller, ino, flags)
 
     async def open(self, caller: Caller, ino: InodeId, flags: int, *, kill_privileges: bool = False) -> Opened:
+        if writes(flags):
+            require_live(ino)
         self._passthrough.check(ino, writes=writes(flags))
         opened = await self._opening.open(caller, ino, flags, kill_privileges=kill_privileges)
         if flags & os.O_TRUNC:
@@ -625,6 +655,7 @@ class VFS:
         return None if name == FLUSH_XATTR else self._xattrs.find(ino, name)
 
     async def setxattr(self, caller: Caller, ino: InodeId, name: bytes, value: bytes, flags: int) -> None:
+        require_live(ino)
         try:
             async with self._path_calls.checked_unless_open(caller, ino):
                 await self._xattrs.set(caller, ino, name, value, flags)
@@ -641,6 +672,7 @@ class VFS:
         return await self._xattrs.list(caller, ino)
 
     async def removexattr(self, caller: Caller, ino: InodeId, name: bytes) -> None:
+        require_live(ino)
         try:
             async with self._path_calls.checked_unless_open(caller, ino):
                 await self._xattrs.remove(caller, ino, name)

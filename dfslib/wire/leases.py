@@ -17,6 +17,8 @@ Inode = Annotated[InodeId, msgspec.Meta(ge=0)]
 """An inode number from a mount, limited to what fits in a metadata key. msgpack has no integers above 64 bits."""
 ALL_OF_THEM: Final = InodeId(0)
 """In a `Release`, stands for all exclusive leases of the session."""
+SNAPSHOT_LEASE_S: Final = 1.0
+"""A mount may cache an inode of a snapshot for this long after it sent the request. Such a lease is never recalled."""
 
 
 class Level(enum.IntEnum):

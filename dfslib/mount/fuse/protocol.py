@@ -10,7 +10,7 @@ import enum
 from struct import Struct
 from typing import Final
 
-from dfslib.model import TYPE_BITS, Attr
+from dfslib.model import TYPE_BITS, Attr, is_in_snapshot
 from dfslib.vfs.filesystem import DirectoryEntry, Space
 
 MAJOR: Final = 7
@@ -277,9 +277,11 @@ def pack_entry(attr: Attr, valid_s: float) -> bytes:
 
     A file handle consists of the inode number and the generation. Numbers recur after a restore and in other clusters,
     so the generation is taken from the birth time. The kernel requires 0 for the root.
+    Later snapshots reuse numbers too. The version keeps such files from sharing handles and cached pages.
     """
     seconds, ns = _parts(valid_s)
-    generation = 0 if attr.ino == ROOT_ID else attr.btime_ns & 0xFFFFFFFF
+    version = attr.version if is_in_snapshot(attr.ino) and not attr.is_dir else 0
+    generation = 0 if attr.ino == ROOT_ID else (attr.btime_ns + version) & 0xFFFFFFFF
     return _ENTRY.pack(attr.ino, generation, seconds, seconds, ns, ns) + pack_attr(attr)
 
 

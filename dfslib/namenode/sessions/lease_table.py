@@ -16,16 +16,17 @@ from contextlib import AbstractContextManager
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
-from dfslib.model import InodeId
+from dfslib.model import InodeId, is_in_snapshot
 from dfslib.namenode.operations.learned import Name
 from dfslib.namenode.operations.recalls import Change, Held, Leased
-from dfslib.wire.leases import Level, Recall
+from dfslib.wire.leases import SNAPSHOT_LEASE_S, Level, Recall
 
 LEASE_S: Final = 1.0
 """For this long after a request that was answered, a mount may rely on its read leases and apply changes under its
 exclusive ones. A mount that hangs delays a change to what it has read for as long."""
 LEASE_WAIT_S: Final = LEASE_S * 1.25
 """`LEASE_S` with a margin, because the clock of the mount may run slower than this one."""
+_SNAPSHOT_WAIT_S: Final = SNAPSHOT_LEASE_S * 1.25
 _COOLDOWN_S: Final = 2.0
 """An item whose lease was recalled is likely to be wanted again, so it is not leased for this long."""
 _EXCLUSIVE_MAX: Final = 1 << 18
@@ -53,6 +54,8 @@ class Holder:
         """The time of its last request."""
         self.may_read = is_unknown
         """Whether it gets leases above NOTIFY. A scoped token gets none, because each access must be checked."""
+        self.snapshots_expire_s = now_s + (_SNAPSHOT_WAIT_S if is_unknown else 0.0)
+        """The time by which everything that it has cached of snapshots will have expired on the mount."""
         self.is_connected = False
         self._is_unknown = is_unknown
         self._inodes: dict[InodeId, Level] = {}
@@ -84,8 +87,11 @@ class Holder:
             leases.clear()
 
     def grant(self, inodes: Iterable[InodeId], level: Level = Level.NOTIFY) -> None:
-        """Raise its leases on the inodes to at least NOTIFY or READ."""
+        """Raise its leases on the inodes to at least NOTIFY or READ. Those in snapshots only expire."""
         for ino in inodes:
+            if is_in_snapshot(ino):
+                self.snapshots_expire_s = self.renewed_s + _SNAPSHOT_WAIT_S
+                continue
             self._dropping.pop(ino, None)
             if self._inodes.get(ino, Level.NONE) < level:
                 self._inodes[ino] = level

@@ -154,6 +154,12 @@ class Leases:
     def over(self, change: Change) -> None:
         self.table.finish(change, self._monotonic())
 
+    async def until_snapshots_expire(self) -> None:
+        """Wait until no mount uses what it has cached of snapshots so far. That takes 1.25 s at most."""
+        until_s = max((holder.snapshots_expire_s for holder in self.table.holders.values()), default=0.0)
+        if (left_s := until_s - self._monotonic()) > 0:
+            await asyncio.sleep(left_s)
+
     # ----------------------------------------------------------------------------------------- exclusive leases
 
     def load(self, grants: Iterable[tuple[InodeId, str]]) -> None:

@@ -8,8 +8,8 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
-from dfslib.errors import BadHandle, NotEmpty, NotFound, Stale, WouldBlock
-from dfslib.model import Attr, FileType, InodeId
+from dfslib.errors import BadHandle, NotEmpty, NotFound, ReadOnly, Stale, WouldBlock
+from dfslib.model import Attr, FileType, InodeId, is_in_snapshot
 from dfslib.namenode.access.reclaim_tokens import ReclaimTokens
 from dfslib.namenode.operations import attributes
 from dfslib.namenode.operations.contents import Punch
@@ -196,8 +196,10 @@ class Requests:
         return self._with_receipt(session, answer)
 
     def _must_be_direct(self, session: Session, request: wire.Open, attr: Attr, is_new: bool) -> bool:
-        """Record an open's mode, and return whether the mount must use direct I/O for it. Raises InUse."""
+        """Record an open's mode, and return whether the mount must use direct I/O for it. Raises InUse, ReadOnly."""
         sharing = self._sessions.sharing
+        if is_in_snapshot(attr.ino) and {request.open_mode, *request.held} - {OpenMode.READ, OpenMode.EXECUTE}:
+            raise ReadOnly("snapshots are read-only")
         if request.held:
             return sharing.reclaim(session, attr, request.held)
         return request.open_mode is not OpenMode.READ and sharing.grant(session, attr, request.open_mode, is_new=is_new)

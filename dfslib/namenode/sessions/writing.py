@@ -16,6 +16,7 @@ from dfslib.namenode.blocks.deferral import Deferral
 from dfslib.namenode.blocks.unsynced import Unsynced
 from dfslib.namenode.blocks.write import BlockWriter
 from dfslib.namenode.content.pack import Packer
+from dfslib.namenode.history import numbers
 from dfslib.namenode.namespace.content import Range
 from dfslib.namenode.operations.contents import CopyRange, Deferred, NotDeferred
 from dfslib.namenode.operations.context import Context
@@ -148,7 +149,7 @@ class Writing:
             self._writer.release(packed.ref.block, packed.ref.nodes, used=used)
 
     async def copy_range(self, session: Session, seq: int, request: wire.CopyRange) -> wire.Attributes:
-        self._unsynced.shared(request.source, request.target)
+        self._unsynced.shared(numbers.split(request.source).ino, request.target)  # a snapshot has the file's blocks
         source = Range(request.source, request.source_offset, request.source_offset + request.length)
         operation = CopyRange(source, request.target, request.target_offset, request.whole)
         fence = Fence(request.target, request.generation)

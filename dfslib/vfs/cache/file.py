@@ -7,11 +7,12 @@ import sys
 from collections.abc import Callable
 from typing import Final, NamedTuple
 
-from dfslib.errors import DfsError
-from dfslib.model import Attr, InodeId
+from dfslib.errors import DfsError, Stale
+from dfslib.model import Attr, InodeId, is_in_snapshot
 from dfslib.vfs.cache.layout import Layouts
 from dfslib.wire.open_modes import OpenMode
 
+SNAPSHOT_GONE: Final = "the snapshot was deleted, or the file was purged from it"
 _RETRIED_S: Final = 10.0
 """Buffered writers, such as Python's and C's, retry a failed write on close. That happens well within this time."""
 _FMODE_EXEC: Final = 0x20
@@ -160,6 +161,11 @@ class File:
             self.attr = attr
         self.fresh = fresh
         self.watched = self.watched or fresh
+
+    def require_version(self, version: int) -> None:
+        """Raise Stale if a reply about a file of a snapshot has another version: a later snapshot has its number."""
+        if version != self.attr.version and is_in_snapshot(self.ino):
+            raise Stale(SNAPSHOT_GONE)
 
     def keep_receipt(self, text: str, now_s: float) -> None:
         """Store a new reclaim token. The previous one may expire, or the secret that signed it may be retired."""

@@ -5,7 +5,7 @@ grants those leases, but a recall may overtake it. So every event that ends a le
 the `epoch` before its request and passes it with the reply, which is cached only if its lease has not ended since.
 
 The table does no I/O and reads no clock. Read leases expire all together, by `SessionClient.has_lease`. Exclusive
-leases come with their own state and operation queue (writeback/).
+leases come with their own state and operation queue (writeback/), and snapshots have their own cache (snapshots.py).
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from collections.abc import Collection, Iterable
 from dataclasses import dataclass
 from typing import Final
 
-from dfslib.model import Attr, InodeId
+from dfslib.model import Attr, InodeId, is_in_snapshot
 from dfslib.vfs.cache.dentries import Name
 from dfslib.vfs.cache.inodes import InodeCache
 from dfslib.wire.session import Content, Level, Recall
@@ -161,7 +161,7 @@ class LeaseTable:
         """Cache attributes, and the file's layout if given."""
         if self.has_changed(attr.ino, epoch):
             self.cache.changed(attr.ino)  # the order of the reply and the change is unknown
-        else:
+        elif not is_in_snapshot(attr.ino):
             self.cache.learn(attr, content if self._read_recalled <= epoch else None)
 
     def learn_name(self, name: Name, ino: InodeId | None, epoch: int) -> None:
@@ -172,7 +172,7 @@ class LeaseTable:
     def learn_own_name(self, name: Name, ino: InodeId | None, epoch: int) -> None:
         """Like `learn_name`, for a name that this mount has created or removed."""
         if self._covers_entries(name[0], epoch) and not self.name_has_changed(name, epoch):
-            self.cache.enter(*name, ino)
+            self.cache.enter(*name, None if ino is None or is_in_snapshot(ino) else ino)
 
     def learn_listing(self, directory: InodeId, names: Collection[bytes], epoch: int) -> None:
         """Record that these are all names of the directory. Each must have been passed to `learn_name`."""
@@ -180,6 +180,8 @@ class LeaseTable:
             self.cache.listed(directory, names)
 
     def _covers_entries(self, directory: InodeId, epoch: int) -> bool:
+        if is_in_snapshot(directory):
+            return False
         return max(self._names.floor, self._read_recalled) <= epoch and not self.was_any_released([directory], epoch)
 
     # What has happened since an epoch.

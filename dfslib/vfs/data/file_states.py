@@ -10,9 +10,10 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from dfslib.model import Attr, InodeId
+from dfslib.errors import NotFound, Stale
+from dfslib.model import Attr, InodeId, is_in_snapshot
 from dfslib.runtime.clocks import Clock
-from dfslib.vfs.cache.file import File
+from dfslib.vfs.cache.file import SNAPSHOT_GONE, File
 from dfslib.vfs.cache.kernel import KernelCache
 from dfslib.vfs.cache.leases import LeaseTable
 from dfslib.vfs.data.atimes import AccessTimes
@@ -75,6 +76,9 @@ class FileStates:
     def _learn(self, file: File, attr: Attr, epoch: int) -> None:
         if attr.version != file.attr.version:
             self._doubt_content(file)  # even if the reply is outdated: no later one would reveal the change
+            if is_in_snapshot(file.ino):  # a later snapshot has reused the number
+                file.fence(Stale(SNAPSHOT_GONE))
+                self.invalidate_pages(file)
         file.learn(attr, epoch, fresh=not self._leases.has_changed(file.ino, epoch))
         if (writer := self._writers.get(file.ino)) is not None:
             writer.follow_end()
@@ -145,7 +149,29 @@ class FileStates:
             self._doubt_content(file)
             self._kernel.doubt_end(file.ino)
 
+    def doubt_snapshots(self) -> None:
+        """Make the next use of each open file of a snapshot check that it still exists. No invalidation would come."""
+        for file in self._files.values():
+            if is_in_snapshot(file.ino):
+                file.fresh = False
+
+    async def confirm(self, ino: InodeId) -> Attr:
+        """Return the attributes of an open file of a snapshot. Raises Stale if the namenode no longer has it."""
+        file = self._files[ino]
+        try:
+            answer = await self._session.call(wire.GetAttr(ino))
+            assert isinstance(answer, wire.Attributes)
+            file.require_version(answer.attr.version)
+        except (NotFound, Stale):
+            file.fresh = False
+            self.invalidate_pages(file)
+            raise Stale(SNAPSHOT_GONE) from None
+        file.fresh = True
+        return file.attr
+
     async def refresh(self, file: File) -> None:
+        if not file.fresh and is_in_snapshot(file.ino):
+            await self.confirm(file.ino)
         while not file.fresh:
             epoch = self._leases.epoch
             answer = await self._session.call(wire.GetAttr(file.ino))

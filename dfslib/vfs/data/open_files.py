@@ -12,7 +12,7 @@ from collections.abc import Callable, Collection
 from typing import Final
 
 from dfslib.errors import BadHandle, DfsError, InputOutput, InvalidArgument, LockLost, NotFound, Stale, Unavailable
-from dfslib.model import Attr, FileType, InodeId
+from dfslib.model import Attr, FileType, InodeId, is_in_snapshot
 from dfslib.runtime.clocks import Clock
 from dfslib.runtime.logs import event
 from dfslib.runtime.tasks import Tasks
@@ -187,7 +187,7 @@ class OpenFiles:
         file.opens += is_reported
         handle = OpenFile(file, mode=OpenMode.DIRECT if answer.direct else open_mode(flags), is_reported=is_reported)
         handle.is_descriptor = flags != os.O_PATH
-        handle.notes_access = self.accesses.are_noted_for(flags)
+        handle.notes_access = self.accesses.are_noted_for(flags) and not is_in_snapshot(ino)
         file.handles.add(handle)
         number = Handle(self._next_handle)
         self._next_handle += 1
@@ -315,6 +315,8 @@ class OpenFiles:
         await self.states.refresh(handle.file)
         self.accesses.note(handle)
         pieces = await self._reader.read(handle, self._writers.get(handle.file.ino), offset, size)
+        if is_in_snapshot(handle.file.ino):
+            handle.check()  # a later snapshot may have taken its number meanwhile
         self.read_bytes += sum(map(len, pieces))
         return pieces
 

@@ -260,6 +260,7 @@ class Reader:
             except SessionLost:  # the request changes nothing, so the new session can repeat it
                 answer = await self._session.call(request)
         assert isinstance(answer, wire.Layout)
+        file.require_version(answer.version)
         layout, span = self._parts.layout(answer), range(start, answer.cut_at or end)
         file.layouts.is_fragmented = answer.cut_at is not None
         if answer.version > file.attr.version:  # possibly by this mount's own change, whose reply is still in flight

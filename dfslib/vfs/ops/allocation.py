@@ -18,7 +18,7 @@ from dfslib.errors import (
     NotSupported,
     QuotaExceeded,
 )
-from dfslib.model import FILE_SIZE_MAX, InodeId
+from dfslib.model import FILE_SIZE_MAX, InodeId, is_in_snapshot
 from dfslib.vfs.cache.file import File
 from dfslib.vfs.cache.kernel import KernelCache
 from dfslib.vfs.cache.layout import REQUEST_EXTENTS, WINDOW, window_of
@@ -137,6 +137,7 @@ class Allocation:
             wire.GetLayout(file.ino, position, window_end, may_cut=True, limit=REQUEST_EXTENTS)
         )
         assert isinstance(answer, wire.Layout)
+        file.require_version(answer.version)
         start = end = known_to = answer.cut_at or window_end
         for extent in sorted(answer.extents, key=lambda one: one.offset):
             low, high = max(position, extent.offset), min(known_to, extent.end)
@@ -161,6 +162,8 @@ class Allocation:
         ino = destination.ino
         await self._files.before_changing(origin.ino, source)
         await self._files.before_changing(ino, target)
+        if is_in_snapshot(origin.ino):  # the request names no version, and a later snapshot may have its number
+            origin.fresh = False
         while True:
             await self._files.states.refresh(origin)
             available = min(length, origin.attr.size - source_offset)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+from bisect import bisect
 from collections import deque
 from collections.abc import Callable, Sequence
 from contextlib import suppress
@@ -11,12 +12,13 @@ from typing import Final
 from msgspec.structs import replace
 
 from dfslib.errors import AccessDenied, InvalidArgument, NotFound, Stale, Unavailable
-from dfslib.model import NAME_MAX, Attr, Entry, FileType, InodeId
+from dfslib.model import NAME_MAX, SNAPSHOTS, Attr, Entry, FileType, InodeId, is_in_snapshot
 from dfslib.vfs.cache.dentries import Name, Walk
 from dfslib.vfs.cache.forget import ForgetQueue
 from dfslib.vfs.cache.kernel import KernelCache
 from dfslib.vfs.cache.leases import LeaseTable
 from dfslib.vfs.cache.open_directories import OpenDirectories
+from dfslib.vfs.cache.snapshots import SnapshotCache
 from dfslib.vfs.data.open_files import OpenFiles
 from dfslib.vfs.filesystem import Caller, Handle
 from dfslib.vfs.ops.estale_retries import LOOK_S, Found, Retries
@@ -48,7 +50,7 @@ class Lookups:
     def __init__(
         self, session: SessionClient, files: OpenFiles, directories: OpenDirectories,
         leases: LeaseTable, kernel: KernelCache, retries: Retries,
-        forgetting: ForgetQueue,
+        forgetting: ForgetQueue, snapshots: SnapshotCache,
     ) -> None:  # fmt: skip
         self._session = session
         self._files = files
@@ -59,6 +61,7 @@ class Lookups:
         self._names = kernel.names
         self._retries = retries
         self._forgets = forgetting
+        self._snapshots = snapshots
         self._listings: dict[InodeId, _Listing] = {}
         """The listings that have more pages to come."""
         self._looked_up: deque[InodeId] = deque(maxlen=_LOOKED_UP)
@@ -74,6 +77,8 @@ class Lookups:
 
     def find_file(self, ino: InodeId) -> wire.Attributes | None:
         """Return the reply that an open would get from the namenode, or None if a request is needed."""
+        if is_in_snapshot(ino):
+            return None if self._names.may_be_stale(ino) else self._snapshots.file(ino)
         answer = self._cache.file(ino)
         return answer if answer is not None and self.is_leased(ino) else None
 
@@ -88,7 +93,7 @@ class Lookups:
 
         An open checks its path again once all earlier invalidations have arrived.
         """
-        ino = self._cache.find(parent, name)
+        ino = (self._snapshots if is_in_snapshot(parent) else self._cache).find(parent, name)
         if ino is None or self._retries.must_ask(caller, (parent, name)) or (attr := self.find_attr(ino)) is None:
             return None
         self._record_for_kernel(attr)
@@ -97,6 +102,8 @@ class Lookups:
 
     def is_missing(self, caller: Caller, parent: InodeId, name: bytes) -> bool:
         """See `FileSystem.is_missing`."""
+        if name == SNAPSHOTS:  # no listing has it, and it appears without an invalidation
+            return False
         if len(name) > NAME_MAX or self._retries.must_ask(caller, (parent, name)) or not self.is_leased(parent):
             return False
         writeback = self._session.writeback
@@ -106,7 +113,8 @@ class Lookups:
         """See `FileSystem.find_attr`."""
         if (known := self._files.states.known(ino)) is not None:
             return known
-        if self._files.is_open(ino) or (attr := self._cache.attr(ino)) is None:
+        cache = self._snapshots if is_in_snapshot(ino) else self._cache
+        if self._files.is_open(ino) or (attr := cache.attr(ino)) is None:
             return None
         return self._files.states.present(attr)
 
@@ -116,6 +124,13 @@ class Lookups:
         self._forgets.add(ino)
 
     # Requests to the namenode.
+
+    async def _request(self, operation: wire.Operation) -> wire.Result:
+        """Send a request whose reply the kernel may get, and cache what it says about snapshots."""
+        asked_s = self._snapshots.now_s()
+        answer = await self._session.call(operation)
+        self._snapshots.learn(operation, answer, asked_s)
+        return answer
 
     async def lookup(self, caller: Caller, parent: InodeId, name: bytes) -> Attr:
         """See `FileSystem.lookup`."""
@@ -212,7 +227,7 @@ class Lookups:
         for _ in range(_FINDS_MAX):
             epoch = self._leases.epoch
             try:
-                answer = await self._session.call(wire.Lookup(parent, name, file=True))
+                answer = await self._request(wire.Lookup(parent, name, file=True))
             except NotFound:
                 self._leases.learn_name((parent, name), None, epoch)
                 raise
@@ -241,8 +256,10 @@ class Lookups:
         for _ in range(_FINDS_MAX):
             epoch = self._leases.epoch
             try:
-                answer = await self._session.call(wire.ReadDirectory(directory, after, limit))
+                answer = await self._request(wire.ReadDirectory(directory, after, limit))
             except NotFound:  # removed while it was open: it is empty
+                if is_in_snapshot(directory):  # a backup must not take it for empty
+                    raise Stale("the snapshot was deleted") from None
                 return [], False
             if not self._leases.is_too_old(epoch):  # as in `_find`
                 break
@@ -254,6 +271,17 @@ class Lookups:
             self.given(directory, entry.name, entry.attr.ino, epoch)
         self._note_listing(directory, after, answer, _Listing(epoch))
         return found, answer.more
+
+    async def entries_with_snapshots(
+        self, caller: Caller, directory: InodeId, after: bytes, limit: int
+    ) -> tuple[list[Entry], bool]:
+        """Like `entries`, but list `.snapshots` too."""
+        found, more = await self.entries(directory, after, limit)
+        names = [entry.name for entry in found]
+        if after < SNAPSHOTS and SNAPSHOTS not in names and not (more and names[-1] < SNAPSHOTS):
+            with suppress(AccessDenied, NotFound):
+                found.insert(bisect(names, SNAPSHOTS), Entry(SNAPSHOTS, await self._find(caller, directory, SNAPSHOTS)))
+        return found, more
 
     def known_entries(self, directory: InodeId) -> list[Entry] | None:
         """Return the directory's complete listing, if it is cached."""
@@ -284,7 +312,7 @@ class Lookups:
     async def files_after(self, directory: InodeId, name: bytes, limit: int) -> wire.Entries:
         """Implements `prefetch.Fetch`. The entries are cached but not returned to the kernel."""
         epoch = self._leases.epoch
-        answer = await self._session.call(wire.ReadDirectory(directory, name, limit, files=True))
+        answer = await self._request(wire.ReadDirectory(directory, name, limit, files=True))
         assert isinstance(answer, wire.Entries)
         for entry in answer.entries:
             self._learn(entry.attr, epoch, answer.files.get(entry.attr.ino))
@@ -295,6 +323,8 @@ class Lookups:
         """See `FileSystem.getattr`."""
         if (known := self.find_attr(ino)) is not None:
             return known
+        if is_in_snapshot(ino) and self._files.is_open(ino):
+            return await self._files.states.confirm(ino)
         is_stale = self.staleness(caller, ino)
         try:
             return await self.ask(wire.GetAttr(ino), self._leases.epoch)
@@ -370,7 +400,7 @@ class Lookups:
 
     async def ask(self, operation: wire.Operation, epoch: int) -> Attr:
         """Send a request and return its attributes for the kernel. `epoch` must be taken before the call."""
-        return self.accept_reply(await self._session.call(operation), epoch)
+        return self.accept_reply(await self._request(operation), epoch)
 
     def accept_reply(self, answer: wire.Result, epoch: int) -> Attr:
         """Cache a reply that was requested in `epoch`, and return its attributes for the kernel."""

@@ -4,13 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from contextlib import suppress
+from functools import partial
 
 from dfslib.errors import NotFound, Stale
 from dfslib.model import Attr, FileType, InodeId
 from dfslib.vfs.cache.dentries import Dentries
 from dfslib.vfs.cache.leases import LeaseTable
-from dfslib.vfs.cache.open_directories import OpenDirectories, OpenDirectory
-from dfslib.vfs.filesystem import Caller, DirectoryEntry, Handle, Opened
+from dfslib.vfs.cache.open_directories import Fetch, OpenDirectories, OpenDirectory
+from dfslib.vfs.filesystem import KERNEL_PID, Caller, DirectoryEntry, Handle, Opened
 from dfslib.vfs.ops.estale_retries import OPEN_S, Retries
 from dfslib.vfs.ops.lookup import Lookups
 
@@ -30,7 +31,10 @@ class DirectoryReader:
         self._leases = leases
 
     async def open(self, caller: Caller, ino: InodeId) -> Opened:
-        directory = OpenDirectory(ino, self._lookups.entries, self._changes, self._leases)
+        fetch: Fetch = self._lookups.entries
+        if caller.pid == KERNEL_PID:  # it searches for the name of a directory on the path to a file handle
+            fetch = partial(self._lookups.entries_with_snapshots, caller)
+        directory = OpenDirectory(ino, fetch, self._changes, self._leases)
         since_s, asked = self._retries.since_s(caller, ino), self._retries.resumed.asked(caller)
         await directory.begin()  # after its reply, all earlier invalidations have arrived
         if self._names.may_be_stale(ino, since_s=since_s, asked=asked) and self._retries.refuse(caller, ino, OPEN_S):
@@ -40,6 +44,8 @@ class DirectoryReader:
 
     def find_open(self, caller: Caller, ino: InodeId) -> Opened | None:
         """See FileSystem.find_directory."""
+        if caller.pid == KERNEL_PID:
+            return None
         since_s = self._retries.since_s(caller, ino)
         if self._names.may_be_stale(ino, since_s=since_s) or (entries := self._lookups.known_entries(ino)) is None:
             return None

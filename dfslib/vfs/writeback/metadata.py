@@ -15,7 +15,7 @@ from typing import Any, Final
 from msgspec.structs import replace
 
 from dfslib.errors import DfsError, InputOutput, NoSpace, NotFound, Unavailable
-from dfslib.model import Attr, InodeId
+from dfslib.model import SNAPSHOTS, Attr, InodeId, is_in_snapshot
 from dfslib.runtime.clocks import Clock
 from dfslib.runtime.tasks import Tasks
 from dfslib.vfs.session.client import Call, SessionClient
@@ -218,7 +218,7 @@ class MetadataWriteback:
             remember(None)
             raise
         assert isinstance(answer, wire.Attributes)
-        remember(answer.attr)
+        remember(None if is_in_snapshot(answer.attr.ino) else answer.attr)  # only stored entries are delegated
         if self._steps.have_touched(answer.attr.ino, mark):  # it has another name, too
             return wire.Attributes(await self._current_attr(answer.attr, ask, limit_s))
         return answer
@@ -413,6 +413,8 @@ class MetadataWriteback:
     def _look(self, request: wire.Lookup) -> wire.Result:
         self._directories.require_quiet([request.parent])
         if (ino := self._keys.find(request.parent, request.name)) is None:
+            if request.name == SNAPSHOTS and request.parent not in self._steps.made():
+                raise NotDelegated  # only the namenode knows whether the directory shows snapshots
             raise NotFound
         return wire.Attributes(self._keys.attr(ino))
 

@@ -22,6 +22,7 @@ from dfslib.namenode.blocks.deferral import Admission
 from dfslib.namenode.blocks.write import BlockWriter
 from dfslib.namenode.cluster import Cluster
 from dfslib.namenode.health.status import ClusterStatus
+from dfslib.namenode.history.engine import TreeEngine
 from dfslib.namenode.membership.registry import Registry
 from dfslib.namenode.namespace import content, records
 from dfslib.namenode.namespace.create import make_root
@@ -117,7 +118,7 @@ class Door:
 
 class InProcess:
     def __init__(self, chance: random.Random) -> None:
-        self.engine = MemoryEngine(EXECUTOR, chance)
+        self.engine = TreeEngine(MemoryEngine(EXECUTOR, chance))
         self._stamps = itertools.count(1)
         self._deferral: Any = _Deferral()
         self._tasks = Tasks()

@@ -158,6 +158,8 @@ class HistoryChangeRoutes:
                 await asyncio.sleep(0)
         if not purge.search.is_done:
             self._suspend(raw, purge)
+        else:
+            await self._paths.until_snapshots_expire()
         return answer_json(PurgeBody(purge.files, purge.search.is_done))
 
     def _suspend(self, path: bytes, purge: _Purge) -> None:

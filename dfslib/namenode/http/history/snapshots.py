@@ -12,6 +12,7 @@ from aiohttp import web
 from dfslib.errors import AccessDenied, NotADirectory, NotFound
 from dfslib.model import Attr, InodeId
 from dfslib.namenode.history import table
+from dfslib.namenode.history.shown import Shown
 from dfslib.namenode.history.table import Snapshot
 from dfslib.namenode.http.files.parsing import open_path
 from dfslib.namenode.http.history.versions import Versions, by_names
@@ -72,7 +73,10 @@ class SnapshotRoutes:
             take = TakeSnapshot(ByPath(path.target, followed), name, ttl_s * 10**9, path.who)
             directory = (await self._service.run(take, context_of(request, path, params))).done.attr
             assert directory is not None
-            return answer_json(self._engine.read(partial(_describe_new, directory.ino, name)), 201)
+            body = self._engine.read(partial(_describe_new, directory.ino, name))
+            if self._engine.read(partial(_hides_another, directory, name)):
+                await self._paths.until_snapshots_expire()
+            return answer_json(body, 201)
 
     async def delete(self, request: web.Request) -> web.Response:
         path, query = await open_path(self._paths, request)
@@ -81,6 +85,7 @@ class SnapshotRoutes:
             await self._service.run(
                 DeleteSnapshot(path.target, params.required("name")), context_of(request, path, params)
             )
+        await self._paths.until_snapshots_expire()
         return web.Response(status=204)
 
     async def list_all(self, request: web.Request) -> web.Response:
@@ -137,6 +142,11 @@ def _body(snapshot: Snapshot, frees: int | None, txn: ReadTxn) -> SnapshotBody:
         frees=frees,
         revision=table.get_head(txn).purges,
     )
+
+
+def _hides_another(directory: Attr, name: bytes, txn: ReadTxn) -> bool:
+    """Return whether a directory's new snapshot hides an ancestor's of the same name, which mounts may have cached."""
+    return sum(map(Shown(txn, directory).has, table.find_labelled(txn, name))) > 1
 
 
 def _describe_new(directory: InodeId, name: bytes, txn: ReadTxn) -> NewSnapshotBody:

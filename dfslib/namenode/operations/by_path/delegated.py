@@ -35,6 +35,10 @@ class DirectoryLeases(Protocol):
         """Recall the directories and wait until they are returned. Raises Unavailable at `until_s`."""
         ...
 
+    async def until_snapshots_expire(self) -> None:
+        """Wait until no mount uses what it has cached of snapshots so far."""
+        ...
+
 
 class _RecordingTxn:
     """A ReadTxn that records the inodes that are read."""

@@ -77,6 +77,10 @@ class Paths:
         """
         await recall_paths(self._engine, self._leases, paths, is_deep=is_deep)
 
+    async def until_snapshots_expire(self) -> None:
+        """Wait until mounts no longer show what has just been removed from snapshots. That takes about a second."""
+        await self._leases.until_snapshots_expire()
+
 
 class ClientPath:
     """The path of one request, in the tree or in an export. Every method acts with the permissions of `who`."""
