@@ -57,6 +57,7 @@ def test_a_snapshot_reads_like_the_tree_that_it_was_taken_of(dfs, folder, other_
         """
         assert calls(code, tree) == ["small", str(4 << 20), "0"]
         assert run("./program runs; cd sub/deep; pwd -P", tree).split() == ["runs", f"{tree}/sub/deep"]
+        run("df . > /dev/null", tree)
     assert run("ls -A; find .", folder) == ".\n"
 
 
@@ -95,7 +96,7 @@ def test_every_change_fails_at_once(dfs, cluster, make_mount, binding):
             assert error_of(call, *arguments) == "EROFS", (call, arguments, error_of(call, *arguments))
         print(error_of(os.link, "f", "../../new"), error_of(os.rename, "f", "../../new"))
         print(error_of(os.rename, "../../f", "new"), error_of(os.mkdir, "../../.snapshots"))
-        print(open("f").read(), *sorted(os.listdir(".")), *os.listdir(".."))
+        print(open("f").read(), *sorted(os.listdir(".")), *{"s"} & {*os.listdir("..")})
     """
     assert calls(code, top) == ["EXDEV", "EXDEV", "EXDEV", "EEXIST", "old", "d", "f", "s"]
     assert mount.stop() == 0
@@ -107,11 +108,11 @@ def test_creating_deleting_and_purging_show_at_once(dfs, cluster, make_mount, bi
     path, sub = f"/{top.name}", top / "sub"
     run(f"mkdir -p {sub}; cd {sub}; echo one > f; echo secret > key; ls; test ! -e .snapshots")
     dfs.create_snapshot(path, "s")
-    assert run("ls .snapshots; cat .snapshots/s/*; echo two > f; test ! -e .snapshots/t", sub).split() == [
+    assert run("ls -I 'auto-*' .snapshots; cat .snapshots/s/*; echo two > f; test ! -e .snapshots/t", sub).split() == [
         "s", "one", "secret",
     ]  # fmt: skip
     dfs.create_snapshot(path, "t")
-    assert run("ls .snapshots; cat .snapshots/t/f .snapshots/s/f", sub).split() == ["s", "t", "two", "one"]
+    assert run("ls -I 'auto-*' .snapshots; cat .snapshots/[ts]/f", sub).split() == ["s", "t", "one", "two"]
     dfs.create_snapshot(f"{path}/sub", "s")
     assert run("cat .snapshots/s/*", sub).split() == ["two", "secret"]
     dfs.purge(f"{path}/sub/key")
@@ -138,7 +139,7 @@ def test_a_new_directory_can_get_a_stored_entry(dfs, folder, other_mount):
     dfs.create_snapshot(f"/{folder.name}", "t")
     for top in (folder, other_mount.path / folder.name):
         assert run("cat new/.snapshots/* .snapshots/*; ls -A new", top).split() == ["stored", "stored", ".snapshots"]
-    assert run("rm -r .snapshots; ls .snapshots", folder).split() == ["s", "t"]
+    assert run("rm -r .snapshots; ls -I 'auto-*' .snapshots", folder).split() == ["s", "t"]
 
 
 def test_a_snapshot_has_every_file_that_was_closed_before(dfs, cluster, folder, other_mount):
