@@ -413,7 +413,7 @@ SETTINGS: Final[tuple[Setting, ...]] = (
         "seconds without data before an upload is aborted",
     ),
     Setting(
-        "DFS_AUTO_SNAPSHOTS", _flag, "false", ("namenode",),
+        "DFS_AUTO_SNAPSHOTS", _flag, "true", ("namenode",),
         "whether automatic snapshots are taken, until `dfs snapshot schedule --auto` has been used",
     ),
     Setting("DFS_GARBAGE_DELAY", _seconds, "60", ("namenode",), "seconds that unused blocks are kept"),

@@ -53,9 +53,9 @@ def _run(args: argparse.Namespace, invocation: Invocation) -> None:
         size(usage.available),
         percent(usage.used, usage.free),
     ]
-    header += ["Content", "Files", "Directories"]
-    row += [size(usage.bytes), str(usage.files), str(usage.directories)]
-    for line in align([header, row], "lrrrrrrrr"):
+    header += ["Content", "Files", "Directories", "Snapshots"]
+    row += [size(usage.bytes), str(usage.files), str(usage.directories), size(usage.snapshot_bytes)]
+    for line in align([header, row], "lrrrrrrrrr"):
         invocation.line(line)
 
 
@@ -66,6 +66,7 @@ COMMAND = Command(
 
 Size, Used and Free add up the disks of the live datanodes; a shared disk counts once. Available is how much new data
 fits, allowing for replicas, before writes are refused. Content is the total size of all files, without replicas.
+Snapshots is the data that only snapshots hold. What only automatic snapshots hold counts as free.
 For a PATH in a project, Size is its quota, and no figure counts replicas.""",
     configure=_configure,
     run=_run,

@@ -7,6 +7,7 @@ import sys
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Final, NamedTuple
 
+from dfslib.cli import snapshot_schedule
 from dfslib.cli.arguments import nonempty, period
 from dfslib.cli.command import Command, add_json
 from dfslib.cli.invocation import Invocation
@@ -43,6 +44,7 @@ def _configure(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("names", metavar="NAME", nargs="*", type=snapshot_name, default=[], help="a snapshot's name")
     parser.add_argument("--ttl", metavar="TIME", type=period, help="create: delete it after this time, such as 30d")
     parser.add_argument("-y", "--yes", action="store_true", default=None, help="purge: do not ask for confirmation")
+    snapshot_schedule.configure(parser)
     add_json(parser)
 
 
@@ -155,6 +157,7 @@ _ACTIONS: Final = {
     "rm": _Action(_remove, "DIR NAME"),
     "diff": _Action(_diff, "DIR OLD [NEW]"),
     "rollback": _Action(_rollback, "DIR NAME"),
+    "schedule": _Action(snapshot_schedule.run, "[DIR]", snapshot_schedule.OPTIONS),
     "purge": _Action(_purge, "PATH", ("yes",)),
 }
 
@@ -166,8 +169,11 @@ COMMAND = Command(
   dfs snapshot rollback /team v1            make /team equal to v1; takes a snapshot first
   dfs snapshot rm /team v1
   dfs snapshot purge /team/secret.key       remove files from all snapshots, for good
+  dfs snapshot schedule /team --daily 30    take one every day, and keep 30
+  dfs snapshot schedule [/team]             list the schedules
+  dfs snapshot schedule --auto off          stop automatic snapshots; the existing ones expire
 
-rm and purge need an admin token. To restore single files, see dfs history and dfs undelete.""",
+rm, purge and changes of schedules need an admin token. To restore files, see dfs history and dfs undelete.""",
     configure=_configure,
     run=_run,
 )

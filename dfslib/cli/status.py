@@ -141,6 +141,8 @@ def describe_cluster(status: ClusterStatus) -> list[str]:
             "  Every datanode stores every block, so the smallest disk bounds full replication.",
             "  To add up the disks instead, set DFS_REPLICATION to a number such as 2 on the namenode.",
         ]
+    if status.snapshot_bytes:
+        found.append(f"snapshots: {human(status.snapshot_bytes)} of deleted or overwritten data; see `dfs snapshot ls`")
     if status.auth == "open":
         found.append("access: anyone who reaches the namenode has full access; to close it: `dfs token create --admin`")
     return found

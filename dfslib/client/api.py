@@ -25,6 +25,7 @@ from dfslib.client.results import (
     Version,
     Versions,
 )
+from dfslib.client.schedules import Schedule, Schedules
 from dfslib.client.watching import Event
 
 __all__ = [
@@ -47,6 +48,8 @@ __all__ = [
     "ProjectInfo",
     "RepairProgress",
     "Restored",
+    "Schedule",
+    "Schedules",
     "SnapshotInfo",
     "Version",
     "Versions",

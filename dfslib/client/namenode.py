@@ -13,7 +13,7 @@ from pathlib import Path
 from types import TracebackType
 from typing import IO, TYPE_CHECKING, Any, ClassVar, Literal, Self, overload
 
-from dfslib.client import file_objects, remote_paths, walking
+from dfslib.client import file_objects, remote_paths, schedules, walking
 from dfslib.client.administration import Administration
 from dfslib.client.bodies import Body, Data, Sent
 from dfslib.client.content import ContentChanged, RemoteContent
@@ -24,6 +24,7 @@ from dfslib.client.parallel import Progress
 from dfslib.client.remote_paths import RemotePath, local_path
 from dfslib.client.results import Difference, FileInfo, NewSnapshot, Restored, SnapshotInfo, Versions
 from dfslib.client.retrying import Timing
+from dfslib.client.schedules import Schedules
 from dfslib.client.snapshots import Snapshots
 from dfslib.client.special_files import Sink, write_all
 from dfslib.client.transfers import JOBS, TransferOptions, ignore_file, raise_error
@@ -649,6 +650,27 @@ class HttpNameNode(Administration):
         Live files stay. Needs an admin token.
         """
         return self._snapshots.purge(path)
+
+    def snapshot_schedules(self, path: RemotePath = "/") -> Schedules:
+        """Return whether automatic snapshots are on, and the schedules of a directory and its subdirectories."""
+        return schedules.read(self.transport, path)
+
+    def set_snapshot_schedule(
+        self, path: RemotePath, *, hourly: int | None = None, daily: int | None = None, monthly: int | None = None
+    ) -> None:
+        """Set how many snapshots of each kind a directory keeps. Needs an admin token.
+
+        None leaves a kind unchanged. 0 stops it, and leaves its snapshots.
+        """
+        schedules.change(self.transport, path, hourly=hourly, daily=daily, monthly=monthly)
+
+    def remove_snapshot_schedule(self, path: RemotePath) -> None:
+        """Remove a directory's schedule, but not its snapshots. Needs an admin token."""
+        schedules.remove(self.transport, path)
+
+    def set_auto_snapshots(self, on: bool) -> None:
+        """Turn automatic snapshots on or off. The existing ones expire as usual. Needs an admin token."""
+        schedules.change(self.transport, "/", auto="true" if on else "false")
 
     # Watching
 

@@ -146,7 +146,8 @@ class DiskUsage(Result, frozen=True):
     """The cluster's space usage.
 
     `capacity`, `used` and `free` are sums over the live datanodes' volumes. `available` is how much more file data
-    fits, given the cluster's replication. `bytes` is the total size of all files, not counting replicas.
+    fits, given the cluster's replication. `bytes` is the total size of all files, not counting replicas, and
+    `snapshot_bytes` the data that only snapshots hold. Space that only automatic snapshots hold counts as free.
     """
 
     capacity: int
@@ -157,6 +158,7 @@ class DiskUsage(Result, frozen=True):
     files: int
     directories: int
     nodes: int
+    snapshot_bytes: int = 0
 
 
 class DatanodeInfo(Result, frozen=True):
@@ -336,6 +338,7 @@ class ClusterStatus(Result, frozen=True):
     exports: tuple[ExportInfo, ...] = ()
     group: GroupState = GroupState()
     health: ClusterHealth = ClusterHealth()
+    snapshot_bytes: int = 0
 
 
 class DatanodeUpgrade(Result, frozen=True):

@@ -128,7 +128,8 @@ class NodeBody(msgspec.Struct, frozen=True):
 
     If `slow`, writes avoid it for a while. For a drained datanode, `to_move` counts the blocks that still need replicas
     elsewhere: 0 when it can be removed, None while they are being counted. If `full`, it has no space for large writes;
-    small ones may still fit while it is `writable`.
+    small ones may still fit while it is `writable`. `reclaimable` is the space on its disk that only automatic
+    snapshots hold. It counts as free for `full`, but is not included in `free`.
     """
 
     id: str
@@ -146,6 +147,7 @@ class NodeBody(msgspec.Struct, frozen=True):
     full: bool = False
     domain: str = ""
     """Datanodes in one failure domain can fail together."""
+    reclaimable: int = 0
 
 
 class RepairBody(msgspec.Struct, frozen=True):
@@ -239,13 +241,15 @@ class ClusterBody(msgspec.Struct, frozen=True):
     exports: list[ExportBody] = []
     group: GroupBody = GroupBody()
     health: ClusterHealthBody = ClusterHealthBody()
+    snapshot_bytes: int = 0
 
 
 class DfBody(msgspec.Struct, frozen=True):
     """The cluster's space in bytes: the response to `GET /cluster/df`.
 
     `capacity`, `used` and `free` are sums over the disks of live datanodes, each counted once. `available` is how much
-    new file data fits before writes are refused. `bytes` is the data in all files, not counting replicas.
+    new file data fits before writes are refused. `bytes` is the data in all files, not counting replicas, and
+    `snapshot_bytes` the data that only snapshots hold. Space that only automatic snapshots hold counts as free.
     """
 
     capacity: int
@@ -256,6 +260,7 @@ class DfBody(msgspec.Struct, frozen=True):
     files: int
     directories: int
     nodes: int
+    snapshot_bytes: int = 0
 
 
 class ProblemBody(msgspec.Struct, frozen=True):

@@ -202,3 +202,14 @@ def test_the_async_client(cluster):
             assert await client.purge("/team/project") == 2
 
     asyncio.run(use())
+
+
+def test_schedules_are_set_listed_and_removed(run, dfs):
+    assert "stay until they expire" in ok(run("snapshot", "schedule", "--auto", "off"))
+    ok(run("snapshot", "schedule", "/team", "--hourly", "24", "--monthly", "6"))
+    state, _, row = ok(run("snapshot", "schedule")).splitlines()
+    assert (state, row.split()[:3], row.split()[-1]) == ("automatic snapshots are off", ["24", "0", "6"], "/team")
+    assert run("snapshot", "schedule", "--daily", "1").status == 2
+    assert run("snapshot", "schedule", "/team", "--auto", "on").status == 2
+    dfs.set_auto_snapshots(True)
+    assert run("snapshot", "schedule", "/team", "--remove", "--json").json == {"auto": True, "schedules": []}

@@ -7,18 +7,28 @@ once absent datanodes return.
 
 from __future__ import annotations
 
+import asyncio
 from collections import Counter
-from collections.abc import Callable, Collection, Iterable, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from typing import Final
 
 from dfslib.errors import DfsError, NoSpace, NotEnoughDatanodes
 from dfslib.model import BLOCK_SIZE, REPLICATION_ALL, BlockId, NodeId
+from dfslib.namenode.blocks.held_space import Demand, HeldSpace
 from dfslib.namenode.membership.registry import Datanode, Registry
 
 _ANY_SIZE: Final = 1
 """The size to use if only the number of datanodes matters."""
 _SPARE_BYTES: Final = 4 << 30
 """Optional moves leave a tenth of each disk to clients, up to this much, because replaced blocks are freed late."""
+_HELD_WAIT_S: Final = 25.0
+_MEASURE_WAIT_S: Final = 3.0
+"""How long a write waits for the space of automatic snapshots, and for a measurement that shows whether there is any.
+The sum is below the timeouts of clients.
+"""
+_POLL_S: Final = 0.05
+_SLACK_BYTES: Final = 1 << 20
+"""What a block may need beyond its size: its footer, and errors in the estimate of the free space."""
 
 
 def _size_max(size: int | None) -> int:
@@ -33,6 +43,7 @@ class WritableNodes:
     """
 
     def __init__(self, registry: Registry, monotonic: Callable[[], float], required: Callable[[int], int]) -> None:
+        self.held: Final = HeldSpace()
         self._registry = registry
         self._monotonic = monotonic
         self._required = required
@@ -99,11 +110,84 @@ class WritableNodes:
             self._streaming -= sizes
 
     def check_space(self, copies: int, size: int) -> None:
-        """Raise NotEnoughDatanodes or NoSpace if a write of `size` bytes cannot succeed now."""
+        """Raise NotEnoughDatanodes or NoSpace if a write of `size` bytes cannot succeed now.
+
+        The space of automatic snapshots counts as free, so the caller must `wait_for_space` before each block.
+        """
+        if expected := self.held.expected:
+            free = [one.free + expected.get(one.id, 0) for one in self._registry.alive(self._monotonic())]
+            if sum(one > 0 for one in free) >= self._required(copies) and self._fits(free, copies, size):
+                return
         free = [node.free for node in self._enough(copies, size=size or _ANY_SIZE)]
         if not self._fits(free, copies, size):
             reason = f"{size} bytes do not fit: {len(free)} datanodes have {sum(free)} bytes left for all replicas"
             raise self.space_error(reason, copies, size=size)
+
+    def must_wait(self, copies: int, size: int | None, full: Collection[NodeId] = ()) -> bool:
+        """Return whether a block of `size` bytes (None if unknown) lacks space that automatic snapshots may hold."""
+        if not (self.held.may_exist or self.held.expected):
+            return False
+        room = self._room(copies, {}, full)
+        return room is not None and room < _size_max(size) + _SLACK_BYTES
+
+    async def wait_for_space(self, copies: int, size: int | None, full: Collection[NodeId] = ()) -> bool:
+        """Wait while a block lacks space and deleting automatic snapshots helps. Return whether it waited for that.
+
+        `full` are datanodes that have just refused it. If the time runs out, the write fails or succeeds as usual.
+        """
+        if not self.must_wait(copies, size, full):
+            return False
+        began_s = self._monotonic()
+
+        def is_coming() -> bool:
+            still_full = [one.id for one in self._registry.all() if one.id in full and one.beat_s <= began_s]
+            most, now = self._room(copies, self.held.expected, still_full), self._room(copies, {}, still_full)
+            return self.must_wait(copies, size, still_full) and (most or 0) > (now or 0)
+
+        if not is_coming():
+            await self._wait_for_measurement(copies)
+            if not is_coming():
+                return False
+        demand = Demand(copies, self._required(copies), _size_max(size) + _SLACK_BYTES)
+        await self._wait_while(is_coming, demand, _HELD_WAIT_S)
+        return True
+
+    async def prepare_for(self, copies: int, size: int) -> None:
+        """Wait until `check_space` is accurate for a write of `size` bytes in all, and its first bytes fit.
+
+        An announced size deletes no snapshot, because the bytes may never be sent.
+        """
+        if size > _SLACK_BYTES and self.must_wait(copies, size):
+            try:
+                self.check_space(copies, size)
+            except (NoSpace, NotEnoughDatanodes):
+                await self._wait_for_measurement(copies)
+        await self.wait_for_space(copies, _ANY_SIZE)
+
+    async def _wait_for_measurement(self, copies: int) -> None:
+        began_s, demand = self._monotonic(), Demand(copies, self._required(copies), 0)
+        await self._wait_while(lambda: self.held.may_exist and self.held.as_of_s < began_s, demand, _MEASURE_WAIT_S)
+
+    async def _wait_while(self, condition: Callable[[], bool], demand: Demand, limit_s: float) -> None:
+        until_s = self._monotonic() + limit_s
+        self.held.demands.append(demand)
+        try:
+            while condition() and self._monotonic() < until_s:  # noqa: ASYNC110
+                await asyncio.sleep(_POLL_S)
+        finally:
+            self.held.demands.remove(demand)
+
+    def _room(self, copies: int, extra: Mapping[NodeId, int], full: Collection[NodeId]) -> int | None:
+        """Return the size of the largest block that fits with `extra` space, or None if too few datanodes are alive."""
+        nodes, required = self._registry.alive(self._monotonic()), self._required(copies)
+        sharing = Counter(node.pool for node in nodes)
+
+        def room(node: Datanode) -> int:
+            free = 0 if node.full or node.id in full else max(0, self._unreserved(node))
+            replicas = sharing[node.pool] if copies == REPLICATION_ALL else min(copies, sharing[node.pool])
+            return (free + extra.get(node.id, 0)) // replicas
+
+        return sorted(map(room, nodes))[-required] if len(nodes) >= required else None
 
     def space_error(
         self,

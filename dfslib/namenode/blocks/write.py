@@ -67,6 +67,7 @@ class BlockWriter:
         self._min_replicas = min_replicas
         self._stall_timeout_s = stall_timeout_s
         self._writable = WritableNodes(registry, monotonic, self.required)
+        self.held: Final = self._writable.held
         self._sent_to: dict[BlockId, dict[NodeId, int]] = {}
         """For each block in flight, its datanodes and their `Datanode.joins` when the write began."""
         self._granted: set[BlockId] = set()
@@ -101,20 +102,33 @@ class BlockWriter:
         found = len(self._writable.for_block(copies))
         return min(found, copies) if copies > 0 else found
 
-    async def wait_for_datanodes(self, copies: int) -> None:
-        """Just after a start or failover, wait briefly until enough datanodes for a write have rejoined."""
+    async def wait_for_datanodes(self, copies: int, size: int = 0) -> None:
+        """Wait, for a bounded time, until the datanodes can begin a write of `size` bytes (0 if unknown).
+
+        They may still be rejoining after a start or failover, or be full of automatic snapshots.
+        """
         for _ in range(_POLLS):
             now = self._monotonic()
             if not self._registry.may_come_back(now) or len(self._registry.alive(now)) >= self.required(copies):
-                return
+                break
             await asyncio.sleep(_POLL_S)
+        await self._writable.prepare_for(copies, size)
+
+    def must_wait(self, copies: int, size: int, full: Collection[NodeId] = ()) -> bool:
+        """Return whether `wait_for_space` may wait."""
+        return self._writable.must_wait(copies, size, full)
+
+    async def wait_for_space(self, copies: int, size: int | None, full: Collection[NodeId] = ()) -> bool:
+        """Wait for automatic snapshots to make space for a block. See `WritableNodes.wait_for_space`."""
+        return await self._writable.wait_for_space(copies, size, full)
 
     def writable_bytes(self, pending_bytes: int) -> int | None:
         """Return the bytes that can still be written with the required replicas, minus `pending_bytes`.
 
         Return None if too few datanodes are alive.
         """
-        free = sorted(node.available_bytes for node in self._registry.alive(self._monotonic()))
+        alive, held = self._registry.alive(self._monotonic()), self.held.reclaimable
+        free = sorted(node.available_bytes + held.get(node.id, 0) for node in alive)
         required = self.required(self._replication)
         return max(0, free[-required] - pending_bytes) if len(free) >= required else None
 

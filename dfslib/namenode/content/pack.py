@@ -145,6 +145,7 @@ class Packer:
             at += len(body.data)
         data = b"".join(body.data for body in bodies)
         try:
+            await self._writer.wait_for_space(kind.copies, len(data))
             ref = await self._writer.write(data, origins, kind.copies, writers=len(bodies), sync=kind.sync)
         except BaseException as error:
             for body in bodies:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import deque
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
 from dataclasses import dataclass
 from typing import Final
@@ -78,9 +78,11 @@ class Receiver:
     async def _stream(
         self, body: AsyncIterator[bytes], size: int | None, origin: Origin, copies: int, home: NodeId | None
     ) -> AsyncIterator[ReceivedBody]:
-        upload = _Upload(
-            lambda size, origin, first: self._writer.stream(size, [origin], copies, home or first), size, origin
-        )
+        async def start(size: int | None, origin: Origin, first: NodeId | None) -> OutgoingBlock:
+            await self._writer.wait_for_space(copies, size)
+            return self._writer.stream(size, [origin], copies, home or first)
+
+        upload = _Upload(start, size, origin)
         content: ReceivedBody | None = None
         try:
             async for chunk in body:
@@ -96,7 +98,7 @@ class _Upload:
 
     def __init__(
         self,
-        start: Callable[[int | None, Origin, NodeId | None], OutgoingBlock],
+        start: Callable[[int | None, Origin, NodeId | None], Awaitable[OutgoingBlock]],
         size: int | None,
         origin: Origin,
     ) -> None:
@@ -113,7 +115,7 @@ class _Upload:
     async def write(self, chunk: bytes) -> None:
         while chunk:
             if self._open is None:
-                self._open = self._next_block()
+                self._open = await self._next_block()
             space = BLOCK_SIZE - self._open.size
             part, chunk = (chunk, b"") if len(chunk) <= space else (chunk[:space], chunk[space:])
             await self._open.send(part)
@@ -141,13 +143,13 @@ class _Upload:
             for block in self._started:
                 block.release(used=used)
 
-    def _next_block(self) -> OutgoingBlock:
+    async def _next_block(self) -> OutgoingBlock:
         size = None
         if self._announced is not None:
             size = max(0, min(BLOCK_SIZE, self._announced - self._received))
         origin = Origin(self._origin.path, self._origin.ino, self._origin.offset + self._received, size or BLOCK_SIZE)
         home = self._started[0].nodes[0] if self._started else None
-        block = self._start(size, origin, home)
+        block = await self._start(size, origin, home)
         self._started.append(block)
         return block
 

@@ -69,7 +69,7 @@ class BodyStore:
         `operation` builds that operation, and may be called twice. Raises the errors of Receiver.receive and
         Service.run.
         """
-        await self._writer.wait_for_datanodes(copies)
+        await self._writer.wait_for_datanodes(copies, size or 0)
         if (size is None or size <= DEFERRED_MAX) and self._may_defer(copies):
             replicas = None if self._deferral.is_metadata_only else self._writer.expected(copies)
             head = bytearray()
@@ -106,7 +106,7 @@ class BodyStore:
 
     async def check_space(self, copies: int, size: int) -> None:
         """Raise NotEnoughDatanodes or NoSpace if `size` bytes cannot be stored on datanodes now."""
-        await self._writer.wait_for_datanodes(copies)
+        await self._writer.wait_for_datanodes(copies, size)
         self._require_datanodes()
         self._writer.check_space(copies, size)
 

@@ -44,6 +44,14 @@ class Space(NamedTuple):
     capacity_bytes: int
 
 
+class Snapshots(NamedTuple):
+    """The number of snapshots of each kind and the age of the newest, and the overdue schedules as (path, reason)."""
+
+    counts: Mapping[str, int] = MappingProxyType({})
+    ages_s: Mapping[str, float] = MappingProxyType({})
+    overdue: Sequence[tuple[str, str]] = ()
+
+
 class Facts(NamedTuple):
     """The inputs from which the cluster's health is assessed. The defaults describe a cluster without problems."""
 
@@ -68,3 +76,4 @@ class Facts(NamedTuple):
     mounts: Sequence[MountBody] = ()
     skews: Sequence[Skew] = ()
     projects: Sequence[ProjectBody] = ()
+    snapshots: Snapshots = Snapshots()

@@ -20,6 +20,16 @@ def state_metrics(health: ClusterHealthBody) -> list[GaugeMetricFamily]:
     return [state, findings]
 
 
+def _snapshot_metrics(facts: Facts) -> list[GaugeMetricFamily]:
+    counts = GaugeMetricFamily("dfs_snapshots", "Snapshots by kind", labels=["kind"])
+    ages = GaugeMetricFamily("dfs_snapshot_age_seconds", "Age of the newest snapshot of each kind", labels=["kind"])
+    for family, values in ((counts, facts.snapshots.counts), (ages, facts.snapshots.ages_s)):
+        for kind, value in values.items():
+            family.add_metric([kind], value)
+    held = GaugeMetricFamily("dfs_snapshot_bytes", "Data that only snapshots hold", value=facts.cluster.snapshot_bytes)
+    return [counts, ages, held]
+
+
 def health_metrics(facts: Facts) -> list[GaugeMetricFamily]:
     """Return the Prometheus gauges for the cluster's health state, findings and block counts.
 
@@ -33,6 +43,7 @@ def health_metrics(facts: Facts) -> list[GaugeMetricFamily]:
         ("under_replicated", "Readable blocks with too few reachable replicas", facts.blocks.under_replicated),
         ("misplaced", "Blocks with replicas in too few failure domains", facts.blocks.misplaced),
     )
+    found += _snapshot_metrics(facts)
     return [*found, *(GaugeMetricFamily(f"dfs_blocks_{name}", text, value=n) for name, text, n in counts)]
 
 

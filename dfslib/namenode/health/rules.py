@@ -48,6 +48,7 @@ def assess(facts: Facts) -> ClusterHealthBody:
             _clients,
             _quotas,
             _clocks,
+            _schedules,
         )
         if is_serving
         else (_outage, _admission)
@@ -257,7 +258,7 @@ def _space(facts: Facts) -> _Findings:
             "A full datanode serves reads but takes no new replicas.",
             action,
         )
-    if low := [node for node in alive if not node.full and _is_low(node.free, node.capacity, node.used)]:
+    if low := [node for node in alive if not node.full and _is_node_low(node)]:
         yield FindingBody(
             "datanodes_nearly_full",
             DEGRADED,
@@ -273,6 +274,10 @@ def _space(facts: Facts) -> _Findings:
             "When it is full, nothing can be changed or deleted.",
             "Free space on the disk that holds DFS_DB_PATH, or enlarge it.",
         )
+
+
+def _is_node_low(node: NodeBody) -> bool:
+    return _is_low(node.free + node.reclaimable, node.capacity, max(0, node.used - node.reclaimable))
 
 
 def _is_low(free: int, capacity: int, used: int = 0) -> bool:
@@ -418,6 +423,17 @@ def _clocks(facts: Facts) -> _Findings:
             f"Clocks differ from the namenode's: {_names([_skew(one) for one in skewed])}.",
             "Files get inconsistent modification times, so tools such as make and rsync may skip changed files.",
             "Enable time synchronization (NTP) on these hosts and on the namenode's.",
+        )
+
+
+def _schedules(facts: Facts) -> _Findings:
+    if overdue := [f"{path} ({reason})" if reason else path for path, reason in facts.snapshots.overdue]:
+        yield FindingBody(
+            "snapshots_overdue",
+            DEGRADED,
+            f"{_count(len(overdue), 'snapshot schedule is', 'snapshot schedules are')} overdue: {_names(overdue)}.",
+            "Recent changes are in no scheduled snapshot. The existing snapshots are kept.",
+            "See `dfs snapshot schedule`. If a directory was removed, set its schedule again or remove it.",
         )
 
 

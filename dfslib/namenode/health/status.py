@@ -12,6 +12,7 @@ from msgspec.structs import replace
 
 from dfslib.model import InodeId, NodeId, format_block, is_in_snapshot
 from dfslib.namenode.blocks.capacity import Space, storable
+from dfslib.namenode.blocks.held_space import HeldSpace
 from dfslib.namenode.blocks.placement import is_misplaced
 from dfslib.namenode.cluster import State
 from dfslib.namenode.exports.exporters import Exporters
@@ -57,6 +58,7 @@ class ClusterStatus:
         exporters: Exporters,
         group: Callable[[], GroupBody],
         metadata_only_bytes: Callable[[], int | None],
+        held: HeldSpace,
         *,
         relies_on_own_disk: bool,
     ) -> None:
@@ -69,6 +71,7 @@ class ClusterStatus:
         """
         self._relies_on_own_disk = relies_on_own_disk
         self._metadata_only_bytes = metadata_only_bytes
+        self._held = held
         self._needs_token = needs_token
         self._exporters = exporters
         self._group = group
@@ -85,7 +88,7 @@ class ClusterStatus:
         self._storable = lru_cache(maxsize=1)(storable)  # programs call statfs far more often than space changes
 
     def cluster(self) -> ClusterBody:
-        now = self._monotonic()
+        now, held = self._monotonic(), self._held.reclaimable
         garbage = self._engine.read(_count_garbage) if self._is_readable else 0
         nodes = [
             NodeBody(
@@ -102,7 +105,8 @@ class ClusterStatus:
                 writable=self._registry.is_writable(node, now),
                 slow=self._registry.is_slow(node, now),
                 to_move=self._repair.held_back(node.id) if node.drained else None,
-                full=node.is_full,
+                full=node.present and node.free + held.get(node.id, 0) <= node.full_at_bytes,
+                reclaimable=held.get(node.id, 0),
             )
             for node in self._registry.all()
         ]
@@ -120,6 +124,7 @@ class ClusterStatus:
             auth="" if not self._is_readable else "required" if self._needs_token() else "open",
             exports=self._engine.read(self._exports) if self._is_readable else [],
             group=self._group(),
+            snapshot_bytes=self._held.snapshot_bytes,
         )
 
     def _exports(self, txn: ReadTxn) -> list[ExportBody]:
@@ -168,16 +173,19 @@ class ClusterStatus:
         alive = self._registry.alive(self._monotonic())
         totals = self._engine.read(records.get_totals) if self._is_readable else Totals()
         disks = {node.pool: node for node in sorted(alive, key=attrgetter("free"))}.values()
-        spaces = tuple(Space(node.domain, node.pool, node.free) for node in alive)
+        held = self._held.reclaimable
+        spaces = tuple(Space(node.domain, node.pool, node.free + held.get(node.id, 0)) for node in alive)
+        reclaimable = sum(held.get(node.id, 0) for node in disks)
         return DfBody(
             capacity=sum(node.capacity for node in disks),
-            used=sum(node.used for node in alive),
-            free=sum(node.free for node in disks),
+            used=max(0, sum(node.used for node in alive) - reclaimable),
+            free=sum(node.free for node in disks) + reclaimable,
             available=self._storable(spaces, self._replication, self._required(self._replication)),
             bytes=totals.bytes,
             files=totals.files,
             directories=totals.directories,
             nodes=len(alive),
+            snapshot_bytes=self._held.snapshot_bytes,
         )
 
     def urls(self, nodes: Sequence[NodeId]) -> list[str]:

@@ -124,12 +124,12 @@ def read_range(txn: ReadTxn, ino: InodeId, shadows: Sequence[InodeId], start: in
     return [extent for extent in found if extent.block != _HOLE]
 
 
-def only_in(txn: ReadTxn, found: Sequence[Extent], heir: Row | None) -> list[Extent]:
-    """Return the parts of a shadow's sorted extents that `heir` would not take over in `dissolve`."""
-    needed = [] if heir is None else _without(found, [(heir.reach, FILE_SIZE_MAX)])
-    if heir is not None and heir.shadow:
-        needed = [piece for run in extents.runs(needed) for piece in _not_in(txn, heir.shadow, run)]
-    return _without(found, [(one.offset, one.end) for one in needed])
+def inherited(txn: ReadTxn, found: Sequence[Extent], heir: Row) -> list[Extent]:
+    """Return the parts of a shadow's sorted extents that `heir` would take over in `dissolve`."""
+    needed = _without(found, [(heir.reach, FILE_SIZE_MAX)])
+    return (
+        [piece for run in extents.runs(needed) for piece in _not_in(txn, heir.shadow, run)] if heir.shadow else needed
+    )
 
 
 def _saved(txn: ReadTxn, shadow: InodeId, start: int, end: int) -> list[Extent]:

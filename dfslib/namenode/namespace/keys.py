@@ -66,7 +66,8 @@ have entries.
 | `sk` `reading`      | GenerationRecord | the generation of the read key that datanodes share |
 | `sk` `lineage`, `runs` | private      | the engine's hash chain and timelines (hash_chain.py) |
 
-A shadow file has `i`, `e`, `f` and `r` keys like an orphan, but no `so` key, and it is not counted in the totals.
+A shadow file has `i`, `e`, `f` and `r` keys like an orphan, but no `so` key, and it is not counted in the totals. Its
+`parent` is the file whose old bytes it holds.
 
 The cluster record states the format version of this schema. A change that an older release would misread needs a new
 format version and a migration (migrations/).

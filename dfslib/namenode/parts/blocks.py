@@ -7,6 +7,7 @@ from functools import partial
 from typing import Final
 
 from dfslib.model import REPLICATION_ALL, BlockId, NodeId
+from dfslib.namenode.blocks import snapshot_space
 from dfslib.namenode.blocks.compaction import Compaction
 from dfslib.namenode.blocks.confirming import BlockConfirmer
 from dfslib.namenode.blocks.deferral import Deferral
@@ -16,6 +17,7 @@ from dfslib.namenode.blocks.moving import Mover
 from dfslib.namenode.blocks.unsynced import Unsynced
 from dfslib.namenode.blocks.write import BlockWriter
 from dfslib.namenode.health.status import ClusterStatus
+from dfslib.namenode.history.measuring import Meter
 from dfslib.namenode.membership.deaths import Deaths
 from dfslib.namenode.membership.orders import Orders
 from dfslib.namenode.namespace.copies import wanted_copies
@@ -153,6 +155,7 @@ class Blocks:
             peers.exporters,
             group,
             lambda: self.deferral.metadata_only_bytes,
+            self.writer.held,
             relies_on_own_disk=context.relies_on_own_disk,
         )
 
@@ -172,7 +175,12 @@ class Blocks:
         self.deferral: Final = Deferral(
             engine, self.writer, mover, new_id, keeps_without_datanodes=context.works_without_datanodes
         )
+        self.meter: Final = Meter(engine, monotonic_s)
+        space = snapshot_space.SnapshotSpace(
+            engine, registry, self.writer, self.meter, monotonic_s, lambda: recovery.safe_mode.held
+        )
         self.periodic_tasks: Final = (
+            PeriodicTask(space.run_once, snapshot_space.EVERY_S, "snapshot space"),
             PeriodicTask(self.repair.run_once, _REPAIR_EVERY_S, "repair"),
             PeriodicTask(surplus.run_once, _SURPLUS_EVERY_S, "surplus"),
             PeriodicTask(self.survey.run_once, _SURVEY_EVERY_S, "survey"),

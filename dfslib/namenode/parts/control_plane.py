@@ -77,9 +77,7 @@ class ControlPlane:
             policy,
             clients.had_token,
         )
-        monitor = Monitor(
-            context, store, peers, durability, blocks, files.sessions, acceptance.count_waiting, namenodes.status
-        )
+        monitor = Monitor(context, store, peers, durability, blocks, files, acceptance.count_waiting, namenodes.status)
         self.setup: Final = SetupCode(clients, recovery.cluster, context.ports.chance, monotonic_s)
         self.authenticator: Final = Authenticator(policy, clients, recovery.cluster, self.setup)
         cluster_routes = ClusterRoutes(

@@ -44,6 +44,7 @@ from dfslib.namenode.parts.peers import Peers
 from dfslib.namenode.parts.store import Store
 from dfslib.namenode.projects.marking import Marker
 from dfslib.namenode.projects.room import Room
+from dfslib.namenode.schedules.own_disk import OwnDisk
 from dfslib.namenode.schedules.scheduler import Scheduler
 from dfslib.namenode.schedules.undo import Undo
 from dfslib.namenode.sessions.app import SessionRoutes
@@ -151,7 +152,10 @@ class Files:
             return context.works_without_datanodes or is_one_disk_enough or durability.standby.node is not None
 
         paths = Paths(engine, service, self.sessions.leases, exported, entries)
-        undo = Undo(store.engine, wall_ns, monotonic_s, lambda: True, default=settings["DFS_AUTO_SNAPSHOTS"])
+        own_disk = OwnDisk(store.engine, partial(context.ports.disk.space, context.folder))
+        undo = Undo(
+            store.engine, wall_ns, monotonic_s, lambda: own_disk.has_space, default=settings["DFS_AUTO_SNAPSHOTS"]
+        )
         self.scheduler: Final = Scheduler(store.engine, paths, context.tasks, wall_ns, monotonic_s)
         changes = ChangeRoutes(
             service,
@@ -174,7 +178,7 @@ class Files:
         self.routes: Final = [
             *file_routes.routes(),
             *TreeRoutes(paths, service, writer, packer, limits, settings["DFS_BODY_TIMEOUT"]).routes(),
-            *SnapshotRoutes(engine, paths, service).routes(),
+            *SnapshotRoutes(engine, paths, service, blocks.meter.sizes).routes(),
             *ScheduleRoutes(engine, paths, service, self.scheduler, undo).routes(),
             *HistoryReadRoutes(engine, paths).routes(),
             *HistoryChangeRoutes(engine, paths, service, undo, monotonic_s).routes(),
@@ -189,6 +193,7 @@ class Files:
         self.periodic_tasks: Final = (
             PeriodicTask(collector.run_once, _COLLECT_EVERY_S, "garbage"),
             PeriodicTask(partial(free_all, store.engine), _FREE_HISTORY_EVERY_S, "history"),
+            PeriodicTask(own_disk.run_once, _FREE_HISTORY_EVERY_S, "metadata space"),
             PeriodicTask(undo.take_periodic, _SNAPSHOTS_EVERY_S, "automatic snapshots"),
             PeriodicTask(undo.expire, _SNAPSHOTS_EVERY_S, "snapshot expiry"),
             PeriodicTask(self.scheduler.run_once, _SNAPSHOTS_EVERY_S, "schedules"),

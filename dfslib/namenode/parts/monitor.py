@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections import deque
+from collections import Counter, deque
 from collections.abc import Callable
 from typing import Final
 
@@ -10,17 +10,19 @@ from msgspec.structs import replace
 
 from dfslib.errors import NoSpace, NotEnoughDatanodes
 from dfslib.namenode.health.census import Census
-from dfslib.namenode.health.facts import Facts, Skew, Space
+from dfslib.namenode.health.facts import Facts, Skew, Snapshots, Space
 from dfslib.namenode.health.follower_clocks import FollowerClocks
 from dfslib.namenode.health.rules import assess
+from dfslib.namenode.history import table
+from dfslib.namenode.metadata.engine import ReadTxn
 from dfslib.namenode.parts.blocks import Blocks
 from dfslib.namenode.parts.context import NodeContext, PeriodicTask
 from dfslib.namenode.parts.durability import Durability
+from dfslib.namenode.parts.files import Files
 from dfslib.namenode.parts.peers import Peers
 from dfslib.namenode.parts.store import Store
 from dfslib.namenode.projects.listing import RecentProjects
 from dfslib.namenode.sessions.mounts import mounts_of
-from dfslib.namenode.sessions.table import Sessions
 from dfslib.namenode.store.failures import FULL_BYTES
 from dfslib.wire.group import GroupBody
 from dfslib.wire.messages import ClusterBody, MetadataBody
@@ -44,7 +46,7 @@ class Monitor:
         peers: Peers,
         durability: Durability,
         blocks: Blocks,
-        sessions: Sessions,
+        files: Files,
         count_waiting: Callable[[], int],
         group: Callable[[], GroupBody],
     ) -> None:
@@ -53,7 +55,8 @@ class Monitor:
         self._registry = peers.registry
         self._recovery = durability.recovery
         self._blocks = blocks
-        self._sessions = sessions
+        self._sessions = files.sessions
+        self._scheduler = files.scheduler
         self._count_waiting = count_waiting
         self._monotonic = context.ports.clock.monotonic_s
         self._census = Census(
@@ -86,13 +89,14 @@ class Monitor:
     def cluster(self, is_scoped: bool = False) -> ClusterBody:
         """Return the cluster's status, including its health.
 
-        Set `is_scoped` for a token that is limited to a path or a user. Exports, mounts and projects are then left
-        out, and do not affect the health state.
+        Set `is_scoped` for a token that is limited to a path or a user. Exports, mounts, projects and schedules
+        are then left out, and do not affect the health state.
         """
         facts = self.facts()
         if is_scoped:
             servers = [skew for skew in facts.skews if skew.role != "mount"]
             facts = facts._replace(cluster=replace(facts.cluster, exports=[]), mounts=(), skews=servers, projects=())
+            facts = facts._replace(snapshots=Snapshots())
         return replace(facts.cluster, health=assess(facts))
 
     def facts(self) -> Facts:
@@ -113,6 +117,17 @@ class Monitor:
             mounts=mounts_of(self._sessions, None).mounts,
             skews=self._skews(),
             projects=self._projects.projects,
+            snapshots=self._engine.read(self._snapshots),
+        )
+
+    def _snapshots(self, txn: ReadTxn) -> Snapshots:
+        snapshots, now_ns = table.read_all(txn), self._context.ports.clock.wall_ns()
+        counts = Counter(one.kind for one in snapshots)
+        overdue = (one for one in self._scheduler.statuses(txn) if one.is_overdue)
+        return Snapshots(
+            {kind.value: counts[kind] for kind in table.Kind},
+            {one.kind.value: max(0, now_ns - one.created_ns) / 1e9 for one in snapshots},
+            [(one.path.decode("utf-8", "replace"), one.problem) for one in overdue],
         )
 
     def _copies_per_s(self) -> float:

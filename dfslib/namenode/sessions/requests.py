@@ -93,6 +93,7 @@ class Requests:
             wire.NoteAccess: self._note_access,
             wire.Punch: self._punch,
             wire.CopyRange: writing.copy_range,
+            wire.Allocate: writing.allocate_later,
             wire.Commit: writing.commit,
             wire.Write: writing.write,
             wire.Sync: self._sync,

@@ -9,7 +9,7 @@ from contextlib import suppress
 
 from msgspec.structs import replace
 
-from dfslib.errors import BlockGone, FileTooLarge, InvalidArgument
+from dfslib.errors import BlockGone, FileTooLarge, InvalidArgument, Stale
 from dfslib.model import BLOCK_SIZE, BlockId, InodeId, Origin
 from dfslib.namenode.access.clients import require_writing
 from dfslib.namenode.blocks.deferral import Deferral
@@ -34,6 +34,8 @@ from dfslib.wire.origins import origin_path
 
 _GRANTS_MAX = 64
 """The most blocks granted per request."""
+_GRANTED_BYTES = 32 << 20
+"""The space to wait for per granted block, whose size is not known yet: a mount's largest batch."""
 
 
 class Writing:
@@ -55,13 +57,33 @@ class Writing:
         self._deferral = deferral
         self._unsynced = unsynced
 
-    def allocate(self, session: Session, request: wire.Allocate) -> wire.BlockGrants:
-        """Grant new blocks and their datanodes. Raises AccessDenied, NotEnoughDatanodes, NoSpace."""
+    def allocate(self, session: Session, request: wire.Allocate) -> wire.BlockGrants | None:
+        """Grant new blocks and their datanodes, or return None if that needs `allocate_later`.
+
+        Raises AccessDenied, NotEnoughDatanodes, NoSpace.
+        """
+        copies = self._copies_to_allocate(session, request)
+        if self._writer.must_wait(copies, request.count * _GRANTED_BYTES, request.full):
+            return None
+        return self._grant(session, request, copies)
+
+    async def allocate_later(self, session: Session, seq: int, request: wire.Allocate) -> wire.BlockGrants:
+        """Like `allocate`, after automatic snapshots have made space. Raises Stale if the session has ended by then."""
+        copies = self._copies_to_allocate(session, request)
+        if await self._writer.wait_for_space(copies, request.count * _GRANTED_BYTES, request.full):
+            request = replace(request, full=[])
+        if session not in self._sessions.all():
+            raise Stale("the session has ended")
+        return self._grant(session, request, copies)
+
+    def _copies_to_allocate(self, session: Session, request: wire.Allocate) -> int:
         require_writing(session.who)
         if not 0 < request.count <= _GRANTS_MAX:
             raise InvalidArgument(f"a request must allocate 1 to {_GRANTS_MAX} blocks")
         is_new = request.ino == wire.NOTHING
-        copies = self._writer.copies(request.replication) if is_new else self._copies(session, request.ino)
+        return self._writer.copies(request.replication) if is_new else self._copies(session, request.ino)
+
+    def _grant(self, session: Session, request: wire.Allocate, copies: int) -> wire.BlockGrants:
         grants: list[wire.BlockGrant] = []
         for _ in range(request.count):
             block, targets = self._writer.grant(copies, request.near, request.full)

@@ -13,7 +13,7 @@ from aiohttp.test_utils import TestServer
 from msgspec.structs import replace
 
 from dfslib.namenode.health import rules
-from dfslib.namenode.health.facts import Facts, Skew, Space
+from dfslib.namenode.health.facts import Facts, Skew, Snapshots, Space
 from dfslib.namenode.health.follower_clocks import FollowerClocks
 from dfslib.namenode.health.rules import assess
 from dfslib.runtime.clock_offset import ClockOffset
@@ -78,6 +78,7 @@ INDEPENDENT = {
     "metadata_on_one_disk": ("degraded", lambda f: metadata(f, log_copy="", log_alone=True)),
     "namenodes_degraded": ("degraded", lambda f: cluster(f, group=GroupBody([], [WarningBody("2 is away", "x")]))),
     "approval_pending": ("degraded", lambda f: f._replace(waiting=1)),
+    "snapshots_overdue": ("degraded", lambda f: f._replace(snapshots=Snapshots(overdue=[("/team", "")]))),
     "mount_blocking": ("degraded", lambda f: mount(f, blocking_s=9.0)),
     "mount_changes_failed": ("degraded", lambda f: mount(f, lost=1)),
     "exports_unreachable": ("degraded", lambda f: cluster(f, exports=[ExportBody("/a\nb", "x", "away")])),

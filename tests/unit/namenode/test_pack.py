@@ -13,6 +13,9 @@ from dfslib.runtime.tasks import Tasks
 
 
 class FullWriter:
+    async def wait_for_space(self, *_: object) -> bool:
+        return False
+
     async def write(self, *_: object, **__: object) -> None:
         await asyncio.sleep(0)
         raise NoSpace("the datanodes are full")

@@ -337,7 +337,7 @@ class ChangeRoutes:
             copies = self._writer.copies(found.attr.replication)
             origin, context = Origin(target.raw, InodeId(0), offset, 0), Context(who=principal_of(request))
             with self._uploads.using(upload.ino):
-                await self._writer.wait_for_datanodes(copies)
+                await self._writer.wait_for_datanodes(copies, request.content_length or 0)
                 replaced = max(0, min(found.attr.allocated, found.attr.size - offset))  # the part may be a retry
                 body = self._body(request, None)
                 body = await self._room.admit(body, request.content_length, found.attr.project, replaced)

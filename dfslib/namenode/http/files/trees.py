@@ -94,8 +94,9 @@ class TreeRoutes:
             async with AsyncExitStack() as held:
                 packs = []
                 for copies, bodies in self._contents(top, changes, context).items():
-                    await self._writer.wait_for_datanodes(copies)
-                    self._writer.check_space(copies, sum(len(data) for data, _ in bodies.values()))
+                    size = sum(len(data) for data, _ in bodies.values())
+                    await self._writer.wait_for_datanodes(copies, size)
+                    self._writer.check_space(copies, size)
                     packs.append(await held.enter_async_context(self._packer.holding(list(bodies.values()), copies)))
                     stored.update(zip(bodies, packs[-1].places, strict=True))
                 outcome = await self._service.run(ApplyBatch(top, source, changes, stored, require_readable), context)

@@ -1,0 +1,78 @@
+"""`dfs snapshot schedule`: list, set and remove schedules, and turn automatic snapshots on or off."""
+
+from __future__ import annotations
+
+import argparse
+from typing import Final
+
+from dfslib.cli.arguments import whole_number
+from dfslib.cli.invocation import Invocation
+from dfslib.cli.quoting import on_one_line
+from dfslib.cli.status import format_time
+from dfslib.cli.tables import align
+
+_KINDS: Final = ("hourly", "daily", "monthly")
+_KEPT_MAX: Final = 1800
+OPTIONS: Final = (*_KINDS, "remove", "auto")
+
+
+def configure(parser: argparse.ArgumentParser) -> None:
+    for kind in _KINDS:
+        text = f"schedule: keep N {kind} snapshots; 0 stops them"
+        parser.add_argument(f"--{kind}", metavar="N", type=whole_number(0, _KEPT_MAX), help=text)
+    parser.add_argument("--remove", action="store_true", default=None, help="schedule: remove it; its snapshots stay")
+    parser.add_argument("--auto", choices=("on", "off"), help="schedule: turn automatic snapshots on or off")
+
+
+def run(args: argparse.Namespace, invocation: Invocation) -> None:
+    kept = {kind: count for kind in _KINDS if (count := getattr(args, kind)) is not None}
+    if problem := _usage_error(args, bool(kept)):
+        invocation.complain(problem)
+        raise SystemExit(2)
+    note = ""
+    if args.auto is not None:
+        invocation.namenode.set_auto_snapshots(args.auto == "on")
+        if args.auto == "off":
+            note = "the existing automatic snapshots stay until they expire, for up to a week"
+    elif args.remove:
+        invocation.namenode.remove_snapshot_schedule(args.path)
+        note = "the schedule's snapshots stay until you delete them with `dfs snapshot rm`"
+    elif kept:
+        invocation.namenode.set_snapshot_schedule(args.path, **kept)
+        if 0 in kept.values():
+            note = "snapshots of a stopped kind stay until you delete them with `dfs snapshot rm`"
+    if args.json or not (kept or args.remove or args.auto):
+        _list("/" if args.remove else args.path or "/", args.json, invocation)
+    elif note and not invocation.quiet:
+        invocation.line(note)
+
+
+def _usage_error(args: argparse.Namespace, has_numbers: bool) -> str:
+    if args.auto is not None and (has_numbers or args.remove or args.path is not None):
+        return "--auto applies to the whole tree: give it without DIR or other options"
+    if args.remove and has_numbers:
+        return "--remove cannot be combined with --hourly, --daily or --monthly"
+    if (args.remove or has_numbers) and args.path is None:
+        return "give the directory: dfs snapshot schedule DIR [OPTIONS]"
+    return ""
+
+
+def _list(path: str, as_json: bool, invocation: Invocation) -> None:
+    found = invocation.namenode.snapshot_schedules(path)
+    if as_json:
+        invocation.json(found.as_json())
+        return
+    invocation.line(f"automatic snapshots are {'on' if found.auto else 'off'}")
+    if not found.schedules:
+        invocation.line("there are no schedules")
+        return
+    rows = [["HOURLY", "DAILY", "MONTHLY", "LAST", "STATE", "PATH"]]
+    for one in found.schedules:
+        last = "-" if one.last_ns is None else format_time(one.last_ns / 1e9)
+        state = "overdue" if one.overdue else "retrying" if one.problem else "ok"
+        rows.append([str(one.hourly), str(one.daily), str(one.monthly), last, state, on_one_line(one.path)])
+    for line in align(rows, "rrrlll"):
+        invocation.line(line)
+    for one in found.schedules:
+        if one.problem:
+            invocation.line(on_one_line(f"{one.path}: {one.problem}"))

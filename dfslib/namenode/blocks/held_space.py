@@ -1,0 +1,34 @@
+"""The disk space that automatic snapshots hold, which counts as free. snapshot_space.py measures and frees it."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from typing import NamedTuple
+
+from dfslib.model import NodeId
+
+
+class Demand(NamedTuple):
+    """A write that waits for `size` bytes on `required` datanodes. With size 0, it only waits for a measurement."""
+
+    copies: int
+    required: int
+    size: int
+
+
+@dataclass
+class HeldSpace:
+    """Sizes are in bytes. A datanode's figure includes those of the others on its file system."""
+
+    snapshot_bytes: int = 0
+    """The data that only snapshots hold, of any kind, without replicas."""
+    reclaimable: Mapping[NodeId, int] = field(default_factory=dict)
+    """The space that deleting the automatic snapshots would free, or is about to free."""
+    expected: Mapping[NodeId, int] = field(default_factory=dict)
+    """The most that a write may wait for. It also has space that was just freed, and may not be reported yet."""
+    may_exist: bool = False
+    """Whether automatic snapshots may hold data, measured or not."""
+    as_of_s: float = float("-inf")
+    """The monotonic time of the measurement."""
+    demands: list[Demand] = field(default_factory=list)

@@ -1,0 +1,189 @@
+"""Deletes automatic snapshots when the datanodes run out of space.
+
+It starts while there is still headroom, because the space of a deleted snapshot takes several seconds to arrive. What
+counts is the space that files can take (capacity.py), not that of any one disk. Space that is already on its way is
+counted first, and a snapshot is deleted only if it holds blocks that would then be freed.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from bisect import bisect_left
+from collections import Counter, deque
+from collections.abc import Callable, Collection, Mapping, Sequence
+from functools import lru_cache, partial, reduce
+from itertools import accumulate, islice
+from operator import or_
+from typing import Final
+
+from dfslib.model import REPLICATION_DEFAULT, BlockId, NodeId
+from dfslib.namenode.blocks.capacity import Space, storable
+from dfslib.namenode.blocks.held_space import Demand
+from dfslib.namenode.blocks.write import BlockWriter
+from dfslib.namenode.history import freeing, table
+from dfslib.namenode.history.measuring import Meter
+from dfslib.namenode.membership.registry import Datanode, Registry
+from dfslib.namenode.metadata.engine import MetadataEngine, ReadTxn, Txn
+from dfslib.namenode.namespace import keys, records
+from dfslib.runtime.logs import event
+
+log = logging.getLogger("dfs.snapshots")
+
+EVERY_S: Final = 0.5
+_HEADROOM_SHARE: Final = 10
+_HEADROOM_BYTES: Final = 32 << 30
+"""The headroom is a tenth of the space, up to this much: what a writer at 3 GB/s takes until freed space arrives."""
+_FREE_SHARE: Final = 0.8
+"""Nothing is deleted ahead of need while this share of the space that counts as free is really free. So a cluster that
+is nearly full of live files keeps a small history.
+"""
+_REPORTED_S: Final = 4.0
+"""A heartbeat reports the space of a collected block within this time."""
+_ARRIVED_S: Final = 60.0
+"""The space of a deleted snapshot is expected for this long."""
+_BLOCKS_COUNTED: Final = 20_000
+_RELAXED: Final = 0.02, 5.0
+_SHORT: Final = 0.1, 0.0
+_AWAITED: Final = 0.5, 0.0
+"""The seconds of measuring per round, and the age at which a result is renewed: with enough space, with too little,
+and while writes wait.
+"""
+
+_Gains = Mapping[frozenset[int], Counter[NodeId]]
+_storable: Final = lru_cache(maxsize=8)(storable)
+
+
+class SnapshotSpace:
+    def __init__(
+        self,
+        engine: MetadataEngine,
+        registry: Registry,
+        writer: BlockWriter,
+        meter: Meter,
+        monotonic: Callable[[], float],
+        is_suspended: Callable[[], bool],
+    ) -> None:
+        """Set up the space rules. `is_suspended` returns whether no block may be deleted, as after a restore."""
+        self._engine = engine
+        self._registry = registry
+        self._writer = writer
+        self._held = writer.held
+        self._meter = meter
+        self._monotonic = monotonic
+        self._is_suspended = is_suspended
+        self._automatic: tuple[table.Head | None, frozenset[int]] = None, frozenset()
+        self._dropped_s = float("-inf")
+        self._coming: deque[tuple[float, Counter[NodeId]]] = deque()
+        """Recent counts of the space that garbage collection and compaction will free, with their times."""
+
+    async def run_once(self) -> None:
+        """Update the figures of `HeldSpace`, and delete snapshots if space is short."""
+        held = self._held
+        has_data = bool(self._engine.read(table.get_head).held_bytes)
+        is_short = has_data and self._is_short()
+        await self._meter.advance(*(_AWAITED if held.demands else _SHORT if is_short else _RELAXED))
+        usage, as_of_s, automatic = self._meter.usage, self._meter.as_of_s, self._read_automatic()
+        if self._is_suspended():
+            automatic = frozenset()
+        gains: dict[frozenset[int], Counter[NodeId]] = {}
+        for generations, gain in usage.gains.items():
+            if left := generations & automatic:
+                gains.setdefault(left, Counter()).update(gain)
+        is_arriving = self._monotonic() - self._dropped_s < _ARRIVED_S
+        is_needed = bool(gains) and (is_short or bool(held.demands))
+        is_freeing = self._engine.read(freeing.has_work)
+        coming, lately = await self._count_coming(is_freeing) if is_needed or is_arriving else (Counter(), Counter())
+        total = sum(gains.values(), Counter[NodeId]())
+        held.snapshot_bytes, held.may_exist, held.as_of_s = usage.held_bytes, has_data and bool(automatic), as_of_s
+        held.reclaimable = self._by_pool(total + coming if is_arriving else total)
+        held.expected = self._by_pool(total + lately)
+        if is_needed:
+            self._registry.out_of_space_s = self._monotonic()  # garbage is then collected without the delay
+            if not is_freeing:
+                await self._drop(gains, lately)
+
+    def _read_automatic(self) -> frozenset[int]:
+        if (head := self._engine.read(table.get_head)) != self._automatic[0]:
+            snapshots = self._engine.read(table.read_all)
+            self._automatic = head, frozenset(one.generation for one in snapshots if one.is_automatic)
+        return self._automatic[1]
+
+    def _is_short(self) -> bool:
+        headroom = self._headroom()
+        return self._available(headroom, Counter()) < headroom.size
+
+    def _headroom(self) -> Demand:
+        copies = self._writer.copies(REPLICATION_DEFAULT)
+        usual = Demand(copies, self._writer.required(copies), 0)
+        total = self._available(usual, Counter({node.id: node.used for node in self._alive()}))
+        return usual._replace(size=min(total // _HEADROOM_SHARE, _HEADROOM_BYTES))
+
+    def _available(self, demand: Demand, extra: Counter[NodeId]) -> int:
+        """Return the bytes that files like the demand's could take if the datanodes had `extra` more space."""
+        more = self._by_pool(extra)
+        spaces = tuple(Space(one.domain, one.pool, one.available_bytes + more.get(one.id, 0)) for one in self._alive())
+        return _storable(spaces, demand.copies, demand.required)
+
+    def _alive(self) -> Sequence[Datanode]:
+        return self._registry.alive(self._monotonic())
+
+    def _by_pool(self, sizes: Counter[NodeId]) -> dict[NodeId, int]:
+        nodes, pools = self._alive(), Counter[tuple[str, int]]()
+        for node in nodes:
+            pools[node.pool] += min(sizes[node.id], node.used + node.taken)
+        return {node.id: pools[node.pool] for node in nodes if pools[node.pool]}
+
+    async def _count_coming(self, is_freeing: bool) -> tuple[Counter[NodeId], Counter[NodeId]]:
+        """Return the space that is on its way, and the most that was lately, which heartbeats may not show yet."""
+        downloading = {block for node in self._alive() for block in node.downloading or ()}
+        can_compact = self._available(self._headroom(), Counter()) > 0
+        coming = await asyncio.to_thread(self._engine.read, partial(_unused, downloading, can_compact))
+        now_s = self._monotonic()
+        if is_freeing and self._coming and now_s - self._dropped_s < _ARRIVED_S:
+            coming |= self._coming[-1][1]
+        self._coming.append((now_s, coming))
+        while self._coming[0][0] < now_s - _REPORTED_S:
+            self._coming.popleft()
+        return coming, reduce(or_, (sizes for _, sizes in self._coming))
+
+    async def _drop(self, gains: _Gains, coming: Counter[NodeId]) -> None:
+        """Delete the oldest snapshots that hold space, as many as the headroom and the waiting writes need."""
+        order = sorted(gains, key=lambda generations: (max(generations), len(generations)))
+        extras = list(accumulate((gains[generations] for generations in order), initial=coming))
+
+        def count_for(demand: Demand, wanted: int, share: float = 1.0) -> int:
+            goal = min(wanted, share * self._available(demand, extras[-1]))
+            return min(len(order), bisect_left(extras, goal, key=partial(self._available, demand)))
+
+        headroom, waiting = self._headroom(), Counter[Demand]()
+        for demand in self._held.demands:
+            waiting[demand._replace(size=0)] += demand.size
+        for_writes = [count_for(one, self._available(one, Counter()) + size) for one, size in waiting.items()]
+        if not (count := max([count_for(headroom, headroom.size, _FREE_SHARE), *for_writes])):
+            return
+        available = self._available(headroom, Counter())
+        dropped = await self._engine.transact(partial(_remove_all, frozenset().union(*order[:count])))
+        self._dropped_s = self._monotonic()
+        self._coming.append((self._dropped_s, extras[count]))
+        reason = "writes are waiting for space" if count in for_writes else "the datanodes are nearly full"
+        freed = self._available(headroom, extras[count]) - self._available(headroom, coming)
+        names = ",".join(one.name.decode() for one in dropped)
+        log.warning(event("automatic snapshots deleted", reason=reason, available=available, freed=freed, names=names))
+
+
+def _unused(downloading: Collection[int], can_compact: bool, txn: ReadTxn) -> Counter[NodeId]:
+    """Count the bytes on each datanode that wait for garbage collection or compaction."""
+    found: Counter[NodeId] = Counter()
+    for prefix in (keys.GARBAGE, keys.SPARSE) if can_compact else (keys.GARBAGE,):
+        for number, _ in islice(records.scan_state(txn, prefix), _BLOCKS_COUNTED):
+            if number not in downloading and (record := records.find_block(txn, BlockId(number))) is not None:
+                found.update(dict.fromkeys(record.nodes, max(0, record.size - record.live)))
+    return found
+
+
+def _remove_all(generations: Collection[int], txn: Txn) -> list[table.Snapshot]:
+    found = [one for one in table.read_all(txn) if one.generation in generations]
+    for one in found:
+        table.remove(txn, one.generation)
+    return found

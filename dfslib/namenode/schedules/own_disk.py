@@ -1,0 +1,68 @@
+"""Deletes automatic snapshots when the namenode's own disk runs out of space.
+
+The store's file never shrinks, but it reuses the pages of deleted history. So snapshots are deleted only while the free
+space keeps falling, and in proportion to that: a disk that merely stays low keeps its history.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable
+from functools import partial
+from math import ceil
+from os import statvfs_result
+from typing import Final
+
+from dfslib.namenode.history import rows, table
+from dfslib.namenode.metadata.engine import MetadataEngine, ReadTxn, Txn
+from dfslib.runtime.logs import event
+
+log = logging.getLogger("dfs.snapshots")
+
+_LOW_BYTES: Final = 1 << 30
+_LOW_SHARE: Final = 10
+"""The disk is low with less than a tenth free, up to `_LOW_BYTES`."""
+_STEPS: Final = 16
+"""The low range is divided into this many steps. In the last two, no history is kept."""
+_LAST_STEPS: Final = 2
+
+
+class OwnDisk:
+    def __init__(self, engine: MetadataEngine, space: Callable[[], statvfs_result]) -> None:
+        """Set up the watch. `space` returns the state of the metadata's file system, or raises OSError."""
+        self._engine = engine
+        self._space = space
+        self._steps: int | None = None
+        self.has_space = True
+        """Whether automatic snapshots may be taken. Any thread may read it."""
+
+    async def run_once(self) -> None:
+        try:
+            space = self._space()
+        except OSError:  # the cluster's health reports that
+            return
+        free = space.f_bavail * space.f_frsize
+        low = max(1, min(_LOW_BYTES, space.f_blocks * space.f_frsize // _LOW_SHARE))
+        steps = max(0, min(_STEPS, ceil(_STEPS * free / low)) - _LAST_STEPS)
+        before = steps if self._steps is None else self._steps
+        self.has_space = steps > 0
+        share = (before - steps) / before if steps and before else float(not steps)
+        if share > 0 and self._engine.read(partial(_oldest, share)):
+            names = ",".join(await self._engine.transact(partial(_remove_oldest, share)))
+            reason = "the namenode's disk is nearly full"
+            log.warning(event("automatic snapshots deleted", reason=reason, free=free, names=names))
+        is_hovering = steps == before + 1  # one step up is no recovery
+        self._steps = before if is_hovering else steps
+
+
+def _oldest(share: float, txn: ReadTxn) -> list[table.Snapshot]:
+    """Return this share of the automatic snapshots that hold any history."""
+    found = [one for one in table.read_all(txn) if one.is_automatic and rows.exist_from(txn, one.generation)]
+    return found[: ceil(share * len(found))]
+
+
+def _remove_oldest(share: float, txn: Txn) -> list[str]:
+    found = _oldest(share, txn)
+    for one in found:
+        table.remove(txn, one.generation)
+    return [one.name.decode() for one in found]

@@ -1,0 +1,145 @@
+"""Automatic snapshots give way to writes, and schedules survive failovers and stuck mounts."""
+
+from __future__ import annotations
+
+from asyncio import sleep
+
+import pytest
+
+from tests.simulation.cluster import Mount
+from tests.simulation.own_directories import Program
+from tests.simulation.scenario import scenario
+from tests.simulation.test_full_datanodes import write
+from tests.simulation.test_group import members
+from tests.simulation.test_health import codes, metric, until
+from tests.simulation.test_own_directories import own_directory
+
+MIB = 1 << 20
+
+
+def content(mib):
+    return bytes(range(256)) * int(mib * 4096)
+
+
+async def with_disks(scene, *mibs):
+    for datanode, mib in zip(scene.datanodes, mibs, strict=True):
+        datanode.disk.size_bytes = mib * MIB
+    await sleep(3)
+
+
+async def delete_tree(scene, name, mib):
+    await scene.write(f"/{name}/file", content(mib))
+    assert (await scene.call("DELETE", f"/fs/{name}?recursive=true")).status == 204
+
+
+async def snapshots(scene, field="kind", server=None, path="/"):
+    answer = await scene.call("GET", f"/snapshots{path}?sizes=true", server=server)
+    return [one[field] for one in answer.json()["snapshots"]]
+
+
+async def df(scene, field):
+    return round((await scene.call("GET", "/cluster/df")).json()[field] / MIB)
+
+
+@scenario(2, DFS_GARBAGE_DELAY="3600")
+async def test_a_write_waits_for_the_space_of_the_oldest_snapshots_that_hold_any(scene):
+    await with_disks(scene, 20, 20)
+    for name, mib in (("empty", 0), ("old", 8), ("new", 6)):
+        await delete_tree(scene, name, mib)
+        await sleep(3)  # a snapshot also holds the trees that are still being freed
+    await sleep(7)
+    empty, _, new = await snapshots(scene, "id")
+    assert await snapshots(scene, "frees") == [0, 8 * MIB, 6 * MIB]
+    assert (await df(scene, "available"), await df(scene, "snapshot_bytes")) == (20, 14)
+    assert await metric(scene, "dfs_snapshot_bytes") == 14 * MIB
+    assert (await scene.call("POST", f"/fs/large?op=upload&size={18 * MIB}")).status == 201
+    assert (await scene.call("POST", f"/fs/large?op=upload&size={22 * MIB}")).status == 507
+    await sleep(10)
+    assert len(await snapshots(scene)) == 3, "an announced size deletes nothing"
+    await scene.write("/large", content(10))
+    await sleep(20)
+    assert await snapshots(scene, "id") == [empty, new]
+    assert await df(scene, "available") == 10
+    assert await scene.is_healthy()
+
+
+@scenario(2, DFS_GARBAGE_DELAY="3600")
+async def test_a_mount_fills_a_cluster_that_only_history_had_filled(scene):
+    await with_disks(scene, 12, 12)
+    mount = Mount(scene.world, 4, completes=False)
+    await mount.start()
+    await delete_tree(scene, "old", 9)
+    await sleep(10)
+    await scene.world.run(mount.process, write(mount.vfs, "large", content(8)))
+    assert await scene.read("/large") == content(8)
+    assert await snapshots(scene) == []
+
+
+@scenario(2, DFS_GARBAGE_DELAY="3600")
+async def test_on_a_full_cluster_a_delete_frees_its_space_without_a_write(scene):
+    await with_disks(scene, 10, 10)
+    await scene.write("/stays", content(5))
+    await delete_tree(scene, "old", 4.5)
+    await sleep(25)
+    assert [(await scene.node(one)).free // MIB for one in scene.datanodes] == [4, 4]
+    await until(scene)
+
+
+@scenario(2)
+async def test_history_that_would_free_nothing_stays_on_a_full_cluster(scene):
+    await with_disks(scene, 10, 10)
+    await scene.write("/old/copied", content(5))
+    await scene.write("/old/named", content(4.5))
+    await scene.call("POST", "/fs/old/copied?op=copy&to=/copy")
+    await scene.call("POST", "/snapshots/?name=kept")
+    await scene.call("DELETE", "/fs/old?recursive=true")
+    await sleep(15)
+    assert await snapshots(scene, "frees") == [0, 0]
+    assert await df(scene, "available") == 0
+    assert (await scene.call("PUT", "/fs/more", content(1))).status == 507
+    assert await snapshots(scene) == ["named", "delete"]
+    assert "datanodes_full" in await codes(scene)
+
+
+@scenario(3)
+async def test_one_small_full_disk_costs_no_history(scene):
+    await with_disks(scene, 5, 40, 40)
+    await delete_tree(scene, "old", 4.9)
+    await scene.write("/more", content(2))
+    await sleep(20)
+    assert await snapshots(scene) == ["delete"]
+
+
+@pytest.mark.slow
+@scenario(1)
+async def test_a_stuck_mount_delays_only_its_own_schedule(scene):
+    own, _, directory = await own_directory(scene)
+    await scene.write("/other/file", b"content")
+    await scene.call("POST", "/snapshots/other?name=brief&ttl=3")
+    await sleep(10)
+    await Program(scene.world, own, directory).make(b"unflushed", 1)
+    own.pause(20)
+    for path in ("own", "other"):
+        scene.world.loop.create_task(scene.call("PUT", f"/schedules/{path}?monthly=2"))
+    await sleep(10)
+    assert await snapshots(scene, path="/other") == ["monthly"]
+    await sleep(20)
+    name = (await snapshots(scene, "name"))[1]
+    assert (await scene.call("HEAD", f"/fs/own/.snapshots/{name}/unflushed")).status == 200
+    await scene.call("DELETE", "/fs/other?recursive=true")
+    await until(scene, "snapshots_overdue")
+    await scene.call("DELETE", "/schedules/other")
+    await until(scene)
+    await sleep(300)
+    assert await snapshots(scene) == ["monthly", "monthly", "delete", "auto"]
+
+
+@scenario(1, namenodes=3)
+async def test_a_new_leader_repeats_no_scheduled_snapshot(scene):
+    leader, other, _ = await members(scene)
+    await scene.write("/team/file", b"content")
+    await scene.call("PUT", "/schedules/team?monthly=5")
+    await sleep(4)
+    scene.kill(leader)
+    await sleep(15)
+    assert await snapshots(scene, server=other) == ["monthly"]
