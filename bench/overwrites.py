@@ -69,7 +69,7 @@ def main() -> None:
     parser.add_argument("--settle", type=float, default=60, help="idle seconds before the last GET (default: 60)")
     args = parser.parse_args()
     with tempfile.TemporaryDirectory(prefix="bench-", dir=ROOT) as folder, ExitStack() as stack:
-        cluster = Cluster(Path(folder), 3)
+        cluster = Cluster(Path(folder), 3, DFS_AUTO_SNAPSHOTS="false")
         stack.callback(cluster.stop)
         cluster.start()
         mount = Mount(cluster.url, Path(folder) / "mount")

@@ -109,7 +109,7 @@ def main() -> None:
     parser.add_argument("--thousands", type=int, nargs="+", default=[1, 1000], help="thousands of files in each tree")
     for thousands in parser.parse_args().thousands:
         with tempfile.TemporaryDirectory(prefix="bench-", dir=Path.cwd()) as folder:
-            cluster = Cluster(Path(folder), 3, **AT_ONCE)
+            cluster = Cluster(Path(folder), 3, DFS_AUTO_SNAPSHOTS="false", **AT_ONCE)
             cluster.start()
             try:
                 measure(cluster, thousands * IN_DIRECTORY)

@@ -10,10 +10,9 @@ from dfslib.model import NodeId
 
 
 class Demand(NamedTuple):
-    """A write that waits for `size` bytes on `required` datanodes. With size 0, it only waits for a measurement."""
+    """A write that waits for space for a block of `size` bytes. With size 0, it only waits for a measurement."""
 
     copies: int
-    required: int
     size: int
 
 

@@ -19,7 +19,6 @@ from typing import Final
 
 from dfslib.model import REPLICATION_DEFAULT, BlockId, NodeId
 from dfslib.namenode.blocks.capacity import Space, storable
-from dfslib.namenode.blocks.held_space import Demand
 from dfslib.namenode.blocks.write import BlockWriter
 from dfslib.namenode.history import freeing, table
 from dfslib.namenode.history.measuring import Meter
@@ -81,7 +80,7 @@ class SnapshotSpace:
         """Update the figures of `HeldSpace`, and delete snapshots if space is short."""
         held = self._held
         has_data = bool(self._engine.read(table.get_head).held_bytes)
-        is_short = has_data and self._is_short()
+        is_short = has_data and self._available(Counter()) < self._headroom()
         await self._meter.advance(*(_AWAITED if held.demands else _SHORT if is_short else _RELAXED))
         usage, as_of_s, automatic = self._meter.usage, self._meter.as_of_s, self._read_automatic()
         if self._is_suspended():
@@ -109,21 +108,18 @@ class SnapshotSpace:
             self._automatic = head, frozenset(one.generation for one in snapshots if one.is_automatic)
         return self._automatic[1]
 
-    def _is_short(self) -> bool:
-        headroom = self._headroom()
-        return self._available(headroom, Counter()) < headroom.size
+    def _headroom(self) -> int:
+        total = self._available(Counter({node.id: node.used for node in self._alive()}))
+        return min(total // _HEADROOM_SHARE, _HEADROOM_BYTES)
 
-    def _headroom(self) -> Demand:
-        copies = self._writer.copies(REPLICATION_DEFAULT)
-        usual = Demand(copies, self._writer.required(copies), 0)
-        total = self._available(usual, Counter({node.id: node.used for node in self._alive()}))
-        return usual._replace(size=min(total // _HEADROOM_SHARE, _HEADROOM_BYTES))
-
-    def _available(self, demand: Demand, extra: Counter[NodeId]) -> int:
-        """Return the bytes that files like the demand's could take if the datanodes had `extra` more space."""
-        more = self._by_pool(extra)
+    def _available(self, extra: Counter[NodeId]) -> int:
+        """Return the bytes that files could take if the datanodes had `extra` more space."""
+        more, copies = self._by_pool(extra), self._writer.copies(REPLICATION_DEFAULT)
         spaces = tuple(Space(one.domain, one.pool, one.available_bytes + more.get(one.id, 0)) for one in self._alive())
-        return _storable(spaces, demand.copies, demand.required)
+        return _storable(spaces, copies, self._writer.required(copies))
+
+    def _room(self, copies: int, extra: Counter[NodeId]) -> int:
+        return self._writer.room(copies, self._by_pool(extra))
 
     def _alive(self) -> Sequence[Datanode]:
         return self._registry.alive(self._monotonic())
@@ -137,7 +133,7 @@ class SnapshotSpace:
     async def _count_coming(self, is_freeing: bool) -> tuple[Counter[NodeId], Counter[NodeId]]:
         """Return the space that is on its way, and the most that was lately, which heartbeats may not show yet."""
         downloading = {block for node in self._alive() for block in node.downloading or ()}
-        can_compact = self._available(self._headroom(), Counter()) > 0
+        can_compact = self._available(Counter()) > 0
         coming = await asyncio.to_thread(self._engine.read, partial(_unused, downloading, can_compact))
         now_s = self._monotonic()
         if is_freeing and self._coming and now_s - self._dropped_s < _ARRIVED_S:
@@ -152,22 +148,21 @@ class SnapshotSpace:
         order = sorted(gains, key=lambda generations: (max(generations), len(generations)))
         extras = list(accumulate((gains[generations] for generations in order), initial=coming))
 
-        def count_for(demand: Demand, wanted: int, share: float = 1.0) -> int:
-            goal = min(wanted, share * self._available(demand, extras[-1]))
-            return min(len(order), bisect_left(extras, goal, key=partial(self._available, demand)))
+        def count_for(space: Callable[[Counter[NodeId]], int], wanted: int, share: float = 1.0) -> int:
+            return min(len(order), bisect_left(extras, min(wanted, share * space(extras[-1])), key=space))
 
-        headroom, waiting = self._headroom(), Counter[Demand]()
+        waiting = Counter[int]()
         for demand in self._held.demands:
-            waiting[demand._replace(size=0)] += demand.size
-        for_writes = [count_for(one, self._available(one, Counter()) + size) for one, size in waiting.items()]
-        if not (count := max([count_for(headroom, headroom.size, _FREE_SHARE), *for_writes])):
+            waiting[demand.copies] += demand.size
+        for_writes = [count_for(partial(self._room, copies), size) for copies, size in waiting.items()]
+        if not (count := max([count_for(self._available, self._headroom(), _FREE_SHARE), *for_writes])):
             return
-        available = self._available(headroom, Counter())
+        available = self._available(Counter())
         dropped = await self._engine.transact(partial(_remove_all, frozenset().union(*order[:count])))
         self._dropped_s = self._monotonic()
         self._coming.append((self._dropped_s, extras[count]))
         reason = "writes are waiting for space" if count in for_writes else "the datanodes are nearly full"
-        freed = self._available(headroom, extras[count]) - self._available(headroom, coming)
+        freed = self._available(extras[count]) - self._available(coming)
         names = ",".join(one.name.decode() for one in dropped)
         log.warning(event("automatic snapshots deleted", reason=reason, available=available, freed=freed, names=names))
 

@@ -127,7 +127,7 @@ class WritableNodes:
         """Return whether a block of `size` bytes (None if unknown) lacks space that automatic snapshots may hold."""
         if not (self.held.may_exist or self.held.expected):
             return False
-        room = self._room(copies, {}, full)
+        room = self.room(copies, {}, full)
         return room is not None and room < _size_max(size) + _SLACK_BYTES
 
     async def wait_for_space(self, copies: int, size: int | None, full: Collection[NodeId] = ()) -> bool:
@@ -141,14 +141,14 @@ class WritableNodes:
 
         def is_coming() -> bool:
             still_full = [one.id for one in self._registry.all() if one.id in full and one.beat_s <= began_s]
-            most, now = self._room(copies, self.held.expected, still_full), self._room(copies, {}, still_full)
+            most, now = self.room(copies, self.held.expected, still_full), self.room(copies, {}, still_full)
             return self.must_wait(copies, size, still_full) and (most or 0) > (now or 0)
 
         if not is_coming():
             await self._wait_for_measurement(copies)
             if not is_coming():
                 return False
-        demand = Demand(copies, self._required(copies), _size_max(size) + _SLACK_BYTES)
+        demand = Demand(copies, _size_max(size) + _SLACK_BYTES)
         await self._wait_while(is_coming, demand, _HELD_WAIT_S)
         return True
 
@@ -165,7 +165,7 @@ class WritableNodes:
         await self.wait_for_space(copies, _ANY_SIZE)
 
     async def _wait_for_measurement(self, copies: int) -> None:
-        began_s, demand = self._monotonic(), Demand(copies, self._required(copies), 0)
+        began_s, demand = self._monotonic(), Demand(copies, 0)
         await self._wait_while(lambda: self.held.may_exist and self.held.as_of_s < began_s, demand, _MEASURE_WAIT_S)
 
     async def _wait_while(self, condition: Callable[[], bool], demand: Demand, limit_s: float) -> None:
@@ -177,7 +177,7 @@ class WritableNodes:
         finally:
             self.held.demands.remove(demand)
 
-    def _room(self, copies: int, extra: Mapping[NodeId, int], full: Collection[NodeId]) -> int | None:
+    def room(self, copies: int, extra: Mapping[NodeId, int], full: Collection[NodeId] = ()) -> int | None:
         """Return the size of the largest block that fits with `extra` space, or None if too few datanodes are alive."""
         nodes, required = self._registry.alive(self._monotonic()), self._required(copies)
         sharing = Counter(node.pool for node in nodes)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator, Sequence
+from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import aclosing, contextmanager, suppress
 from typing import Final
 
@@ -113,6 +113,10 @@ class BlockWriter:
                 break
             await asyncio.sleep(_POLL_S)
         await self._writable.prepare_for(copies, size)
+
+    def room(self, copies: int, extra: Mapping[NodeId, int]) -> int:
+        """Return the size of the largest block that would fit if the datanodes had `extra` more space."""
+        return self._writable.room(copies, extra) or 0
 
     def must_wait(self, copies: int, size: int, full: Collection[NodeId] = ()) -> bool:
         """Return whether `wait_for_space` may wait."""

@@ -50,6 +50,8 @@ class Snapshots(NamedTuple):
     counts: Mapping[str, int] = MappingProxyType({})
     ages_s: Mapping[str, float] = MappingProxyType({})
     overdue: Sequence[tuple[str, str]] = ()
+    freeing: int = 0
+    """Deleted snapshots whose history has yet to be freed."""
 
 
 class Facts(NamedTuple):

@@ -27,7 +27,8 @@ def _snapshot_metrics(facts: Facts) -> list[GaugeMetricFamily]:
         for kind, value in values.items():
             family.add_metric([kind], value)
     held = GaugeMetricFamily("dfs_snapshot_bytes", "Data that only snapshots hold", value=facts.cluster.snapshot_bytes)
-    return [counts, ages, held]
+    freeing = GaugeMetricFamily("dfs_snapshots_freeing", "Deleted snapshots not yet freed", facts.snapshots.freeing)
+    return [counts, ages, held, freeing]
 
 
 def health_metrics(facts: Facts) -> list[GaugeMetricFamily]:

@@ -24,6 +24,11 @@ def has_work(txn: ReadTxn) -> bool:
     return _first(txn, keys.UNFREED) is not None or _first(txn, keys.PURGED) is not None
 
 
+def count_queued(txn: ReadTxn) -> int:
+    """Count the deleted snapshots whose rows have yet to be freed."""
+    return sum(1 for _ in txn.scan(keys.UNFREED, prefix_end(keys.UNFREED)))
+
+
 def free_some(txn: Txn) -> bool:
     """Free a few rows or extents, and return False if none were left."""
     if (purged := _first(txn, keys.PURGED)) is not None:

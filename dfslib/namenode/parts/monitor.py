@@ -13,7 +13,7 @@ from dfslib.namenode.health.census import Census
 from dfslib.namenode.health.facts import Facts, Skew, Snapshots, Space
 from dfslib.namenode.health.follower_clocks import FollowerClocks
 from dfslib.namenode.health.rules import assess
-from dfslib.namenode.history import table
+from dfslib.namenode.history import freeing, table
 from dfslib.namenode.metadata.engine import ReadTxn
 from dfslib.namenode.parts.blocks import Blocks
 from dfslib.namenode.parts.context import NodeContext, PeriodicTask
@@ -128,6 +128,7 @@ class Monitor:
             {kind.value: counts[kind] for kind in table.Kind},
             {one.kind.value: max(0, now_ns - one.created_ns) / 1e9 for one in snapshots},
             [(one.path.decode("utf-8", "replace"), one.problem) for one in overdue],
+            freeing.count_queued(txn),
         )
 
     def _copies_per_s(self) -> float:
