@@ -19,6 +19,9 @@ EXCEPTIONS = {
     ("dfslib/namenode/log/database/postgres.py", "_Connection.query"): "it has the connection's turn",
     ("dfslib/mount/volumes/driver.py", "Driver.remove"): "the catalog removes only the definition that was seen",
     ("dfslib/namenode/log/raft/store.py", "Store._apply"): "its caller has the store's lock",
+    ("dfslib/namenode/content/receive.py", "_Upload.write"): "only its request's task uses an upload",
+    ("dfslib/namenode/history/measuring.py", "Meter.advance"): "it holds the meter's lock",
+    ("dfslib/namenode/schedules/own_disk.py", "OwnDisk.run_once"): "only one periodic task calls it",
 }
 """Functions that are right all the same, and why."""
 

@@ -6,13 +6,14 @@ from asyncio import sleep
 
 import pytest
 
+from dfslib.model import ROOT
 from tests.simulation.cluster import Mount
+from tests.simulation.kernel import caller
 from tests.simulation.own_directories import Program
 from tests.simulation.scenario import scenario
 from tests.simulation.test_full_datanodes import write
 from tests.simulation.test_group import members
 from tests.simulation.test_health import codes, metric, until
-from tests.simulation.test_own_directories import own_directory
 
 MIB = 1 << 20
 
@@ -113,19 +114,26 @@ async def test_one_small_full_disk_costs_no_history(scene):
 @pytest.mark.slow
 @scenario(1)
 async def test_a_stuck_mount_delays_only_its_own_schedule(scene):
-    own, _, directory = await own_directory(scene)
+    await scene.write("/own/a/b/file", b"content")
+    own, directory = Mount(scene.world, 4, completes=True), ROOT
+    await own.start()
+    for name in (b"own", b"a", b"b"):
+        directory = (await scene.world.run(own.process, own.vfs.lookup(caller(), directory, name))).ino
+    directory = (await scene.world.run(own.process, own.vfs.mkdir(caller(), directory, b"c", 0o777))).ino
     await scene.write("/other/file", b"content")
     await scene.call("POST", "/snapshots/other?name=brief&ttl=3")
-    await sleep(10)
-    await Program(scene.world, own, directory).make(b"unflushed", 1)
+    for name in (b"0", b"1", b"2", b"3", b"4", b"last"):
+        await sleep(0.2)
+        await Program(scene.world, own, directory).make(name, 1)
     own.pause(20)
     for path in ("own", "other"):
-        scene.world.loop.create_task(scene.call("PUT", f"/schedules/{path}?monthly=2"))
+        assert (await scene.call("PUT", f"/schedules/{path}?monthly=2")).status == 204
     await sleep(10)
     assert await snapshots(scene, path="/other") == ["monthly"]
-    await sleep(20)
+    assert await snapshots(scene, path="/own") == []
+    await sleep(50)
     name = (await snapshots(scene, "name"))[1]
-    assert (await scene.call("HEAD", f"/fs/own/.snapshots/{name}/unflushed")).status == 200
+    assert (await scene.call("HEAD", f"/fs/own/.snapshots/{name}/a/b/c/last")).status == 200
     await scene.call("DELETE", "/fs/other?recursive=true")
     await until(scene, "snapshots_overdue")
     await scene.call("DELETE", "/schedules/other")
