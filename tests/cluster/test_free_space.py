@@ -100,3 +100,15 @@ def test_a_full_cluster_frees_deleted_files_except_those_being_downloaded(on_dis
             assert dfs.df().available < 70 * MIB
             assert download.content == data
         wait_until(lambda: dfs.df().available > 150 * MIB, "the large file's space is back")
+
+
+@pytest.mark.parametrize("disks", [[(60, 1), (60, 1)], [(180, 3)]], ids=["own", "shared"])
+def test_automatic_snapshots_count_as_free_and_refuse_no_write(on_disks, disks):
+    with HttpNameNode(on_disks(disks).url) as dfs:
+        dfs.tee("/old/file", bytes([1]) * 45 * MIB, parents=True)
+        dfs.rm("/old", recursive=True)
+        wait_until(lambda: dfs.df().snapshot_bytes == 45 * MIB, "the snapshot is measured")
+        assert dfs.df().available / MIB == pytest.approx(60, rel=0.05)
+        dfs.write_bytes("/large", bytes([2]) * 25 * MIB)
+        assert fill(dfs) == pytest.approx(35, rel=0.15)
+        assert dfs.snapshots() == []

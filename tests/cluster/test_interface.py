@@ -47,7 +47,9 @@ def path_of(resource: web.AbstractResource | None) -> str:
     """With plain names for what is a pattern."""
     assert resource is not None
     return re.sub(
-        r"^(/fs|/browse|/tree|/ranges|/snapshots|/history|/projects|/quotas)\{path\}$", r"\1/{path}", resource.canonical
+        r"^(/fs|/browse|/tree|/ranges|/snapshots|/schedules|/history|/projects|/quotas)\{path\}$",
+        r"\1/{path}",
+        resource.canonical,
     )
 
 

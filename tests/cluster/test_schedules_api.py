@@ -10,7 +10,7 @@ from tests.cluster.test_history_api import Client
 
 @pytest.fixture
 def admin(make_cluster):
-    return Client(make_cluster(1, DFS_AUTO_SNAPSHOTS="true").url).with_token(rights="admin")
+    return Client(make_cluster(1).url).with_token(rights="admin")
 
 
 def kinds(client):
