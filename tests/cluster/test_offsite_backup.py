@@ -8,6 +8,7 @@ import posixpath
 import shutil
 import stat
 import subprocess
+import tempfile
 import uuid
 from collections.abc import Iterator
 from contextlib import suppress
@@ -23,13 +24,14 @@ from dfslib.client.trees import backup_state, copier
 from dfslib.client.trees.local_side import LocalSide
 from dfslib.runtime import logins
 from tests.cluster.admin_token import make_admin
-from tests.cluster.real_cluster import ROOT, Cluster
+from tests.cluster.exporter import Exporter
+from tests.cluster.real_cluster import ROOT, Cluster, wait_until
 from tests.cluster.test_documents import blocks, environment
-from tests.cluster.test_faithful_copies import as_root, change, entries, link_groups, rsync_differences
+from tests.cluster.test_faithful_copies import as_root, change, entries, exfat, link_groups, rsync_differences
 from tests.cluster.test_two_trees import dfs, ok, run
 from tests.deadline import DEADLINE_S
 
-__all__ = ["dfs", "run"]
+__all__ = ["dfs", "exfat", "run"]
 
 NAMES = ["a", "b", "c", "A", "new\nline", os.fsdecode(b"\xff")]
 TIME_NS = 10**18
@@ -243,6 +245,56 @@ def test_an_interrupted_first_run_is_resumed(backup):
     assert (result["comparison"], result["files"], result["skipped"]) == ("full", 1, 2)
 
 
+def test_a_killed_run_is_followed_by_one_with_a_newer_snapshot(backup, dfs, cluster):
+    backup.updated()
+    write(dfs, "/team/a", b"changed")
+    write(dfs, "/team/d/e/large", os.urandom(6 << 20))
+    command = [ROOT / "dfs.py", "sync", "-a", "--snapshot", "--delete", "--bwlimit", "64K", "dfs:/team", backup.word]
+    read = (backup.folder / "a").read_bytes if backup.remote is None else lambda: backup.remote.cat(f"{backup.path}/a")
+    with subprocess.Popen(command, env=environment(cluster.url)) as process:
+        try:
+            wait_until(lambda: read() == b"changed", "the first file is copied")
+        finally:
+            process.kill()
+    write(dfs, "/team/a", b"/team/a")
+    dfs.rm("/team/d/e", recursive=True)
+    assert backup.updated()["comparison"] == "full"
+
+
+@as_root
+def test_an_ordinary_user_and_read_only_directories(disk, run, dfs):
+    disk.updated()  # imports what is needed, which the user may be unable to read
+    for path in ("/team", "/team/d"):
+        dfs.chmod(path, 0o555)
+    with tempfile.TemporaryDirectory() as folder:
+        os.chown(folder, 65534, -1)
+        for old, new, comparison in (("e", "f", "full"), ("f", "g", "incremental"), ("g", "h", "incremental")):
+            dfs.rename(f"/team/d/{old}", f"/team/d/{new}")
+            write(dfs, "/team/a", new.encode())
+            os.seteuid(65534)
+            try:
+                result = run(
+                    "--url", dfs.url, "sync", "-a", "--snapshot", "--delete", "--json", "dfs:/team", f"{folder}/x"
+                )
+            finally:
+                os.seteuid(0)
+            top = Path(folder, "x")
+            assert (result.status, result.json["comparison"]) == (0, comparison), result.err
+            assert [str(path.relative_to(top)) for path in entries(top)] == ["a", "d", "d/b", f"d/{new}", f"d/{new}/c"]
+            assert ((top / "a").read_text(), stat.S_IMODE(top.stat().st_mode)) == (new, 0o555)
+
+
+def test_a_disk_that_ignores_case(run, dfs, exfat):
+    command = ("sync", "--snapshot", "--delete", "dfs:/team", "usb/copy")
+    write(dfs, "/team/d/name", b"first")
+    ok(run(*command))
+    dfs.rename("/team/d/name", "/team/d/NAME")
+    assert run(*command).status == 0
+    write(dfs, "/team/d/name", b"second")
+    assert "as one file" in run(*command).err
+    assert [(path.name, path.read_bytes()) for path in entries(exfat / "copy/d")] == [("NAME", b"first")]
+
+
 def test_a_killed_download_does_not_keep_its_directory(disk, dfs):
     disk.updated()
     (disk.folder / "d/e/.big.dfs-part").write_text("partial")
@@ -410,6 +462,21 @@ def test_changes_in_a_directory_that_was_unreadable_for_a_while(run, make_cluste
                 write(source, "/team/d/a", content)
             assert run("--url", home.url, "sync", "-a", "--snapshot", "dfs:/team", "disk").status == status
     assert (tmp_path / "disk/d/a").read_bytes() == b"2"
+
+
+def test_exports_are_named_and_left_empty(run, make_cluster, tmp_path):
+    home = make_cluster(1)
+    ok(run("--url", home.url, "mkdir", "/team"))
+    exporter = Exporter(home, "/team/laptop")
+    (exporter.root / "file").touch()
+    exporter.start()
+    try:
+        for command in ("snapshot create /team v1", "sync -a --snapshot dfs:/team disk"):
+            result = run("--url", home.url, "-q", *command.split())
+            assert (result.status, result.err) == (0, "dfs: exports are not included: /team/laptop\n")
+    finally:
+        exporter.stop()
+    assert entries(tmp_path / "disk") == [tmp_path / "disk/laptop"]
 
 
 def test_bad_arguments(disk, run, cluster, tmp_path):
