@@ -88,6 +88,7 @@ PARAMETERS: Final = {
     "holes": Parameter("number", "the number of bytes that were not sent and read as zeros"),
     "hourly": Parameter("number", "the number of hourly snapshots to keep; 0 stops them"),
     "id": Parameter("text", "a token's id"),
+    "only": Parameter("path", "look up only these relative paths, separated by //"),
     "limit": Parameter("number", "the maximum number of entries, up to 10000"),
     "max_bytes": Parameter("text", "the quota in bytes; in `/quotas`, `none` removes this limit"),
     "max_files": Parameter("text", "the quota in inodes of all types; in `/quotas`, `none` removes this limit"),
@@ -287,7 +288,7 @@ ENDPOINTS: Final = (
         f"{routes.TREE}/{{path}}",
         "List a directory and the directories that follow it, for copying a tree",
         trees.CONTENT_TYPE,
-        ("below", "after", "xattrs", "limit"),
+        ("below", "after", "xattrs", "limit", "only"),
     ),
     Endpoint(
         Who.CLIENT,

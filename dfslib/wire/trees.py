@@ -21,6 +21,8 @@ CHANGES_MAX: Final = 512
 FILE_BYTES_MAX: Final = 128 << 10
 """The largest content in a batch: the namenode packs files up to this size into shared blocks."""
 BODY_BYTES_MAX: Final = 8 << 20
+PATH_SEPARATOR: Final = b"//"
+"""Separates the paths in the parameter `only`, which requests those entries instead of listings."""
 
 
 class Action(enum.IntEnum):

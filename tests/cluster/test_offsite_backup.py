@@ -25,6 +25,7 @@ from dfslib.client.trees.local_side import LocalSide
 from dfslib.runtime import logins
 from tests.cluster.admin_token import make_admin
 from tests.cluster.exporter import Exporter
+from tests.cluster.plain_http import call
 from tests.cluster.real_cluster import ROOT, Cluster, wait_until
 from tests.cluster.test_documents import blocks, environment
 from tests.cluster.test_faithful_copies import as_root, change, entries, exfat, link_groups, rsync_differences
@@ -207,6 +208,29 @@ def test_an_incremental_run_lists_nothing_that_is_unchanged(backup, dfs, monkeyp
         if not one.startswith("/") or ("/tree/" in one and "?below" in one and "limit=" not in one)
     ] == []
     assert len(own_snapshots(dfs)) == 1
+
+
+def test_many_changes_take_few_requests(backup, dfs, monkeypatch):
+    paths = [f"/team/many/{number}/file" for number in range(20)] + [
+        f"/team/flat/{number:0200}" for number in range(20)
+    ]
+    for path in paths:
+        write(dfs, path, b"x")
+    backup.updated()
+    for path in paths[2:-2]:
+        write(dfs, path, b"longer")
+    dfs.rm(paths[-1])
+    sent, send = [], Transport.send
+    with monkeypatch.context() as patch:
+        patch.setattr(Transport, "send", lambda self, request: sent.append(request) or send(self, request))
+        assert backup.sync().json["files"] == 36
+    assert sum(one.method == "GET" and one.target.startswith("/tree/") for one in sent) <= 12
+    assert backup.updated()["files"] == 0
+
+
+@pytest.mark.parametrize("only", ["../x", "d/../a", "/a", "a//", ".snapshots", "a&below=d"])
+def test_lookups_stay_below_their_directory(disk, cluster, only):
+    assert call(cluster.url, "GET", f"/tree/team?only={only}").status == 400
 
 
 def test_attributes_and_renamed_directories_need_no_copy(backup, dfs):

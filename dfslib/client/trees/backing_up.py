@@ -304,6 +304,10 @@ class _Run:
             return copy_trees([(tree, self._b)], self._options, whole._replace(scope=Scope(changed)))
         altered = ChangedPaths(plan.altered)
         scope = Scope(changed, Base(plan.base.tree, altered, self._follow_renames(plan.base.tree, tree, plan, altered)))
+        lookups = changed.names_by_directory()
+        for side in (tree, self._b):
+            if isinstance(side, RemoteSide):
+                side.expect_lookups(lookups)
         summary = copy_trees([(tree, self._b)], self._options, whole._replace(may_empty=True, scope=scope))
         if self._options.archive and not summary.failed and whole.on_change is None and scope.has_missed_links():
             self._backup.notify("comparing the whole tree, to find the other names of a hard-linked file")

@@ -9,7 +9,8 @@ import os
 import posixpath
 import secrets
 import stat
-from collections.abc import Callable, Collection, Sequence
+from collections import OrderedDict
+from collections.abc import Callable, Collection, Mapping, Sequence
 from typing import Final
 
 import msgspec
@@ -22,16 +23,18 @@ from dfslib.client.operations import AttributeChange, Operations, name_before, q
 from dfslib.client.results import FileInfo, info_of_attr
 from dfslib.client.transport import HttpRequest, Repeat, Transport
 from dfslib.client.trees.sides import Side, Status, Xattrs, changed, is_portable
-from dfslib.model import CAPABILITY_XATTR, TYPE_BITS, FileType
+from dfslib.model import CAPABILITY_XATTR, SNAPSHOTS, TYPE_BITS, FileType
 from dfslib.security.acl import ACCESS_XATTR, ACL_XATTRS
 from dfslib.wire import routes
-from dfslib.wire.trees import CONTENT_TYPE, Action, Batch, Change, Listed, Metadata, Scan
+from dfslib.wire.trees import CONTENT_TYPE, PATH_SEPARATOR, Action, Batch, Change, Listed, Metadata, Scan
 from dfslib.wire.undecodable import UNDECODABLE
 
 _TYPES: Final = {bits: kind for kind, bits in TYPE_BITS.items()}
 _PAGE_GROWTH: Final = 8
 """A request costs about as much as this many entries. After a lookup, pages start at this size and grow by it."""
 _PAGE_MAX: Final = 1000
+_QUERY_BYTES: Final = 3000
+"""The encoded paths of one request. With the rest of the URL, they fit the 8 KiB that servers and proxies accept."""
 
 
 class _WithXattrs(FileInfo, frozen=True):
@@ -57,6 +60,8 @@ class RemoteSide:
         self._lists_xattrs = lists_xattrs
         self._read_ahead: dict[bytes, list[Listed]] = {}
         self._page_entries = _PAGE_MAX
+        self._expected: OrderedDict[str, Collection[str]] = OrderedDict()
+        self._looked_up: dict[bytes, list[Listed]] = {}
 
     def at(self, top: str) -> RemoteSide:
         """Return another tree of the same cluster."""
@@ -99,12 +104,39 @@ class RemoteSide:
                 self._read_ahead = page.following
                 return found
 
+    def expect_lookups(self, names: Mapping[str, Collection[str]]) -> None:
+        """Announce the lookups of a walk, by directory and in order, so that one request serves many."""
+        snapshots = os.fsdecode(SNAPSHOTS)
+        self._expected = OrderedDict(one for one in names.items() if one[1] and snapshots not in one[1])
+
+    def _look_ahead(self, first: str) -> None:
+        """Make the expected lookups from the directory `first` on, as many as fit a request."""
+        while next(iter(self._expected)) != first:
+            self._expected.popitem(last=False)
+        wanted: list[bytes] = []
+        size = 0
+        while self._expected:
+            directory, names = next(iter(self._expected.items()))
+            paths = [os.fsencode(posixpath.join(directory, name)) for name in names]
+            if (size := size + len(query(only=PATH_SEPARATOR.join(paths)))) > _QUERY_BYTES:
+                break
+            wanted += paths
+            del self._expected[directory]
+        if wanted:
+            self._looked_up = self._get(
+                query(only=PATH_SEPARATOR.join(wanted), xattrs=self._lists_xattrs), self.top
+            ).following
+
     def lookup(self, path: str, names: Collection[str]) -> dict[str, Status] | None:
         """Fetch short pages of the listing that start at the wanted names, and longer ones if these are close."""
+        self._page_entries = limit = _PAGE_GROWTH
+        if self._expected.get(path) == names:
+            self._look_ahead(path)
+        if (known := self._looked_up.pop(os.fsencode(path), None)) is not None:
+            return {name: _status_of(one) for one in known if (name := os.fsdecode(one.name)) in names}
         # Always send a request, which fails if the directory has become unreadable. No entry is named ".".
         wanted = sorted(map(os.fsencode, names or ["."]), reverse=True)
         found: dict[str, Status] = {}
-        self._page_entries = limit = _PAGE_GROWTH
         while wanted:
             try:
                 page = self._page(os.fsencode(path), name_before(wanted[-1]), limit if len(wanted) > 1 else 1)
@@ -123,7 +155,9 @@ class RemoteSide:
 
     def _page(self, path: bytes, after: bytes | None, limit: int) -> Scan:
         text = query(below=path or None, after=after, xattrs=self._lists_xattrs, limit=limit < _PAGE_MAX and limit)
-        place = self.place(os.fsdecode(path))
+        return self._get(text, self.place(os.fsdecode(path)))
+
+    def _get(self, text: str, place: str) -> Scan:
         answer = self.operations.transport.send(
             HttpRequest("GET", remote_paths.target(self.top, text, routes.TREE), filename=place)
         )

@@ -48,6 +48,11 @@ class ChangedPaths:
         """Whether the path, or a directory above it, was added or removed."""
         return any(one in self._subtrees for one in (path, *above(path), ""))
 
+    def names_by_directory(self) -> dict[str, Collection[str]]:
+        """Return `names_in` of the directories that lead to a change, in the order of a walk."""
+        directories = sorted(self._names, key=lambda path: path.split("/"))
+        return {path: self._names[path] for path in directories if not self.is_replaced(path)}
+
     def names_in(self, directory: str) -> Collection[str] | None:
         """Return the names in a directory that changed or lead to a change, or None if any may have changed."""
         return None if self.is_replaced(directory) else self._names.get(directory, ())

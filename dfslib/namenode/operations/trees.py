@@ -236,6 +236,27 @@ class ScanTree(Query[Scan], frozen=True):
         return Scan(entries, more, following)
 
 
+class FindEntries(Query[Scan], frozen=True):
+    """Look up names in directories below `inode`, and return what exists as `following`.
+
+    The answer lacks the directories that cannot be listed, and those that exceed its budget.
+    """
+
+    inode: ByPath
+    names: Mapping[bytes, Sequence[bytes]]
+    with_xattrs: bool
+
+    def read(self, txn: ReadTxn) -> Scan:
+        tree, scanner = _Tree(txn, self.inode), _Scanner(txn, self.with_xattrs, None)
+        found: dict[bytes, list[Listed]] = {}
+        for path, names in self.names.items():
+            with suppress(AccessDenied, Exported, NotFound, NotADirectory):  # a listing reports the error
+                if (entries := scanner.named(tree.directory(path), names)) is None:
+                    break
+                found[path] = entries
+        return Scan([], False, found)
+
+
 class _Scanner:
     """Lists directories until the budget of one answer is used up."""
 
@@ -243,6 +264,25 @@ class _Scanner:
         self._txn = txn
         self._with_xattrs = with_xattrs
         self._left: float = _SCAN_ENTRIES if limit is None else min(limit + 1, _SCAN_ENTRIES)  # the directory costs 1
+
+    def named(self, directory: InodeId, names: Sequence[bytes]) -> list[Listed] | None:
+        """Return the entries that have these names, or None if the budget is used up. Raises as `page`."""
+        require_entries(self._txn, directory)
+        next(iter(records.scan_dentries(self._txn, directory, b"")), None)  # needs the permission to list it
+        found = []
+        for name in names:
+            if self._left <= 0:
+                return None
+            if (attr := Named(directory, name).entry(self._txn).attr) is not None:
+                found.append(self._listed(name, attr))
+        return found
+
+    def _listed(self, name: bytes, attr: Attr) -> Listed:
+        xattrs = list_xattrs(self._txn, attr.ino) if self._with_xattrs else None
+        self._left -= 1
+        if xattrs:
+            self._left -= sum(len(key) + len(value) for key, value in xattrs.items()) / _XATTR_BYTES_PER_ENTRY
+        return Listed(name, attr, xattrs)
 
     def page(self, directory: InodeId, after: bytes = b"") -> tuple[list[Listed], bool]:
         """Return a directory's entries after the name `after`, as far as the budget allows, and whether more follow.
@@ -255,11 +295,7 @@ class _Scanner:
         for entry in records.scan_entries(self._txn, directory, after):
             if self._left <= 0:
                 return found, True
-            xattrs = list_xattrs(self._txn, entry.attr.ino) if self._with_xattrs else None
-            found.append(Listed(entry.name, entry.attr, xattrs))
-            self._left -= 1
-            if xattrs:
-                self._left -= sum(len(name) + len(value) for name, value in xattrs.items()) / _XATTR_BYTES_PER_ENTRY
+            found.append(self._listed(entry.name, entry.attr))
         return found, False
 
     def read_ahead(self, tree: _Tree, path: bytes, found: dict[bytes, list[Listed]]) -> None:

@@ -12,7 +12,7 @@ from aiohttp import web
 from msgspec.structs import replace
 
 from dfslib.errors import InvalidArgument, NotSupported
-from dfslib.model import FILE_SIZE_MAX, Attr, BlockRef, FileType, InodeId, Origin, User
+from dfslib.model import FILE_SIZE_MAX, SNAPSHOTS, Attr, BlockRef, FileType, InodeId, Origin, User
 from dfslib.namenode.access.admission import payer_of
 from dfslib.namenode.access.limits import Limits
 from dfslib.namenode.access.permissions import READ, require
@@ -26,7 +26,14 @@ from dfslib.namenode.operations.once import check_request_id
 from dfslib.namenode.operations.places import ByPath, followed
 from dfslib.namenode.operations.service import Service
 from dfslib.namenode.operations.targets import naming
-from dfslib.namenode.operations.trees import ApplyBatch, FindData, FindReplication, ScanTree, check_relative
+from dfslib.namenode.operations.trees import (
+    ApplyBatch,
+    FindData,
+    FindEntries,
+    FindReplication,
+    ScanTree,
+    check_relative,
+)
 from dfslib.transfer.answers import answer_json
 from dfslib.transfer.body import pieces
 from dfslib.wire import routes, trees
@@ -61,8 +68,13 @@ class TreeRoutes:
         with naming(target.text):
             check_relative(path := params.raw("below") or b"")
             after, limit = params.entry_name("after"), params.number("limit", 1, 10_000)
-            scan = ScanTree(ByPath(target, followed), path, after, params.flag("xattrs"), limit)
-            found = opened.look(scan)
+            top, with_xattrs = ByPath(target, followed), params.flag("xattrs")
+            if (only := params.raw("only")) is None:
+                found = opened.look(ScanTree(top, path, after, with_xattrs, limit))
+            elif path or after or limit:
+                raise InvalidArgument("'only' cannot be combined with 'below', 'after' or 'limit'")
+            else:
+                found = opened.look(FindEntries(top, _names_by_directory(only), with_xattrs))
         return web.Response(body=msgspec.msgpack.encode(found), content_type=trees.CONTENT_TYPE)
 
     async def ranges(self, request: web.Request) -> web.Response:
@@ -167,3 +179,15 @@ def _makes_directory(change: trees.Change) -> bool:
     Such a change may be in several batches, and a later SET gives the directory its attributes.
     """
     return change.action is trees.Action.MAKE and change.type is FileType.DIRECTORY
+
+
+def _names_by_directory(paths: bytes) -> dict[bytes, list[bytes]]:
+    """Parse the parameter `only`. Raises InvalidArgument or NameTooLong."""
+    names: dict[bytes, list[bytes]] = {}
+    for path in paths.split(trees.PATH_SEPARATOR):
+        check_relative(path or b".")
+        directory, _, name = path.rpartition(b"/")
+        if name == SNAPSHOTS:
+            raise InvalidArgument("only a listing shows whether an entry is named .snapshots")
+        names.setdefault(directory, []).append(name)
+    return names
