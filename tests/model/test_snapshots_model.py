@@ -274,7 +274,7 @@ class World:
         live, search, purged = self.copy_of(), self.engine.read(partial(purging.Search, names=path)), set()
         while not search.is_done:
             for ino in self.engine.read(search.step):
-                await self.engine.transact(partial(purging.purge, ino=ino))
+                await self.engine.transact(partial(purging.purge, files=[ino]))
                 purged.add(ino)
         assert doomed <= purged
         assert self.copy_of() == live

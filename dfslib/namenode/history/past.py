@@ -24,6 +24,7 @@ class Past:
     def __init__(self, txn: ReadTxn, snapshot: Snapshot) -> None:
         self._txn = txn
         self.snapshot: Final = snapshot
+        self._last_unchanged = b""
 
     @property
     def number(self) -> int:
@@ -33,7 +34,15 @@ class Past:
         if keys.owner(key) > self.snapshot.last_inode:
             return None
         row = next(rows.scan(self._txn, key, self.snapshot.generation), None)
-        return self._txn.get(key) if row is None else row.value
+        if row is not None:
+            return row.value
+        self._last_unchanged = key
+        return self._txn.get(key)
+
+    def is_unchanged(self, ino: InodeId) -> bool:
+        """Return whether a file still has its inode and its pages. This is free right after reading that inode."""
+        key = keys.inode(ino)
+        return key == self._last_unchanged or next(rows.scan(self._txn, key, self.snapshot.generation), None) is None
 
     def scan(self, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
         """Scan keys of one inode. `end` must be the end of a prefix."""

@@ -97,8 +97,15 @@ def _walk(txn: ReadTxn, directory: InodeId, names: Sequence[bytes]) -> records.D
     return found
 
 
-def purge(txn: Txn, ino: InodeId) -> bool:
-    """Remove a file that is not a directory from all snapshots, under all its names. Return whether any had it."""
+def purge(txn: Txn, files: Sequence[InodeId]) -> int:
+    """Remove non-directories from all snapshots, under all their names, and return how many were in any."""
+    if count := sum(_purge_file(txn, ino) for ino in files):
+        head = table.get_head(txn)
+        table.put_head(txn, replace(head, purges=head.purges + 1))
+    return count
+
+
+def _purge_file(txn: Txn, ino: InodeId) -> bool:
     inode = _versions(txn, keys.inode(ino))
     if not _hide(txn, inode, [row for row in inode.rows if row.value is not None], inode.live is not None):
         return False

@@ -150,6 +150,8 @@ class _Aliases:
         if (past := self._past(slot)) is None:
             found = self._shown_in(ino).find(rest) if kind == keys.DENTRIES else None
             return None if found is None else _top_entry(found, ino)
+        if kind in (keys.CHUNKS, keys.PAGE_LISTS) and past.is_unchanged(ino):
+            return self._txn.get(_owned_by(ino, key))
         if kind == keys.CHUNKS:
             page = self._content(past, attr).page(keys.page_start(key))
             return records.encode(page) if page else None
@@ -173,6 +175,11 @@ class _Aliases:
             labelled = self._shown_in(ino).labelled(table.read_all(self._txn)) if kind == keys.DENTRIES else {}
             entries = ((keys.dentry(attr.ino, label), _top_entry(one, ino)) for label, one in labelled.items())
             yield from sorted(entry for entry in entries if start <= entry[0] < end)
+        elif kind == keys.CHUNKS and past.is_unchanged(ino):
+            live_end = _owned_by(ino, end) if end < whole else prefix_end(keys.chunks(ino))
+            yield from (
+                (_owned_by(number, key), value) for key, value in self._txn.scan(_owned_by(ino, start), live_end)
+            )
         elif kind == keys.CHUNKS:
             first = keys.page_start(start) if len(start) > keys.OWNER_END else 0
             for at, page in self._content(past, attr).scan(

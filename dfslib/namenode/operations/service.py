@@ -149,6 +149,7 @@ class Service:
         self._programs = programs
         self._reclaim = reclaim
         self.audit: Final = audit
+        self._thread_turn = asyncio.Lock()
         self._settling: set[asyncio.Task[None]] = set()
 
     async def run(self, operation: Operation, context: Context) -> Outcome:
@@ -298,15 +299,21 @@ class Service:
 
     def look(self, query: Query[T], context: Context) -> T:
         """Authorise a query and return its answer from one snapshot. Raises the query's errors."""
-        gate = self._gate
-        if gate is None:
-            return self._engine.read(query.read)
+        return self._observed(query, context, self._engine.read(partial(self._answer, query, context)))
 
-        def read(txn: ReadTxn) -> T:
-            gate.authorise(txn, query, context)
-            return gate.read(txn, query, context)
+    async def look_in_thread(self, query: Query[T], context: Context) -> T:
+        """Like `look`, for a listing in a snapshot, which may have to skip any number of newer entries."""
+        async with self._thread_turn:
+            answer = await asyncio.to_thread(self._engine.read, partial(self._answer, query, context))
+        return self._observed(query, context, answer)
 
-        answer = self._engine.read(read)
+    def _answer(self, query: Query[T], context: Context, txn: ReadTxn) -> T:
+        if self._gate is None:
+            return query.read(txn)
+        self._gate.authorise(txn, query, context)
+        return self._gate.read(txn, query, context)
+
+    def _observed(self, query: Query[T], context: Context, answer: T) -> T:
         if self.audit is not None and context.session:
             self.audit.observe(query, answer)
         return answer

@@ -12,7 +12,7 @@ from itertools import islice
 from typing import Final, TypeVar
 
 from dfslib.errors import InvalidArgument
-from dfslib.model import Attr, Entry, Extent, FileType, InodeId
+from dfslib.model import Attr, Entry, Extent, FileType, InodeId, is_in_snapshot
 from dfslib.namenode.metadata.engine import MetadataEngine, ReadTxn
 from dfslib.namenode.namespace import content, records
 from dfslib.namenode.namespace.resolved_file import ResolvedFile
@@ -37,6 +37,7 @@ class Steps:
     def __init__(self, engine: MetadataEngine) -> None:
         self._engine = engine
         self._turn = asyncio.Lock()
+        self._thread_turn = asyncio.Lock()
 
     async def list_entries(
         self, directory: InodeId, after: bytes, limit: int | None = None
@@ -51,10 +52,14 @@ class Steps:
             return list(islice(records.scan_entries(txn, directory, after), size))
 
         while size := ENTRIES if limit is None else min(ENTRIES, limit):
-            async with self._turn:
-                found = self._engine.read(read)
-                if len(found) == size:
-                    await asyncio.sleep(0)
+            if is_in_snapshot(directory):  # it may have to skip any number of newer entries
+                async with self._thread_turn:
+                    found = await asyncio.to_thread(self._engine.read, read)
+            else:
+                async with self._turn:
+                    found = self._engine.read(read)
+                    if len(found) == size:
+                        await asyncio.sleep(0)
             if found:
                 yield found
             if len(found) < size:

@@ -48,6 +48,7 @@ from dfslib.wire.session import (
     Answer,
     CancelLock,
     Close,
+    Entries,
     Failure,
     GetLock,
     Goodbye,
@@ -291,8 +292,8 @@ class SessionRoutes:
         try:
             with nullcontext() if waits else session.changing():
                 result = await self._requests.change(session, seq, request.operation)
-            # A long layout is read again on a retry. Keeping it could evict answers that cannot be reproduced.
-            (session.send if isinstance(result, Layout) else session.answer)(Answer(seq, result))
+            # A layout or listing is read again on a retry. Keeping it could evict answers that cannot be reproduced.
+            (session.send if isinstance(result, Layout | Entries) else session.answer)(Answer(seq, result))
         except Undecided:  # with no answer, the mount retries under the same number, so it is applied once
             if session.connection is not None:
                 session.connection.abort(b"this namenode can no longer commit")

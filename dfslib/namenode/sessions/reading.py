@@ -45,6 +45,8 @@ _ANSWER_BYTES: Final = wire.FRAME_MAX - 1024
 """The budget for the variable part of an answer; the rest is for fixed fields. An oversized frame ends the connection.
 """
 _ENTRIES_MAX: Final = 512
+_SNAPSHOT_ENTRIES_MAX: Final = 128
+"""An entry of a snapshot costs about four times as much to read."""
 _EXTENTS_WITH_OPEN: Final = 64
 _READ_AHEAD: Final = 1 << 20
 """Files up to this size are often opened in sequence, so their layouts are sent ahead. A larger one is worth a request.
@@ -57,6 +59,10 @@ _SMALL_FILE: Final = 256 << 20
 
 def _is_small_file(attr: Attr) -> bool:
     return attr.type is FileType.FILE and attr.size <= _READ_AHEAD
+
+
+def _listing(request: wire.ReadDirectory, entries_max: int = _ENTRIES_MAX) -> ReadDirectory:
+    return ReadDirectory(request.ino, request.after, max(1, min(request.limit, entries_max)))
 
 
 class Reading:
@@ -139,8 +145,14 @@ class Reading:
         return wire.Attributes(attr)
 
     def read_directory(self, session: Session, request: wire.ReadDirectory) -> wire.Entries:
-        limit = max(1, min(request.limit, _ENTRIES_MAX))
-        page = self._look(session, ReadDirectory(request.ino, request.after, limit))
+        return self._listed(session, request, self._look(session, _listing(request)))
+
+    async def read_snapshot_directory(self, session: Session, seq: int, request: wire.ReadDirectory) -> wire.Entries:
+        session.leases.grant([request.ino])  # first, so that deleting the snapshot meanwhile waits for this mount
+        query = _listing(request, _SNAPSHOT_ENTRIES_MAX)
+        return self._listed(session, request, await self._service.look_in_thread(query, session.looking))
+
+    def _listed(self, session: Session, request: wire.ReadDirectory, page: Page) -> wire.Entries:
         if session.who.path and (leading := self._entries.ancestor_entries(request.ino, session.who)) is not None:
             page = Page([entry for entry in leading if entry.name > request.after], more=False)
         session.leases.grant(entry.attr.ino for entry in page.entries)

@@ -79,6 +79,7 @@ class Requests:
         }
         self._changes: Mapping[type, Callable[[Session, int, Any], Awaitable[wire.Result]]] = {
             wire.GetLayout: lambda session, seq, request: reading.long_layout(session, request),
+            wire.ReadDirectory: reading.read_snapshot_directory,
             wire.Open: self._open_shared,
             wire.Resolve: self._resolve,
             wire.SetAttr: self._set_attr,
@@ -156,7 +157,9 @@ class Requests:
         finally:  # a mount also caches the absence of a name
             self._sessions.leases.grant_read(session, files, name=(request.parent, request.name))
 
-    def _read_directory(self, session: Session, request: wire.ReadDirectory) -> wire.Entries:
+    def _read_directory(self, session: Session, request: wire.ReadDirectory) -> wire.Entries | None:
+        if is_in_snapshot(request.ino):
+            return None
         answer = self._reading.read_directory(session, request)
         self._sessions.leases.grant_read(session, answer.files, listing=request.ino)
         return answer

@@ -70,7 +70,9 @@ class TreeRoutes:
             after, limit = params.entry_name("after"), params.number("limit", 1, 10_000)
             top, with_xattrs = ByPath(target, followed), params.flag("xattrs")
             if (only := params.raw("only")) is None:
-                found = opened.look(ScanTree(top, path, after, with_xattrs, limit))
+                scan, context = ScanTree(top, path, after, with_xattrs, limit), Context(who=opened.who)
+                is_snapshot = SNAPSHOTS in (*target.path.names, *path.split(b"/"))
+                found = await self._service.look_in_thread(scan, context) if is_snapshot else opened.look(scan)
             elif path or after or limit:
                 raise InvalidArgument("'only' cannot be combined with 'below', 'after' or 'limit'")
             else:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import time
 from base64 import urlsafe_b64decode, urlsafe_b64encode
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from functools import partial
 from typing import Final
 
@@ -13,12 +13,11 @@ import msgspec
 from aiohttp import web
 
 from dfslib.errors import InvalidArgument, NotADirectory, NotFound, Stale
-from dfslib.model import InodeId
 from dfslib.namenode.history import purging, table
 from dfslib.namenode.history.restoring import Position
 from dfslib.namenode.http.files.parsing import open_path, to_of
 from dfslib.namenode.http.history.versions import Version, Versions, by_names
-from dfslib.namenode.metadata.engine import MetadataEngine, Txn
+from dfslib.namenode.metadata.engine import MetadataEngine
 from dfslib.namenode.operations.by_path.paths import ClientPath, Paths
 from dfslib.namenode.operations.context import Context
 from dfslib.namenode.operations.service import Service
@@ -154,7 +153,7 @@ class HistoryChangeRoutes:
                 purge = _Purge(self._engine.read(partial(purging.Search, names=path.target.path.names)))
             while not purge.search.is_done and self._monotonic() < now_s + _REQUEST_S:
                 if files := self._engine.read(purge.search.step):
-                    purge.count(await self._engine.transact(partial(_purge_all, files)))
+                    purge.count(await self._engine.transact(partial(purging.purge, files=files)))
                 await asyncio.sleep(0)
         if not purge.search.is_done:
             self._suspend(raw, purge)
@@ -166,13 +165,6 @@ class HistoryChangeRoutes:
         self._purges[path] = self._monotonic(), purge
         if len(self._purges) > _PURGES_MAX:
             del self._purges[next(iter(self._purges))]
-
-
-def _purge_all(files: Sequence[InodeId], txn: Txn) -> int:
-    if count := sum(purging.purge(txn, ino) for ino in files):
-        head = table.get_head(txn)
-        table.put_head(txn, msgspec.structs.replace(head, purges=head.purges + 1))
-    return count
 
 
 def _parse_token(params: Params) -> _Token | None:
