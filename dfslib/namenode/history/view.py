@@ -56,7 +56,7 @@ class SnapshotView:
         return value
 
     def scan(self, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
-        if start[0] in _KINDS and _ALIAS <= start[1:2] < _EXPORT:
+        if _ALIAS <= start[1:2] < _EXPORT and start[0] in _KINDS:
             return self._snapshots().scan(start, end)
         if start[:1] == keys.REFERENCES and _ALIAS <= start[_REFERRER] < _EXPORT:
             return self._snapshots().references(start)

@@ -11,6 +11,8 @@ import pytest
 
 from dfslib.errors import NoSpace, NotPermitted, Unavailable
 from dfslib.model import ROOT, BlockId, BlockRef, Extent, FileType, InodeId, NodeId
+from dfslib.namenode.history.engine import TreeEngine
+from dfslib.namenode.history.table import Kind, Snapshot
 from dfslib.namenode.metadata.engine import KEY_MAX, ReadTxn, Txn
 from dfslib.namenode.metadata.hash_chain import OWN_KEYS
 from dfslib.namenode.namespace.attrs import AttrChange
@@ -26,10 +28,12 @@ from dfslib.namenode.operations.mount_requests import Follow, followed
 from dfslib.namenode.operations.names import Create, CreateUnnamed, Link, MakeDirectories, RemovalKind, Remove, Rename
 from dfslib.namenode.operations.operation import Done, Operation, Query
 from dfslib.namenode.operations.places import ByNumber, ByPath, Named, file_or_new
+from dfslib.namenode.operations.principal import ANYBODY
 from dfslib.namenode.operations.projects import Limit, MakeProjectDirectory, RemoveProject, RemoveQuota, SetProject
 from dfslib.namenode.operations.queries import GetAttr
 from dfslib.namenode.operations.recalls import Change, Held
 from dfslib.namenode.operations.service import Service
+from dfslib.namenode.operations.snapshots import DeleteSnapshot, Progress, RestorePart, TakeSnapshot
 from dfslib.namenode.operations.targets import parse_target
 from dfslib.namenode.operations.trees import ApplyBatch
 from dfslib.namenode.operations.uploads import AbortUpload, BeginUpload, CommitUpload, WritePart
@@ -37,6 +41,7 @@ from dfslib.runtime.system import EXECUTOR
 from dfslib.security.acl import ACCESS_XATTR
 from dfslib.wire import session as wire
 from dfslib.wire import trees
+from dfslib.wire.snapshots import RestoreMode
 from tests.acls import acl_value
 from tests.fixtures.memory_engine import MemoryEngine
 
@@ -47,6 +52,8 @@ BLOCK = BlockId(77)
 UPLOAD = Upload(InodeId(4), b"digest")
 UPLOADED = ByPath(parse_target("/uploaded"), file_or_new)
 PROJECT = ByPath(parse_target("/project"), places.followed)
+TOP = ByPath(parse_target("/"), places.followed)
+FIRST = Snapshot(1, b"first", Kind.NAMED, ROOT, b"/", InodeId(0), InodeId(5), 0)
 
 PREPARED = [
     Create(Named(ROOT, b"one"), FILE),
@@ -55,6 +62,7 @@ PREPARED = [
     Write(ByNumber(ONE), [Extent(0, 9, BlockId(5))], deferred=Deferred(BlockId(5), b"some data")),
     BeginUpload(UPLOADED, UPLOAD.digest, None, False),
     MakeProjectDirectory(PROJECT, 10, None),
+    TakeSnapshot(TOP, b"first", 0, ANYBODY),
 ]
 EXAMPLES: dict[type[Operation], Operation] = {
     Create: Create(Named(ROOT, b"new"), FILE),
@@ -89,6 +97,18 @@ EXAMPLES: dict[type[Operation], Operation] = {
     MakeProjectDirectory: MakeProjectDirectory(ByPath(parse_target("/made"), places.followed), 10, None),
     RemoveQuota: RemoveQuota(PROJECT),
     RemoveProject: RemoveProject(PROJECT, list),
+    TakeSnapshot: TakeSnapshot(TOP, b"second", 0, ANYBODY),
+    DeleteSnapshot: DeleteSnapshot(TOP.target, b"first"),
+    RestorePart: RestorePart(
+        ByPath(parse_target("/.snapshots/first/one"), places.unfollowed),
+        FIRST,
+        ByPath(parse_target("/restored"), places.unfollowed),
+        False,
+        RestoreMode.KEEP,
+        None,
+        ANYBODY,
+        Progress(),
+    ),
     ApplyBatch: ApplyBatch(
         ByPath(parse_target("/"), places.followed),
         None,
@@ -136,8 +156,8 @@ def revoke(txn: Txn) -> None:
     txn.put(REVOKED, b"")
 
 
-async def prepared() -> MemoryEngine:
-    engine = MemoryEngine(EXECUTOR)
+async def prepared() -> TreeEngine:
+    engine = TreeEngine(MemoryEngine(EXECUTOR))
     await engine.transact(lambda txn: make_root(txn, 1))
     service = Service(engine, itertools.count(1000).__next__, lambda: 1)
     for operation in PREPARED:
