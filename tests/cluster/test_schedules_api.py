@@ -89,3 +89,11 @@ def test_no_snapshot_is_taken_while_they_are_off(admin):
     admin.remove("/two")
     assert admin.ok("GET", "/schedules/").json()["auto"] is False
     assert kinds(admin) == ["delete"]
+
+
+def test_the_root_can_have_a_schedule(admin):
+    admin.ok("PUT", "/schedules/", monthly=1)
+    wait_until(lambda: kinds(admin) == ["monthly"], "the first snapshot is taken")
+    assert [one["path"] for one in schedules(admin)] == ["/"]
+    admin.ok("DELETE", "/schedules/")
+    assert schedules(admin) == []

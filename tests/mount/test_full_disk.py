@@ -63,7 +63,8 @@ class Small(Cluster):
 @pytest.fixture(scope="module")
 def shared(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Small]:
     folder = tmp_path_factory.mktemp("small")
-    cluster = Small(folder, 2, DFS_GARBAGE_DELAY="0.1", DFS_LOG_COPIES="0")  # a log has the bytes of small writes
+    # A standby log would have the bytes of small writes, and snapshots those of the previous test.
+    cluster = Small(folder, 2, DFS_GARBAGE_DELAY="0.1", DFS_LOG_COPIES="0", DFS_AUTO_SNAPSHOTS="false")
     mounted: list[str] = []
     try:
         for server in cluster.datanodes:
