@@ -28,6 +28,8 @@ _PATHS_OF_BROWSERS: Final = (
     routes.SNAPSHOTS,
     routes.SCHEDULES,
     routes.HISTORY,
+    routes.PROJECTS,
+    routes.QUOTAS,
     routes.LOGIN,
 )
 _PATHS_OF_PROGRAMS: Final = (*_PATHS, routes.METRICS)

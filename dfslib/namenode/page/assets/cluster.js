@@ -5,9 +5,10 @@ import { waitingServers } from "./approvals.js";
 import { sentence } from "./dialogs.js";
 import { $, element } from "./elements.js";
 import { CHECKING, healthAfter, healthOf, showHealth } from "./health.js";
-import { login } from "./login-state.js";
+import { login, restarting } from "./login-state.js";
 import { size, when } from "./names.js";
 import { plots } from "./plots.js";
+import { showProjects } from "./quotas.js";
 import { ask } from "./requests.js";
 import { balance, datanodes, mounts, namenodes } from "./servers.js";
 import { checkLogin, isAdmin, seesEverything } from "./session.js";
@@ -16,11 +17,13 @@ import { update } from "./widgets.js";
 
 const EVERY_MS = 3000;
 const TIMEOUT_MS = 5000; // a namenode without a leader takes 3 s to say so
+const PROJECTS_EVERY_MS = 30_000; // listing thousands of projects is too slow for every poll
 const MOUNTS_SHOWN = 100;
 
 const view = $("cluster");
 const parts = Object.fromEntries(["approvals", "figures", "plots", "nodes", "balance", "namenodes", "mounts"].map((id) => [id, element("div", { id })]));
-view.append(...Object.values(parts), tokensCard);
+const projectsCard = element("section", { id: "projects", className: "card" });
+view.append(...Object.values(parts), projectsCard, tokensCard);
 tokensCard.hidden = true;
 showAccount();
 
@@ -31,6 +34,8 @@ let health = CHECKING;
 let healthAt = 0;
 /** What the lists for admins were last loaded for. They are not polled, because each request is audited. */
 let adminListsFor = null;
+/** Ends the list of projects. It is null while none is shown. */
+let projects = null;
 
 const card = (title, body) => element("section", { className: "card" }, element("h2", {}, title), body);
 const figure = (label, value, detail) => element("div", { className: "card" }, element("span", {}, label), element("b", {}, value), element("small", {}, detail));
@@ -68,12 +73,26 @@ function showAdminLists(cluster) {
   if (cluster.metadata.state === "open") loadTokens();
 }
 
+function beginProjects() {
+  projects = new AbortController();
+  const reload = showProjects(projectsCard, projects.signal);
+  const every = setInterval(() => { if (!document.hidden && !document.querySelector("dialog[open]")) reload(); }, PROJECTS_EVERY_MS);
+  projects.signal.addEventListener("abort", () => clearInterval(every));
+}
+
+function endProjects() {
+  projects?.abort();
+  projects = null;
+  projectsCard.replaceChildren();
+}
+
 function showView(cluster) {
   const get = (address) => ask("GET", address, { timeoutMs: TIMEOUT_MS });
   const isOpen = cluster.metadata.state === "open";
   const hasDetails = isOpen && seesEverything;
   update(parts.nodes, (isOpen || cluster.nodes.length > 0) && card("Datanodes", datanodes(cluster.nodes, poll)));
   update(parts.namenodes, cluster.group.namenodes.length > 0 && card("Namenodes", namenodes(cluster)));
+  if (isOpen && !projects) beginProjects();
   tokensCard.hidden = !(isAdmin && isOpen);
   fill("figures", async () => (isOpen ? figures(cluster, await get("cluster/df")) : []));
   fill("plots", async () => (hasDetails ? plots(await get("cluster/activity")) : []));
@@ -90,6 +109,7 @@ function clearView() {
 
 /** Requests the cluster's state. A pending request is never restarted, or frequent calls would hide a hanging namenode. */
 async function poll() {
+  if (restarting.aborted) return;
   if (Date.now() - healthAt > EVERY_MS + TIMEOUT_MS && health.tone === "good") health = CHECKING; // the tab was hidden or asleep
   showHealth(health, !view.hidden);
   if (isPolling || document.hidden) return;
@@ -107,6 +127,7 @@ async function poll() {
     health = healthAfter(failure);
     clearView();
   }
+  if (restarting.aborted) return;
   healthAt = Date.now();
   isPolling = false;
   timer = setTimeout(poll, EVERY_MS);
@@ -116,5 +137,6 @@ async function poll() {
 /** Reloads everything now and keeps polling. Call it when the view or the tab's visibility changes. */
 export function beginCluster() {
   adminListsFor = null;
+  if (view.hidden) endProjects();
   poll();
 }

@@ -17,6 +17,7 @@ const MEDIA = { image: "img", video: "video", audio: "audio", pdf: "iframe" };
 const BINARY = /[\0-\x08\x0e-\x1a]/; // escape sequences count as text, because logs contain them
 const TYPES = { file: "File", directory: "Folder", symlink: "Symbolic link" };
 
+/** `view` is a FolderView or, for a version that another list shows, `{path, signal, isPreview: true}`. */
 export function showDetails(view, entry) {
   const path = [...view.path, entry.id];
   const isFile = entry.type === "file";
@@ -38,7 +39,7 @@ export function showDetails(view, entry) {
     setFact(name, await load().catch(sentence));
   }
 
-  const action = (id, text, operation, className = "") => view.mayWrite && button({
+  const action = (id, text, operation, className = "") => button({
     id, className, onclick: async () => { if (await operation(view, [entry])) dialog.close(); },
   }, text);
   const { dialog, closed } = openDialog(
@@ -48,9 +49,9 @@ export function showDetails(view, entry) {
     element(
       "menu",
       {},
-      action("delete", "Delete", remove, "danger"),
-      action("rename", "Rename", rename),
-      action("move", "Move", move),
+      ...(view.mayWrite ? [action("delete", "Delete", remove, "danger"), action("rename", "Rename", rename), action("move", "Move", move)] : []),
+      Boolean(view.mayRestore) && action("restore", "Restore", () => view.restore([entry])),
+      !view.isPreview && entry.type !== "directory" && action("show-versions", "Versions", () => view.showVersions(entry)),
       // crypto.subtle exists only on HTTPS and localhost.
       isFile && crypto.subtle && entry.size <= CHECKSUM_MAX_BYTES
         && button({ id: "checksum", onclick: () => loadFact("SHA-256", () => checksum(path, closed)) }, "Checksum"),

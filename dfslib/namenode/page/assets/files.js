@@ -6,12 +6,17 @@ import { download } from "./downloads.js";
 import { acceptDrops, chosenItems } from "./dropped.js";
 import { $, button, element } from "./elements.js";
 import { Folder, lookUp } from "./folder.js";
+import { SNAPSHOTS, snapshotDepth } from "./history.js";
 import { icon } from "./icons.js";
 import { List } from "./list.js";
-import { address, byName, counted, folded, isWithin, shown, shownPath, typed, viewOf } from "./names.js";
+import { address, byName, counted, folded, shownPath, viewOf } from "./names.js";
 import { move, newFolder, remove, rename } from "./operations.js";
-import * as session from "./session.js";
+import { pastAt, showPast, showPlace } from "./place.js";
+import { FolderQuota } from "./quotas.js";
+import { restore } from "./restores.js";
+import { mayWriteTo } from "./session.js";
 import { upload } from "./uploads.js";
+import { showVersions } from "./versions.js";
 
 const bytesOf = (entry) => (entry.type === "file" ? entry.size : 0);
 const COMPARE = {
@@ -31,7 +36,17 @@ let lastOrder = { by: "name", descending: false };
 for (const node of document.querySelectorAll("[data-icon]")) node.prepend(icon(node.dataset.icon));
 
 /** Shows the folder at `path` until `signal` aborts. `visit` keeps the order, filter and position for Back and reload. */
-export const showFolder = (path, visit, signal) => new FolderView(path, visit, signal);
+export function showFolder(path, visit, signal) {
+  // A name `.snapshots` is taken to hold snapshots, until the namenode has said that it is an ordinary folder.
+  const assumed = path.indexOf(SNAPSHOTS);
+  const mistaken = new AbortController();
+  new FolderView(path, pastAt(path, assumed), visit, AbortSignal.any([signal, mistaken.signal]));
+  snapshotDepth(path, signal).then((depth) => {
+    if (depth === assumed || signal.aborted) return;
+    mistaken.abort();
+    new FolderView(path, pastAt(path, depth), visit, signal);
+  }, () => {}); // the view stays read-only, and its listing shows the failure
+}
 
 class FolderView {
   #visit;
@@ -42,17 +57,26 @@ class FolderView {
   #isLoading = true;
   #opening;
 
-  constructor(path, visit, signal) {
+  /** `past` is null outside snapshots (see place.js). */
+  constructor(path, past, visit, signal) {
     this.path = path;
     this.signal = signal;
-    this.mayWrite = session.mayWrite && isWithin(path, typed(session.path));
+    this.past = past;
+    this.mayWrite = !past && mayWriteTo(path);
+    this.mayRestore = Boolean(past?.source) && mayWriteTo(past.livePath);
     this.#visit = visit;
     lastOrder = visit.order ??= lastOrder;
     $("filter").value = visit.filter ??= "";
     this.#positionToRestore = visit.position;
-    this.#folder = new Folder(path, signal, () => this.#update());
+    const quota = !past && new FolderQuota(path, signal);
+    this.#folder = new Folder(path, signal, () => {
+      this.#update();
+      if (quota) quota.refresh();
+    });
     this.#list = new List($("rows"), this, signal);
-    this.#showPath();
+    showPlace(path, "files", !past);
+    showPast(past, signal);
+    $("files").classList.toggle("restorable", this.mayRestore);
     this.#listen();
     this.#update();
     if (!document.querySelector("dialog[open]")) $("rows").focus({ preventScroll: true });
@@ -76,6 +100,17 @@ class FolderView {
     showDetails(this, entry);
   }
 
+  /** Lists an entry's versions. Resolves to whether one was restored. */
+  showVersions({ id }) {
+    return showVersions([...this.past?.livePath ?? this.path, id], showDetails, this.signal);
+  }
+
+  /** Restores entries of this folder, which is in a snapshot. Resolves to whether that succeeded. */
+  restore(entries) {
+    const { livePath, source } = this.past;
+    return restore(entries.map(({ id, type }) => ({ path: [...livePath, id], type, source })), { signal: this.signal });
+  }
+
   onDraw() {
     const { rows, selected, position } = this.#list;
     if (!this.#positionToRestore) this.#visit.position = position;
@@ -86,14 +121,6 @@ class FolderView {
     $("rename-selected").disabled = selected.size !== 1;
     $("select-all").checked = selected.size > 0 && selected.size === rows.length;
     $("select-all").indeterminate = selected.size > 0 && selected.size < rows.length;
-  }
-
-  #showPath() {
-    const { path } = this;
-    const crumbs = ["Files", ...path.map(shown)].map((text, depth) =>
-      element("a", { href: viewOf(path.slice(0, depth)), ariaCurrent: depth === path.length ? "location" : null }, text));
-    $("crumbs").replaceChildren(...crumbs);
-    document.title = `${crumbs.at(-1).textContent} – DFS`;
   }
 
   /** Sorts and shows the entries. It starts from the previous order, which takes linear time after a small change. */
@@ -149,6 +176,7 @@ class FolderView {
 
   #whyEmpty() {
     const { entries, isComplete, error } = this.#folder;
+    if (error?.code === "ENOENT" && this.past) return ["warning", "This folder is not in a snapshot", "The snapshot may have expired or been deleted."];
     if (error?.code === "ENOENT") return ["warning", "This folder does not exist", "It may have been moved or deleted."];
     if (error) return ["warning", "Cannot list this folder", sentence(error) + (error.status < 500 ? "" : " Retrying…")];
     if (!isComplete) return ["spinner", "Loading…", ""];
@@ -156,7 +184,7 @@ class FolderView {
     return ["directory", "This folder is empty", this.mayWrite ? "Drop files or folders here, or choose Upload." : ""];
   }
 
-  /** Returns the commands. `key` is a shortcut, `button` an element id, and `writes` needs write access. */
+  /** Returns the commands. `key` is a shortcut, `button` an element id, `writes` needs write access, and `restores` a snapshot. */
   #commands() {
     const list = this.#list;
     const onTargets = (operation) => async () => {
@@ -172,6 +200,8 @@ class FolderView {
       { key: "/", text: "Filter", run: () => { list.selectAll(false); $("filter").focus(); } },
       { key: "I", text: "Show details", run: () => list.current && this.inspect(list.current) },
       { key: "D", text: "Download", button: "download-selected", run: onTargets(downloadTargets) },
+      { key: "V", text: "Show a file’s versions", run: () => list.current && list.current.type !== "directory" && this.showVersions(list.current) },
+      { key: "R", text: "Restore", button: "restore-selected", restores: true, run: onTargets((view, entries) => view.restore(entries)) },
       { key: "F2", text: "Rename", button: "rename-selected", writes: true, run: onTargets((view, entries) => entries.length === 1 && rename(view, entries)) },
       { key: "M", text: "Move", button: "move-selected", writes: true, run: onTargets(move) },
       { key: "Delete", text: "Delete", button: "delete-selected", writes: true, run: onTargets(remove) },
@@ -181,7 +211,7 @@ class FolderView {
       { button: "upload-folder", writes: true, run: () => $("chosen-folder").click() },
       { button: "archive", run: () => download(this.path, null) },
       { button: "select-all", run: () => list.selectAll($("select-all").checked) },
-    ].filter(({ writes }) => !writes || this.mayWrite);
+    ].filter(({ writes, restores }) => (!writes || this.mayWrite) && (!restores || this.mayRestore));
   }
 
   #showKeys() {

@@ -22,6 +22,7 @@ const PATHS = {
   download: "M12 4v12M7 11l5 5 5-5M4 16v4h16v-4",
   rename: "M4 20l1-5L16 4l4 4L9 19zM14 6l4 4",
   delete: "M4 7h16M9 7V4h6v3M6 7l1 13h10l1-13M10 11v5M14 11v5",
+  restore: "M4 5v5h5M4.5 10A8 8 0 1 1 5 15.5M12 8v4.5l3 1.5",
   close: "M6 6l12 12M18 6L6 18",
   more: "M5 12h.5M12 12h.5M19 12h.5",
   search: "M17 11a6 6 0 1 1-12 0 6 6 0 0 1 12 0zM15.5 15.5L20 20",

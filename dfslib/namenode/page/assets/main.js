@@ -1,14 +1,17 @@
-// Navigation. The URL's fragment selects the view: #/folder/subfolder or #cluster.
+// Navigation. The URL's fragment selects the view: #/folder, #deleted/folder, #snapshots/folder or #cluster.
 //
 // Each navigation aborts the signal of the previous view. That ends its requests, listeners and dialogs, so a late
 // answer cannot reach the next view.
 
 import { beginVisits, currentVisit } from "./visits.js";
 import { beginCluster } from "./cluster.js";
+import { showDeleted } from "./deleted.js";
 import { $ } from "./elements.js";
 import { showFolder } from "./files.js";
-import { login } from "./login-state.js";
+import { login, restarting } from "./login-state.js";
 import { split } from "./names.js";
+import { showPlace } from "./place.js";
+import { showSnapshots } from "./snapshots.js";
 
 let view = new AbortController();
 
@@ -16,14 +19,23 @@ function navigate() {
   view.abort();
   view = new AbortController();
   const place = location.hash.slice(1);
-  const current = place === "cluster" ? "cluster" : "files";
-  for (const name of ["files", "cluster"]) {
-    $(name).hidden = name !== current;
-    $(`to-${name}`).ariaCurrent = name === current ? "page" : null;
-  }
-  if (current === "cluster") document.title = "Cluster – DFS";
-  else showFolder(split(place), currentVisit(), view.signal);
+  const current = place.match(/^cluster$|^(deleted|snapshots)(?=\/)/)?.[0] ?? "files";
+  const isCluster = current === "cluster";
+  for (const name of ["files", "deleted", "snapshots", "cluster"]) $(name).hidden = name !== current;
+  $("place").hidden = isCluster;
+  $("to-files").ariaCurrent = isCluster ? null : "page";
+  $("to-cluster").ariaCurrent = isCluster ? "page" : null;
+  if (isCluster) document.title = "Cluster – DFS";
+  else if (current === "files") showFolder(split(place), currentVisit(), view.signal);
+  else showHistory(current, split(place.slice(current.length)), view.signal);
   beginCluster();
+}
+
+function showHistory(section, path, signal) {
+  showPlace(path, section);
+  (section === "deleted" ? showDeleted : showSnapshots)(path, signal);
+  signal.addEventListener("abort", () => $(section).replaceChildren());
+  if (!document.querySelector("dialog[open]")) $(section).focus({ preventScroll: true });
 }
 
 /** Keeps a held key or the second half of a double click from acting on whatever the first one opened. */
@@ -55,6 +67,7 @@ $("starting").remove();
 beginVisits(login.token?.id ?? "", () => $("files") !== null);
 ignoreRepeats();
 refuseStrayDrops();
+restarting.addEventListener("abort", () => view.abort());
 addEventListener("hashchange", navigate);
 document.addEventListener("visibilitychange", beginCluster);
 navigate();

@@ -42,11 +42,17 @@ export const typed = (text, folder = []) => resolve(text.startsWith("/") ? [] : 
 /** Returns whether `path` is `ancestor` or lies below it. */
 export const isWithin = (path, ancestor) => ancestor.every((name, index) => path[index] === name);
 
-/** Returns the URL of a file or directory. It is relative, because a proxy may serve the page below a prefix. */
-export const address = (path, query = "") => ["fs", ...path].join("/") + (query && `?${query}`);
+/** Returns the path in the fields `path` and `path_bytes` of an answer. */
+export const pathOf = (body) => (body.path_bytes ? split(body.path_bytes) : typed(body.path));
 
-/** Returns the URL of the view that lists a directory. */
-export const viewOf = (path) => `#/${path.join("/")}`;
+/** Returns the URL of a path below a route. It is relative, because a proxy may serve the page below a prefix. */
+export const urlOf = (route, path, query = "") => [route, ...path].join("/") + (query && `?${query}`);
+
+/** Returns the URL of a file or directory. */
+export const address = (path, query) => urlOf("fs", path, query);
+
+/** Returns the URL of a directory's view: "files", "deleted" or "snapshots". */
+export const viewOf = (path, section = "files") => `#${section === "files" ? "" : section}/${path.join("/")}`;
 
 function decodeOr(encoded, fallback) {
   try {

@@ -91,7 +91,7 @@ export function remove(view, entries) {
   return question(
     { title: `Delete ${subject(entries)}?`, verb: "Delete", isDangerous: true, signal: view.signal, act: (control) => run(control, removeOne) },
     entries.length > 1 && element("ul", {}, ...names.map((name) => element("li", {}, name))),
-    element("p", {}, `${hasFolder ? "Folders are deleted with everything in them. " : ""}This cannot be undone.`),
+    element("p", {}, `${hasFolder ? "Folders are deleted with everything in them. " : ""}Only what a snapshot has can be restored, under Deleted.`),
   );
 }
 

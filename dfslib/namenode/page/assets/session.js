@@ -4,6 +4,7 @@
 import { say } from "./dialogs.js";
 import { showLoginForm } from "./login.js";
 import { interrupted, login } from "./login-state.js";
+import { isWithin, typed } from "./names.js";
 
 /** Call after a 401 that did not come through requests.js. It never resolves if the login has ended. */
 export { checkLogin } from "./login-state.js";
@@ -12,10 +13,14 @@ export { checkLogin } from "./login-state.js";
 export const rights = login.token?.rights ?? (login.status === "unchecked" ? "ro" : "admin");
 /** The directory that the token is limited to, as text: "/" or "/team/docs". */
 export const path = login.token?.path ?? "/";
-export const mayWrite = rights !== "ro";
+/** The user that the token acts as, or null for root. */
+export const uid = login.token?.uid ?? null;
+/** Returns whether a path (see names.js) is within the token's directory. */
+export const mayReach = (target) => isWithin(target, typed(path));
+export const mayWriteTo = (target) => rights !== "ro" && mayReach(target);
 export const isAdmin = rights === "admin";
 /** Whether the login covers the whole tree as root, which activity, mounts and replica locations require. */
-export const seesEverything = path === "/" && login.token?.uid == null;
+export const seesEverything = path === "/" && uid === null;
 
 /** Continues to the address whose error page sent the user here to log in. */
 function followNext() {

@@ -6,16 +6,12 @@ import { button, element } from "./elements.js";
 import { logIn, login, withoutRestart } from "./login-state.js";
 import { when } from "./names.js";
 import { ask } from "./requests.js";
-import { badge, showNewToken, table, update, withCode } from "./widgets.js";
+import { badge, choice, labelled, showNewToken, table, update, withCode } from "./widgets.js";
 
 const DAY_S = 86400;
 const LIFETIMES = { [DAY_S]: "1 day", [30 * DAY_S]: "30 days", [365 * DAY_S]: "1 year", "": "Never" };
 
 export const tokensCard = element("section", { id: "tokens", className: "card" });
-
-const labelled = (text, control) => element("label", { className: "field" }, text, control);
-const choice = (name, options, chosen) => element("select", { name },
-  ...Object.entries(options).map(([value, text]) => element("option", { value, selected: value === chosen }, text)));
 
 /** Asks for a token's settings, creates it, shows it, and passes it to `use`. */
 function createToken(title, content, use) {

@@ -1,4 +1,4 @@
-// Building blocks of the cluster view and the login.
+// Building blocks of the views and the login.
 
 import { openDialog } from "./dialogs.js";
 import { button, element } from "./elements.js";
@@ -11,6 +11,12 @@ export function withData(node, data) {
 
 /** `tone`: "good", "warn", "bad" or "". */
 export const badge = (text, tone = "") => element("span", { className: `badge ${tone}` }, text);
+
+export const labelled = (text, control) => element("label", { className: "field" }, text, control);
+
+/** A drop-down list of `options`, which maps values to texts. */
+export const choice = (name, options, chosen) => element("select", { name },
+  ...Object.entries(options).map(([value, text]) => element("option", { value, selected: value === chosen }, text)));
 
 /** Splits a text into strings and, for the parts in backticks, code elements. */
 export const withCode = (text) => text.split("`").map((part, index) => (index % 2 ? element("code", {}, part) : part));

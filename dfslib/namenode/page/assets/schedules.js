@@ -1,0 +1,76 @@
+// The card with the snapshot schedules of a directory and its subdirectories, and the switch of automatic snapshots.
+
+import { question } from "./dialogs.js";
+import { button, element } from "./elements.js";
+import { askOrLogIn } from "./login-state.js";
+import { pathOf, shownPath, urlOf, when } from "./names.js";
+import { Records, rowActions, rowButton } from "./records.js";
+import { isAdmin } from "./session.js";
+import { badge, labelled, update } from "./widgets.js";
+
+const SERIES = { hourly: "Hourly", daily: "Daily", monthly: "Monthly" };
+const SUGGESTED = { hourly: 24, daily: 30, monthly: 6 };
+
+const text = (schedule) => shownPath(pathOf(schedule));
+
+function edit(path, schedule, signal) {
+  const fields = Object.keys(SERIES).map((name) => element("input", { name, type: "number", min: 0, step: 1, required: true, value: schedule[name] }));
+
+  async function act() {
+    if (!fields.some(({ value }) => value > 0)) throw new Error("Keep at least one snapshot.");
+    await askOrLogIn("PUT", urlOf("schedules", path, fields.map(({ name, value }) => `${name}=${Number(value)}`).join("&")));
+  }
+
+  return question({ title: `Schedule of ${shownPath(path)}`, verb: "Save", signal, act },
+    ...fields.map((field) => labelled(`${SERIES[field.name]} snapshots to keep`, field)),
+    element("p", { className: "faint" }, "Older snapshots beyond these numbers are deleted. With 0, that kind is no longer taken, and its snapshots stay."));
+}
+
+function remove(schedule, signal) {
+  const act = () => askOrLogIn("DELETE", urlOf("schedules", pathOf(schedule)));
+  return question({ title: `Remove the schedule of ${text(schedule)}?`, verb: "Remove", isDangerous: true, signal, act },
+    element("p", {}, "Its snapshots stay until you delete them."));
+}
+
+function switchAutomatic(isOn, signal) {
+  const act = () => askOrLogIn("PUT", `schedules/?auto=${isOn}`);
+  const word = isOn ? "on" : "off";
+  return question({ title: `Turn automatic snapshots ${word}?`, verb: `Turn ${word}`, isDangerous: !isOn, signal, act },
+    element("p", {}, `This applies to the whole cluster. ${isOn
+      ? "Deleted and overwritten data is then kept for up to a week, as far as space allows."
+      : "Deleted and overwritten files can then be restored only from named and scheduled snapshots."}`));
+}
+
+/** Returns the card. `onChange` is called after an edit, which can take or delete snapshots. */
+export function schedulesCard(path, signal, onChange) {
+  const thenReload = (operation) => async () => {
+    await operation();
+    records.reload();
+    onChange();
+  };
+  let own = null;
+  const automatic = element("p", { id: "automatic" });
+  const set = button({ id: "set-schedule", hidden: true, onclick: thenReload(() => edit(path, own ?? SUGGESTED, signal)) }, "Set schedule");
+
+  async function load(loading) {
+    const { auto, schedules } = await askOrLogIn("GET", urlOf("schedules", path), { signal: loading });
+    own = schedules.find((one) => pathOf(one).join("/") === path.join("/"));
+    set.hidden = !isAdmin;
+    update(automatic, element("span", {}, "Automatic snapshots of the whole cluster ", auto ? badge("On", "good") : badge("Off", "warn")),
+      isAdmin && button({ id: "switch-automatic", onclick: thenReload(() => switchAutomatic(!auto, signal)) }, auto ? "Turn off" : "Turn on"));
+    return { items: schedules };
+  }
+
+  const cells = (schedule) => [
+    element("span", { className: "name" }, text(schedule), schedule.overdue && badge("Overdue", "warn")),
+    ...Object.keys(SERIES).map((name) => schedule[name].toLocaleString()),
+    element("span", {}, schedule.last_ns ? when(schedule.last_ns / 1e9) : "Not yet", schedule.problem && element("span", { className: "name error" }, schedule.problem)),
+    isAdmin ? rowActions(
+      rowButton("Edit", text(schedule), thenReload(() => edit(pathOf(schedule), schedule, signal))),
+      rowButton("Remove", text(schedule), thenReload(() => remove(schedule, signal)), "danger"),
+    ) : "",
+  ];
+  const heads = ["Folder", ...Object.values(SERIES), "Last run", ""];
+  const records = new Records({ heads, noun: "schedule", empty: "This folder and its subfolders have no schedule of their own.", load, cells, text, signal });
+  return element("section", { id: "schedules", className: "card" }, element("header", {}, element("h2", {}, "Schedules"), set), automatic, records.node);
+}
