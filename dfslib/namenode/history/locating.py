@@ -65,6 +65,13 @@ class Locator:
                 return found
         raise NotFound(f"no snapshot named {label.decode('utf-8', 'replace')!r} contains this path")
 
+    def label(self, snapshot: Snapshot) -> bytes:
+        """Return the shortest label for which `find` returns this snapshot."""
+        with suppress(NotFound):
+            if self.find(snapshot.name).generation == snapshot.generation:
+                return snapshot.name
+        return snapshot.label_with_id
+
     def _shown_at(self, depth: int) -> Shown | None:
         if depth not in self._shown:
             directory = self._directories[depth]

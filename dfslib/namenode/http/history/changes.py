@@ -12,7 +12,7 @@ from typing import Final
 import msgspec
 from aiohttp import web
 
-from dfslib.errors import InvalidArgument, NotADirectory, NotFound, Stale
+from dfslib.errors import DfsError, InvalidArgument, NotADirectory, NotFound, Stale
 from dfslib.namenode.history import purging, table
 from dfslib.namenode.history.restoring import Position
 from dfslib.namenode.http.files.parsing import open_path, to_of
@@ -87,7 +87,14 @@ class HistoryChangeRoutes:
             saved_as = None
             if op == "rollback" and token is None:
                 saved_as = await self._save(request, path, versions, source)
-            body = await self._restore(request, path, params, source, mode, token.position if token else None)
+            try:
+                body = await self._restore(request, path, params, source, mode, token.position if token else None)
+            except DfsError as error:
+                if saved_as is not None:
+                    error.message += (
+                        f"; the rollback is incomplete, and the snapshot {saved_as} has the state before it"
+                    )
+                raise
         return answer_json(msgspec.structs.replace(body, saved_as=saved_as))
 
     async def _choose(self, versions: Versions, params: Params, token: _Token | None) -> Version:

@@ -93,13 +93,13 @@ class SnapshotRoutes:
         params = Params(query, allowed("GET", routes.SNAPSHOTS))
         with naming(path.target.text):
             versions = Versions(self._engine, path)
-            containing = {one.snapshot for one in await versions.all()}
+            containing = {one.snapshot.generation for one in await versions.all()}
             top = self._engine.read(partial(canonical, versions.live, path.target.raw))
             sizes = await self._sizes() if params.flag("sizes") and not path.who.is_bound else {}
             found: list[SnapshotBody] = []
             for snapshot in self._engine.read(table.read_all):
                 where = self._engine.read(partial(table.current_path, snapshot=snapshot))
-                if snapshot in containing or (is_below(where, top) and may_reach(path, where)):
+                if snapshot.generation in containing or (is_below(where, top) and may_reach(path, where)):
                     found.append(self._engine.read(partial(_body, snapshot, sizes.get(snapshot.generation))))
                 await asyncio.sleep(0)
             if not found and versions.live is None:

@@ -25,9 +25,13 @@ _ABSENT: Final = (NotFound, NotADirectory, TooManySymlinks)
 
 
 class Version(NamedTuple):
-    """An entry in a snapshot, and the path below `.snapshots` at which the client can read it."""
+    """An entry in a snapshot, and the path below `.snapshots` at which the client can read it.
+
+    `label` is the snapshot's NAME, or NAME@ID if the name means another snapshot for this entry.
+    """
 
     snapshot: Snapshot
+    label: bytes
     place: ByPath
     attr: Attr
 
@@ -35,12 +39,6 @@ class Version(NamedTuple):
     def ino(self) -> InodeId:
         """The number that the inode had in the live tree."""
         return numbers.split(self.attr.ino).ino
-
-    @property
-    def label(self) -> bytes:
-        """The snapshot's name in that path: NAME, or NAME@ID if another has the same name there."""
-        with_id = self.snapshot.label_with_id
-        return with_id if with_id in self.place.target.path.names else self.snapshot.name
 
 
 def by_names(names: Sequence[bytes]) -> ByPath:
@@ -87,7 +85,10 @@ class Versions:
         except (*_ABSENT, Exported):
             return None
         is_inside = is_in_snapshot(attr.ino) and numbers.split(attr.ino).slot == snapshot.slot  # or a link led out
-        return Version(snapshot, by_names(names), attr) if is_inside else None
+        if not is_inside:
+            return None
+        label = self._engine.read(lambda txn: Locator(txn, [*self.names, *below]).label(snapshot))
+        return Version(snapshot, label, by_names(names), attr)
 
     def get(self, snapshot: Snapshot) -> Version:
         """Return the entry in a snapshot. Raises NotFound, AccessDenied."""
