@@ -196,6 +196,14 @@ def test_a_purge_removes_a_file_under_all_its_names_and_frees_its_blocks(admin):
     wait_until(lambda: admin.ok("GET", "/cluster/fsck").json()["blocks"] == 0, "no block is in use")
 
 
+def test_a_snapshot_does_not_hold_a_tree_that_was_just_deleted(make_cluster):
+    client = Client(make_cluster(1, DFS_AUTO_SNAPSHOTS="false").url)
+    client.put("/d/sub/f", os.urandom(1 << 20))
+    client.remove("/d")
+    client.take("/", "s")
+    wait_until(lambda: client.ok("GET", "/cluster/fsck").json()["blocks"] == 0, "no block is in use")
+
+
 def test_fsck_names_an_old_version_that_is_lost(make_cluster):
     cluster = make_cluster(1)
     client = Client(cluster.url)

@@ -17,8 +17,10 @@ from dfslib.namenode.history.table import Snapshot
 from dfslib.namenode.http.files.parsing import open_path
 from dfslib.namenode.http.history.versions import Versions, by_names
 from dfslib.namenode.metadata.engine import MetadataEngine, ReadTxn
+from dfslib.namenode.namespace import keys, records
 from dfslib.namenode.namespace.exports import scan_exports
 from dfslib.namenode.namespace.lookup import path_of
+from dfslib.namenode.namespace.unlink import reap
 from dfslib.namenode.operations.by_path.paths import ClientPath, Paths
 from dfslib.namenode.operations.context import Context
 from dfslib.namenode.operations.fingerprints import IdentifiedRequest, digest_head
@@ -36,6 +38,9 @@ from dfslib.wire.params import Params
 from dfslib.wire.snapshots import NewSnapshotBody, SnapshotBody, SnapshotsBody
 
 _TTL_MAX_S: Final = 100 * 365 * 86_400
+_REAP_ENTRIES: Final = 200
+_REAPS_MAX: Final = 250
+"""A request waits for this much of a recursive delete: a few seconds."""
 
 Sizes = Callable[[], Awaitable[Mapping[int, int]]]
 """Returns the bytes that deleting each snapshot would free, by generation, as far as that is known."""
@@ -69,6 +74,7 @@ class SnapshotRoutes:
         params = Params(query, allowed("POST", routes.SNAPSHOTS))
         name, ttl_s = params.required("name"), params.number("ttl", 1, _TTL_MAX_S) or 0
         check_snapshot_name(name)
+        await self._finish_deletes()
         with naming(path.target.text):
             take = TakeSnapshot(ByPath(path.target, followed), name, ttl_s * 10**9, path.who)
             directory = (await self._service.run(take, context_of(request, path, params))).done.attr
@@ -77,6 +83,13 @@ class SnapshotRoutes:
             if self._engine.read(partial(_hides_another, directory, name)):
                 await self._paths.until_snapshots_expire()
             return answer_json(body, 201)
+
+    async def _finish_deletes(self) -> None:
+        """Free trees that were just deleted recursively. A snapshot would keep their data without showing it."""
+        for _ in range(_REAPS_MAX):
+            if not self._engine.read(lambda txn: any(records.scan_state(txn, keys.DETACHED))):
+                return
+            await self._engine.transact(lambda txn: reap(txn, _REAP_ENTRIES, self._service.now_ns()))
 
     async def delete(self, request: web.Request) -> web.Response:
         path, query = await open_path(self._paths, request)
