@@ -1,10 +1,13 @@
-"""Measure snapshots of a small and a large tree: create, diff, restore and delete, and the stalls that they cause."""
+"""Measure snapshots of a small and a large tree: create, diff, back up, restore and delete, with their stalls."""
 
 from __future__ import annotations
 
 import argparse
 import itertools
+import os
 import statistics
+import subprocess
+import sys
 import tempfile
 import time
 from collections.abc import Callable
@@ -17,7 +20,7 @@ import requests
 
 from bench.load import timed
 from bench.scale import CONTENT, IN_DIRECTORY, fill, path_of, seconds_to_serve
-from tests.cluster.real_cluster import AT_ONCE, Cluster, wait_until
+from tests.cluster.real_cluster import AT_ONCE, ROOT, Cluster, wait_until
 
 _CHANGES: Final = 100
 _REPEATS: Final = 21
@@ -36,6 +39,21 @@ class Bench:
         answer.raise_for_status()
         return answer.json() if answer.content else None
 
+    def back_up(self) -> float:
+        """Copy the tree to a local disk, or update that copy, and return the seconds that the command took."""
+        command = [
+            sys.executable,
+            ROOT / "dfs.py",
+            "sync",
+            "-a",
+            "--snapshot",
+            "--delete",
+            "dfs:/",
+            self._cluster.folder / "backup",
+        ]
+        environment = os.environ | {"DFS_URL": self._cluster.url}
+        return timed(partial(subprocess.run, command, env=environment, check=True, stdout=subprocess.DEVNULL))
+
     def run(self) -> None:
         took_s = [timed(partial(self._send, "POST", f"snapshots/?name=s{number}")) for number in range(_REPEATS)]
         print(f"create: median {statistics.median(took_s) * 1e3:.1f} ms, at most {max(took_s) * 1e3:.1f} ms")
@@ -43,6 +61,7 @@ class Bench:
             self._send("PUT", path_of(number), b"changed")
         self._send("POST", "snapshots/?name=changed")
         self._time(f"diff after {_CHANGES} changes", "history/?op=diff&from=s0&to=changed")
+        print(f"backup after {_CHANGES} changes: {self.back_up():.2f} s")
         self._time("versions of a file", path_of(0).replace("/fs/", "history/"))
         directories = [f"d{number:06}" for number in range(min(20, self._files // IN_DIRECTORY))]
         count = len(directories) * IN_DIRECTORY
@@ -101,7 +120,9 @@ def measure(cluster: Cluster, files: int) -> None:
     seconds_to_serve(cluster, path_of(files - 1))
     wait_until(lambda: set(checkpoints()) - before, "a datanode has a checkpoint", _TIMEOUT_S, pause_s=1.0)
     print(f"{files:,} files")
-    Bench(cluster, files).run()
+    bench = Bench(cluster, files)
+    print(f"first backup: {bench.back_up():.1f} s")
+    bench.run()
 
 
 def main() -> None:

@@ -26,7 +26,9 @@ from dfslib.runtime.logs import event
 log = logging.getLogger("dfs.garbage")
 
 _BATCH: Final = 1000
-"""Inodes or blocks per transaction: a few milliseconds of the writer's time."""
+"""Blocks or stored results per transaction: a few milliseconds of the writer's time."""
+_INODES: Final = 100
+"""Inodes per transaction. One that a snapshot has takes about 0.2 ms."""
 
 
 class Garbage(NamedTuple):
@@ -66,7 +68,7 @@ class GarbageCollector:
     async def run_once(self) -> int:
         """Collect all garbage that is due, and return the number of blocks deleted."""
         reclaimable = self._assess()
-        while await self._engine.transact(lambda txn: reap(txn, _BATCH, self._clocks.wall_ns())):
+        while await self._engine.transact(lambda txn: reap(txn, _INODES, self._clocks.wall_ns())):
             pass
         while await self._free_orphans():
             pass
@@ -92,8 +94,8 @@ class GarbageCollector:
 
         The unlink must be durable first: until then a mount still sees the name and may open the file.
         """
-        seen = set(self._engine.read(lambda txn: closed_orphans(txn, _BATCH, self._is_open)))
-        return await self._engine.transact(lambda txn: free_orphans(txn, _BATCH, self._is_open, seen)) if seen else 0
+        seen = set(self._engine.read(lambda txn: closed_orphans(txn, _INODES, self._is_open)))
+        return await self._engine.transact(lambda txn: free_orphans(txn, _INODES, self._is_open, seen)) if seen else 0
 
     def _find_deletable(self, reclaimable: Reclaimable, txn: ReadTxn) -> list[BlockId]:
         """Return the garbage blocks that may be deleted now."""
