@@ -16,13 +16,13 @@ from dfslib.namenode.history.past import Past
 from dfslib.namenode.history.rows import IndexCursor
 from dfslib.namenode.history.saving import is_modified
 from dfslib.namenode.history.table import Snapshot
-from dfslib.namenode.metadata.engine import ReadTxn
+from dfslib.namenode.metadata.engine import ReadTxn, prefix_end
 from dfslib.namenode.namespace import keys, records
 from dfslib.namenode.namespace.lookup import is_in_tree
 from dfslib.security.modes import LIST, may
 
 _STEP: Final = 100
-"""Rows per step: a few milliseconds of the event loop."""
+"""Rows, and names of one file, per step: a few milliseconds of the event loop."""
 _DIRECTORIES_MAX: Final = 100_000
 """The most directory paths that are cached."""
 
@@ -66,9 +66,11 @@ class _Paths:
 
 
 def _common_names(ino: InodeId, *states: ReadTxn) -> Iterator[tuple[InodeId, bytes]]:
-    for parent, name in records.scan_names(states[0], ino):
-        if all((dentry := records.get_dentry(one, parent, name)) and dentry.ino == ino for one in states):
-            yield parent, name
+    return (place for place in records.scan_names(states[0], ino) if _is_name_of(ino, *place, *states))
+
+
+def _is_name_of(ino: InodeId, parent: InodeId, name: bytes, *states: ReadTxn) -> bool:
+    return all((dentry := records.get_dentry(one, parent, name)) and dentry.ino == ino for one in states)
 
 
 def _past(txn: ReadTxn, snapshot: Snapshot) -> Past:
@@ -92,6 +94,8 @@ class Comparison:
         self._new = new
         self._paths = _Paths(top, user)
         self._position = rows.index_start(old.generation)
+        self._next_name = b""
+        """The key of the next name of a file whose hard links take more than one step."""
         self.is_done = False
 
     def step(self, txn: ReadTxn) -> list[Difference]:
@@ -111,6 +115,9 @@ class Comparison:
                 cursor.skip(kind)
             elif kind == keys.INODES:
                 found += self._compare_inode(ino, old, new)
+                if self._next_name:
+                    cursor.repeat()
+                    break
             elif (directory := self._paths.of(ino, old, new)) is None:
                 cursor.skip(keys.dentries(ino))
             else:
@@ -121,14 +128,20 @@ class Comparison:
         return found
 
     def _compare_inode(self, ino: InodeId, old: ReadTxn, new: ReadTxn) -> Iterator[Difference]:
+        names = keys.names(ino)
+        start, self._next_name = self._next_name if self._next_name.startswith(names) else names, b""
         after = records.find_attr(new, ino)
         if after is None or (before := records.find_attr(old, ino)) is None or not is_modified(before, after):
             return
         if ino == self._top:
             yield Difference("modified", b"", after.type)
             return
-        for parent, name in _common_names(ino, old, new):
-            if (directory := self._paths.of(parent, old, new)) is not None:
+        for count, (key, _) in enumerate(old.scan(start, prefix_end(names))):
+            if count == _STEP:
+                self._next_name = key
+                return
+            parent, name = keys.place_of(key)
+            if _is_name_of(ino, parent, name, old, new) and (directory := self._paths.of(parent, old, new)) is not None:
                 yield Difference("modified", directory + name, after.type)
 
 

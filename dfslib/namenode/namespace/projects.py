@@ -218,7 +218,7 @@ def assign(txn: Txn, attr: Attr, project: InodeId) -> Attr:
     if attr.project == attr.ino:
         return attr
     if not attr.is_dir and attr.nlink > 1:
-        is_done = project and project in (attr.project, *_sharing(txn, attr.ino))
+        is_done = project in (attr.project, *_sharing(txn, attr.ino))  # so that not every name reads all the others
         return attr if is_done else _assign_linked(txn, attr)
     if attr.project == project:
         return attr
