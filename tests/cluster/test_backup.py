@@ -96,6 +96,10 @@ def test_all_metadata_is_lost_and_the_blocks_are_there(make_cluster: MakeCluster
     dfs.chown("/copy", 1000, 1001)
     dfs.setxattr("/copy", "user.colour", b"green")
     dfs.write_bytes("/ümläut \n", b"name")
+    dfs.set_quota("/team", 4 << 20, parents=True)
+    dfs.write_bytes("/team/old", old := os.urandom(2 << 20))
+    dfs.create_snapshot("/team", "s")
+    dfs.write_bytes("/team/old", b"new")
     wanted = tree(dfs)
     backup = tmp_path / "backup"
     written = 0
@@ -139,6 +143,8 @@ def test_all_metadata_is_lost_and_the_blocks_are_there(make_cluster: MakeCluster
     found = tree(dfs)
     del found["/log"]
     assert found == wanted
+    assert dfs.read_bytes("/team/.snapshots/s/old") == old
+    assert [(one.path, one.max_bytes) for one in dfs.projects()] == [("/team", 4 << 20)]
     state = metadata(cluster)
     assert state.held
     wait_until(lambda: dfs.fsck().healthy, "every block has its copies")

@@ -1,7 +1,7 @@
 """Random changes, snapshots and deletions of snapshots, against full copies of the tree.
 
 Every snapshot must read as the copy that was made with it, while data moves between blocks. In the end no row, shadow
-or block may be left.
+or block may be left. In half of the runs, projects come and go meanwhile.
 """
 
 from __future__ import annotations
@@ -14,25 +14,30 @@ from random import Random
 import pytest
 from msgspec.structs import replace
 
-from dfslib.errors import DfsError
+from dfslib.errors import DfsError, NotPermitted
 from dfslib.model import BLOCK_SIZE, ROOT, SNAPSHOTS, Extent, FileType
 from dfslib.namenode.blocks import fragments
-from dfslib.namenode.history import freeing, numbers, purging, restoring, shadows, table
+from dfslib.namenode.history import differences, freeing, numbers, purging, restoring, shadows, table
 from dfslib.namenode.history.check import check
 from dfslib.namenode.history.differences import Comparison
 from dfslib.namenode.history.engine import TreeEngine
+from dfslib.namenode.history.restoring import Restore, Stage
 from dfslib.namenode.metadata.engine import prefix_end
-from dfslib.namenode.namespace import content, extents, keys, records, unlink, xattr
+from dfslib.namenode.namespace import content, extents, keys, projects, records, unlink, xattr
 from dfslib.namenode.namespace.attrs import AttrChange, set_attrs
-from dfslib.namenode.namespace.create import NewInode, create
+from dfslib.namenode.namespace.create import DEFAULT_FILE, NewInode, create, create_unnamed
 from dfslib.namenode.namespace.deferred import add_deferred, find_deferred
 from dfslib.namenode.namespace.link import link
 from dfslib.namenode.namespace.lookup import TreePath, find, resolve
 from dfslib.namenode.namespace.rename import Name, exchange, rename
+from dfslib.namenode.operations.context import Context
+from dfslib.namenode.operations.projects import RemoveProject, SetProject, check_change
+from dfslib.namenode.projects import marking
 from dfslib.transfer import block_source
 from dfslib.wire.snapshots import RestoreMode
 from tests.interleaving import chance
 from tests.model.namenode_parts import COPIES, Parts
+from tests.model.test_projects_model import at
 
 NAMES = [b"a", b"a.b", b"ab", b"c"]
 SPAN = 300
@@ -48,13 +53,19 @@ class World:
         self.now_ns = 10**12
         self.reserved = []
         self.open = set()
+        self.has_projects = False
         self.copies = {}
         """The path and the copy of each snapshot's directory."""
 
     async def change(self, fn):
+        def checked(txn):
+            result = fn(txn)
+            check_change(txn, Context())
+            return result
+
         self.now_ns += 10**6
         with suppress(DfsError):
-            return await self.engine.transact(fn)
+            return await self.engine.transact(checked)
 
     def copy_of(self, path=()):
         """Return the attributes, extended attributes and bytes of everything at a path, by relative path."""
@@ -63,7 +74,7 @@ class World:
             found, waiting = {}, [((), find(txn, TreePath(path), follow=False))]
             while waiting:
                 below, attr = waiting.pop()
-                plain = replace(attr, ino=numbers.split(attr.ino).ino, parent=0, atime_ns=0)
+                plain = replace(attr, ino=numbers.split(attr.ino).ino, parent=0, atime_ns=0, project=0)
                 found[below] = plain, xattr.list_xattrs(txn, attr.ino), self.bytes_of(txn, attr)
                 entries = list(records.scan_entries(txn, attr.ino))
                 assert [one.name for one in entries] == [
@@ -123,6 +134,19 @@ class World:
         ino = self.reserved.pop() if self.dice.random() < 0.5 else 0
         new, name = NewInode(type=kind, mode=0o755, ino=ino, target=b"x" * (kind is FileType.SYMLINK)), self.name()
         await self.change(lambda txn: create(txn, *name, new, self.now_ns))
+
+    async def create_unnamed(self):
+        parent = self.name().parent
+        self.open.add((await self.change(lambda txn: create_unnamed(txn, parent, DEFAULT_FILE, self.now_ns))).ino)
+
+    async def change_projects(self):
+        self.has_projects, place = True, at(self.pick(FileType.DIRECTORY)[0][:2])
+        operation = self.dice.choice([SetProject, SetProject, RemoveProject])(place, list)
+        await self.change(lambda txn: operation.run(txn, self.now_ns))
+
+    async def mark(self):
+        if (project := self.engine.read(projects.first_changing)) is not None:
+            await self.engine.transact(partial(marking.step, project=project, limit=self.dice.randrange(1, 9)))
 
     async def write(self):
         ino, length = self.file(), self.dice.choice([1, 5, 80])
@@ -192,7 +216,7 @@ class World:
         await self.raw.transact(delete)
 
     async def take(self):
-        path, attr = self.pick(FileType.DIRECTORY if self.dice.random() < 0.3 else None)
+        path, attr = self.pick(FileType.DIRECTORY if self.dice.random() < 0.3 + self.has_projects / 2 else None)
         name, whole = self.dice.choice(NAMES), self.copy_of()
         snapshot = await self.change(lambda txn: table.take(txn, attr, name, table.Kind.NAMED, self.now_ns))
         self.copies[snapshot] = path, whole
@@ -204,11 +228,12 @@ class World:
             del self.copies[snapshot]
 
     def shown(self, snapshot):
-        """Return the path at which a snapshot's directory, or the whole tree if that was removed, can be read."""
+        """Return the path at which a snapshot's directory, or all that it covers if that was removed, can be read."""
         path, whole = self.copies[snapshot]
         live = self.engine.read(lambda txn: table.path_of(txn, snapshot.root))
         if live is None:
-            return (SNAPSHOTS, snapshot.label_with_id), whole
+            live = self.engine.read(lambda txn: table.path_of(txn, snapshot.project or ROOT))
+            path = next(one for one, entry in whole.items() if entry[0].ino == (snapshot.project or ROOT))
         part = {one[len(path) :]: entry for one, entry in whole.items() if one[: len(path)] == path}
         return (*live.split(b"/")[1:], SNAPSHOTS, snapshot.label_with_id), part
 
@@ -220,13 +245,15 @@ class World:
 
     async def compare(self):
         """The differences must turn the old copy into the new one, and name nothing that is equal."""
-        whole = [one for one in self.copies if one.root == ROOT]
-        if not whole:
+        if not self.copies:
             return
-        old = self.dice.choice(whole)
-        new = self.dice.choice([None, *whole[whole.index(old) :]])
-        before, after = self.copies[old][1], self.copies[new][1] if new else self.copy_of()
-        comparison, patched, seen = Comparison(ROOT, old, new, None), dict(before), set()
+        old = self.dice.choice(list(self.copies))
+        source, before = self.shown(old)
+        top = before[()][0].ino
+        later = [one for one in self.copies if one.root == top and one.generation >= old.generation]
+        new = self.dice.choice([None, *later])
+        after = self.shown(new)[1] if new else self.copy_of(source[:-2])
+        comparison, patched, seen = Comparison(top, old, new, None), dict(before), set()
         while not comparison.is_done:
             for change, text, _ in self.engine.read(comparison.step):
                 path = tuple(text.split(b"/")) if text else ()
@@ -249,17 +276,25 @@ class World:
         snapshot = self.dice.choice(list(self.copies))
         source, expected = self.shown(snapshot)
 
-        def step(position, txn):
-            restore = restoring.Restore(txn, find(txn, TreePath(source)), RestoreMode.MIRROR, None, self.now_ns)
-            return restore.run(resolve(txn, TreePath(source[:-2])), position)
+        def step(stage, position, txn):
+            restore = Restore(txn, find(txn, TreePath(source)), RestoreMode.MIRROR, None, self.now_ns, stage)
+            position = restore.run(resolve(txn, TreePath(source[:-2])), position)
+            check_change(txn, Context())
+            return position
 
-        position, is_first = None, True
-        while position is not None or is_first:
+        position, stages = None, self.dice.choice([[Stage.NORMAL], [Stage.FREEING, Stage.TIGHT]])
+        while stages:
             self.now_ns += 10**6
-            if self.dice.random() < 0.2 and not is_first:  # its answer is lost
-                await self.engine.transact(partial(step, position))
-            position, is_first = await self.engine.transact(partial(step, position)), False
-        assert as_users_see(self.copy_of(source[:-2])) == as_users_see(expected)
+            try:
+                if self.dice.random() < 0.2 and position is not None:  # its answer is lost
+                    await self.engine.transact(partial(step, stages[0], position))
+                if (position := await self.engine.transact(partial(step, stages[0], position))) is None:
+                    del stages[0]
+            except NotPermitted:  # it would remove a project that has snapshots
+                assert any(one.project for one in self.copies)
+                return
+        found, has_links = self.copy_of(source[:-2]), not self.has_projects or bool(snapshot.project)
+        assert as_users_see(found, has_links) == as_users_see(expected, has_links)
 
     async def purge(self):
         path, _ = self.pick(*FileType)
@@ -267,10 +302,13 @@ class World:
             return
         doomed = {
             entry[0].ino
-            for whole in (self.copy_of(), *(whole for _, whole in self.copies.values()))
+            for whole in (self.copy_of(), *(whole for one, (_, whole) in self.copies.items() if not one.project))
             for one, entry in whole.items()
             if one[: len(path)] == path and not entry[0].is_dir
         }
+        for source, part in (self.shown(one) for one in self.copies if one.project):
+            below = {(*source[:-2], *one): entry[0] for one, entry in part.items()}
+            doomed |= {attr.ino for one, attr in below.items() if one[: len(path)] == path and not attr.is_dir}
         live, search, purged = self.copy_of(), self.engine.read(partial(purging.Search, names=path)), set()
         while not search.is_done:
             for ino in self.engine.read(search.step):
@@ -299,21 +337,22 @@ class World:
         assert self.raw.read(lambda txn: list(shadows.scan_all(txn))) == []
 
 
-def as_users_see(copy):
-    """Drop what a restore need not keep, and replace each inode number by the first of its names."""
+def as_users_see(copy, has_links):
+    """Drop what a restore need not keep. If `has_links`, replace each inode number by the first of its names."""
     first = {entry[0].ino: path for path, entry in sorted(copy.items(), reverse=True)}
     return {
-        path: (replace(attr, ino=0, nlink=0, ctime_ns=0, btime_ns=0, version=0), first[attr.ino], xattrs, data)
-        for path, (attr, xattrs, data) in copy.items()
+        path: (replace(attr, ino=0, nlink=0, ctime_ns=0, btime_ns=0, version=0), has_links and first[attr.ino], *rest)
+        for path, (attr, *rest) in copy.items()
     }
 
 
-async def story(world, steps):
+async def story(world, steps, with_projects):
     await world.parts.begin()
     weights = {
         world.create: 14, world.write: 25, world.cut: 8, world.change_names: 12, world.change_attributes: 6,
         world.background: 25, world.take: 5, world.remove: 4, world.verify: 2, world.compare: 2, world.roll_back: 1,
-        world.purge: 1,
+        world.purge: 1, world.create_unnamed: 1, world.change_projects: 4 * with_projects,
+        world.mark: 8 * with_projects,
     }  # fmt: skip
     for act in world.dice.choices(list(weights), list(weights.values()), k=steps):
         await act()
@@ -321,18 +360,19 @@ async def story(world, steps):
     await world.finish()
 
 
-def run(dice, steps):
+def run(dice, steps, with_projects):
     world = World(dice)
     with pytest.MonkeyPatch.context() as patching:
         patching.setattr(block_source, "read_block", world.parts.read_block)
         patching.setattr(extents, "_PAGE_EXTENTS", 4)
         patching.setattr(fragments, "_SAVED_MIN", 2)
+        patching.setattr(differences, "_STEP", 2)
         patching.setattr(freeing, "_STEP", 3)
         patching.setattr(purging, "_STEP", 2)
         patching.setattr(restoring, "_ENTRIES_MAX", 3)
-        asyncio.run(story(world, steps))
+        asyncio.run(story(world, steps, with_projects))
 
 
 @pytest.mark.parametrize("number", [*range(4), *(pytest.param(one, marks=pytest.mark.slow) for one in range(4, 100))])
 def test_snapshots_equal_full_copies(number):
-    run(chance(), 400)
+    run(chance(), 400, with_projects=number % 2)

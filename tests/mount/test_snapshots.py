@@ -248,3 +248,21 @@ def test_scoped_tokens(make_cluster, make_mount, tmp_path):
             top = make_mount(cluster.url, "-o", f"token_file={tmp_path / name}").path
             assert run(f"cd home/own/.snapshots/s; cat small; cmp large {tmp_path}/large", top) == "small"
             assert attempt("cat .snapshots/s/secret", top).stderr.endswith("Permission denied\n")
+
+
+def test_a_rollback_saves_and_replaces_what_a_mount_has_not_flushed(dfs, folder, tmp_path):
+    top = f"/{folder.name}"
+    run(f"mkdir -p p/kept/deep; echo old > p/kept/deep/f; echo old > p/g; cp -a p {tmp_path}", folder)
+    dfs.set_quota(f"{top}/p", 1 << 20)
+    dfs.create_snapshot(f"{top}/p", "s")
+    for _ in range(3):
+        run("mkdir -p p/new/deep; echo new | tee p/new/deep/f p/kept/deep/f p/kept/deep/more; rm p/g", folder)
+        saved = dfs.rollback(f"{top}/p", "s").saved_as
+        assert run(f"diff -r p {tmp_path}/p", folder) == ""
+        assert run(f"cd p/.snapshots/{saved}; cat new/deep/f kept/deep/*", folder) == "new\n" * 3
+    assert "not permitted" in run("rm -r p 2>&1 || true", folder)
+    dfs.rollback(f"{top}/p", "s")
+    assert run(f"diff -r p {tmp_path}/p", folder) == ""
+    for snapshot in dfs.snapshots(f"{top}/p"):
+        if snapshot.kind == "named":
+            dfs.delete_snapshot(f"{top}/p", snapshot.name)

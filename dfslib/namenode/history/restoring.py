@@ -6,37 +6,52 @@ also on another namenode, and repeating a part changes nothing.
 
 from __future__ import annotations
 
+import enum
 from collections.abc import Iterator, Sequence
 from heapq import merge
-from itertools import groupby
+from itertools import groupby, islice
 from typing import Final
 
 import msgspec
 from msgspec.structs import replace
 
-from dfslib.errors import Exists, Stale
-from dfslib.model import CAPABILITY_XATTR, SNAPSHOTS, Attr, FileType, InodeId, User, is_in_snapshot
+from dfslib.errors import CrossesProjects, Exists, NotPermitted, Stale
+from dfslib.model import CAPABILITY_XATTR, ROOT, SNAPSHOTS, Attr, FileType, InodeId, User, is_in_snapshot
 from dfslib.namenode.history import numbers
 from dfslib.namenode.history.saving import is_modified
 from dfslib.namenode.metadata.engine import Txn
-from dfslib.namenode.namespace import content, keys, records
+from dfslib.namenode.namespace import content, keys, projects, records
 from dfslib.namenode.namespace.attrs import AttrChange, set_attrs
 from dfslib.namenode.namespace.create import NewInode, create
-from dfslib.namenode.namespace.exports import require_entries
+from dfslib.namenode.namespace.exports import require_entries, scan_exports
 from dfslib.namenode.namespace.link import link
-from dfslib.namenode.namespace.lookup import Location
+from dfslib.namenode.namespace.lookup import Location, is_below
 from dfslib.namenode.namespace.unlink import detach
 from dfslib.namenode.namespace.xattr import IMMUTABLE, list_xattrs, remove_xattr, set_xattr
-from dfslib.security.modes import LIST, READ, require
+from dfslib.security.modes import LIST, READ, may, require
 from dfslib.wire.snapshots import RestoreMode
 
 _WRITES_MAX: Final = 500
 _ENTRIES_MAX: Final = 200
 """Keys written and entries visited per transaction: about 15 ms, during which other commits wait."""
+_LINKS_MAX: Final = 1000
+"""The most names of one file that are searched for a restored one, so that a transaction stays short."""
 _PRIVILEGED: Final = (b"trusted.", b"security.")
 _SET_IDS: Final = 0o6000
 _DISPLACED: Final = SNAPSHOTS + b" (restored)"
 """The name for a stored entry `.snapshots` whose directory shows its snapshots under that name by now."""
+
+
+class Stage(enum.IntEnum):
+    """How a restore treats quotas. If a part does not fit, a rollback makes a pass in each of the later stages, and a
+    restore by force continues in the last.
+    """
+
+    NORMAL = 0
+    FREEING = 1
+    """Only remove entries and shrink files, because those that come later by name may hold the space."""
+    TIGHT = 2
+    """End the transaction after each removal, because a replaced file counts until a later one has freed it."""
 
 
 class Position(msgspec.Struct, frozen=True, array_like=True):
@@ -51,9 +66,12 @@ class Position(msgspec.Struct, frozen=True, array_like=True):
 
 
 class _Level(msgspec.Struct):
-    """A directory of the snapshot, its live counterpart, and the last name done."""
+    """A directory of the snapshot, its live counterpart, and the last name done.
 
-    source: Attr
+    `source` is None for a directory that a rollback empties instead of removing it, because an export is below it.
+    """
+
+    source: Attr | None
     target: InodeId
     path: tuple[bytes, ...]
     after: bytes = b""
@@ -66,7 +84,10 @@ class Restore:
     The transaction enforces the user's right to write. Errors get the path relative to the target.
     """
 
-    def __init__(self, txn: Txn, source: Attr, mode: RestoreMode, user: User | None, now_ns: int) -> None:
+    def __init__(
+        self, txn: Txn, source: Attr, mode: RestoreMode, user: User | None, now_ns: int, stage: Stage = Stage.NORMAL
+    ) -> None:
+        self._stage = stage
         self._txn = txn
         self._source = source
         self._mode = mode
@@ -117,16 +138,23 @@ class Restore:
         source: Attr | None = self._source
         live = target.attr
         for depth, name in enumerate([*position.directory, position.after]):
-            if source is None or live is None or not (source.is_dir and live.is_dir):
+            if live is None or not live.is_dir or not (source.is_dir if source else self._mode is RestoreMode.MIRROR):
                 raise Stale("a directory was removed while it was being restored: start again")
-            require(self._user, source, LIST)
-            self._levels.append(_Level(source, live.ino, tuple(position.directory[:depth]), name))
+            self._enter(source, live, tuple(position.directory[:depth]), name)
             if depth < len(position.directory):
-                source, live = self._find(source.ino, name), self._place(live.ino, name).attr
+                source, live = source and self._find(source.ino, name), self._place(live.ino, name).attr
+
+    def _enter(self, source: Attr | None, live: Attr, path: tuple[bytes, ...], after: bytes = b"") -> None:
+        if source is not None:
+            require(self._user, source, LIST)
+        if self._mode is RestoreMode.MIRROR:  # it lists the live directory too, and errors name the entries
+            require(self._user, live, LIST)
+        self._levels.append(_Level(source, live.ino, path, after))
 
     def _advance(self, level: _Level) -> None:
         if level.names is None:
-            listed = [level.source.ino, *([level.target] if self._mode is RestoreMode.MIRROR else [])]
+            listed = [level.source.ino] if level.source else []
+            listed += [level.target] if self._mode is RestoreMode.MIRROR else []
             each = [(name for name, _ in records.scan_dentries(self._txn, ino, level.after)) for ino in listed]
             level.names = (name for name, _ in groupby(merge(*each)))
         if (name := next(level.names, None)) is None:
@@ -135,11 +163,23 @@ class Restore:
             return
         level.after, self.path = name, (*level.path, name)
         self._txn.end_step()
-        if (source := self._find(level.source.ino, name)) is not None:
+        if level.source and (source := self._find(level.source.ino, name)) is not None:
             self._restore(source, self._place(level.target, name))
-        elif not self._is_export(self._find(level.target, name)) and not self._is_displaced(level.source.ino, name):
-            detach(self._txn, level.target, name, self._now_ns)
+            return
+        live = self._find(level.target, name)
+        if live is None or self._is_export(live) or self._is_displaced(level.source, name):
+            return
+        if self._has_export(live):
+            self._enter(None, live, self.path)
+        else:
+            self._remove(level.target, name)
             self.removed += 1
+
+    def _remove(self, parent: InodeId, name: bytes) -> None:
+        detach(self._txn, parent, name, self._now_ns)
+        self._txn.end_step()
+        if self._stage is Stage.TIGHT:
+            self._left = 0
 
     def _restore(self, source: Attr, target: Location) -> None:
         parent, name, live = target
@@ -148,20 +188,26 @@ class Restore:
         if source.is_dir or source.type is FileType.FILE:
             require(self._user, source, LIST if source.is_dir else READ)
         if live is not None and source.is_dir and live.is_dir:
-            self._levels.append(_Level(source, live.ino, self.path))
+            self._enter(source, live, self.path)
             return
         if live is not None and (not self._may_replace(live) or _is_unchanged(source, live)):
             self.kept += (live.type, live.size, live.mtime_ns) != (source.type, source.size, source.mtime_ns)
             return
-        self.restored += 1
-        twin = self._restored_twin(source) if source.nlink > 1 and not source.is_dir else None
-        if live is not None and live.ino == twin:
+        if live is not None and self._has_export(live):
+            raise NotPermitted("cannot replace a directory that contains an export: move or remove the export first")
+        if live is not None and self._is_equal(source, live):
             return
         is_original = live is not None and live.ino == numbers.split(source.ino).ino
+        is_shrunk = is_original and live is not None and source.nlink == 1 and source.allocated < live.allocated
+        if self._stage is Stage.FREEING and not is_shrunk:
+            return
+        self.restored += 1
+        twin = self._restored_twin(source, target) if source.nlink > 1 and not source.is_dir else None
+        if live is not None and live.ino == twin:
+            return
         if live is None or twin or not (is_original and self._mode is RestoreMode.MIRROR):
             if live is not None:
-                detach(self._txn, parent, name, self._now_ns)
-                self._txn.end_step()
+                self._remove(parent, name)
             if twin:
                 link(self._txn, twin, parent, name, self._now_ns)
                 return
@@ -179,8 +225,29 @@ class Restore:
             return self._mode is RestoreMode.MIRROR and bool(self._levels)
         return self._mode is not RestoreMode.KEEP
 
+    def _is_equal(self, source: Attr, live: Attr) -> bool:
+        """Return whether a live file already has the content and attributes of `source`, as after an earlier restore.
+
+        Replacing it would need quota for both, and fail if it is immutable. An immutable file keeps its flag and links.
+        """
+        if live.immutable:
+            source = replace(source, immutable=True, nlink=live.nlink)
+        elif source.nlink > 1:
+            return False
+        if is_modified(
+            replace(source, ino=live.ino, ctime_ns=live.ctime_ns, btime_ns=live.btime_ns, version=live.version), live
+        ):
+            return False
+        old, new = (
+            (list_xattrs(self._txn, one.ino) | {IMMUTABLE: b""}, content.read_extents(self._txn, one.ino))
+            for one in (source, live)
+        )
+        return old == new
+
     def _finish_directory(self, level: _Level) -> None:
         """Restore a directory's attributes, now that its entries no longer change its times."""
+        if level.source is None or self._stage is Stage.FREEING:
+            return
         live = records.get_directory(self._txn, level.target)
         is_wanted = self._mode is not RestoreMode.KEEP or live.ino > self._last_inode
         if is_wanted and not _is_unchanged(level.source, live) and (self._user is None or self._user.uid == live.uid):
@@ -200,9 +267,8 @@ class Restore:
                 if is_own
                 else replace(change, mode=source.mode & ~_SET_IDS, uid=None, gid=None)
             )
-            wanted, present = (
-                {k: v for k, v in one.items() if not k.startswith(_PRIVILEGED)} for one in (wanted, present)
-            )
+            hidden = _PRIVILEGED if may(user, source, READ) else (*_PRIVILEGED, b"user.")
+            wanted, present = ({k: v for k, v in one.items() if not k.startswith(hidden)} for one in (wanted, present))
         last = {name: wanted.pop(name) for name in (CAPABILITY_XATTR, IMMUTABLE) if name in wanted}
         for name in sorted(present.keys() - wanted.keys() - {IMMUTABLE}):
             remove_xattr(txn, ino, name, now_ns)
@@ -213,17 +279,25 @@ class Restore:
         for name, value in last.items():  # a new owner would drop the first, and the second forbids all changes
             set_xattr(txn, ino, name, value, now_ns)
 
-    def _restored_twin(self, source: Attr) -> InodeId | None:
-        """Return the live file for an earlier name of the same inode, to which this one becomes a hard link."""
-        for parent, name in records.scan_names(self._txn, source.ino) if self._levels else ():
+    def _restored_twin(self, source: Attr, target: Location) -> InodeId | None:
+        """Return the live file for an earlier name of the same inode, to which `target` becomes a hard link."""
+        for parent, name in islice(records.scan_names(self._txn, source.ino), _LINKS_MAX) if self._levels else ():
             self._left -= 1
             path = self._source_path(parent)
             if path is not None and (*path, name) < self.path and (live := self._live_at((*path, name))) is not None:
                 is_original = (live.ino, live.version) == (numbers.split(source.ino).ino, source.version)
                 is_restored = self._mode is not RestoreMode.KEEP or live.ino > self._last_inode or is_original
-                if is_restored and live.type is source.type and not live.immutable:
+                if is_restored and live.type is source.type and not live.immutable and self._may_link(live, target):
                     return live.ino
         return None
+
+    def _may_link(self, file: Attr, target: Location) -> bool:
+        """Return False if the border of a project lies between them. The name then gets a copy."""
+        try:
+            projects.for_link(self._txn, file, records.get_directory(self._txn, target.parent))
+        except CrossesProjects:
+            return target.attr is not None and target.attr.ino == file.ino
+        return True
 
     def _source_path(self, directory: InodeId) -> list[bytes] | None:
         """Return the path below the source of a directory, given its live number, or None if it is elsewhere."""
@@ -252,8 +326,12 @@ class Restore:
             return Location(parent, _DISPLACED, self._find(parent, _DISPLACED))
         return Location(parent, name, found)
 
-    def _is_displaced(self, source: InodeId, name: bytes) -> bool:
-        return name == _DISPLACED and self._find(source, SNAPSHOTS) is not None
+    def _is_displaced(self, source: Attr | None, name: bytes) -> bool:
+        return name == _DISPLACED and source is not None and self._find(source.ino, SNAPSHOTS) is not None
+
+    def _has_export(self, live: Attr) -> bool:
+        known = {ROOT: False, live.ino: True}
+        return live.is_dir and any(is_below(self._txn, ino, known) for ino, _ in scan_exports(self._txn))
 
     def _is_export(self, live: Attr | None) -> bool:
         return live is not None and live.is_dir and self._txn.get(keys.export(live.ino)) is not None

@@ -12,7 +12,7 @@ import msgspec
 from dfslib.errors import DfsError, Exists, InvalidArgument, NoSpace, NotADirectory, NotFound, NotPermitted, Stale
 from dfslib.model import Attr, Rights, is_in_snapshot
 from dfslib.namenode.history import numbers, table
-from dfslib.namenode.history.restoring import Position, Restore
+from dfslib.namenode.history.restoring import Position, Restore, Stage
 from dfslib.namenode.history.table import Kind, Snapshot
 from dfslib.namenode.metadata.engine import Txn
 from dfslib.namenode.namespace.create import make_directories
@@ -121,9 +121,11 @@ class RestorePart(Operation, frozen=True):
     position: Position | None
     who: Principal
     progress: Progress
+    stage: Stage
 
     def run(self, txn: Txn, now_ns: int) -> Done:
-        restore = Restore(txn, self._in_snapshot(txn, self.inode.attr(txn)), self.mode, self.who.user, now_ns)
+        source = self._in_snapshot(txn, self.inode.attr(txn))
+        restore = Restore(txn, source, self.mode, self.who.user, now_ns, self.stage)
         names = self.place.target.path.names
         try:
             if self.position is None and self.is_in_place:

@@ -12,9 +12,9 @@ from typing import Final
 import msgspec
 from aiohttp import web
 
-from dfslib.errors import DfsError, InvalidArgument, NotADirectory, NotFound, Stale
+from dfslib.errors import DfsError, InvalidArgument, NotADirectory, NotFound, QuotaExceeded, Stale
 from dfslib.namenode.history import purging, table
-from dfslib.namenode.history.restoring import Position
+from dfslib.namenode.history.restoring import Position, Stage
 from dfslib.namenode.http.files.parsing import open_path, to_of
 from dfslib.namenode.http.history.versions import Version, Versions, by_names
 from dfslib.namenode.metadata.engine import MetadataEngine
@@ -45,7 +45,8 @@ class _Token(msgspec.Struct, frozen=True, array_like=True):
     """The parameter `after`. A forged one achieves nothing that its sender may not do anyway."""
 
     generation: int
-    position: Position
+    position: Position | None
+    stage: Stage
 
 
 class _Purge(msgspec.Struct):
@@ -88,7 +89,7 @@ class HistoryChangeRoutes:
             if op == "rollback" and token is None:
                 saved_as = await self._save(request, path, versions, source)
             try:
-                body = await self._restore(request, path, params, source, mode, token.position if token else None)
+                body = await self._restore(request, path, params, source, mode, token)
             except DfsError as error:
                 if saved_as is not None:
                     error.message += (
@@ -128,7 +129,7 @@ class HistoryChangeRoutes:
 
     async def _restore(
         self, request: web.Request, path: ClientPath, params: Params, source: Version, mode: RestoreMode,
-        position: Position | None,
+        token: _Token | None,
     ) -> RestoreBody:  # fmt: skip
         own = path.target.path.names
         to = own if params.raw("to") is None else to_of(params).path.names
@@ -136,18 +137,31 @@ class HistoryChangeRoutes:
             raise InvalidArgument("the destination must not contain '..'")
         context, until_s = Context(who=path.who, address=request.remote or ""), self._monotonic() + _REQUEST_S
         restored = kept = removed = 0
-        while True:
-            done = Progress()
-            part = RestorePart(source.place, source.snapshot, by_names(to), to == own, mode, position, path.who, done)
+        token = token or _Token(source.snapshot.generation, None, Stage.NORMAL)
+        while token is not None:
+            (_, position, stage), done = msgspec.structs.astuple(token), Progress()
+            part = RestorePart(
+                source.place, source.snapshot, by_names(to), to == own, mode, position, path.who, done, stage
+            )
             is_first_overwrite = mode is RestoreMode.OVERWRITE and position is None
             prepare = partial(self._undo.before_overwrite, part.place, source.snapshot) if is_first_overwrite else None
-            await self._service.run(part, msgspec.structs.replace(context, prepare=prepare))
+            try:
+                await self._service.run(part, msgspec.structs.replace(context, prepare=prepare))
+            except QuotaExceeded:
+                if stage is not Stage.NORMAL or mode is RestoreMode.KEEP:
+                    raise
+                is_mirror = mode is RestoreMode.MIRROR
+                token = _Token(token.generation, *((None, Stage.FREEING) if is_mirror else (position, Stage.TIGHT)))
+                continue
             restored, kept, removed = restored + done.restored, kept + done.kept, removed + done.removed
-            if (position := done.position) is None or self._monotonic() >= until_s:
+            if done.position is not None:
+                token = _Token(token.generation, done.position, stage)
+            else:
+                token = _Token(token.generation, None, Stage.TIGHT) if stage is Stage.FREEING else None
+            if token is None or self._monotonic() >= until_s:
                 break
             await self._paths.recall([part.place.target.path], is_deep=True)
-        token = position and urlsafe_b64encode(msgspec.msgpack.encode(_Token(source.snapshot.generation, position)))
-        after = token.decode() if token else None
+        after = None if token is None else urlsafe_b64encode(msgspec.msgpack.encode(token)).decode()
         return RestoreBody(snapshot=source.label.decode(), restored=restored, kept=kept, removed=removed, after=after)
 
     async def purge(self, request: web.Request) -> web.Response:
@@ -179,7 +193,7 @@ def _parse_token(params: Params) -> _Token | None:
         return None
     try:
         token = msgspec.msgpack.decode(urlsafe_b64decode(text), type=_Token)
-        for name in filter(None, (*token.position.directory, token.position.after)):
+        for name in filter(None, (*token.position.directory, token.position.after) if token.position else ()):
             check_name(name)
     except (ValueError, *UNDECODABLE):
         raise InvalidArgument("the parameter 'after' must be the value that the previous step returned") from None
