@@ -67,6 +67,8 @@ def seconds(text: str) -> float:
 
 def period(text: str) -> int:
     """Parse a lifetime such as 30d or 1.5h into whole seconds. The unit is required, because `30` could mean days."""
+    if re.search(r"\d\s*M\b", text):
+        raise argparse.ArgumentTypeError(f"{text!r} is ambiguous: write m for minutes, or months in days, as in 30d")
     value = parsed(parse_duration, text)
     if not 1 <= value <= _PERIOD_MAX_S or not text.strip()[-1].isalpha():
         raise argparse.ArgumentTypeError(f"{text!r} must be from 1s to 100 years, with a unit as in 30d, 12h or 90s")

@@ -19,7 +19,7 @@ from dfslib.cli.command_line import add_common, build_parser, skip_leading_optio
 from dfslib.cli.commands import ALIASES, COMMANDS
 from dfslib.cli.invocation import Invocation
 from dfslib.cli.parsers import Parser, subparser
-from dfslib.cli.paths import SCHEME, either_path, remote_path
+from dfslib.cli.paths import SCHEME, any_cluster_path, either_path, remote_path
 from dfslib.cli.profiles import namenode_url, profiles_path, read
 from dfslib.cli.snapshot import snapshot_name
 from dfslib.config import ConfigError
@@ -167,7 +167,7 @@ def _remote(before: Sequence[str], word: str) -> list[str]:
 
 def _snapshots(before: Sequence[str], word: str) -> list[str]:
     """Complete the name of a snapshot, of the first DFS path typed so far."""
-    paths = [remote_path(other) for other in before if other.startswith(("/", f"{SCHEME}/"))]
+    paths = [other.removeprefix(SCHEME) for other in before if other.startswith(("/", f"{SCHEME}/"))]
     namenode = _invocation(before).namenode
     path = paths[0] if paths and namenode.isdir(paths[0]) else "/"
     return [snapshot.name for snapshot in namenode.snapshots(path) if snapshot.name.startswith(word)]
@@ -195,5 +195,6 @@ def _either(before: Sequence[str], word: str) -> list[str]:
 
 
 _PATHS: Final[dict[object, Callable[[Sequence[str], str], list[str]]]] = {
-    remote_path: _remote, either_path: _either, local_name: _local, local_path: _local, snapshot_name: _snapshots,
+    remote_path: _remote, either_path: _either, any_cluster_path: _either,
+    local_name: _local, local_path: _local, snapshot_name: _snapshots,
 }  # fmt: skip

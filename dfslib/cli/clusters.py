@@ -3,12 +3,9 @@
 from __future__ import annotations
 
 import os
-from typing import Final
 
 from dfslib.cli.invocation import Invocation
-from dfslib.cli.paths import SCHEME
-
-_PREFIX: Final = f"{SCHEME}//"
+from dfslib.cli.paths import CLUSTER_SCHEME, SCHEME
 
 
 def split_cluster(invocation: Invocation, word: str) -> tuple[Invocation, str]:
@@ -16,13 +13,14 @@ def split_cluster(invocation: Invocation, word: str) -> tuple[Invocation, str]:
 
     Another cluster gets only the token stored for it, never DFS_TOKEN. Raises SystemExit for an invalid host.
     """
-    if not word.startswith(_PREFIX):
+    if not word.startswith(CLUSTER_SCHEME):
         return invocation, word
     from dfslib.config import ConfigError  # imported late to keep --help fast
     from dfslib.runtime.shown_token import stored_token
     from dfslib.server_urls import full_urls
 
-    host, slash, path = word.removeprefix(_PREFIX).partition("/")
+    host, slash, path = word.removeprefix(CLUSTER_SCHEME).partition("/")
+    path = path.lstrip("/")
     try:
         if not host or not slash:
             raise ValueError("it needs a host and a path")

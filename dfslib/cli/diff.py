@@ -7,15 +7,15 @@ import stat
 
 from dfslib.cli.command import Command, add_json
 from dfslib.cli.invocation import Invocation
-from dfslib.cli.paths import either_path
+from dfslib.cli.paths import any_cluster_path
 from dfslib.cli.tree_pairs import add_selection_arguments, selection_of, two_trees
 
 
 def _configure(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
-        "a", metavar="A", type=either_path, help="file or directory: dfs:/x is in DFS, any other path is local"
+        "a", metavar="A", type=any_cluster_path, help="file or directory: dfs:/x is in DFS, any other path is local"
     )
-    parser.add_argument("b", metavar="B", type=either_path, help="file or directory to compare with A")
+    parser.add_argument("b", metavar="B", type=any_cluster_path, help="file or directory to compare with A")
     parser.add_argument("-c", "--checksum", action="store_true", help="compare contents even if size and time match")
     add_selection_arguments(parser)
     add_json(parser)

@@ -5,15 +5,18 @@
 
 from __future__ import annotations
 
+import contextlib
 import signal
 import sys
 from collections.abc import Sequence
+from pathlib import Path
 from typing import Final
 
 from dfslib.cli import interruption
 from dfslib.cli.command_line import parse
 from dfslib.cli.invocation import Invocation, OutputFailed, describe, flush_output, write_error
 from dfslib.cli.mount_arguments import is_fuse_helper_call
+from dfslib.cli.quoting import quote
 from dfslib.errors import NoToken
 
 MOUNT_HELPER: Final = "--mount-helper"
@@ -81,8 +84,26 @@ def _run(arguments: list[str]) -> int:
         write_error(f"dfs: {describe(error)}")
         if isinstance(error.__cause__, NoToken):
             _suggest_credentials(args)
+        elif isinstance(error, FileNotFoundError) and error.filename and error.filename == getattr(args, "path", None):
+            _suggest_path(error.filename)
         return 1
     return 1 if invocation.failed else 0
+
+
+def _suggest_path(word: str) -> None:
+    """Print a hint if a path that is missing in DFS would, as a local path, lead into a mount."""
+    if sys.platform != "linux":
+        return
+    from dfslib.mount.mount_table import is_mounted
+
+    with contextlib.suppress(FileNotFoundError):  # the working directory was deleted
+        local = Path(word).absolute()
+        if top := next((one for one in (local, *local.parents) if is_mounted(one)), None):
+            inside = Path("/", local.relative_to(top))
+            write_error(
+                f"dfs: give the path in DFS, not the local one: within the mount {quote(str(top))}, "
+                f"it is {quote(str(inside))}"
+            )
 
 
 def _suggest_credentials(args: object) -> None:

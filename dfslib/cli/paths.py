@@ -6,6 +6,7 @@ Expansion lists only the directories that the pattern passes through.
 
 from __future__ import annotations
 
+import argparse
 import contextlib
 import errno
 import os
@@ -19,6 +20,8 @@ from dfslib.cli.invocation import Invocation
 
 SCHEME: Final = "dfs:"
 """The prefix of a DFS path. It is required if the command line also has local paths."""
+CLUSTER_SCHEME: Final = f"{SCHEME}//"
+"""The prefix of a path in another cluster."""
 _MAGIC: Final = re.compile(r"[*?[]")
 _ESCAPED: Final = re.compile(r"\\([*?\[\\])")
 _NEGATED: Final = re.compile(r"(?<!\[)\[\^")
@@ -29,6 +32,8 @@ _ALL_BELOW: Final = re.compile(r"(^|/)\*\*(/*)$")
 
 def remote_path(word: str) -> str:
     """Parse a DFS path argument, removing an optional `dfs:` prefix."""
+    if word.startswith(CLUSTER_SCHEME):  # do not echo it: it may contain a token
+        raise argparse.ArgumentTypeError("only sync and diff take dfs://HOST/PATH: write --url HOST and dfs:/PATH")
     return nonempty(nonempty(word).removeprefix(SCHEME))
 
 
@@ -36,6 +41,11 @@ def either_path(word: str) -> str:
     """Validate a path argument that may be local or in DFS. `classify_paths` later decides which."""
     remote_path(word)
     return word
+
+
+def any_cluster_path(word: str) -> str:
+    """Validate a path argument like `either_path`, but also accept `dfs://HOST/PATH`."""
+    return word if word.startswith(CLUSTER_SCHEME) else either_path(word)
 
 
 class SidedPath(NamedTuple):

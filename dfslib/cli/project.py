@@ -63,6 +63,14 @@ def report(project: ProjectInfo, args: argparse.Namespace, invocation: Invocatio
         invocation.json(project.as_json())
     elif not invocation.quiet:
         _table([project], invocation)
+    if project.max_bytes and project.bytes > project.max_bytes:
+        invocation.write_error(
+            f"dfs: the project already uses more than {project.max_bytes:,} bytes, so writes will fail"
+        )
+    if project.max_files and project.files > project.max_files:
+        invocation.write_error(
+            f"dfs: the project already has more than {project.max_files:,} files, so new ones will fail"
+        )
     if project.shared_files and not invocation.quiet:
         invocation.write_error(
             f"dfs: files with hard links outside the project: {project.shared_files}; each counts in one project only"

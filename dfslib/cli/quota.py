@@ -16,7 +16,7 @@ if TYPE_CHECKING:
 
 
 def _size(text: str) -> Limit:
-    if text == "none":
+    if text.lower() == "none":
         return "none"
     try:
         size = parse_size(text)
@@ -28,7 +28,7 @@ def _size(text: str) -> Limit:
 
 
 def _count(text: str) -> Limit:
-    if text == "none":
+    if text.lower() == "none":
         return "none"
     if not (text.isascii() and text.isdigit() and int(text)):
         raise argparse.ArgumentTypeError(f"{text!r} must be a whole number above 0, or none")

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import argparse
+import errno
 import sys
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Final, NamedTuple
@@ -11,7 +12,7 @@ from dfslib.cli import snapshot_schedule
 from dfslib.cli.arguments import nonempty, period
 from dfslib.cli.command import Command, add_json
 from dfslib.cli.invocation import Invocation
-from dfslib.cli.paths import remote_path
+from dfslib.cli.paths import SCHEME, remote_path
 from dfslib.cli.quoting import on_one_line
 from dfslib.cli.sizes import human
 from dfslib.cli.status import format_time
@@ -63,7 +64,8 @@ def _usage_error(args: argparse.Namespace) -> str:
                 return f"--{option} applies only to: dfs snapshot {name}"
     operands = _ACTIONS[args.action].operands.split()
     required = sum(not operand.startswith("[") for operand in operands)
-    if not required <= (args.path is not None) + len(args.names) <= len(operands):
+    is_swapped = any(name.startswith(("/", f"{SCHEME}/")) for name in args.names)
+    if is_swapped or not required <= (args.path is not None) + len(args.names) <= len(operands):
         return f"usage: dfs snapshot {args.action} {' '.join(operands)}"
     return ""
 
@@ -143,11 +145,14 @@ def _purge(args: argparse.Namespace, invocation: Invocation) -> None:
         invocation.complain("nothing was purged")
         return
     files = invocation.namenode.purge(args.path)
+    is_live = invocation.namenode.exists(args.path)
+    if not files and not is_live:  # after a typing error, the secret is still there
+        raise FileNotFoundError(errno.ENOENT, "nothing was purged: no snapshot has a file at or below it", args.path)
     if args.json:
         invocation.json({"files": files})
     elif not invocation.quiet:
         invocation.line(f"purged {files} file{'s' * (files != 1)} from all snapshots")
-    if invocation.namenode.exists(args.path):
+    if is_live:
         invocation.write_error(f"dfs: {path} still exists, and new snapshots will include it")
 
 

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Final
 from dfslib.cli.arguments import period
 from dfslib.cli.command import Command
 from dfslib.cli.invocation import Invocation
-from dfslib.cli.paths import either_path
+from dfslib.cli.paths import SCHEME, any_cluster_path
 from dfslib.cli.quoting import on_one_line
 from dfslib.cli.transferring import Transfer, add_archive_argument, add_transfer_arguments, counting, transferring
 from dfslib.cli.tree_pairs import add_selection_arguments, selection_of, two_trees
@@ -25,8 +25,10 @@ _KEEP_DAYS: Final = 60
 
 
 def _configure(parser: argparse.ArgumentParser) -> None:
-    parser.add_argument("a", metavar="A", type=either_path, help="source: dfs:/x is in DFS, any other path is local")
-    parser.add_argument("b", metavar="B", type=either_path, help="destination; created if missing")
+    parser.add_argument(
+        "a", metavar="A", type=any_cluster_path, help="source: dfs:/x is in DFS, any other path is local"
+    )
+    parser.add_argument("b", metavar="B", type=any_cluster_path, help="destination; created if missing")
     add_archive_argument(parser)
     parser.add_argument("--delete", action="store_true", help="remove files from B that are not in A")
     parser.add_argument("-n", "--dry-run", action="store_true", help="show the changes without making them")
@@ -51,8 +53,8 @@ def _configure(parser: argparse.ArgumentParser) -> None:
 
 
 def _run(args: argparse.Namespace, invocation: Invocation) -> None:
-    if not args.snapshot and (args.ttl or args.keep):
-        invocation.complain("--ttl and --keep require --snapshot")
+    if problem := _usage_error(args):
+        invocation.complain(problem)
         raise SystemExit(2)
     a, b = two_trees(invocation, args.a, args.b, may_be_new=True, lists_xattrs=args.archive)
     from dfslib.client.trees.comparing import Reading  # imported late to keep --help fast
@@ -91,6 +93,16 @@ def _run(args: argparse.Namespace, invocation: Invocation) -> None:
             invocation.complain("nothing was deleted, because some files could not be read or copied")
 
 
+def _usage_error(args: argparse.Namespace) -> str:
+    if not args.snapshot:
+        return "--ttl and --keep require --snapshot" if args.ttl or args.keep else ""
+    if not args.a.startswith(SCHEME):  # otherwise /backup would be in DFS too, and be lost with it
+        return "--snapshot needs a source in DFS: begin it with dfs:, as in dfs:/team"
+    if args.keep and not args.b.startswith(SCHEME):
+        return "--keep needs a destination in DFS: a local disk keeps only the latest state"
+    return ""
+
+
 def _copy(sides: tuple[Side, Side], transfer: Transfer, mirroring: Mirroring) -> Summary:
     from dfslib.client.trees.backup_state import mark_incomplete
     from dfslib.client.trees.copier import copy_trees
@@ -109,9 +121,7 @@ def _back_up(
     from dfslib.client.trees.selection import Rule
 
     a, b = sides
-    if not isinstance(a, RemoteSide):
-        invocation.complain("--snapshot needs a source in DFS")
-        raise SystemExit(2)
+    assert isinstance(a, RemoteSide)
 
     def notify(text: str) -> None:
         if not invocation.quiet:

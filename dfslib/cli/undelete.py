@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import argparse
+import errno
 
 from dfslib.cli.command import Command, add_human, add_json
 from dfslib.cli.history import size_of
-from dfslib.cli.invocation import Invocation, describe
+from dfslib.cli.invocation import Invocation
 from dfslib.cli.moments import moment
 from dfslib.cli.paths import remote_path
 from dfslib.cli.quoting import on_one_line
@@ -38,20 +39,22 @@ def _run(args: argparse.Namespace, invocation: Invocation) -> None:
 
 
 def _restore(args: argparse.Namespace, invocation: Invocation) -> None:
+    target = "/" + (args.to or args.path).removeprefix("./").lstrip("/")  # shows that it is not a local path
     try:
         done = invocation.namenode.undelete(
             args.path, snapshot=args.snapshot, at=args.at, to=args.to, force=args.force, on_error=invocation.report
         )
     except FileExistsError as error:
-        error.filename = args.to or args.path
-        invocation.complain(describe(error))
-        invocation.complain("nothing was restored: use --to PATH for another name, or --force to overwrite")
-        return
+        if invocation.namenode.lstat(target).is_dir:
+            text = "not restored, a directory is in the way: give the file's full new path with --to"
+        else:
+            text = "not restored, it exists and differs: use --to PATH for another name, or --force to overwrite"
+        raise FileExistsError(errno.EEXIST, text, target) from error
     if args.json:
         invocation.json(done.as_json())
     elif not invocation.quiet and done.restored:
         source = on_one_line(done.snapshots[0]) if len(done.snapshots) == 1 else f"{len(done.snapshots)} snapshots"
-        invocation.line(f"restored {entries(done.restored)} from {source} to {on_one_line(args.to or args.path)}")
+        invocation.line(f"restored {entries(done.restored)} from {source} to {on_one_line(target)}")
     elif not invocation.quiet and not invocation.failed:
         invocation.line(f"nothing to restore; dfs history {invocation.name(args.path)} lists older versions")
     if done.kept:
@@ -59,7 +62,11 @@ def _restore(args: argparse.Namespace, invocation: Invocation) -> None:
 
 
 def _list(args: argparse.Namespace, invocation: Invocation) -> None:
-    found = invocation.namenode.deleted(args.path)
+    try:
+        found = invocation.namenode.deleted(args.path)
+    except FileNotFoundError as error:
+        text = "--list needs a directory that exists: list its parent, or use dfs history for a deleted path"
+        raise FileNotFoundError(errno.ENOENT, text, args.path) from error
     if args.json:
         invocation.json(found.as_json())
         return

@@ -64,6 +64,8 @@ class DfsFileSystem(AbstractFileSystem):  # type: ignore[misc]  # it has no type
         `host` may list the namenodes of a group, as `a:8180,b:8180`. `token` is as for `HttpNameNode`. `tls` selects
         HTTPS.
         """
+        if "url" in options:  # fsspec ignores unknown options, so this would use another cluster
+            raise TypeError("DfsFileSystem takes no url: pass host, port and tls")
         super().__init__(host=host, port=port, **options)
         scheme = "https" if tls else "http"
         several = [f"{scheme}://{place}/" for place in host.split(",")] if "," in host else []

@@ -266,6 +266,10 @@ class Transport:
             self._given_session,
         )
 
+    def token(self) -> str:
+        """Return the token that requests carry, or "" if there is none."""
+        return "" if self._token is None else self._token.text()
+
     def close(self) -> None:
         """Close idle connections."""
         self._sender.close()

@@ -175,6 +175,28 @@ def test_random_changes_and_interruptions(backup, dfs, seed):
     assert "contents" not in comparisons
 
 
+@pytest.mark.parametrize("seed", range(int(os.environ.get("DFS_BACKUP_SEEDS", "1"))))
+def test_random_rollbacks_restores_and_purges(backup, dfs, seed):
+    random, names = Random(seed), []
+    for _ in range(10):
+        names.append(dfs.create_snapshot("/team", uuid.uuid4().hex).name)
+        for _ in range(random.choice([1, 3, 10])):
+            change_in_dfs(random, dfs)
+        files = [posixpath.join(folder, name) for folder, _, found in dfs.walk("/team") for name in found]
+        match random.randrange(4):
+            case 0:
+                dfs.rollback("/team", random.choice(names))
+            case 1:
+                dfs.undelete("/team", snapshot=random.choice(names), force=True)
+            case 2 if files:
+                path = random.choice(files)
+                size = dfs.stat(path).size
+                dfs.rm(path)
+                write(dfs, path, random.randbytes(size))
+                dfs.purge(random.choice([path, "/team"]))
+        backup.updated("--force")
+
+
 @as_root
 def test_every_kind_of_file_reaches_another_cluster(run, offsite, tmp_path):
     random, there = Random(1), f"dfs://{host_of(offsite)}/kinds"
@@ -474,6 +496,19 @@ def test_tokens(run, make_cluster, monkeypatch, tmp_path):
         assert source.exists("/team/.snapshots/nightly")
 
 
+def test_a_better_token_at_the_destination_restores_the_owners(disk, run, dfs, make_cluster):
+    away = make_cluster(1)
+    admin = make_admin(away)
+    dfs.chown("/team/d/b", 7, 8)
+    with HttpNameNode(away.url, token=admin) as copy:
+        copy.mkdir("/copy")
+        copy.chown("/copy", 1000, 1000)
+        for token, uid in ((copy.create_token("/copy", "rw", uid=1000).token, 1000), (admin, 7)):
+            logins.store([away.url], logins.Login(token, is_admin=False))
+            assert run("sync", "-a", "--snapshot", "dfs:/team", f"dfs://{host_of(away)}/copy").status == 0
+            assert copy.stat("/copy/d/b").uid == uid
+
+
 def test_changes_in_a_directory_that_was_unreadable_for_a_while(run, make_cluster, monkeypatch, tmp_path):
     home = make_cluster(1)
     with HttpNameNode(home.url, token=make_admin(home)) as source:
@@ -503,11 +538,21 @@ def test_exports_are_named_and_left_empty(run, make_cluster, tmp_path):
     assert entries(tmp_path / "disk") == [tmp_path / "disk/laptop"]
 
 
+@pytest.mark.parametrize("words", ["cp -r dfs:/team", "mv dfs:/team", "mkdir -p", "undelete /team/a --at now --to"])
+def test_other_commands_refuse_a_path_in_another_cluster(disk, run, dfs, offsite, words):
+    result = run(*words.split(), f"dfs://{host_of(offsite)}/copy")
+    assert (result.status, "--url" in result.err) == (2, True)
+    assert [entry.name for entry in dfs.ls("/")] == ["team"]
+
+
 def test_bad_arguments(disk, run, cluster, tmp_path):
     for arguments, status, text in (
         (["--snapshot", str(tmp_path), "dfs:/x"], 2, "needs a source in DFS"),
         (["--snapshot", "dfs:/team/a", "x"], 1, "only a directory"),
         (["--keep", "1d", "dfs:/team", "x"], 2, "require --snapshot"),
+        (["--snapshot", "/team", str(tmp_path / "x")], 2, "begin it with dfs:"),
+        (["--snapshot", "--keep", "1d", "dfs:/team", "x"], 2, "needs a destination in DFS"),
+        (["--snapshot", "--keep", "6M", "dfs:/team", "dfs:/x"], 2, "is ambiguous"),
         (["dfs:/team", "dfs:///x"], 2, "needs a host"),
         (["dfs:/team", "dfs://user:secret@127.0.0.1/x"], 2, "invalid dfs://"),
         (["dfs:/team", f"dfs://localhost:{cluster.namenode.port}/team/d"], 1, "inside the other"),

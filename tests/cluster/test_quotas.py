@@ -167,7 +167,8 @@ def test_the_commands(cluster: Cluster, client: HttpNameNode, dfs: Dfs, tmp_path
     assert [usage[key] for key in ("capacity", "used", "available", "files")] == [3072, 3000, 72, 1500]
     wait_until(lambda: "/cli (97 %)" in str(client.status().health.findings), "the finding appears")
     assert 'dfs_project_quota_bytes{path="/cli"} 3072' in call(cluster.url, "GET", "/metrics").body.decode()
-    assert json.loads(dfs("quota", "set", "/cli", "none", "--json").stdout)["max_files"] == 2000
+    assert b"already uses more than 100 bytes" in dfs("quota", "set", "/cli", "100").stderr
+    assert json.loads(dfs("quota", "set", "/cli", "None", "--json").stdout)["max_files"] == 2000
     assert dfs("quota", "rm", "/cli").returncode == 0
     assert json.loads(dfs("quota", "ls", "/cli", "--json").stdout) == []
     assert len(json.loads(dfs("project", "ls", "/cli", "--json").stdout)) == 1

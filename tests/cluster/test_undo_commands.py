@@ -81,6 +81,14 @@ def test_undelete_overwrites_only_with_force(run, dfs):
     assert dfs.cat("/team/report") == b"first"
 
 
+def test_undelete_explains_what_is_in_the_way_or_missing(run, dfs):
+    result = run("undelete", "/team/report", "--snapshot", "v1", "--to", "/team/project", "--force")
+    assert (result.status, "a directory is in the way" in result.err, "force" in result.err) == (1, True, False)
+    assert ok(run("undelete", "/team/report", "--snapshot", "v1", "--to", "./old")).endswith(" to /old\n")
+    dfs.rm("/team/project", recursive=True)
+    assert "list its parent" in run("undelete", "--list", "/team/project").err
+
+
 def test_undelete_at_a_time(run, dfs):
     moment = datetime.fromtimestamp(time.time(), UTC)
     dfs.write_bytes("/team/report", b"second")
@@ -124,7 +132,15 @@ def test_create_list_diff_and_remove(run, dfs):
 
 
 @pytest.mark.parametrize(
-    "words", ["snapshot create /team", "snapshot ls /team v1", "snapshot rm /team v1 --ttl 1d", "undelete -l -f /team"]
+    "words",
+    [
+        "snapshot create /team",
+        "snapshot create v2 /team",
+        "snapshot create /team v2 --ttl 6M",
+        "snapshot ls /team v1",
+        "snapshot rm /team v1 --ttl 1d",
+        "undelete -l -f /team",
+    ],
 )
 def test_bad_usage(run, words):
     assert run(*words.split()).status == 2
@@ -145,6 +161,16 @@ def test_purge_needs_confirmation(run, dfs, monkeypatch):
     assert run("snapshot", "purge", "--yes", "--json", "/team/project").json == {"files": 2}
     assert dfs.glob("team/.snapshots/v1/**/*", recursive=True) == ["team/.snapshots/v1/project"]
     assert dfs.cat("/team/report") == b"first"
+
+
+def test_a_purge_of_a_mistyped_path_fails(run):
+    result = run("snapshot", "purge", "--yes", "/team/Report")
+    assert (result.status, "nothing was purged" in result.err) == (1, True)
+
+
+def test_fsspec_refuses_a_url_instead_of_ignoring_it(cluster):
+    with pytest.raises(TypeError, match="host, port"):
+        DfsFileSystem(url=cluster.url)
 
 
 def test_commands_read_snapshots(run, dfs, tmp_path):

@@ -10,6 +10,7 @@ import sys
 import pytest
 import requests
 
+from dfslib.cli.main import main
 from dfslib.client.namenode import HttpNameNode
 from tests.cluster.admin_token import administering
 from tests.cluster.real_cluster import wait_until
@@ -59,6 +60,11 @@ def test_a_snapshot_reads_like_the_tree_that_it_was_taken_of(dfs, folder, other_
         assert run("./program runs; cd sub/deep; pwd -P", tree).split() == ["runs", f"{tree}/sub/deep"]
         run("df . > /dev/null", tree)
     assert run("ls -A; find .", folder) == ".\n"
+
+
+def test_undelete_of_a_local_path_names_the_path_in_dfs(cluster, folder, capfd):
+    assert main(["--url", cluster.url, "undelete", str(folder / "gone")]) == 1
+    assert capfd.readouterr().err.endswith(f"it is /{folder.name}/gone\n")
 
 
 @as_root

@@ -160,7 +160,7 @@ class _Run:
         self._destination = _Directory(b, b.top) if isinstance(b, RemoteSide) else None
         self._store = StateStore(b)
         self._selection_digest = _digest(list(backup.rules))
-        self._options_digest = _digest([options.archive, mirroring.delete, getattr(os, "geteuid", int)()])
+        self._options_digest = _digest([options.archive, mirroring.delete, _writer(b)])
 
     def run(self) -> Outcome:
         if self._mirroring.on_change is not None:
@@ -270,7 +270,7 @@ class _Run:
         if not state.is_complete:
             reason = "the last run did not finish"
         elif state.options != self._options_digest:
-            reason = "the options or the user have changed"
+            reason = "the options, the user or the destination's token have changed"
         elif olds[0].held != state.held[0]:
             reason = "files were purged from the source's snapshots"
         elif altered is None:
@@ -375,6 +375,14 @@ def _has_entries(tree: RemoteSide, selection: Selection | None) -> bool:
     """Whether the top directory has an entry that the selection takes."""
     entries = tree.operations.entries(tree.top)
     return any(selection is None or selection.takes(one.name, is_directory=bool(one.is_dir)) for one in entries)
+
+
+def _writer(destination: Side) -> int | str:
+    """Return the user or token that writes the copy. It decides which owners and attributes are kept."""
+    if not isinstance(destination, RemoteSide):
+        return getattr(os, "geteuid", int)()
+    destination.status("")  # a request renews a token that is no longer accepted
+    return destination.operations.transport.token()
 
 
 def _digest(value: object) -> str:
