@@ -4,13 +4,15 @@ from __future__ import annotations
 
 import io
 import os
+import subprocess
+import sys
 import tarfile
 from urllib.parse import quote
 
 import pytest
 import requests
 
-from tests.cluster.real_cluster import wait_until
+from tests.cluster.real_cluster import ROOT, wait_until
 from tests.deadline import DEADLINE_S
 
 
@@ -138,6 +140,23 @@ def test_a_new_directory_may_have_an_entry_named_snapshots(admin):
     admin.remove("/repo")
     admin.restore("/repo", snapshot="after")
     assert admin.read("/repo/.snapshots/test") == b"stored"
+    admin.take("/", "both")
+    admin.remove("/repo/.snapshots")
+    assert "both" in admin.names("/repo/.snapshots")
+    admin.restore("/repo", snapshot="both")
+    assert admin.names("/repo/.snapshots") == ["test"]
+
+
+def test_a_copied_tree_may_bring_an_entry_named_snapshots(make_cluster, tmp_path):
+    client = Client(make_cluster(1).url)
+    client.put("/repo/f", b"f")
+    client.take("/repo", "s")
+    (tmp_path / "source/.snapshots").mkdir(parents=True)
+    (tmp_path / "source/.snapshots/test").write_bytes(b"stored")
+    command = [sys.executable, ROOT / "dfs.py", "sync", "--url", client.url, tmp_path / "source", "dfs:/repo"]
+    subprocess.run(command, check=True, timeout=DEADLINE_S)
+    assert client.names("/repo") == [".snapshots", "f"]
+    assert client.read("/repo/.snapshots/test") == b"stored"
 
 
 @pytest.mark.parametrize("name", ["", ".", "..", "a/b", "a@1", " a", "a\n", "x" * 201, "auto-20270101-000000"])

@@ -16,16 +16,16 @@ import msgspec
 from msgspec.structs import replace
 
 from dfslib.errors import CrossesProjects, Exists, NotPermitted, Stale
-from dfslib.model import CAPABILITY_XATTR, ROOT, SNAPSHOTS, Attr, FileType, InodeId, User, is_in_snapshot
+from dfslib.model import CAPABILITY_XATTR, Attr, FileType, InodeId, User
 from dfslib.namenode.history import numbers
 from dfslib.namenode.history.saving import is_modified
 from dfslib.namenode.metadata.engine import Txn
 from dfslib.namenode.namespace import content, keys, projects, records
 from dfslib.namenode.namespace.attrs import AttrChange, set_attrs
 from dfslib.namenode.namespace.create import NewInode, create
-from dfslib.namenode.namespace.exports import require_entries, scan_exports
+from dfslib.namenode.namespace.exports import require_entries
 from dfslib.namenode.namespace.link import link
-from dfslib.namenode.namespace.lookup import Location, is_below
+from dfslib.namenode.namespace.lookup import Location
 from dfslib.namenode.namespace.unlink import detach
 from dfslib.namenode.namespace.xattr import IMMUTABLE, list_xattrs, remove_xattr, set_xattr
 from dfslib.security.modes import LIST, READ, may, require
@@ -38,8 +38,6 @@ _LINKS_MAX: Final = 1000
 """The most names of one file that are searched for a restored one, so that a transaction stays short."""
 _PRIVILEGED: Final = (b"trusted.", b"security.")
 _SET_IDS: Final = 0o6000
-_DISPLACED: Final = SNAPSHOTS + b" (restored)"
-"""The name for a stored entry `.snapshots` whose directory shows its snapshots under that name by now."""
 
 
 class Stage(enum.IntEnum):
@@ -167,7 +165,7 @@ class Restore:
             self._restore(source, self._place(level.target, name))
             return
         live = self._find(level.target, name)
-        if live is None or self._is_export(live) or self._is_displaced(level.source, name):
+        if live is None or self._is_export(live):
             return
         if self._has_export(live):
             self._enter(None, live, self.path)
@@ -191,7 +189,12 @@ class Restore:
             self._enter(source, live, self.path)
             return
         if live is not None and (not self._may_replace(live) or _is_unchanged(source, live)):
-            self.kept += (live.type, live.size, live.mtime_ns) != (source.type, source.size, source.mtime_ns)
+            is_rewritten = live.ino == numbers.split(source.ino).ino and live.version != source.version
+            self.kept += is_rewritten or (live.type, live.size, live.mtime_ns) != (
+                source.type,
+                source.size,
+                source.mtime_ns,
+            )
             return
         if live is not None and self._has_export(live):
             raise NotPermitted("cannot replace a directory that contains an export: move or remove the export first")
@@ -321,17 +324,8 @@ class Restore:
         return None if dentry is None else records.named_attr(self._txn, dentry.ino)
 
     def _place(self, parent: InodeId, name: bytes) -> Location:
-        found = self._find(parent, name)
-        if found is not None and is_in_snapshot(found.ino):
-            return Location(parent, _DISPLACED, self._find(parent, _DISPLACED))
-        return Location(parent, name, found)
-
-    def _is_displaced(self, source: Attr | None, name: bytes) -> bool:
-        return name == _DISPLACED and source is not None and self._find(source.ino, SNAPSHOTS) is not None
-
-    def _has_export(self, live: Attr) -> bool:
-        known = {ROOT: False, live.ino: True}
-        return live.is_dir and any(is_below(self._txn, ino, known) for ino, _ in scan_exports(self._txn))
+        dentry = records.get_stored_dentry(self._txn, parent, name)
+        return Location(parent, name, None if dentry is None else records.named_attr(self._txn, dentry.ino))
 
     def _is_export(self, live: Attr | None) -> bool:
         return live is not None and live.is_dir and self._txn.get(keys.export(live.ino)) is not None

@@ -51,7 +51,7 @@ def create(txn: Txn, parent: InodeId, name: bytes, new: NewInode, now_ns: int) -
     Exists, InvalidArgument, NameTooLong, and NotFound or NotADirectory for the parent.
     """
     directory = records.get_directory(txn, parent)
-    if not name or records.get_dentry(txn, parent, name) is not None:
+    if not name or records.get_stored_dentry(txn, parent, name) is not None:
         raise Exists
     attr = _store_inode(txn, directory, new, now_ns, nlink=2 if new.type is FileType.DIRECTORY else 1)
     records.put_dentry(txn, parent, name, attr.ino, attr.type)

@@ -26,7 +26,7 @@ def link(txn: Txn, ino: InodeId, parent: InodeId, name: bytes, now_ns: int) -> A
     if not attr.nlink and txn.get(keys.orphan(ino)) != LINKABLE:
         raise NotFound("cannot link to a file that was removed, even while it is open")
     directory = records.get_directory(txn, parent)
-    if not name or records.get_dentry(txn, parent, name) is not None:
+    if not name or records.get_stored_dentry(txn, parent, name) is not None:
         raise Exists
     if attr.is_dir:
         raise NotPermitted("cannot create a hard link to a directory")

@@ -25,6 +25,7 @@ from dfslib.model import (
     FileType,
     InodeId,
     NodeId,
+    is_in_snapshot,
 )
 from dfslib.namenode.metadata.engine import CHECKSUMS, DamagedMetadata, ReadTxn, Txn, prefix_end
 from dfslib.namenode.namespace import keys
@@ -220,23 +221,26 @@ def get_dentry(txn: ReadTxn, parent: InodeId, name: bytes) -> Dentry | None:
     return None if data is None else decode_dentry(data)
 
 
+def get_stored_dentry(txn: ReadTxn, parent: InodeId, name: bytes) -> Dentry | None:
+    """Like `get_dentry`, but without the computed entry `.snapshots`, which a stored one may hide."""
+    dentry = get_dentry(txn, parent, name)
+    return None if dentry is not None and is_in_snapshot(dentry.ino) else dentry
+
+
 def put_dentry(txn: Txn, parent: InodeId, name: bytes, ino: InodeId, kind: FileType) -> None:
     """Create or replace a directory entry. Raises Exported if the directory is an export (exports.py)."""
     if txn.get(keys.export(parent)) is not None:
         raise Exported("the new name is in an exported directory, whose files are on another machine")
-    _drop_name(txn, parent, name)
+    if (replaced := get_stored_dentry(txn, parent, name)) is not None:
+        txn.delete(keys.name(replaced.ino, parent, name))
     txn.put(keys.dentry(parent, name), encode(Dentry(ino, kind)))
     txn.put(keys.name(ino, parent, name), b"")
 
 
 def delete_dentry(txn: Txn, parent: InodeId, name: bytes) -> None:
-    _drop_name(txn, parent, name)
-    txn.delete(keys.dentry(parent, name))
-
-
-def _drop_name(txn: Txn, parent: InodeId, name: bytes) -> None:
     if (dentry := get_dentry(txn, parent, name)) is not None:
         txn.delete(keys.name(dentry.ino, parent, name))
+    txn.delete(keys.dentry(parent, name))
 
 
 def scan_names(txn: ReadTxn, ino: InodeId) -> Iterator[tuple[InodeId, bytes]]:

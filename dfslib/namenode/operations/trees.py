@@ -164,7 +164,7 @@ def _make(txn: Txn, tree: _Tree, change: Change, now_ns: int) -> Attr | None:
         return None
     if change.type is not FileType.DIRECTORY:
         _vacate(txn, place, change, now_ns)
-    elif (present := place.entry(txn).attr) is not None and present.is_dir:
+    elif (entry := records.get_stored_dentry(txn, place.parent, place.name)) and entry.type is FileType.DIRECTORY:
         return None
     new = replace(DEFAULT_DIRECTORY, type=change.type, rdev=change.rdev, target=change.data)
     return create(txn, place.parent, place.name, new, now_ns)
