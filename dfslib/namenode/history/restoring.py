@@ -327,6 +327,10 @@ class Restore:
         dentry = records.get_stored_dentry(self._txn, parent, name)
         return Location(parent, name, None if dentry is None else records.named_attr(self._txn, dentry.ino))
 
+    def _has_export(self, live: Attr) -> bool:
+        known = {ROOT: False, live.ino: True}
+        return live.is_dir and any(is_below(self._txn, ino, known) for ino, _ in scan_exports(self._txn))
+
     def _is_export(self, live: Attr | None) -> bool:
         return live is not None and live.is_dir and self._txn.get(keys.export(live.ino)) is not None
 
