@@ -16,16 +16,16 @@ import msgspec
 from msgspec.structs import replace
 
 from dfslib.errors import CrossesProjects, Exists, NotPermitted, Stale
-from dfslib.model import CAPABILITY_XATTR, Attr, FileType, InodeId, User
+from dfslib.model import CAPABILITY_XATTR, ROOT, Attr, FileType, InodeId, User
 from dfslib.namenode.history import numbers
 from dfslib.namenode.history.saving import is_modified
 from dfslib.namenode.metadata.engine import Txn
 from dfslib.namenode.namespace import content, keys, projects, records
 from dfslib.namenode.namespace.attrs import AttrChange, set_attrs
 from dfslib.namenode.namespace.create import NewInode, create
-from dfslib.namenode.namespace.exports import require_entries
+from dfslib.namenode.namespace.exports import require_entries, scan_exports
 from dfslib.namenode.namespace.link import link
-from dfslib.namenode.namespace.lookup import Location
+from dfslib.namenode.namespace.lookup import Location, is_below
 from dfslib.namenode.namespace.unlink import detach
 from dfslib.namenode.namespace.xattr import IMMUTABLE, list_xattrs, remove_xattr, set_xattr
 from dfslib.security.modes import LIST, READ, may, require
