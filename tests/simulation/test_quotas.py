@@ -143,7 +143,7 @@ async def test_the_grant_of_a_dead_mount_ends_with_its_session(scene: Scene) -> 
 
 
 @scenario(1, DFS_SESSION_GRACE="5")
-async def test_a_conflicting_rename_of_an_evicted_mount_stays_in_its_project(scene: Scene) -> None:
+async def test_a_conflicting_rename_of_an_evicted_mount_stays_in_its_full_project(scene: Scene) -> None:
     await scene.call("PUT", "/projects/team?parents=true")
     own = Mount(scene.world, 4, completes=True)
     await own.start()
@@ -161,6 +161,7 @@ async def test_a_conflicting_rename_of_an_evicted_mount_stays_in_its_project(sce
         return (await scene.call("HEAD", f"/fs/team/lost+found/{own.name}/team/new")).status == 200
 
     await scene.until(has_written, "the mount is evicted", 120)
+    assert (await scene.call("PUT", "/quotas/team?max_files=1")).status < 300
     scene.world.network.mend()
     await scene.until(is_kept, "the renamed file is in lost+found")
     assert await scene.read("/team/new") == b"theirs"

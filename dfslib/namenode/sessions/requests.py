@@ -288,7 +288,9 @@ class Requests:
 
     async def _create(self, session: Session, seq: int, request: wire.Create) -> wire.Attributes:
         """Create an inode, and open it if requested. Raises Exists, IsADirectory and other namespace errors."""
-        answer = await self._attributes(session, seq, operation_of(request), request.parent)
+        answer = await self._attributes(
+            session, seq, operation_of(request), request.parent, is_acknowledged=request.is_salvage
+        )
         session.learn(request.parent, request.name, answer.attr.ino)
         if not request.open or answer.attr.type is not FileType.FILE:
             return answer
@@ -377,11 +379,17 @@ class Requests:
         return await self._attributes(session, seq, operation, fence=Fence(request.ino, request.generation))
 
     async def _attributes(
-        self, session: Session, seq: int, operation: Operation, *directories: InodeId, fence: Fence | None = None
+        self,
+        session: Session,
+        seq: int,
+        operation: Operation,
+        *directories: InodeId,
+        fence: Fence | None = None,
+        is_acknowledged: bool = False,
     ) -> wire.Attributes:
         for one in directories:  # the mount has a lease on a new entry as soon as it exists
             session.leases.grant_entries(one)
-        context = self._contexts.context(session, seq, *directories, fence=fence)
+        context = self._contexts.context(session, seq, *directories, fence=fence, is_acknowledged=is_acknowledged)
         done, _, after = await self._service.run(operation, context)
         assert done.attr is not None
         return wire.Attributes(done.attr, done.created, directories=after)

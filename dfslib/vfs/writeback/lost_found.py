@@ -7,6 +7,8 @@ from collections.abc import Awaitable, Callable, Container
 from contextlib import suppress
 from typing import Final, TypeVar
 
+from msgspec.structs import replace
+
 from dfslib.errors import AccessDenied, DfsError, Exists, NotFound, NotPermitted
 from dfslib.model import LOST_FOUND, NAME_MAX, ROOT, AclChange, Attr, FileType, InodeId, numbered
 from dfslib.security.acl import ACCESS_XATTR, ACL_XATTRS, permission_xattr
@@ -40,7 +42,7 @@ class LostFound:
     async def store_in_project(self, path: str, put: Callable[[Name], Awaitable[T]]) -> tuple[T, str]:
         """Like `store`, but use the `lost+found` of the project that contains `path`, which no entry can leave."""
         top, top_path = ROOT, b""
-        with suppress(DfsError):  # as when the project has no room for the directories
+        with suppress(DfsError):  # as when others remove the project meanwhile
             for name in _names(path)[:-1]:
                 if (found := await look(self._request, wire.Lookup(top, name))) is None:
                     break
@@ -101,7 +103,7 @@ class LostFound:
         raise Exists("no unused name is left in /lost+found; remove old entries there")
 
     async def _create(self, request: wire.Create) -> InodeId:
-        answer = await self._request(request)
+        answer = await self._request(replace(request, is_salvage=True))
         assert isinstance(answer, wire.Attributes)
         return answer.attr.ino
 
