@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
-from asyncio import sleep
+from asyncio import gather, sleep
 
 import pytest
 
 from dfslib.model import ROOT
+from dfslib.wire import session as wire
 from tests.simulation.cluster import Mount
 from tests.simulation.kernel import caller
 from tests.simulation.own_directories import Program
@@ -100,6 +101,63 @@ async def test_history_that_would_free_nothing_stays_on_a_full_cluster(scene):
     assert (await scene.call("PUT", "/fs/more", content(1))).status == 507
     assert await snapshots(scene) == ["named", "delete"]
     assert "datanodes_full" in await codes(scene)
+
+
+async def cut_down(scene, name, mib, kept_mib):
+    """Write a file of one block, and shrink it while an automatic snapshot holds all of it."""
+    await scene.write(f"/{name}", content(mib))
+    await delete_tree(scene, "nothing", 0)
+    assert (await scene.call("POST", f"/fs/{name}?op=truncate&size={kept_mib * MIB}")).status < 300
+
+
+@scenario(1)
+async def test_space_that_compaction_cannot_free_is_not_promised_and_costs_no_history(scene):
+    await with_disks(scene, 22)
+    await cut_down(scene, "large", 20, 8)
+    await sleep(20)
+    assert await df(scene, "available") == 2
+    assert await snapshots(scene) == ["delete"]
+
+
+@scenario(1)
+async def test_a_compaction_that_lacks_space_does_not_keep_snapshots_from_giving_way(scene):
+    await with_disks(scene, 29)
+    await scene.write("/old/file", content(5))
+    await scene.call("DELETE", "/fs/old?recursive=true")
+    await scene.write("/large", content(20))
+    assert (await scene.call("POST", f"/fs/large?op=truncate&size={6 * MIB}")).status < 300
+    await sleep(10)
+    await scene.write("/more", content(6))
+
+
+@scenario(1)
+async def test_compaction_moves_as_much_as_fits(scene):
+    await with_disks(scene, 35)
+    for name in "abc":
+        await scene.write(f"/{name}", content(10))
+    await delete_tree(scene, "nothing", 0)
+    for name in "abc":
+        assert (await scene.call("POST", f"/fs/{name}?op=truncate&size={3 * MIB}")).status < 300
+    await sleep(10)
+    assert await df(scene, "available") == 26
+    await scene.write("/more", content(8))
+
+
+@scenario(1)
+async def test_requests_for_blocks_that_fit_cost_no_history(scene):
+    await with_disks(scene, 100)
+    await delete_tree(scene, "old", 5)
+    mount = Mount(scene.world, 4, completes=False)
+    await mount.start()
+    await sleep(10)
+    request = wire.Allocate(wire.NOTHING, full=[(await scene.node(scene.datanodes[0])).id])
+
+    async def allocate():
+        await gather(*(mount.vfs._session.ask(request) for _ in range(8)), return_exceptions=True)
+
+    for _ in range(5):
+        await scene.world.run(mount.process, allocate())
+    assert await snapshots(scene) == ["delete"]
 
 
 @scenario(3)

@@ -72,7 +72,8 @@ class Compaction:
     async def run_once(self) -> None:
         """Rewrite as many sparse blocks as fit into a new one."""
         async with self._lock:
-            await self._rewrite(await asyncio.to_thread(self._engine.read, self._choose_sparse))
+            room = self._writer.movable_bytes({}) or BLOCK_SIZE  # with none at all, the attempt logs the reason
+            await self._rewrite(await asyncio.to_thread(self._engine.read, partial(self._choose_sparse, room)))
 
     async def merge_tails(self) -> None:
         """Merge the fragmented ends of the files written since the last call, if that is worthwhile."""
@@ -113,24 +114,29 @@ class Compaction:
             return False
         return await self._rewrite(_Batch(plan.pieces, nodes, copies, plan.within))
 
-    def _choose_sparse(self, txn: ReadTxn) -> _Batch:
-        """Choose as many sparse blocks with the same replication factor as fit in one batch."""
+    def _choose_sparse(self, room: int, txn: ReadTxn) -> _Batch:
+        """Choose as many sparse blocks with the same replication factor as fit in one batch.
+
+        `room` is an estimate of the largest block that the datanodes can take. Only a batch of one uses over half.
+        """
         chosen: list[UsedPiece] = []
         nodes: dict[BlockId, tuple[NodeId, ...]] = {}
         copies: int | None = None
-        space = _BATCH_BYTES
+        space = min(_BATCH_BYTES, room // 2)
         sweeps_advance, now_ns = not any(sweep.is_stalled for sweep in self._sweeps), self._wall_ns()
         for number, _ in records.scan_state(txn, keys.SPARSE):
             block = BlockId(number)
             record = records.find_block(txn, block)
-            if record is None or (sweeps_advance and fragments.is_left_to_sweeps(txn, block, record, now_ns)):
+            if record is None or record.live > room:
+                continue
+            if sweeps_advance and fragments.is_left_to_sweeps(txn, block, record, now_ns):
                 continue
             if not (pieces := pieces_of(txn, [block])[block][:PIECES_MAX]):
                 continue
             wanted = wanted_copies(txn, block, self._writer.copies(REPLICATION_DEFAULT))
             copies = wanted if copies is None else copies
             live = sum(piece.size for piece in pieces)
-            if wanted != copies or live > space or len(chosen) + len(pieces) > PIECES_MAX:
+            if wanted != copies or live > (space if chosen else _BATCH_BYTES) or len(chosen) + len(pieces) > PIECES_MAX:
                 if not chosen:
                     copies = None
                     continue

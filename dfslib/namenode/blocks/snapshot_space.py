@@ -2,7 +2,8 @@
 
 It starts while there is still headroom, because the space of a deleted snapshot takes several seconds to arrive. What
 counts is the space that files can take (capacity.py), not that of any one disk. Space that is already on its way is
-counted first, and a snapshot is deleted only if it holds blocks that would then be freed.
+counted first, and a snapshot is deleted only if it holds blocks that would then be freed. Space that
+needs compaction counts only if the bytes to move fit somewhere.
 """
 
 from __future__ import annotations
@@ -15,13 +16,13 @@ from collections.abc import Callable, Collection, Mapping, Sequence
 from functools import lru_cache, partial, reduce
 from itertools import accumulate, islice
 from operator import or_
-from typing import Final
+from typing import Final, NamedTuple
 
 from dfslib.model import REPLICATION_DEFAULT, BlockId, NodeId
 from dfslib.namenode.blocks.capacity import Space, storable
 from dfslib.namenode.blocks.write import BlockWriter
 from dfslib.namenode.history import freeing, table
-from dfslib.namenode.history.measuring import Meter
+from dfslib.namenode.history.measuring import Meter, Usage
 from dfslib.namenode.membership.registry import Datanode, Registry
 from dfslib.namenode.metadata.engine import MetadataEngine, ReadTxn, Txn
 from dfslib.namenode.namespace import keys, records
@@ -53,6 +54,23 @@ _Gains = Mapping[frozenset[int], Counter[NodeId]]
 _storable: Final = lru_cache(maxsize=8)(storable)
 
 
+class _Holdings(NamedTuple):
+    """The space that each set of the existing automatic snapshots holds, and the sum."""
+
+    gains: _Gains
+    total: Counter[NodeId]
+
+
+class _Summary(NamedTuple):
+    """A measurement restricted to `automatic`. An unfinished `usage` grows, which `held_bytes` reveals."""
+
+    usage: Usage
+    held_bytes: int
+    automatic: frozenset[int]
+    with_compaction: _Holdings
+    without_compaction: _Holdings
+
+
 class SnapshotSpace:
     def __init__(
         self,
@@ -72,6 +90,7 @@ class SnapshotSpace:
         self._monotonic = monotonic
         self._is_suspended = is_suspended
         self._automatic: tuple[table.Head | None, frozenset[int]] = None, frozenset()
+        self._summary: _Summary | None = None
         self._dropped_s = float("-inf")
         self._coming: deque[tuple[float, Counter[NodeId]]] = deque()
         """Recent counts of the space that garbage collection and compaction will free, with their times."""
@@ -85,15 +104,12 @@ class SnapshotSpace:
         usage, as_of_s, automatic = self._meter.usage, self._meter.as_of_s, self._read_automatic()
         if self._is_suspended():
             automatic = frozenset()
-        gains: dict[frozenset[int], Counter[NodeId]] = {}
-        for generations, gain in usage.gains.items():
-            if left := generations & automatic:
-                gains.setdefault(left, Counter()).update(gain)
+        gains, total = self._holdings(usage, automatic)
+        is_short = is_short and self._available(Counter()) < _FREE_SHARE * self._available(total)
         is_arriving = self._monotonic() - self._dropped_s < _ARRIVED_S
         is_needed = bool(gains) and (is_short or bool(held.demands))
         is_freeing = self._engine.read(freeing.has_work)
         coming, lately = await self._count_coming(is_freeing) if is_needed or is_arriving else (Counter(), Counter())
-        total = sum(gains.values(), Counter[NodeId]())
         held.snapshot_bytes, held.may_exist, held.as_of_s = usage.held_bytes, has_data and bool(automatic), as_of_s
         held.reclaimable = self._by_pool(total + coming if is_arriving else total)
         held.expected = self._by_pool(total + lately)
@@ -101,6 +117,15 @@ class SnapshotSpace:
             self._registry.out_of_space_s = self._monotonic()  # garbage is then collected without the delay
             if not is_freeing:
                 await self._drop(gains, lately)
+
+    def _holdings(self, usage: Usage, automatic: frozenset[int]) -> _Holdings:
+        """Return what deleting automatic snapshots can free now. There may be thousands of sets, so sums are cached."""
+        last = self._summary
+        if not (last and last.usage is usage and last.held_bytes == usage.held_bytes and last.automatic == automatic):
+            found = _restricted(usage.gains, automatic), _restricted(usage.whole_gains, automatic)
+            last = self._summary = _Summary(usage, usage.held_bytes, automatic, *found)
+        room = self._writer.movable_bytes(self._by_pool(last.without_compaction.total))
+        return last.with_compaction if usage.moved_max_bytes <= room else last.without_compaction
 
     def _read_automatic(self) -> frozenset[int]:
         if (head := self._engine.read(table.get_head)) != self._automatic[0]:
@@ -133,8 +158,8 @@ class SnapshotSpace:
     async def _count_coming(self, is_freeing: bool) -> tuple[Counter[NodeId], Counter[NodeId]]:
         """Return the space that is on its way, and the most that was lately, which heartbeats may not show yet."""
         downloading = {block for node in self._alive() for block in node.downloading or ()}
-        can_compact = self._available(Counter()) > 0
-        coming = await asyncio.to_thread(self._engine.read, partial(_unused, downloading, can_compact))
+        room = self._writer.movable_bytes({})
+        coming = await asyncio.to_thread(self._engine.read, partial(_unused, downloading, room))
         now_s = self._monotonic()
         if is_freeing and self._coming and now_s - self._dropped_s < _ARRIVED_S:
             coming |= self._coming[-1][1]
@@ -153,7 +178,9 @@ class SnapshotSpace:
 
         waiting = Counter[int]()
         for demand in self._held.demands:
-            waiting[demand.copies] += demand.size
+            # One that fits waits only because its client called datanodes full. Their next heartbeats decide.
+            if self._room(demand.copies, Counter()) < demand.size:
+                waiting[demand.copies] += demand.size
         for_writes = [count_for(partial(self._room, copies), size) for copies, size in waiting.items()]
         if not (count := max([count_for(self._available, self._headroom(), _FREE_SHARE), *for_writes])):
             return
@@ -167,14 +194,26 @@ class SnapshotSpace:
         log.warning(event("automatic snapshots deleted", reason=reason, available=available, freed=freed, names=names))
 
 
-def _unused(downloading: Collection[int], can_compact: bool, txn: ReadTxn) -> Counter[NodeId]:
-    """Count the bytes on each datanode that wait for garbage collection or compaction."""
-    found: Counter[NodeId] = Counter()
-    for prefix in (keys.GARBAGE, keys.SPARSE) if can_compact else (keys.GARBAGE,):
+def _restricted(gains: _Gains, automatic: frozenset[int]) -> _Holdings:
+    found: dict[frozenset[int], Counter[NodeId]] = {}
+    total: Counter[NodeId] = Counter()
+    for generations, gain in gains.items():
+        if left := generations & automatic:
+            found.setdefault(left, Counter()).update(gain)
+            total.update(gain)
+    return _Holdings(found, total)
+
+
+def _unused(downloading: Collection[int], room: int, txn: ReadTxn) -> Counter[NodeId]:
+    """Count the bytes on each datanode that wait for garbage collection, or for compaction if it has `room`."""
+    found = {keys.GARBAGE: Counter[NodeId](), keys.SPARSE: Counter[NodeId]()}
+    can_compact = False
+    for prefix, sizes in found.items():
         for number, _ in islice(records.scan_state(txn, prefix), _BLOCKS_COUNTED):
             if number not in downloading and (record := records.find_block(txn, BlockId(number))) is not None:
-                found.update(dict.fromkeys(record.nodes, max(0, record.size - record.live)))
-    return found
+                sizes.update(dict.fromkeys(record.nodes, max(0, record.size - record.live)))
+                can_compact |= 0 < record.live <= room
+    return found[keys.GARBAGE] + found[keys.SPARSE] if can_compact else found[keys.GARBAGE]
 
 
 def _remove_all(generations: Collection[int], txn: Txn) -> list[table.Snapshot]:

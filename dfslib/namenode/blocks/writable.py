@@ -177,13 +177,16 @@ class WritableNodes:
         finally:
             self.held.demands.remove(demand)
 
-    def room(self, copies: int, extra: Mapping[NodeId, int], full: Collection[NodeId] = ()) -> int | None:
+    def room(
+        self, copies: int, extra: Mapping[NodeId, int], full: Collection[NodeId] = (), *, ignores_streams: bool = False
+    ) -> int | None:
         """Return the size of the largest block that fits with `extra` space, or None if too few datanodes are alive."""
         nodes, required = self._registry.alive(self._monotonic()), self._required(copies)
         sharing = Counter(node.pool for node in nodes)
 
         def room(node: Datanode) -> int:
-            free = 0 if node.full or node.id in full else max(0, self._unreserved(node))
+            usable = node.available_bytes if ignores_streams else self._unreserved(node)
+            free = 0 if node.full or node.id in full else max(0, usable)
             replicas = sharing[node.pool] if copies == REPLICATION_ALL else min(copies, sharing[node.pool])
             return (free + extra.get(node.id, 0)) // replicas
 

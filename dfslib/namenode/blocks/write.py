@@ -118,6 +118,10 @@ class BlockWriter:
         """Return the size of the largest block that would fit if the datanodes had `extra` more space."""
         return self._writable.room(copies, extra) or 0
 
+    def movable_bytes(self, extra: Mapping[NodeId, int]) -> int:
+        """Like `room`, for compaction, which may use space that streams have reserved because it frees more."""
+        return self._writable.room(self._replication, extra, ignores_streams=True) or 0
+
     def must_wait(self, copies: int, size: int, full: Collection[NodeId] = ()) -> bool:
         """Return whether `wait_for_space` may wait."""
         return self._writable.must_wait(copies, size, full)

@@ -42,12 +42,19 @@ class Usage:
     """By generation: the data that nothing else holds."""
     gains: defaultdict[frozenset[int], Counter[NodeId]] = field(default_factory=lambda: defaultdict(Counter))
     """For sets of automatic snapshots: the disk space that each datanode gains if all of the set are deleted."""
+    whole_gains: defaultdict[frozenset[int], Counter[NodeId]] = field(default_factory=lambda: defaultdict(Counter))
+    """The part of `gains` that needs no compaction."""
+    moved_max_bytes: int = 0
+    """The most that compaction must move out of one block for the other gains."""
 
     def add(self, other: Usage) -> None:
         self.held_bytes += other.held_bytes
         self.frees.update(other.frees)
         for generations, gain in other.gains.items():
             self.gains[generations].update(gain)
+        for generations, gain in other.whole_gains.items():
+            self.whole_gains[generations].update(gain)
+        self.moved_max_bytes = max(self.moved_max_bytes, other.moved_max_bytes)
 
     @property
     def gained_bytes(self) -> int:
@@ -78,6 +85,8 @@ class _Step:
         self._readers: dict[Group, list[tuple[int, InodeId]]] = {}
         self._bytes: Counter[int] = Counter()
         self._gains: defaultdict[int, Counter[NodeId]] = defaultdict(Counter)
+        self._whole_gains: defaultdict[int, Counter[NodeId]] = defaultdict(Counter)
+        self._moved_max_bytes = 0
         self.work = 0
 
     def examine(self, block: BlockId) -> None:
@@ -99,17 +108,24 @@ class _Step:
         # A block that stays half used is not compacted, so it frees nothing.
         if 2 * still_used < record.size and (automatic := reduce(or_, by_holders.keys() - kept.keys(), 0)):
             before = by_holders.total() if 2 * record.live < record.size else record.size
-            self._gains[automatic].update(dict.fromkeys(record.nodes, before - sum(kept.values())))
+            gain = dict.fromkeys(record.nodes, before - sum(kept.values()))
+            self._gains[automatic].update(gain)
+            self._moved_max_bytes = max(self._moved_max_bytes, still_used)
+            if not still_used:
+                self._whole_gains[automatic].update(gain)
 
     def usage(self) -> Usage:
-        found = Usage()
+        found = Usage(moved_max_bytes=self._moved_max_bytes)
         for holders, size in self._bytes.items():
             if not holders & self._live:
                 found.held_bytes += size
                 if holders.bit_count() == 1:
                     found.frees[self._snapshots[holders.bit_length() - 1].generation] += size
         for holders, gain in self._gains.items():
-            found.gains[frozenset(one.generation for at, one in enumerate(self._snapshots) if holders >> at & 1)] = gain
+            generations = frozenset(one.generation for at, one in enumerate(self._snapshots) if holders >> at & 1)
+            found.gains[generations] = gain
+            if holders in self._whole_gains:
+                found.whole_gains[generations] = self._whole_gains[holders]
         return found
 
     def _held_spans(self, shadow: InodeId, used: list[Extent]) -> Iterator[_Span]:
