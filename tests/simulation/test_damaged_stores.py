@@ -335,7 +335,8 @@ async def write_over_hidden_entries(scene: Scene, below: str) -> None:
     with patch.object(verifier, "SMALL_BYTES", 0), patch.object(Checker, "check", check_late):
         scene.namenode.start()
         await require_open(scene, {})
-        hidden, *_ = [path for path in files if (await scene.call("HEAD", f"/fs{path}")).status == 404]
+        tops = {path: path.removesuffix(below) for path in files}
+        hidden, *_ = [path for path, top in tops.items() if (await scene.call("HEAD", f"/fs{top}")).status == 404]
         later = {hidden: b"over it", "/later": b"later"}
         for path, data in later.items():
             await scene.write(path, data)
