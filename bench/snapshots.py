@@ -91,7 +91,12 @@ class Bench:
     def _remove(self, names: list[str]) -> None:
         for name in names:
             self._send("DELETE", f"snapshots/?name={name}")
-        wait_until(lambda: not self._cluster.namenode.metric("dfs_snapshots_freeing"), "they are freed", _TIMEOUT_S)
+        wait_until(
+            lambda: not self._cluster.namenode.metric("dfs_snapshots_freeing"),
+            "they are freed",
+            _TIMEOUT_S,
+            pause_s=0.5,
+        )
 
     def _stalls(self, work: Callable[[], object]) -> str:
         """Run `work` while another client creates directories, and describe how long both took."""

@@ -10,7 +10,7 @@ from dfslib.namenode.history.rows import Group, IndexCursor
 from dfslib.namenode.metadata.engine import DamagedMetadata, MetadataEngine, ReadTxn, Txn, prefix_end
 from dfslib.namenode.namespace import keys
 
-_STEP: Final = 64
+_STEP: Final = 24
 """Rows, extents and seeks per transaction: a few milliseconds, during which other commits wait."""
 
 
