@@ -12,6 +12,7 @@ import pytest
 from dfslib.errors import NoSpace, NotPermitted, Unavailable
 from dfslib.model import ROOT, BlockId, BlockRef, Extent, FileType, InodeId, NodeId
 from dfslib.namenode.history.engine import TreeEngine
+from dfslib.namenode.history.restoring import Stage
 from dfslib.namenode.history.table import Kind, Snapshot
 from dfslib.namenode.metadata.engine import KEY_MAX, ReadTxn, Txn
 from dfslib.namenode.metadata.hash_chain import OWN_KEYS
@@ -108,6 +109,7 @@ EXAMPLES: dict[type[Operation], Operation] = {
         None,
         ANYBODY,
         Progress(),
+        Stage.NORMAL,
     ),
     ApplyBatch: ApplyBatch(
         ByPath(parse_target("/"), places.followed),
