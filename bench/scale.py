@@ -16,6 +16,7 @@ import statistics
 import tempfile
 import time
 from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from pathlib import Path
 from typing import Final, NamedTuple
 
@@ -275,20 +276,27 @@ def measure(cluster: Cluster, files: int) -> None:
     print("restore of a checkpoint alone:", restore(cluster, files))
 
 
-def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--thousands", type=int, default=20_000, help="thousands of files (default: 20000, 10 GB)")
-    files = parser.parse_args().thousands * IN_DIRECTORY
+@contextmanager
+def running_cluster(**settings: str) -> Iterator[Cluster]:
+    """Run three datanodes and a namenode in a temporary directory, and print their logs if the block fails."""
     with tempfile.TemporaryDirectory(prefix="bench-", dir=Path.cwd()) as folder:
-        cluster = Cluster(Path(folder), 3, **AT_ONCE)
+        cluster = Cluster(Path(folder), 3, **AT_ONCE, **settings)
         cluster.start()
         try:
-            measure(cluster, files)
+            yield cluster
         except BaseException:
             print(cluster.logs())
             raise
         finally:
             cluster.stop()
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("--thousands", type=int, default=20_000, help="thousands of files (default: 20000, 10 GB)")
+    files = parser.parse_args().thousands * IN_DIRECTORY
+    with running_cluster() as cluster:
+        measure(cluster, files)
 
 
 if __name__ == "__main__":

@@ -8,7 +8,6 @@ import os
 import statistics
 import subprocess
 import sys
-import tempfile
 import time
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
@@ -19,7 +18,7 @@ from typing import Any, Final
 import requests
 
 from bench.load import timed
-from bench.scale import CONTENT, IN_DIRECTORY, fill, path_of, seconds_to_serve
+from bench.scale import CONTENT, IN_DIRECTORY, fill, path_of, running_cluster, seconds_to_serve
 from tests.cluster.real_cluster import AT_ONCE, ROOT, Cluster, wait_until
 
 _CHANGES: Final = 100
@@ -134,16 +133,8 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--thousands", type=int, nargs="+", default=[1, 1000], help="thousands of files in each tree")
     for thousands in parser.parse_args().thousands:
-        with tempfile.TemporaryDirectory(prefix="bench-", dir=Path.cwd()) as folder:
-            cluster = Cluster(Path(folder), 3, DFS_AUTO_SNAPSHOTS="false", **AT_ONCE)
-            cluster.start()
-            try:
-                measure(cluster, thousands * IN_DIRECTORY)
-            except BaseException:
-                print(cluster.logs())
-                raise
-            finally:
-                cluster.stop()
+        with running_cluster(DFS_AUTO_SNAPSHOTS="false") as cluster:
+            measure(cluster, thousands * IN_DIRECTORY)
 
 
 if __name__ == "__main__":

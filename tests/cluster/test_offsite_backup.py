@@ -120,7 +120,7 @@ def backup(request, disk, run, dfs, tmp_path):
 
 
 def write(dfs, path, data):
-    """Write a file and give it a fixed time, so that only its content tells versions of one size apart."""
+    """Write a file and give it a fixed time, so that versions of one size differ only in their content."""
     dfs.tee(path, data, parents=True)
     dfs.utime(path, ns=(TIME_NS, TIME_NS))
 

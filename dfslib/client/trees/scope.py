@@ -80,7 +80,7 @@ class _Links(msgspec.Struct):
 
 
 class Scope:
-    """Tells a sync which files to compare by content and, if it has a `base`, the only paths to visit.
+    """The files that a sync compares by content and, if it has a `base`, the only paths that it visits.
 
     A changed file can keep its size and time, so those prove nothing for the paths in `changed`.
     """

@@ -1,7 +1,7 @@
 """Deletes automatic snapshots when the datanodes run out of space.
 
 It starts while there is still headroom, because the space of a deleted snapshot takes several seconds to arrive. What
-counts is the space that files can take (capacity.py), not that of any one disk. Space that is already on its way is
+counts is the space that files can take (capacity.py), not that of any one disk. Space that is being freed is
 counted first, and a snapshot is deleted only if it holds blocks that would then be freed. Space that
 needs compaction counts only if the bytes to move fit somewhere.
 """
@@ -156,7 +156,7 @@ class SnapshotSpace:
         return {node.id: pools[node.pool] for node in nodes if pools[node.pool]}
 
     async def _count_coming(self, is_freeing: bool) -> tuple[Counter[NodeId], Counter[NodeId]]:
-        """Return the space that is on its way, and the most that was lately, which heartbeats may not show yet."""
+        """Return the space that is being freed, and its recent maximum, which heartbeats may not show yet."""
         downloading = {block for node in self._alive() for block in node.downloading or ()}
         room = self._writer.movable_bytes({})
         coming = await asyncio.to_thread(self._engine.read, partial(_unused, downloading, room))

@@ -223,7 +223,7 @@ class DeletionSearch:
 
 
 def _has_lost_name(txn: ReadTxn, old: Attr) -> bool:
-    """Return whether an inode has fewer names than it had, which tells a deletion from a rename."""
+    """Return whether an inode has fewer names than it had, as after a deletion but not a rename."""
     if old.is_dir:
         return not is_in_tree(txn, old.ino)
     return (live := records.find_attr(txn, old.ino)) is None or live.nlink < old.nlink

@@ -18,7 +18,7 @@ def change_tree(fn: Callable[[Txn], T], txn: Txn, by_path: bool = False) -> T:
     """Run a transaction that may change the tree, and then the steps that follow from what it has written.
 
     It sees the entries named `.snapshots` only if it works `by_path`, where they can lead to the source of a copy. A
-    mount has already told its programs whether that name is free.
+    mount may already have acknowledged the creation of an entry with that name.
     """
     result = fn(TreeTxn(txn, by_path))
     save_old_values(txn)

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import time
 from base64 import urlsafe_b64decode, urlsafe_b64encode
 from collections.abc import Callable
 from functools import partial
@@ -23,6 +22,7 @@ from dfslib.namenode.operations.context import Context
 from dfslib.namenode.operations.service import Service
 from dfslib.namenode.operations.snapshots import Progress, RestorePart, TakeSnapshot
 from dfslib.namenode.operations.targets import naming
+from dfslib.namenode.schedules.retention import WEEK_NS, dated_name
 from dfslib.namenode.schedules.undo import Undo
 from dfslib.transfer.answers import answer_json
 from dfslib.wire import routes
@@ -37,8 +37,6 @@ _REQUEST_S: Final = 2.0
 _RESUME_S: Final = 10.0
 _PURGES_MAX: Final = 16
 """Unfinished purges are remembered for this long, and up to this many. Others start again from the beginning."""
-_SAVED_NS: Final = 7 * 86_400 * 10**9
-"""How long the snapshot before a rollback is kept: as long as automatic ones."""
 
 
 class _Token(msgspec.Struct, frozen=True, array_like=True):
@@ -121,11 +119,11 @@ class HistoryChangeRoutes:
             raise NotADirectory("only a directory can be rolled back; restore a file by force")
         if versions.live is None:
             return None
-        moment = time.strftime("%Y%m%d-%H%M%S", time.gmtime(self._service.now_ns() // 10**9))
-        name = f"before-rollback-{moment}-{self._engine.read(table.get_head).generation + 1}"
-        take = TakeSnapshot(by_names(versions.names), name.encode(), _SAVED_NS, path.who)
+        generation = self._engine.read(table.get_head).generation + 1
+        name = b"%b-%d" % (dated_name("before-rollback", self._service.now_ns()), generation)
+        take = TakeSnapshot(by_names(versions.names), name, WEEK_NS, path.who)  # as long as automatic ones
         await self._service.run(take, Context(who=path.who, address=request.remote or ""))
-        return name
+        return name.decode()
 
     async def _restore(
         self, request: web.Request, path: ClientPath, params: Params, source: Version, mode: RestoreMode,
