@@ -2,9 +2,9 @@
 
 VERSION = "0.3.0"
 """The release, as in pyproject.toml."""
-FORMAT_VERSION = 9
+FORMAT_VERSION = 10
 """The version of all stored data. Older data is migrated when it is opened (migrations/); newer data is refused."""
-PROTOCOL_VERSION = 9
+PROTOCOL_VERSION = 10
 """The version of the protocol between namenodes, datanodes, exporters and mounts. Peers with another are refused.
 
 Releases up to 0.2.0 send a number from 1 to 6 in its place. The public HTTP API has its own version (wire/routes.py).

@@ -11,6 +11,7 @@
 | 7 | committed exclusive leases (release 0.3.0) | none: new keys only |
 | 8 | one log in segments; ACLs in the inode; extent pages | format_8.py; namenode/store/format_7.py reads old logs |
 | 9 | snapshots, projects, and the index of names | format_9.py |
+| 10 | S3 keys and erasure coding | format_10.py |
 
 The format number is stored in the cluster record, in the header of each checkpoint and archived segment, and in
 a datanode's `identity.json`. Every release checks it there and refuses a newer one, so it is raised even when no
@@ -24,12 +25,12 @@ from __future__ import annotations
 
 from typing import Final
 
-from dfslib.migrations import format_5, format_8, format_9
+from dfslib.migrations import format_5, format_8, format_9, format_10
 from dfslib.migrations.step import Step
 from dfslib.version import FORMAT_VERSION, VERSION
 
 FIRST_FORMAT: Final = 1
-_STEPS: Final = (format_5.STEP, format_8.STEP, format_9.STEP)
+_STEPS: Final = (format_5.STEP, format_8.STEP, format_9.STEP, format_10.STEP)
 
 
 def steps_from(format: int) -> list[Step]:
