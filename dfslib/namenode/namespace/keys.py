@@ -44,8 +44,10 @@ have entries.
 | `sj`                | (empty)         | present exactly if there is an `sj` ino key |
 | `sj` ino            | Phase           | the project is being created or removed |
 | `sj` ino directory  | name            | the directory's entries after this name may still have the wrong project id |
-| `t` id              | TokenRecord     | a client token |
-| `t`                 | (empty), `admin` | present once any token was created; `admin` once an admin token was |
+| `t` id              | TokenRecord     | a client token or an S3 key |
+| `t`                 | (empty), `admin` | present once a bearer token was created; `admin` once an admin token was |
+| `Bl` name           | inode number    | the directory that a bucket name is linked to; it may be gone (buckets.py) |
+| `Bc` ino            | BucketSettings  | a bucket's settings, unless they are the defaults; the directory may be gone |
 | `Sr` slot           | Snapshot        | a snapshot (history/table.py); its slot follows from its generation |
 | `Sn` name 0 slot    | (empty)         | present exactly if that snapshot has this name |
 | `H` key 0 tag       | Row             | an old value of an `i`, `d`, `m` or `x` key (history/rows.py) |
@@ -134,6 +136,8 @@ REQUEST_TIMES: Final = b"sq"
 SESSIONS: Final = b"ss"
 LEASES: Final = b"sl"
 TOKENS: Final = b"t"
+BUCKET_LINKS: Final = b"Bl"
+BUCKET_SETTINGS: Final = b"Bc"
 EXPORTS: Final = b"o"
 PROJECT_COUNT: Final = b"j"
 PROJECTS: Final = b"jp"
@@ -318,6 +322,18 @@ def lease(directory: InodeId) -> bytes:
 
 def token(token_id: str) -> bytes:
     return TOKENS + token_id.encode()
+
+
+def bucket_link(bucket: str) -> bytes:
+    return BUCKET_LINKS + bucket.encode()
+
+
+def bucket_of(link_key: bytes) -> str:
+    return link_key[len(BUCKET_LINKS) :].decode()
+
+
+def bucket_settings(ino: InodeId) -> bytes:
+    return _STATE.pack(BUCKET_SETTINGS, ino)
 
 
 def export(ino: InodeId) -> bytes:

@@ -1,4 +1,4 @@
-"""Stored client tokens. The store holds only a digest of each token's secret."""
+"""Stored client tokens. The store holds only a digest of a bearer token, but the secret of an S3 key."""
 
 from __future__ import annotations
 
@@ -22,6 +22,8 @@ class TokenRecord(msgspec.Struct, frozen=True, array_like=True):
 
     `path` holds the components of the directory it is scoped to. `user` is the identity it acts as, or None for root.
     Times are seconds since the epoch; if `expires_s` is None, it never expires.
+
+    An S3 key has an `s3_secret`, to verify signatures with. Its digest is empty, so no bearer token matches it.
     """
 
     id: str
@@ -32,6 +34,10 @@ class TokenRecord(msgspec.Struct, frozen=True, array_like=True):
     expires_s: int | None = None
     name: str = ""
     user: User | None = None
+    s3_secret: str = ""
+
+    def __repr__(self) -> str:
+        return f"<token {self.id}>"  # keeps the secret out of logs and tracebacks
 
 
 _encode: Final = msgspec.msgpack.Encoder().encode
@@ -39,7 +45,7 @@ _decode: Final = msgspec.msgpack.Decoder(TokenRecord).decode
 
 
 def are_required(txn: ReadTxn) -> bool:
-    """Return whether clients need a token, which is so once any token has been created."""
+    """Return whether clients need a token, which is so once any token but an S3 key has been created."""
     return txn.get(_REQUIRED) is not None
 
 
@@ -60,7 +66,8 @@ def scan_tokens(txn: ReadTxn) -> Iterator[TokenRecord]:
 
 
 def put_token(txn: Txn, token: TokenRecord) -> None:
-    txn.put(_REQUIRED, _HAD_ADMIN if token.rights is Rights.ADMIN or had_admin(txn) else b"")
+    if not token.s3_secret:
+        txn.put(_REQUIRED, _HAD_ADMIN if token.rights is Rights.ADMIN or had_admin(txn) else b"")
     txn.put(keys.token(token.id), _encode(token))
 
 

@@ -1,0 +1,39 @@
+"""The names of S3 buckets, and the JSON bodies of `/cluster/s3/buckets`."""
+
+from __future__ import annotations
+
+import re
+from typing import Final
+
+import msgspec
+
+_NAME: Final = re.compile(r"[a-z0-9][a-z0-9.-]{1,61}[a-z0-9]")
+_FORBIDDEN: Final = re.compile(r"\.\.|\.-|-\.|^\d+\.\d+\.\d+\.\d+$")
+NAME_RULE: Final = (
+    "a bucket name has 3 to 63 lower-case letters, digits, dots and hyphens, has a letter or digit at each end and on "
+    "both sides of each dot, and is not an IP address"
+)
+
+
+def is_bucket_name(name: str) -> bool:
+    """Return whether S3 allows `name` for a bucket."""
+    return _NAME.fullmatch(name) is not None and _FORBIDDEN.search(name) is None
+
+
+class BucketBody(msgspec.Struct, frozen=True, kw_only=True):
+    """An S3 bucket. `path` is its directory, which is `/buckets/NAME` unless the bucket is `linked`.
+
+    If it is `public`, anyone can read its world-readable files through a gateway without a key.
+    """
+
+    name: str
+    path: str
+    linked: bool
+    public: bool
+
+
+class BucketsBody(msgspec.Struct, frozen=True):
+    """A page of buckets in name order. If `next` is set, pass it as `after` to get the next page."""
+
+    buckets: list[BucketBody]
+    next: str | None = None
