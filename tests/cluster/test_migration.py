@@ -43,7 +43,8 @@ def lose_namenode_after_a_write(cluster):
 
 
 @pytest.mark.parametrize(
-    "name", [pytest.param("format1", marks=pytest.mark.smoke), "level1", "level3", "format6", "format7", "format8"]
+    "name",
+    [pytest.param("format1", marks=pytest.mark.smoke), "level1", "level3", "format6", "format7", "format8", "format9"],
 )
 def test_a_killed_and_upgraded_cluster_survives_the_loss_of_its_namenode(name, tmp_path):
     with unpacked(name, "killed", tmp_path) as cluster:
@@ -184,6 +185,8 @@ def test_the_previous_release_opens_the_folder_until_the_migration_is_committed(
         ("format7-raft", "kill"),
         ("format8", "kill"),
         ("format8-raft", "stop"),
+        ("format9", "stop"),
+        ("format9-raft", "kill"),
         pytest.param("format8-redis", "kill", marks=pytest.mark.database),
         pytest.param("format6-redis", "stop", marks=pytest.mark.database),
         pytest.param("format7-postgres", "kill", marks=pytest.mark.database),

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import shutil
 
 import pytest
@@ -132,6 +133,30 @@ def test_acls_are_inherited_and_extent_pages_changed_after_the_migration(tmp_pat
         assert cluster.call("POST", "/fs/many-extents?op=truncate&size=2000025", b"").status < 300
         assert cluster.call("POST", "/fs/many-extents?op=append", b"end").status < 300
         assert cluster.read("/many-extents") == before[:2_000_025] + b"end"
+        cluster.wait_healthy()
+
+
+@stored([name for name in RECIPES if RECIPES[name].format >= 9], quick={("format9", "killed")})
+def test_snapshots_deleted_files_and_quotas_work_after_the_migration(name, ending, tmp_path):
+    with unpacked(name, ending, tmp_path) as cluster:
+        cluster.start()
+        history, expected = cluster.history(), cluster.manifest["history"]
+        del history["snapshots"][len(expected["snapshots"]) :]  # a periodic snapshot may be due at the start
+        assert history == expected
+        assert {one[3] for one in history["snapshots"]} >= {"named", "auto", "delete"}
+        assert {"/project/deleted", "/project/tree"} <= set(history["deleted"])
+        with cluster.client() as dfs:
+            with pytest.raises(OSError, match="quota") as refused:
+                dfs.tee("/project/too-large", bytes(1_000_000))
+            assert refused.value.errno == errno.EDQUOT
+            dfs.undelete("/project")
+            for path in ("deleted", "tree/small"):
+                assert dfs.cat(f"/project/{path}") == dfs.cat(f"/project/.snapshots/of-project/{path}")
+            assert cluster.differences() == []
+
+            dfs.delete_snapshot("/", "of-root")
+            dfs.rollback("/project", "of-project")
+            assert dfs.cat("/project/edited") == dfs.cat("/project/.snapshots/of-project/edited")
         cluster.wait_healthy()
 
 

@@ -215,6 +215,10 @@ def test_namenodes_on_a_database_are_updated_one_by_one(name, leader_first, rele
         "format8-raft",
         pytest.param("format8-redis", marks=pytest.mark.database),
         pytest.param("format8-postgres", marks=pytest.mark.database),
+        "format9",
+        "format9-raft",
+        pytest.param("format9-redis", marks=pytest.mark.database),
+        pytest.param("format9-postgres", marks=pytest.mark.database),
     ],
 )
 @pytest.mark.parametrize("order", ["leader first", "datanodes first"])
