@@ -88,10 +88,10 @@ def take_periodic(txn: Txn, now_ns: int) -> Snapshot | None:
     return _take(txn, Kind.AUTO, now_ns)
 
 
-def take_before_delete(txn: Txn, now_ns: int, in_use: int = 0) -> None:
+def take_before_delete(txn: Txn, now_ns: int, client: str, in_use: int = 0) -> None:
     """Make sure that a snapshot has the present state, and pin it. Call this before the transaction changes the tree.
 
-    To bound their number it may delete earlier ones, but not the generation `in_use`.
+    To bound their number it may delete earlier ones, but not the generation `in_use`. Each `client` has a share.
     """
     snapshots = table.read_all(txn)
     state = _after_jump(get_state(txn), snapshots, now_ns)
@@ -102,14 +102,16 @@ def take_before_delete(txn: Txn, now_ns: int, in_use: int = 0) -> None:
         current = _take(txn, Kind.DELETE, now_ns)
     existing = {one.generation: one for one in snapshots}
     pins = [pin for pin in state.pins if pin.generation in existing]
-    quiet_ns = abs(now_ns - pins[-1].time_ns) if pins else WEEK_NS
-    if pins and pins[-1].generation == current.generation:
-        quiet_ns = max(quiet_ns, pins.pop().quiet_ns)
-    kept = {*kept_pins([*pins, Pin(current.generation, now_ns, quiet_ns)], now_ns)}
-    kept.update(pin for pin in pins if pin.generation == in_use)
-    for pin in pins:
-        if pin not in kept and existing[pin.generation].kind is Kind.DELETE:
-            table.remove(txn, pin.generation)
+    last = next((pin for pin in reversed(pins) if pin.client == client), None)
+    quiet_ns = WEEK_NS if last is None else abs(now_ns - last.time_ns)
+    if last is not None and last.generation == current.generation:
+        quiet_ns = max(quiet_ns, last.quiet_ns)
+        pins.remove(last)
+    kept = {*kept_pins([*pins, Pin(current.generation, now_ns, quiet_ns, client)], now_ns)}
+    kept.update([pin for pin in pins if pin.generation == in_use][-1:])
+    for generation in sorted({pin.generation for pin in pins} - {pin.generation for pin in kept}):
+        if existing[generation].kind is Kind.DELETE:
+            table.remove(txn, generation)
     _put_state(txn, replace(state, pins=tuple(sorted(kept)), seen_ns=now_ns))
 
 

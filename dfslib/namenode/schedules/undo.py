@@ -11,6 +11,7 @@ from dfslib.model import Attr
 from dfslib.namenode.history import table
 from dfslib.namenode.metadata.engine import MetadataEngine, ReadTxn, Txn
 from dfslib.namenode.namespace import records
+from dfslib.namenode.operations.context import Context
 from dfslib.namenode.operations.places import ByPath
 from dfslib.namenode.schedules import automatic
 from dfslib.runtime.logs import event
@@ -63,16 +64,16 @@ class Undo:
             level = logging.DEBUG if one.is_automatic else logging.INFO
             log.log(level, event("snapshot expired", name=one.name.decode(), id=one.generation))
 
-    def before_delete(self, place: ByPath, txn: Txn) -> None:
+    def before_delete(self, context: Context, place: ByPath, txn: Txn) -> None:
         """Take a snapshot if `place`, which the transaction will remove, is a directory that is not empty."""
         attr = _find(txn, place)
         if attr is not None and attr.is_dir and not records.is_empty(txn, attr.ino) and self._may_take(txn):
-            automatic.take_before_delete(txn, self._wall_ns())
+            automatic.take_before_delete(txn, self._wall_ns(), _client(context))
 
-    def before_overwrite(self, place: ByPath, source: table.Snapshot, txn: Txn) -> None:
+    def before_overwrite(self, context: Context, place: ByPath, source: table.Snapshot, txn: Txn) -> None:
         """Take a snapshot if `place` exists, which the transaction will overwrite from `source`."""
         if _find(txn, place) is not None and self._may_take(txn):
-            automatic.take_before_delete(txn, self._wall_ns(), source.generation)
+            automatic.take_before_delete(txn, self._wall_ns(), _client(context), source.generation)
 
     def _may_take(self, txn: ReadTxn) -> bool:
         return self.is_on(txn) and self._has_space()
@@ -80,6 +81,11 @@ class Undo:
     def _first_wait_s(self, txn: ReadTxn) -> float:
         last = automatic.newest_periodic(table.read_all(txn)) or records.get_cluster(txn)
         return 0.0 if last is None else _EVERY_S - abs(self._wall_ns() - last.created_ns) / 1e9
+
+
+def _client(context: Context) -> str:
+    """Return what tells clients apart: the token, or the address if there is none."""
+    return context.who.token or context.address
 
 
 def _find(txn: ReadTxn, place: ByPath) -> Attr | None:

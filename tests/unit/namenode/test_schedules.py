@@ -16,9 +16,11 @@ from dfslib.namenode.http.history.versions import by_names
 from dfslib.namenode.namespace import records, unlink
 from dfslib.namenode.namespace.attrs import AttrChange, set_attrs
 from dfslib.namenode.namespace.create import NewInode, create
+from dfslib.namenode.operations.context import Context
+from dfslib.namenode.operations.principal import Principal
 from dfslib.namenode.schedules import automatic, schedule
 from dfslib.namenode.schedules.own_disk import OwnDisk
-from dfslib.namenode.schedules.retention import DAY_NS, HOUR_NS, MINUTE_NS, WEEK_NS, Pin, is_kept, kept_pins
+from dfslib.namenode.schedules.retention import DAY_NS, HOUR_NS, MINUTE_NS, PINS_MAX, WEEK_NS, Pin, is_kept, kept_pins
 from dfslib.namenode.schedules.undo import Undo
 from tests.interleaving import chance
 from tests.model.namenode_parts import Parts
@@ -48,9 +50,9 @@ class Tree:
 
         return await self.change(make)
 
-    async def remove(self, name):
+    async def remove(self, name, token=""):
         def remove(txn):
-            self.undo.before_delete(by_names([name]), txn)
+            self.undo.before_delete(Context(who=Principal(token)), by_names([name]), txn)
             unlink.detach(txn, ROOT, name, self.now_ns)
 
         await self.change(remove)
@@ -171,6 +173,27 @@ async def test_many_deletes_keep_few_snapshots_and_the_state_before_the_first(tr
     assert tree.snapshots()[0].generation == unchanged.generation
     await tree.run(2 * DAY_NS, busy=False, step_ns=HOUR_NS)
     assert len(tree.snapshots()) == 1
+
+
+@on_a_tree
+async def test_one_clients_deletes_do_not_evict_anothers_snapshot(tree, _):
+    for number, token in enumerate(["script"] * 3 + ["user"] + ["script"] * 20):
+        await tree.make(b"%d" % number)
+        await tree.remove(b"%d" % number, token)
+        if token == "user":
+            users = tree.snapshots()[-1]
+    assert users in tree.snapshots()
+    assert len(tree.snapshots()) == 18
+
+
+def test_the_pins_of_many_clients_are_bounded_and_those_with_the_most_lose_them():
+    clients = ["user"] + [f"script {number % 4}" for number in range(300)] + [f"once {n}" for n in range(200)]
+    pins = []
+    for generation, client in enumerate(clients):
+        pins = kept_pins([*pins, Pin(generation, MIDNIGHT_NS, HOUR_NS, client)], MIDNIGHT_NS)
+        assert len(pins) <= PINS_MAX
+        assert generation > 400 or pins[0].client == "user"
+    assert [pin.client for pin in pins] == clients[-PINS_MAX:]
 
 
 @on_a_tree

@@ -145,7 +145,7 @@ class ChangeRoutes:
         place = ByPath(path.target, entry_itself)
         context = _context(request, path.target, _identified(request, path.target, params))
         if what is names.RemovalKind.TREE:
-            context = replace(context, prepare=partial(self._undo.before_delete, place))
+            context = replace(context, prepare=partial(self._undo.before_delete, context, place))
         done = await path.change(names.Remove(place, what), context, parse_conditions(request.headers))
         return answer_change(done, b"")
 

@@ -142,7 +142,8 @@ class HistoryChangeRoutes:
                 source.place, source.snapshot, by_names(to), to == own, mode, position, path.who, done, stage
             )
             is_first_overwrite = mode is RestoreMode.OVERWRITE and position is None
-            prepare = partial(self._undo.before_overwrite, part.place, source.snapshot) if is_first_overwrite else None
+            snapshot_first = partial(self._undo.before_overwrite, context, part.place, source.snapshot)
+            prepare = snapshot_first if is_first_overwrite else None
             try:
                 await self._service.run(part, msgspec.structs.replace(context, prepare=prepare))
             except QuotaExceeded:
