@@ -33,6 +33,7 @@ from dfslib.namenode.group.arrivals import came_within_lease
 from dfslib.namenode.group.by_database import ByDatabase
 from dfslib.namenode.group.by_raft import ByRaft
 from dfslib.namenode.group.directory import remove_id
+from dfslib.namenode.group.follower_disks import FollowerDisks
 from dfslib.namenode.group.leading import Leadership, forget_other_leaders
 from dfslib.namenode.group.leaving import leave_group, require_no_database
 from dfslib.namenode.group.member import GroupMember
@@ -111,6 +112,9 @@ class NameNode:
         shared = None if leadership is None else leadership.shared
         stamps = Stamps(ports.clock.wall_ns, ports.clock.monotonic_s, KEEP_S, ports.executor)
         context = NodeContext(settings, ports, stamps, Tasks(), shared)
+        if leadership is not None:
+            followers = FollowerDisks(leadership.members, self._credentials.tls, ports.clock.monotonic_s)
+            context = context._replace(follower_space=followers.steps_left)
         if shared is not None:
             forget_other_leaders(context.folder)
         else:

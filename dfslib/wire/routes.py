@@ -200,6 +200,8 @@ HEADER_RELAYED: Final = "X-DFS-Relayed"
 """On a request that a follower relays to the leader: the original caller, and the follower that vouches for it."""
 HEADER_ROOM: Final = "X-DFS-Room"
 """In a follower's health response: its disk accepts writes of at least this many bytes."""
+HEADER_HISTORY_SPACE: Final = "X-DFS-History-Space"
+"""In a follower's health response: 14 unless its disk is low, and down to 0 if it has no space for snapshots."""
 HEADER_LEADER: Final = "X-DFS-Leader"
 """On a response relayed by a follower: the leader's URL, or empty if there is no leader."""
 

@@ -42,6 +42,7 @@ from dfslib.namenode.log.port import Deposed
 from dfslib.namenode.log.shared import SharedLog
 from dfslib.namenode.metadata.engine import DamagedMetadata
 from dfslib.namenode.page.app import static_handler
+from dfslib.namenode.schedules.own_disk import steps_left
 from dfslib.runtime.hangup import Rereads
 from dfslib.runtime.ports import Ports
 from dfslib.runtime.serving import RestartProcess
@@ -320,6 +321,8 @@ class GroupMember:
             if routes.READY in request.query:
                 self._require_ready()
             answer = answer_json(messages.HealthBody("ok"))
+            with contextlib.suppress(OSError):  # the leader then keeps the last figure
+                answer.headers[routes.HEADER_HISTORY_SPACE] = str(steps_left(self._ports.disk.space(self._folder)))
             if routes.ROOM in request.query:
                 answer.headers[routes.HEADER_ROOM] = str(await self._disk_watch.reported_free_bytes())
             return answer

@@ -24,6 +24,8 @@ class NodeContext(NamedTuple):
     stamps: Stamps
     tasks: Tasks
     shared: SharedLog | None
+    follower_space: Callable[[], Awaitable[Mapping[str, int]]] | None = None
+    """In a group: `FollowerDisks.steps_left`."""
 
     @property
     def folder(self) -> Path:

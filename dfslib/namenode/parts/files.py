@@ -152,7 +152,7 @@ class Files:
             return context.works_without_datanodes or is_one_disk_enough or durability.standby.node is not None
 
         paths = Paths(engine, service, self.sessions.leases, exported, entries)
-        own_disk = OwnDisk(store.engine, partial(context.ports.disk.space, context.folder))
+        own_disk = OwnDisk(store.engine, partial(context.ports.disk.space, context.folder), context.follower_space)
         undo = Undo(
             store.engine, wall_ns, monotonic_s, lambda: own_disk.has_space, default=settings["DFS_AUTO_SNAPSHOTS"]
         )

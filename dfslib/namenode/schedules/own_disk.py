@@ -1,4 +1,4 @@
-"""Deletes automatic snapshots when the namenode's own disk runs out of space.
+"""Deletes automatic snapshots when the namenode's disk runs out of space. In a group, the fullest member's counts.
 
 The store's file never shrinks, but it reuses the pages of deleted history. So snapshots are deleted only while the free
 space keeps falling, and in proportion to that: a disk that merely stays low keeps its history.
@@ -7,7 +7,7 @@ space keeps falling, and in proportion to that: a disk that merely stays low kee
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable, Mapping
 from functools import partial
 from math import ceil
 from os import statvfs_result
@@ -27,9 +27,24 @@ _STEPS: Final = 16
 _LAST_STEPS: Final = 2
 
 
+def steps_left(space: statvfs_result) -> int:
+    """Return how many steps a disk is from keeping no history. Every disk that is not low has the same number."""
+    low = max(1, min(_LOW_BYTES, space.f_blocks * space.f_frsize // _LOW_SHARE))
+    return max(0, min(_STEPS, ceil(_STEPS * space.f_bavail * space.f_frsize / low)) - _LAST_STEPS)
+
+
 class OwnDisk:
-    def __init__(self, engine: MetadataEngine, space: Callable[[], statvfs_result]) -> None:
-        """Set up the watch. `space` returns the state of the metadata's file system, or raises OSError."""
+    def __init__(
+        self,
+        engine: MetadataEngine,
+        space: Callable[[], statvfs_result],
+        followers: Callable[[], Awaitable[Mapping[str, int]]] | None = None,
+    ) -> None:
+        """Set up the watch. `space` returns the state of the metadata's file system, or raises OSError.
+
+        `followers` returns the `steps_left` of the group's other members, by URL.
+        """
+        self._followers = followers
         self._engine = engine
         self._space = space
         self._steps: int | None = None
@@ -37,20 +52,20 @@ class OwnDisk:
         """Whether automatic snapshots may be taken. Any thread may read it."""
 
     async def run_once(self) -> None:
+        others = {} if self._followers is None else await self._followers()
         try:
             space = self._space()
         except OSError:  # the cluster's health reports that
             return
-        free = space.f_bavail * space.f_frsize
-        low = max(1, min(_LOW_BYTES, space.f_blocks * space.f_frsize // _LOW_SHARE))
-        steps = max(0, min(_STEPS, ceil(_STEPS * free / low)) - _LAST_STEPS)
+        steps, url = min([(steps_left(space), ""), *((steps, url) for url, steps in others.items())])
         before = steps if self._steps is None else self._steps
         self.has_space = steps > 0
         share = (before - steps) / before if steps and before else float(not steps)
         if share > 0 and self._engine.read(partial(_oldest, share)):
             names = ",".join(await self._engine.transact(partial(_remove_oldest, share)))
-            reason = "the namenode's disk is nearly full"
-            log.warning(event("automatic snapshots deleted", reason=reason, free=free, names=names))
+            reason = f"the disk of namenode {url} is nearly full" if url else "the namenode's disk is nearly full"
+            free = {} if url else {"free": space.f_bavail * space.f_frsize}
+            log.warning(event("automatic snapshots deleted", reason=reason, **free, names=names))
         is_hovering = steps == before + 1  # one step up is no recovery
         self._steps = before if is_hovering else steps
 
