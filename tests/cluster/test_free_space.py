@@ -47,9 +47,9 @@ def on_disks(tmp_path):
         subprocess.run(["umount", "--lazy", point], check=True)
 
 
-def fill(dfs):
-    """Write files of 1 MiB until one is refused; return how many were stored."""
-    for number in count():
+def fill(dfs, files=0):
+    """Add files of 1 MiB to the `files` that exist until one is refused; return how many there are."""
+    for number in count(files):
         try:
             dfs.write_bytes(f"/fill{number}", bytes([1]) * MIB)
         except OSError as error:
@@ -86,18 +86,20 @@ def test_a_full_cluster_frees_deleted_files_except_those_being_downloaded(on_dis
             requests.post(
                 f"{cluster.url}fs/big?op=append", data[start : start + 10 * MIB], timeout=60
             ).raise_for_status()
-        files = fill(dfs)
-        wait_until(
-            lambda: all(node["full"] for node in requests.get(f"{cluster.url}cluster", timeout=60).json()["nodes"]),
-            "full",
-        )
+        files = 0
+
+        def is_full():
+            nonlocal files
+            files = fill(dfs, files)  # with late heartbeats, one datanode may refuse a file while the other has space
+            return all(node["full"] for node in requests.get(f"{cluster.url}cluster", timeout=60).json()["nodes"])
+
+        wait_until(is_full, "both datanodes are full")
         with requests.get(f"{cluster.url}fs/big", stream=True, timeout=DEADLINE_S) as download:
             dfs.rm("/big")
             for number in range(files):
                 dfs.read_bytes(f"/fill{number}")
                 dfs.rm(f"/fill{number}")
-            wait_until(lambda: dfs.df().available > 50 * MIB, "the small files' space is back")
-            assert dfs.df().available < 70 * MIB
+            wait_until(lambda: 50 * MIB < dfs.df().available < 70 * MIB, "only the small files' space is back")
             assert download.content == data
         wait_until(lambda: dfs.df().available > 150 * MIB, "the large file's space is back")
 
@@ -111,4 +113,4 @@ def test_automatic_snapshots_count_as_free_and_refuse_no_write(on_disks, disks):
         assert dfs.df().available / MIB == pytest.approx(60, rel=0.05)
         dfs.write_bytes("/large", bytes([2]) * 25 * MIB)
         assert fill(dfs) == pytest.approx(35, rel=0.15)
-        assert dfs.snapshots() == []
+        wait_until(lambda: dfs.snapshots() == [], "the snapshot is deleted")
