@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from asyncio import gather, sleep
+from asyncio import Event, gather, sleep
 
 import pytest
 
@@ -160,12 +160,117 @@ async def test_requests_for_blocks_that_fit_cost_no_history(scene):
     assert await snapshots(scene) == ["delete"]
 
 
+@scenario(1)
+async def test_blocks_that_are_allocated_but_not_written_cost_no_history(scene):
+    await with_disks(scene, 50)
+    await delete_tree(scene, "old", 5)
+    mount = Mount(scene.world, 4, completes=False)
+    await mount.start()
+    await sleep(10)
+    for full in ([], [(await scene.node(scene.datanodes[0])).id]):
+        request = wire.Allocate(wire.NOTHING, count=64, full=full)
+        await scene.world.run(mount.process, mount.vfs._session.call(request))
+    assert await snapshots(scene) == ["delete"]
+
+
+async def stall_uploads(scene):
+    """Start uploads of unknown size that stop after their first bytes, and check that the history stays."""
+    await delete_tree(scene, "old", 5)
+    await sleep(10)
+    resumed = Event()
+
+    async def body():
+        yield content(0.25)
+        await resumed.wait()
+
+    uploads = gather(*(scene.call("PUT", f"/fs/{number}", body()) for number in range(6)))
+    await sleep(15)
+    resumed.set()
+    assert {answer.status for answer in await uploads} == {201}
+    assert await snapshots(scene) == ["delete"]
+
+
+@scenario(2)
+async def test_stalled_uploads_cost_no_history(scene):
+    await with_disks(scene, 20, 20)
+    await stall_uploads(scene)
+
+
+@scenario(2, DFS_REPLICATION="1")
+async def test_stalled_uploads_do_not_add_up_if_each_needs_a_place(scene):
+    await with_disks(scene, 100, 100)
+    await stall_uploads(scene)
+
+
+async def with_history_in_parts(scene):
+    await with_disks(scene, 100, 100)
+    for name in "abcd":
+        await delete_tree(scene, name, 22)
+        await sleep(3)
+    await sleep(7)
+
+
+@pytest.mark.slow
+@scenario(2, DFS_GARBAGE_DELAY="3600")
+async def test_concurrent_uploads_get_all_the_space_of_history(scene):
+    await with_history_in_parts(scene)
+    await gather(*(scene.write(f"/{number}", content(10)) for number in range(8)))
+
+
+@pytest.mark.slow
+@scenario(2, DFS_GARBAGE_DELAY="3600")
+async def test_concurrent_writes_on_a_mount_get_all_the_space_of_history(scene):
+    await with_history_in_parts(scene)
+    mount = Mount(scene.world, 4, completes=False)
+    await mount.start()
+    await gather(*(scene.world.start(mount.process, write(mount.vfs, name, content(14))) for name in "uvwxyz"))
+
+
 @scenario(3)
-async def test_one_small_full_disk_costs_no_history(scene):
+async def test_history_on_one_small_disk_costs_new_files_no_replica(scene):
     await with_disks(scene, 5, 40, 40)
     await delete_tree(scene, "old", 4.9)
-    await scene.write("/more", content(2))
     await sleep(20)
+    await scene.write("/more", content(2))
+    await sleep(2)
+    assert [(await scene.node(one)).used // MIB for one in scene.datanodes] == [2, 2, 2]
+    await until(scene)
+
+
+@scenario(3)
+async def test_a_disk_that_is_too_small_for_the_live_files_is_reported_and_costs_no_history(scene):
+    await with_disks(scene, 5, 40, 40)
+    await scene.write("/old/file", content(4.6))
+    await scene.write("/stays", content(10))
+    await scene.call("DELETE", "/fs/old?recursive=true")
+    await sleep(30)
+    assert await snapshots(scene) == ["delete"]
+    assert "datanodes_nearly_full" in await codes(scene)
+
+
+@scenario(3, DFS_REPLICATION="2", DFS_MIN_REPLICAS="1")
+async def test_a_full_disk_that_no_replica_needs_costs_no_history(scene):
+    await with_disks(scene, 5, 40, 40)
+    await scene.call("PUT", "/fs/old/file?parents=true&replication=3", content(4.9))
+    await scene.call("DELETE", "/fs/old?recursive=true")
+    await sleep(20)
+    assert (await scene.node(scene.datanodes[0])).free < MIB
+    assert await snapshots(scene) == ["delete"]
+
+
+@scenario(1, namenodes=3)
+async def test_a_followers_low_disk_costs_history_until_it_has_space_or_stops(scene):
+    follower = next(one for one in (await members(scene))[1:] if one is not scene.namenode)
+    await delete_tree(scene, "old", 0)
+    await sleep(7)
+    assert await snapshots(scene) == ["delete"]
+    follower.disk.free_bytes = 100 * MIB
+    await sleep(7)
+    await delete_tree(scene, "new", 0)
+    assert await snapshots(scene) == []
+    scene.kill(follower)
+    await sleep(7)
+    await delete_tree(scene, "last", 0)
     assert await snapshots(scene) == ["delete"]
 
 

@@ -10,10 +10,16 @@ from dfslib.model import NodeId
 
 
 class Demand(NamedTuple):
-    """A write that waits for space for a block of `size` bytes. With size 0, it only waits for a measurement."""
+    """A write that waits for space for a block of `size` bytes. With size 0, it only waits for a measurement.
+
+    `is_announced` says that the namenode does not have all the bytes, which may never be sent. `among` are the only
+    datanodes that can take them, or None for any.
+    """
 
     copies: int
     size: int
+    is_announced: bool = False
+    among: frozenset[NodeId] | None = None
 
 
 @dataclass

@@ -1,9 +1,9 @@
 """Deletes automatic snapshots when the datanodes run out of space.
 
 It starts while there is still headroom, because the space of a deleted snapshot takes several seconds to arrive. What
-counts is the space that files can take (capacity.py), not that of any one disk. Space that is being freed is
-counted first, and a snapshot is deleted only if it holds blocks that would then be freed. Space that
-needs compaction counts only if the bytes to move fit somewhere.
+counts is the space that files can take (capacity.py), and that of a single disk only if new blocks would lose a
+replica without it. Space that is being freed is counted first, and a snapshot is deleted only if it holds blocks that
+would then be freed. Space that needs compaction counts only if the bytes to move fit somewhere.
 """
 
 from __future__ import annotations
@@ -11,14 +11,14 @@ from __future__ import annotations
 import asyncio
 import logging
 from bisect import bisect_left
-from collections import Counter, deque
+from collections import Counter, defaultdict, deque
 from collections.abc import Callable, Collection, Mapping, Sequence
 from functools import lru_cache, partial, reduce
 from itertools import accumulate, islice
 from operator import or_
 from typing import Final, NamedTuple
 
-from dfslib.model import REPLICATION_DEFAULT, BlockId, NodeId
+from dfslib.model import REPLICATION_ALL, REPLICATION_DEFAULT, BlockId, NodeId
 from dfslib.namenode.blocks.capacity import Space, storable
 from dfslib.namenode.blocks.write import BlockWriter
 from dfslib.namenode.history import freeing, table
@@ -71,6 +71,20 @@ class _Summary(NamedTuple):
     without_compaction: _Holdings
 
 
+class _LowDisk(NamedTuple):
+    """A file system that history has nearly filled. Deleting snapshots would free the `lacking_bytes` of its headroom.
+
+    If it `is_too_small` for the live data that it should hold, repair would only fill it again.
+    """
+
+    nodes: Sequence[NodeId]
+    lacking_bytes: int
+    is_too_small: bool
+
+    def share_of(self, sizes: Counter[NodeId]) -> int:
+        return sum(sizes[node] for node in self.nodes)
+
+
 class SnapshotSpace:
     def __init__(
         self,
@@ -107,16 +121,20 @@ class SnapshotSpace:
         gains, total = self._holdings(usage, automatic)
         is_short = is_short and self._available(Counter()) < _FREE_SHARE * self._available(total)
         is_arriving = self._monotonic() - self._dropped_s < _ARRIVED_S
-        is_needed = bool(gains) and (is_short or bool(held.demands))
+        low = self._low_disks(total) if gains else []
+        helped = [disk for disk in low if not disk.is_too_small]
+        is_needed = bool(gains) and (is_short or bool(held.demands) or bool(helped))
         is_freeing = self._engine.read(freeing.has_work)
         coming, lately = await self._count_coming(is_freeing) if is_needed or is_arriving else (Counter(), Counter())
         held.snapshot_bytes, held.may_exist, held.as_of_s = usage.held_bytes, has_data and bool(automatic), as_of_s
-        held.reclaimable = self._by_pool(total + coming if is_arriving else total)
+        held.reclaimable = reclaimable = self._by_pool(total + coming if is_arriving else total)
+        for node in (node for disk in low if disk.is_too_small for node in disk.nodes):
+            reclaimable.pop(node, None)  # its history stays, so the cluster's health must report it as full
         held.expected = self._by_pool(total + lately)
         if is_needed:
             self._registry.out_of_space_s = self._monotonic()  # garbage is then collected without the delay
             if not is_freeing:
-                await self._drop(gains, lately)
+                await self._drop(gains, lately, helped)
 
     def _holdings(self, usage: Usage, automatic: frozenset[int]) -> _Holdings:
         """Return what deleting automatic snapshots can free now. There may be thousands of sets, so sums are cached."""
@@ -143,8 +161,49 @@ class SnapshotSpace:
         spaces = tuple(Space(one.domain, one.pool, one.available_bytes + more.get(one.id, 0)) for one in self._alive())
         return _storable(spaces, copies, self._writer.required(copies))
 
-    def _room(self, copies: int, extra: Counter[NodeId]) -> int:
-        return self._writer.room(copies, self._by_pool(extra))
+    def _low_disks(self, held: Counter[NodeId]) -> list[_LowDisk]:
+        """Return the disks that new blocks need for all their replicas, and that lack headroom only due to `held`."""
+        nodes, copies = self._alive(), self._writer.copies(REPLICATION_DEFAULT)
+        wanted = len(nodes) if copies == REPLICATION_ALL else min(copies, len(nodes))
+        if wanted <= (required := self._writer.required(copies)):
+            return []
+        live = {node.id: max(0, node.used - held[node.id]) for node in nodes}
+        # If every datanode should have every block, it should have as much as those that writes cannot do without.
+        complete = sorted(live.values())[-required] if wanted == len(nodes) else 0
+        pools: defaultdict[tuple[str, int], list[Datanode]] = defaultdict(list)
+        for node in nodes:
+            pools[node.pool].append(node)
+        found: list[_LowDisk] = []
+        for sharing in pools.values():
+            free = max(0, min(node.available_bytes for node in sharing))
+            headroom = min((free + sum(node.used for node in sharing)) // _HEADROOM_SHARE, _HEADROOM_BYTES)
+            most = free + sum(node.used - live[node.id] for node in sharing)
+            if free >= headroom:
+                wanted -= len(sharing)
+            elif most >= headroom and (lacking := min(headroom, int(_FREE_SHARE * most)) - free) > 0:
+                missing = sum(max(0, complete - live[node.id]) for node in sharing)
+                found.append(_LowDisk([node.id for node in sharing], lacking, most - missing < headroom))
+        return sorted(found, key=lambda disk: (disk.is_too_small, disk.lacking_bytes))[: max(0, wanted)]
+
+    def _room(self, copies: int, among: frozenset[NodeId] | None, extra: Counter[NodeId]) -> int:
+        return self._writer.room(copies, self._by_pool(extra), among)
+
+    def _awaited(self) -> Counter[tuple[int, frozenset[NodeId] | None]]:
+        """Return the bytes that waiting writes need, by their replication and datanodes.
+
+        Of the announced blocks only the largest counts. So requests that write nothing can never free more than one
+        block's space, however many there are.
+        """
+        received, announced = (Counter[tuple[int, frozenset[NodeId] | None]]() for _ in range(2))
+        for copies, size, is_announced, among in self._held.demands:
+            # One that fits waits only for heartbeats: its client called datanodes full, or streams just sent bytes.
+            if self._room(copies, among, Counter()) >= size:
+                continue
+            if is_announced:
+                announced[copies, among] = max(announced[copies, among], size)
+            else:
+                received[copies, among] += size
+        return received + announced
 
     def _alive(self) -> Sequence[Datanode]:
         return self._registry.alive(self._monotonic())
@@ -168,27 +227,28 @@ class SnapshotSpace:
             self._coming.popleft()
         return coming, reduce(or_, (sizes for _, sizes in self._coming))
 
-    async def _drop(self, gains: _Gains, coming: Counter[NodeId]) -> None:
-        """Delete the oldest snapshots that hold space, as many as the headroom and the waiting writes need."""
+    async def _drop(self, gains: _Gains, coming: Counter[NodeId], low: Sequence[_LowDisk]) -> None:
+        """Delete the oldest snapshots that hold space, as many as the headroom, waiting writes or `low` disks need."""
         order = sorted(gains, key=lambda generations: (max(generations), len(generations)))
         extras = list(accumulate((gains[generations] for generations in order), initial=coming))
 
         def count_for(space: Callable[[Counter[NodeId]], int], wanted: int, share: float = 1.0) -> int:
             return min(len(order), bisect_left(extras, min(wanted, share * space(extras[-1])), key=space))
 
-        waiting = Counter[int]()
-        for demand in self._held.demands:
-            # One that fits waits only because its client called datanodes full. Their next heartbeats decide.
-            if self._room(demand.copies, Counter()) < demand.size:
-                waiting[demand.copies] += demand.size
-        for_writes = [count_for(partial(self._room, copies), size) for copies, size in waiting.items()]
-        if not (count := max([count_for(self._available, self._headroom(), _FREE_SHARE), *for_writes])):
+        for_writes = [count_for(partial(self._room, *where), size) for where, size in self._awaited().items()]
+        count = max([count_for(self._available, self._headroom(), _FREE_SHARE), *for_writes])
+        reason = "writes are waiting for space" if count in for_writes else "the datanodes are nearly full"
+        if not count and (disk := next((one for one in low if one.share_of(coming) < one.lacking_bytes), None)):
+            order = [generations for generations in order if disk.share_of(gains[generations])]
+            extras = list(accumulate((gains[generations] for generations in order), initial=coming))
+            count = count_for(disk.share_of, disk.lacking_bytes)
+            reason = f"the disk of datanode {disk.nodes[0]} is nearly full"
+        if not count:
             return
         available = self._available(Counter())
         dropped = await self._engine.transact(partial(_remove_all, frozenset().union(*order[:count])))
         self._dropped_s = self._monotonic()
         self._coming.append((self._dropped_s, extras[count]))
-        reason = "writes are waiting for space" if count in for_writes else "the datanodes are nearly full"
         freed = self._available(extras[count]) - self._available(coming)
         names = ",".join(one.name.decode() for one in dropped)
         log.warning(event("automatic snapshots deleted", reason=reason, available=available, freed=freed, names=names))

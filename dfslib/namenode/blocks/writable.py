@@ -10,7 +10,8 @@ from __future__ import annotations
 import asyncio
 from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
-from typing import Final
+from functools import partial
+from typing import Final, NamedTuple
 
 from dfslib.errors import DfsError, NoSpace, NotEnoughDatanodes
 from dfslib.model import BLOCK_SIZE, REPLICATION_ALL, BlockId, NodeId
@@ -29,6 +30,15 @@ The sum is below the timeouts of clients.
 _POLL_S: Final = 0.05
 _SLACK_BYTES: Final = 1 << 20
 """What a block may need beyond its size: its footer, and errors in the estimate of the free space."""
+_REPORTED_S: Final = 2.5
+"""Heartbeats report the bytes that a stream has sent within this time."""
+
+
+class _Sent(NamedTuple):
+    """The bytes that a stream has sent since its last pause, and when it sent the latest."""
+
+    size: int
+    at_s: float
 
 
 def _size_max(size: int | None) -> int:
@@ -49,7 +59,8 @@ class WritableNodes:
         self._required = required
         self._streams: dict[BlockId, Counter[NodeId]] = {}
         self._streaming: Counter[NodeId] = Counter()
-        """The bytes that running streams may still write to each datanode."""
+        """The bytes that running streams may still write to each datanode. Only placement counts them."""
+        self._sent: dict[BlockId, _Sent] = {}
 
     def for_block(self, copies: int, full: Collection[NodeId] = ()) -> list[Datanode]:
         """Return the candidates for a block, without those that the writer found `full`. Raises NotEnoughDatanodes or
@@ -106,8 +117,50 @@ class WritableNodes:
 
     def stream_ended(self, block: BlockId) -> None:
         """Release a stream's reservation, if the block has one."""
+        self._sent.pop(block, None)
         if (sizes := self._streams.pop(block, None)) is not None:
             self._streaming -= sizes
+
+    async def before_stream(self, copies: int, size: int | None) -> bool:
+        """Wait until a streamed block can begin. Return whether the datanodes may check its size in advance.
+
+        If it goes to every datanode, its space is freed only as its bytes arrive (`before_sending`). Otherwise
+        placement must know where the whole block fits.
+        """
+        if not self.must_wait(copies, size):
+            return True
+        if copies != REPLICATION_ALL and copies < len(self._registry.alive(self._monotonic())):
+            await self.wait_for_space(copies, size, is_announced=True)
+            return True
+        if (self.room(copies, self.held.expected) or 0) < _size_max(size) + _SLACK_BYTES:
+            await self._wait_for_measurement(copies)
+        await self.wait_for_space(copies, _ANY_SIZE, is_announced=True)
+        return not (self.held.expected and self.must_wait(copies, size))
+
+    async def before_sending(self, block: BlockId, copies: int, size: int) -> bool:
+        """Wait while a stream's next `size` bytes lack space that automatic snapshots hold, then count them as sent.
+
+        Concurrent streams may each fit, but not together. Returns False if the time ran out.
+        """
+        demand = Demand(copies, size + _SLACK_BYTES, True, frozenset(self._streams.get(block, ())))
+        room = partial(self.room, copies, among=demand.among)
+
+        def is_coming() -> bool:
+            if not self.held.expected or (now := room({})) is None:
+                return False
+            return now < min(demand.size, room(self.held.expected) or 0)
+
+        if is_coming():
+            await self._wait_while(is_coming, demand, _HELD_WAIT_S)
+        is_in_time = not is_coming()
+        if block in self._streams:
+            self._sent[block] = _Sent(self._unreported(block) + size, self._monotonic())
+        return is_in_time
+
+    def _unreported(self, block: BlockId) -> int:
+        """Return the most bytes of a stream that heartbeats may not show yet."""
+        sent = self._sent.get(block)
+        return sent.size if sent is not None and self._monotonic() - sent.at_s < _REPORTED_S else 0
 
     def check_space(self, copies: int, size: int) -> None:
         """Raise NotEnoughDatanodes or NoSpace if a write of `size` bytes cannot succeed now.
@@ -130,10 +183,13 @@ class WritableNodes:
         room = self.room(copies, {}, full)
         return room is not None and room < _size_max(size) + _SLACK_BYTES
 
-    async def wait_for_space(self, copies: int, size: int | None, full: Collection[NodeId] = ()) -> bool:
+    async def wait_for_space(
+        self, copies: int, size: int | None, full: Collection[NodeId] = (), *, is_announced: bool = False
+    ) -> bool:
         """Wait while a block lacks space and deleting automatic snapshots helps. Return whether it waited for that.
 
-        `full` are datanodes that have just refused it. If the time runs out, the write fails or succeeds as usual.
+        `full` are datanodes that have just refused it. For `is_announced`, see `Demand`. If the time runs out, the
+        write fails or succeeds as usual.
         """
         if not self.must_wait(copies, size, full):
             return False
@@ -148,7 +204,7 @@ class WritableNodes:
             await self._wait_for_measurement(copies)
             if not is_coming():
                 return False
-        demand = Demand(copies, _size_max(size) + _SLACK_BYTES)
+        demand = Demand(copies, _size_max(size) + _SLACK_BYTES, is_announced)
         await self._wait_while(is_coming, demand, _HELD_WAIT_S)
         return True
 
@@ -162,7 +218,7 @@ class WritableNodes:
                 self.check_space(copies, size)
             except (NoSpace, NotEnoughDatanodes):
                 await self._wait_for_measurement(copies)
-        await self.wait_for_space(copies, _ANY_SIZE)
+        await self.wait_for_space(copies, _ANY_SIZE, is_announced=True)
 
     async def _wait_for_measurement(self, copies: int) -> None:
         began_s, demand = self._monotonic(), Demand(copies, 0)
@@ -178,15 +234,27 @@ class WritableNodes:
             self.held.demands.remove(demand)
 
     def room(
-        self, copies: int, extra: Mapping[NodeId, int], full: Collection[NodeId] = (), *, ignores_streams: bool = False
+        self,
+        copies: int,
+        extra: Mapping[NodeId, int],
+        full: Collection[NodeId] = (),
+        *,
+        among: Collection[NodeId] | None = None,
+        ignores_streams: bool = False,
     ) -> int | None:
-        """Return the size of the largest block that fits with `extra` space, or None if too few datanodes are alive."""
-        nodes, required = self._registry.alive(self._monotonic()), self._required(copies)
-        sharing = Counter(node.pool for node in nodes)
+        """Return the size of the largest block that fits with `extra` space, or None if too few datanodes are alive.
+
+        Unless `ignores_streams`, the bytes that streams have just sent are deducted, even if a heartbeat has them.
+        """
+        nodes = [one for one in self._registry.alive(self._monotonic()) if among is None or one.id in among]
+        sharing, required = Counter(node.pool for node in nodes), self._required(copies)
+        pools, sent = {node.id: node.pool for node in nodes}, Counter[tuple[str, int]]()
+        for block in () if ignores_streams else self._sent:
+            for target in self._streams[block].keys() & pools.keys():
+                sent[pools[target]] += self._unreported(block)
 
         def room(node: Datanode) -> int:
-            usable = node.available_bytes if ignores_streams else self._unreserved(node)
-            free = 0 if node.full or node.id in full else max(0, usable)
+            free = 0 if node.full or node.id in full else max(0, node.available_bytes - sent[node.pool])
             replicas = sharing[node.pool] if copies == REPLICATION_ALL else min(copies, sharing[node.pool])
             return (free + extra.get(node.id, 0)) // replicas
 

@@ -8,7 +8,7 @@ from contextlib import aclosing, contextmanager, suppress
 from typing import Final
 
 from dfslib.errors import BlockGone, DfsError, InputOutput, NoSpace, NotEnoughDatanodes, Unavailable
-from dfslib.model import REPLICATION_DEFAULT, BlockId, BlockRef, NodeId, Origin
+from dfslib.model import BLOCK_SIZE, REPLICATION_DEFAULT, BlockId, BlockRef, NodeId, Origin
 from dfslib.namenode.blocks.discarding import BlockDiscarder
 from dfslib.namenode.blocks.in_flight import InFlight
 from dfslib.namenode.blocks.placement import Candidate, place
@@ -28,6 +28,8 @@ _POLLS: Final = 500
 _FAILED: Final = -1
 """Replaces a datanode's join count, and matches none, if it did not acknowledge the block or has lost it."""
 _GONE: Final = (NodeState.SUSPECT, NodeState.DEAD)
+_CHECKED_BYTES: Final = 1 << 20
+"""A stream checks the free space once for this many bytes, not for each small chunk."""
 
 
 class BlockWriter:
@@ -114,21 +116,30 @@ class BlockWriter:
             await asyncio.sleep(_POLL_S)
         await self._writable.prepare_for(copies, size)
 
-    def room(self, copies: int, extra: Mapping[NodeId, int]) -> int:
-        """Return the size of the largest block that would fit if the datanodes had `extra` more space."""
-        return self._writable.room(copies, extra) or 0
+    def room(self, copies: int, extra: Mapping[NodeId, int], among: Collection[NodeId] | None = None) -> int:
+        """Return the size of the largest block that would fit if the datanodes had `extra` more space.
+
+        Running streams count only as far as heartbeats have reported their bytes.
+        """
+        return self._writable.room(copies, extra, among=among, ignores_streams=True) or 0
 
     def movable_bytes(self, extra: Mapping[NodeId, int]) -> int:
-        """Like `room`, for compaction, which may use space that streams have reserved because it frees more."""
-        return self._writable.room(self._replication, extra, ignores_streams=True) or 0
+        """Return `room` for the default replication, which compaction uses."""
+        return self.room(self._replication, extra)
 
     def must_wait(self, copies: int, size: int, full: Collection[NodeId] = ()) -> bool:
         """Return whether `wait_for_space` may wait."""
         return self._writable.must_wait(copies, size, full)
 
-    async def wait_for_space(self, copies: int, size: int | None, full: Collection[NodeId] = ()) -> bool:
+    async def wait_for_space(
+        self, copies: int, size: int | None, full: Collection[NodeId] = (), *, is_announced: bool = False
+    ) -> bool:
         """Wait for automatic snapshots to make space for a block. See `WritableNodes.wait_for_space`."""
-        return await self._writable.wait_for_space(copies, size, full)
+        return await self._writable.wait_for_space(copies, size, full, is_announced=is_announced)
+
+    async def before_sending(self, block: BlockId, copies: int, size: int) -> bool:
+        """Wait for space for a stream's next bytes. See `WritableNodes.before_sending`."""
+        return await self._writable.before_sending(block, copies, size)
 
     def writable_bytes(self, pending_bytes: int) -> int | None:
         """Return the bytes that can still be written with the required replicas, minus `pending_bytes`.
@@ -208,19 +219,20 @@ class BlockWriter:
             self._granted.update(block for block in blocks if block in self._sent_to)
             raise
 
-    def stream(
+    async def stream(
         self, size: int | None, origins: Sequence[Origin], copies: int, home: NodeId | None = None
     ) -> OutgoingBlock:
-        """Start a block that is forwarded as it arrives. Raises NotEnoughDatanodes or NoSpace.
+        """Start a block that is forwarded as it arrives, after waiting for space. Raises NotEnoughDatanodes or NoSpace.
 
         `home` is the first holder of the file's first block, to which readers are redirected. If it gets this block
         too, it keeps it cached.
         """
+        announced = size if await self._writable.before_stream(copies, size) else None
         block, targets = self._start(self._writable.for_stream(copies, size), copies, 1)
         self._writable.stream_began(block, (target.node for target in targets), size)
         targets.sort(key=lambda target: target.node != home)
         delivery = Delivery(block, targets, origins, self._timeouts(copies), home=targets[0].node)
-        return OutgoingBlock(self, FanOut(self._client, delivery, size), delivery, targets, copies)
+        return OutgoingBlock(self, FanOut(self._client, delivery, announced), delivery, targets, copies)
 
     async def complete_open(
         self, result: FanOutResult, delivery: Delivery, targets: list[Recipient], copies: int
@@ -430,6 +442,7 @@ class OutgoingBlock:
         self._delivery = delivery
         self._targets = targets
         self._copies = copies
+        self._checked_bytes = 0
 
     @property
     def nodes(self) -> list[NodeId]:
@@ -442,6 +455,10 @@ class OutgoingBlock:
 
     async def send(self, chunk: bytes) -> None:
         """Send the next bytes. Raises NotEnoughDatanodes or NoSpace once every datanode has failed."""
+        if self.size + len(chunk) > self._checked_bytes:
+            step = max(len(chunk), _CHECKED_BYTES)
+            is_in_time = await self._writer.before_sending(self.block, self._copies, step)
+            self._checked_bytes = self._checked_bytes + step if is_in_time else BLOCK_SIZE  # one timeout per block
         try:
             await self._fan.send(chunk)
         except Unavailable:

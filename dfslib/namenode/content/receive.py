@@ -79,8 +79,7 @@ class Receiver:
         self, body: AsyncIterator[bytes], size: int | None, origin: Origin, copies: int, home: NodeId | None
     ) -> AsyncIterator[ReceivedBody]:
         async def start(size: int | None, origin: Origin, first: NodeId | None) -> OutgoingBlock:
-            await self._writer.wait_for_space(copies, size)
-            return self._writer.stream(size, [origin], copies, home or first)
+            return await self._writer.stream(size, [origin], copies, home or first)
 
         upload = _Upload(start, size, origin)
         content: ReceivedBody | None = None

@@ -34,8 +34,8 @@ from dfslib.wire.origins import origin_path
 
 _GRANTS_MAX = 64
 """The most blocks granted per request."""
-_GRANTED_BYTES = 32 << 20
-"""The space to wait for per granted block, whose size is not known yet: a mount's largest batch."""
+_REFUSED_BYTES = 32 << 20
+"""The space to wait for after datanodes have refused a block, whose size is not known: a mount's largest batch."""
 
 
 class Writing:
@@ -63,14 +63,14 @@ class Writing:
         Raises AccessDenied, NotEnoughDatanodes, NoSpace.
         """
         copies = self._copies_to_allocate(session, request)
-        if self._writer.must_wait(copies, request.count * _GRANTED_BYTES, request.full):
+        if self._writer.must_wait(copies, _awaited_bytes(request), request.full):
             return None
         return self._grant(session, request, copies)
 
     async def allocate_later(self, session: Session, seq: int, request: wire.Allocate) -> wire.BlockGrants:
         """Like `allocate`, after automatic snapshots have made space. Raises Stale if the session has ended by then."""
         copies = self._copies_to_allocate(session, request)
-        if await self._writer.wait_for_space(copies, request.count * _GRANTED_BYTES, request.full):
+        if await self._writer.wait_for_space(copies, _awaited_bytes(request), request.full, is_announced=True):
             request = replace(request, full=[])
         if session not in self._sessions.all():
             raise Stale("the session has ended")
@@ -213,6 +213,11 @@ class Writing:
 
     def _copies(self, session: Session, ino: InodeId) -> int:
         return self._writer.copies(self._service.look(FindUsable(ByNumber(ino)), session.looking).replication)
+
+
+def _awaited_bytes(request: wire.Allocate) -> int:
+    """Return the space that a grant needs. Its blocks may never be written, so any will do until one is refused."""
+    return _REFUSED_BYTES if request.full else 1
 
 
 def _answer(done: Done, append: bool, length: int) -> wire.Attributes:

@@ -20,6 +20,10 @@ _UPLOADS: Final = 2
 """Concurrent uploads per file: the next batch uploads while one commits."""
 _AHEAD_MAX: Final = 8
 """The limit of batches that get a block before their turn. Later ones benefit from newer datanode state."""
+_REGRANTS_MAX: Final = 16
+"""How often a block may be refused again by datanodes on which the namenode has made space. It deletes automatic
+snapshots for one block at a time, and another writer may take that space first.
+"""
 
 
 class _Call(Protocol):
@@ -48,13 +52,15 @@ class BlockGrants:
         Raises NoSpace and transient errors.
         """
         full: set[NodeId] = set()
+        regrants = 0
         while True:
             try:
                 return await self._store_without(full, pieces, sync)
             except NoSpace as error:
                 more = set(map(NodeId, error.failed)) - full
                 full |= more
-                if not more or len(full) > wire.FULL_MAX:
+                regrants += not more
+                if not error.failed or regrants > _REGRANTS_MAX or len(full) > wire.FULL_MAX:
                     raise
 
     async def _store_without(self, full: Collection[NodeId], pieces: Sequence[Buffer], sync: bool) -> BlockRef:
