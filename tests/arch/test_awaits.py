@@ -21,6 +21,7 @@ EXCEPTIONS = {
     ("dfslib/namenode/log/raft/store.py", "Store._apply"): "its caller has the store's lock",
     ("dfslib/namenode/content/receive.py", "_Upload.write"): "only its request's task uses an upload",
     ("dfslib/namenode/history/measuring.py", "Meter.advance"): "it holds the meter's lock",
+    ("dfslib/namenode/group/follower_disks.py", "FollowerDisks.steps_left"): "only one periodic task calls it",
     ("dfslib/namenode/schedules/own_disk.py", "OwnDisk.run_once"): "only one periodic task calls it",
 }
 """Functions that are right all the same, and why."""
