@@ -71,6 +71,11 @@ def check_name(name: bytes) -> None:
         raise NameTooLong(f"a name must not exceed {NAME_MAX} bytes", os.fsdecode(name))
 
 
+def is_at_or_below(path: bytes, top: bytes) -> bool:
+    """Return whether an absolute path is `top` or lies below it. The root may be written as `/` or be empty."""
+    return (path + b"/").startswith(top.rstrip(b"/") + b"/")
+
+
 def display(encoded: str) -> str:
     """Decode a percent-encoded path for use in messages."""
     if "%" not in encoded and encoded.isascii():

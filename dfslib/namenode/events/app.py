@@ -36,7 +36,7 @@ from dfslib.wire.events import (
     format_message,
 )
 from dfslib.wire.params import Params
-from dfslib.wire.paths import encode_path, split_path
+from dfslib.wire.paths import encode_path, is_at_or_below, split_path
 
 WATCHERS_MAX: Final = 1000
 """The most concurrent connections. Each change wakes all of them."""
@@ -72,7 +72,7 @@ class EventRoutes:
             if caller.user is not None:
                 raise AccessDenied("events reveal all files regardless of permissions: use a token without a user")
             within = caller.within
-            if within and not _is_below(prefix, within):
+            if within and not is_at_or_below(prefix, within):
                 raise AccessDenied("the watched path is outside the token's directory")
             return within
 
@@ -211,7 +211,7 @@ def concerns(event: Event, prefix: bytes) -> bool:
     for path in (event.path, event.old_path):
         if path is None:
             continue
-        if _is_below(path, prefix):
+        if is_at_or_below(path, prefix):
             return True
         if event.has_below and prefix.startswith(path + b"/"):
             return True
@@ -223,7 +223,7 @@ def seen_from(event: Event, within: bytes) -> Event | None:
 
     Return None if the event cannot describe the new state without such a path.
     """
-    is_new, is_old = (path is not None and _is_below(path, within) for path in (event.path, event.old_path))
+    is_new, is_old = (path is not None and is_at_or_below(path, within) for path in (event.path, event.old_path))
     if is_new and (is_old or event.old_path is None):
         return event
     kind = event.kind
@@ -234,14 +234,10 @@ def seen_from(event: Event, within: bytes) -> Event | None:
     if is_old:
         kind = Kind.DELETED
     elif kind is Kind.MOVED:  # a directory above
-        leaves = event.old_path is not None and _is_below(within, event.old_path)
+        leaves = event.old_path is not None and is_at_or_below(within, event.old_path)
         kind = Kind.DELETED if leaves else kind
     path = event.old_path if is_old else within
     return replace(event, kind=kind, path=path, old_path=None, size=None, version=None, mtime_ns=None)
-
-
-def _is_below(path: bytes, prefix: bytes) -> bool:
-    return path == prefix or path.startswith(prefix + b"/")
 
 
 def _body(event: Event) -> EventBody:

@@ -9,7 +9,7 @@ from aiohttp import web
 from dfslib.errors import InvalidArgument, NotFound
 from dfslib.namenode.history.table import Kind
 from dfslib.namenode.http.files.parsing import open_path
-from dfslib.namenode.http.history.snapshots import canonical, context_of, is_below, may_reach
+from dfslib.namenode.http.history.snapshots import canonical, context_of, may_reach
 from dfslib.namenode.http.history.versions import Versions
 from dfslib.namenode.metadata.engine import MetadataEngine
 from dfslib.namenode.operations.by_path.paths import ClientPath, Paths
@@ -25,6 +25,7 @@ from dfslib.wire import routes
 from dfslib.wire.api import allowed
 from dfslib.wire.attributes import exact_text
 from dfslib.wire.params import Params
+from dfslib.wire.paths import is_at_or_below
 from dfslib.wire.schedules import ScheduleBody, SchedulesBody
 
 
@@ -49,7 +50,7 @@ class ScheduleRoutes:
             live = Versions(self._engine, path).live
             top = self._engine.read(partial(canonical, live, path.target.raw))
             statuses = self._engine.read(self._scheduler.statuses)
-            found = [_body(one) for one in statuses if is_below(one.path, top) and may_reach(path, one.path)]
+            found = [_body(one) for one in statuses if is_at_or_below(one.path, top) and may_reach(path, one.path)]
             if not found and live is None:
                 raise NotFound
         return answer_json(SchedulesBody(self._engine.read(self._undo.is_on), found))

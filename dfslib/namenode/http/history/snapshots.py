@@ -35,6 +35,7 @@ from dfslib.wire import routes
 from dfslib.wire.api import allowed
 from dfslib.wire.attributes import exact_text
 from dfslib.wire.params import Params
+from dfslib.wire.paths import is_at_or_below
 from dfslib.wire.snapshots import NewSnapshotBody, SnapshotBody, SnapshotsBody
 
 _TTL_MAX_S: Final = 100 * 365 * 86_400
@@ -112,7 +113,7 @@ class SnapshotRoutes:
             found: list[SnapshotBody] = []
             for snapshot in self._engine.read(table.read_all):
                 where = self._engine.read(partial(table.current_path, snapshot=snapshot))
-                if snapshot.generation in containing or (is_below(where, top) and may_reach(path, where)):
+                if snapshot.generation in containing or (is_at_or_below(where, top) and may_reach(path, where)):
                     found.append(self._engine.read(partial(_body, snapshot, sizes.get(snapshot.generation))))
                 await asyncio.sleep(0)
             if not found and versions.live is None:
@@ -124,10 +125,6 @@ def canonical(live: Attr | None, requested: bytes, txn: ReadTxn) -> bytes:
     """Return a directory's path without symbolic links."""
     found = path_of(txn, live.ino) if live is not None and live.is_dir else None
     return requested if found is None else found
-
-
-def is_below(path: bytes, top: bytes) -> bool:
-    return (path + b"/").startswith(top.rstrip(b"/") + b"/")
 
 
 def may_reach(client: ClientPath, path: bytes) -> bool:
@@ -169,5 +166,5 @@ def _describe_new(directory: InodeId, name: bytes, txn: ReadTxn) -> NewSnapshotB
     top = table.current_path(txn, snapshot)
     exports = (path_of(txn, ino) for ino, _ in scan_exports(txn))
     return NewSnapshotBody(
-        _body(snapshot, 0, txn), [exact_text(one)[0] for one in exports if one and is_below(one, top)]
+        _body(snapshot, 0, txn), [exact_text(one)[0] for one in exports if one and is_at_or_below(one, top)]
     )
