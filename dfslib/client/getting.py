@@ -43,13 +43,13 @@ class Downloader:
 
     def get(
         self, operations: Operations, remote: str, local: str, info: FileInfo, set_metadata: SetMetadata,
-        data: bytes | None = None,
+        data: bytes | None = None, *, is_part_taken: bool = False,
     ) -> None:  # fmt: skip
         """Download the DFS file `remote`, atomically replacing `local`. Raises OSError, or Stopped if cancelled.
 
-        `data` is the content of a small file, if a batch has fetched it.
+        `data` is the content of a small file, if a batch has fetched it. `is_part_taken` is as for `PartFile`.
         """
-        part = self._open_part(local, info)
+        part = self._open_part(local, info, is_part_taken)
         try:
             if data is not None and len(data) == info.size:
                 part.write(data)
@@ -81,13 +81,13 @@ class Downloader:
                     raise
                 self._tally.add(len(piece), local)
 
-    def _open_part(self, local: str, info: FileInfo) -> PartFile:
+    def _open_part(self, local: str, info: FileInfo, is_part_taken: bool) -> PartFile:
         """Open and register a download's temporary file, so that `discard_parts` finds it even if opening is slow."""
         with self._lock:
             self._tally.check()
             self._opening += 1
         try:
-            part = PartFile(local, info.size, info.etag)
+            part = PartFile(local, info.size, info.etag, is_part_taken=is_part_taken)
             with self._lock:
                 self._parts.add(part)
             return part

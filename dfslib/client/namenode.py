@@ -531,7 +531,7 @@ class HttpNameNode(Administration):
 
     def upload(self, pairs: builtins.list[tuple[str, bytes]], options: TransferOptions) -> Summary:
         """Upload files or trees. Each pair is a local source and the full DFS path of its copy."""
-        sides = [(LocalSide(local, hides_parts=False), self._side(remote, options)) for local, remote in pairs]
+        sides = [(LocalSide(local), self._side(remote, options)) for local, remote in pairs]
         return copy_trees(sides, options)
 
     def download(self, pairs: builtins.list[tuple[bytes, str]], options: TransferOptions) -> Summary:

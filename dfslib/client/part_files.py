@@ -25,6 +25,7 @@ except ImportError:  # Windows has no flock, so each process uses a part file of
 
 RESUME_FROM_BYTES: Final = 4 << 20
 """Smaller files are not resumed: downloading them again is cheaper than the bookkeeping."""
+_SUFFIXES: Final = (".dfs-part", ".dfs-etag")
 
 
 def part_name(name: bytes, suffix: bytes = b".dfs-part") -> bytes:
@@ -36,6 +37,15 @@ def part_name(name: bytes, suffix: bytes = b".dfs-part") -> bytes:
     if len(whole) <= NAME_MAX:
         return whole
     return b"." + name[:150] + hashlib.sha256(name).hexdigest()[:32].encode() + suffix
+
+
+def part_names(name: str) -> tuple[str, ...]:
+    """Return the names of the temporary files that a download to `name` may create."""
+    return tuple(os.fsdecode(part_name(os.fsencode(name), os.fsencode(suffix))) for suffix in _SUFFIXES)
+
+
+def is_part_name(name: str) -> bool:
+    return name.endswith(_SUFFIXES) and name.startswith(".")
 
 
 def own_part(folder: bytes) -> bytes:
@@ -71,17 +81,18 @@ def naming(path: str | bytes) -> Iterator[None]:
 class PartFile:
     """The temporary file of a download to `path`. It is locked while it is open.
 
-    If another process holds the lock, a uniquely named file is used instead, and the download cannot be resumed.
+    If another process holds the lock, or the name belongs to a user's file (`is_part_taken`), a uniquely named file is
+    used instead, and the download cannot be resumed.
     `offset` is the number of bytes of version `etag` that are already present.
     """
 
-    def __init__(self, path: str, size: int, etag: str) -> None:
+    def __init__(self, path: str, size: int, etag: str, *, is_part_taken: bool = False) -> None:
         folder, name = os.path.split(os.fsencode(path))
         self._path = os.fsencode(path)
         self._part = os.path.join(folder, part_name(name))
         self._tag: bytes | None = None
         with naming(self._path):
-            self._descriptor = self._lock_part()
+            self._descriptor = None if is_part_taken else self._lock_part()
             if self._descriptor is None:
                 self._part = own_part(folder)
                 self._descriptor = create_part(self._part)

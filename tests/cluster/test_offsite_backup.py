@@ -348,6 +348,31 @@ def test_a_killed_download_does_not_keep_its_directory(disk, dfs):
     disk.updated()
 
 
+@pytest.mark.parametrize("comparison", ["incremental", "full"])
+def test_the_files_of_killed_downloads_are_deleted(disk, dfs, comparison):
+    disk.updated()
+    for name in ("d/e/.c.dfs-part", "d/e/.c.dfs-etag", "d/.b.dfs-part"):
+        (disk.folder / name).write_text("partial")
+    dfs.rm("/team/d/e/c")
+    write(dfs, "/team/d/b", b"changed")
+    if comparison == "full":
+        ok(disk.run("sync", "-a", "--delete", "dfs:/team", disk.word))
+    else:
+        assert disk.updated()["comparison"] == comparison
+    assert list(disk.folder.rglob(".*.dfs-*")) == []
+
+
+def test_files_that_are_named_like_unfinished_downloads_are_backed_up_and_restored(disk, dfs):
+    files = {".a.dfs-part": b"part", ".a.dfs-etag": b"etag", ".alone.dfs-part": b"alone"}
+    for name, data in files.items():
+        write(dfs, f"/team/{name}", data)
+    disk.updated()
+    write(dfs, "/team/a", b"changed")
+    disk.updated()
+    ok(disk.run("sync", "-a", disk.word, "dfs:/restored"))
+    assert {name: dfs.cat(f"/restored/{name}") for name in (*files, "a")} == files | {"a": b"changed"}
+
+
 @pytest.mark.parametrize("loss", ["expired", "replaced", "purged"])
 def test_a_base_that_is_lost_or_changed(backup, dfs, loss):
     name = backup.updated()["snapshot"]

@@ -70,6 +70,7 @@ class Step(msgspec.Struct):
     - `source`, `present`: the entry's attributes in the source and in the destination.
     - `linked`: the existing file, for a LINK.
     - `if_equal`: compare the contents first; if they are equal, set these attributes instead of copying.
+    - `is_part_taken`: as in `Pair`.
     """
 
     action: Action
@@ -80,6 +81,7 @@ class Step(msgspec.Struct):
     metadata: Metadata
     linked: str = ""
     if_equal: Metadata | None = None
+    is_part_taken: bool = False
 
 
 class Summary(msgspec.Struct):
@@ -377,7 +379,7 @@ class Carrier:
             if not step.path and special_files.is_special(local):
                 self._run.downloader.write_into(*arguments)
             else:
-                self._run.downloader.get(*arguments, set_metadata, data)
+                self._run.downloader.get(*arguments, set_metadata, data, is_part_taken=step.is_part_taken)
         except OSError as error:
             if error.filename == local:
                 error.filename = given

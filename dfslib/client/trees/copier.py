@@ -474,9 +474,9 @@ class _Copier:
         self._change("copy", pair, parent)
         if is_file:
             self._plan(source.st_size)
-        self._submit(
-            Step(action, pair.path, directory, source, present, metadata, if_equal=kept if is_unsure else None)
-        )
+        step = Step(action, pair.path, directory, source, present, metadata, if_equal=kept if is_unsure else None)
+        step.is_part_taken = pair.is_part_taken
+        self._submit(step)
 
     def _may_replace(self, pair: Pair) -> bool:
         """Whether the existing destination entry may be replaced. A special file requires `-a` or `--delete`."""
@@ -572,8 +572,6 @@ class _Copier:
                 found = entry.found
                 if found.st_nlink > 1 and not is_directory(found):  # this run may have set its time by another name
                     found = self._b.status(entry.path) or found
-                if is_directory(found) and isinstance(self._b, LocalSide):
-                    self._b.remove_parts(entry.path)
                 self._b.remove(entry.path, found)
                 self._run.count(deleted=1)
             except OSError as error:

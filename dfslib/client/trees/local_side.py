@@ -8,31 +8,25 @@ import contextlib
 import errno
 import hashlib
 import os
-import re
 import stat
 from collections.abc import Callable, Collection
 from typing import Final
 
 from dfslib.client.bodies import Sent
-from dfslib.client.part_files import naming, own_part
+from dfslib.client.part_files import is_part_name, naming, own_part
 from dfslib.client.trees.sides import Status, Xattrs, changed, is_portable
 from dfslib.wire.trees import Metadata
 
-_PART: Final = re.compile(r"\..*\.dfs-(part|etag)", re.DOTALL)
 _RESOLUTIONS_NS: Final = (2 * 10**9, 10**9, 10**7, 1000, 100)
 """The timestamp resolutions of, in order: FAT; HFS+, ext3 and exfat-fuse; exFAT; UFS; NTFS and SMB."""
 
 
 class LocalSide:
-    """File operations on the local source or destination tree of a copy.
+    """File operations on the local source or destination tree of a copy."""
 
-    With `hides_parts`, listings omit the temporary files of unfinished downloads.
-    """
-
-    def __init__(self, top: str, *, hides_parts: bool = True) -> None:
+    def __init__(self, top: str) -> None:
         self.top = top
         self._prefix = os.path.join(top, "")
-        self._hides_parts = hides_parts
 
     def place(self, path: str) -> str:
         return self._prefix + path if path else self.top
@@ -47,17 +41,15 @@ class LocalSide:
         found: dict[str, Status] = {}
         with os.scandir(self.place(path)) as entries:
             for entry in entries:
-                if not (self._hides_parts and _PART.fullmatch(entry.name)):
-                    with contextlib.suppress(FileNotFoundError):  # removed since it was listed
-                        found[entry.name] = entry.stat(follow_symlinks=False)
+                with contextlib.suppress(FileNotFoundError):  # removed since it was listed
+                    found[entry.name] = entry.stat(follow_symlinks=False)
         return found
 
     def lookup(self, path: str, names: Collection[str]) -> dict[str, Status] | None:
         found: dict[str, Status] = {}
         for name in names:
-            if not (self._hides_parts and _PART.fullmatch(name)):
-                with contextlib.suppress(FileNotFoundError):
-                    found[name] = os.lstat(os.path.join(self.place(path), name))
+            with contextlib.suppress(FileNotFoundError):
+                found[name] = os.lstat(os.path.join(self.place(path), name))
         # On a disk that ignores case, a name may have led to an entry that is spelled differently.
         return None if found and found.keys() - os.listdir(self.place(path)) else found
 
@@ -136,16 +128,12 @@ class LocalSide:
         if stat.S_ISDIR(found.st_mode):
             os.rmdir(place)
             return
+        if is_part_name(path.rpartition("/")[2]) and not os.path.lexists(place):  # a download has used it up
+            return
         now = os.lstat(place)
         if (now.st_ino, now.st_size, now.st_mtime_ns) != (found.st_ino, found.st_size, found.st_mtime_ns):
             raise changed(place)
         os.unlink(place)
-
-    def remove_parts(self, path: str) -> None:
-        """Remove the temporary files that killed downloads have left in a directory, if it holds nothing else."""
-        names = os.listdir(self.place(path))
-        for name in names if all(map(_PART.fullmatch, names)) else ():
-            os.unlink(os.path.join(self.place(path), name))
 
     def make_durable(self, path: str, found: Status) -> None:
         # other file types are synced with their directory

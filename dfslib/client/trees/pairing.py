@@ -8,6 +8,8 @@ from collections.abc import Callable, Collection, Iterator, Mapping
 
 import msgspec
 
+from dfslib.client.part_files import is_part_name, part_names
+from dfslib.client.trees.local_side import LocalSide
 from dfslib.client.trees.selection import Selection
 from dfslib.client.trees.sides import Side, Status, is_directory
 
@@ -26,6 +28,8 @@ class Pair(msgspec.Struct, eq=False):
     """B has something here or below that is not selected. Final when the walk leaves the directory."""
     is_pruned: bool = False
     """Set by the caller to skip a directory's contents."""
+    is_part_taken: bool = False
+    """A has an entry with the name of a temporary file that a download of this one would use."""
 
 
 class Leave(msgspec.Struct):
@@ -109,6 +113,10 @@ class Walk:
 
     def _listings(self, pair: Pair) -> tuple[dict[str, Status], dict[str, Status]]:
         names = self._names_in(pair.path) if self._names_in and is_directory(pair.a) and is_directory(pair.b) else None
+        if names is not None and isinstance(self._b, LocalSide):  # left by a killed download, or a user's
+            parts = [part for name in names for part in part_names(name)]
+            found = self._b.lookup(pair.path, parts)
+            names = None if found is None else {*names, *found}
         if (
             names is not None
             and (in_b := self._b.lookup(pair.path, names)) is not None
@@ -127,8 +135,10 @@ class Walk:
         if self._settle is not None and in_a.keys() - in_b.keys():
             for name in in_b:
                 spellings.setdefault(folded(name), []).append(name)
+        taken = set(filter(is_part_name, in_a))
         for name in sorted(in_a):
             pair = Pair(prefix + name, in_a[name], in_b.pop(name, None))
+            pair.is_part_taken = bool(taken) and not taken.isdisjoint(part_names(name))
             if pair.b is None and self._settle is not None and self._takes(pair):
                 similar = spellings.setdefault(folded(name), [])
                 try:
