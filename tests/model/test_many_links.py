@@ -1,9 +1,14 @@
-"""No step of a diff, a restore or the removal of a project does work for every pair of one file's hard links."""
+"""No step of a diff, a restore, a purge or the removal of a project does unbounded work for one file's hard links."""
 
 from __future__ import annotations
 
+from functools import partial
+
+import pytest
+
 from dfslib.model import ROOT
-from dfslib.namenode.history import differences, restoring, table
+from dfslib.namenode.history import differences, purging, restoring, table
+from dfslib.namenode.history.past import Past
 from dfslib.namenode.history.view import SnapshotView
 from dfslib.namenode.namespace import keys, records
 from dfslib.namenode.namespace.create import DEFAULT_DIRECTORY, create
@@ -67,3 +72,23 @@ def test_a_restore_reads_a_bounded_number_of_other_names(monkeypatch):
     )
     assert at((b"to", b"one")).attr(store).nlink == 1
     assert len(names) < 20
+
+
+@pytest.mark.parametrize("event", ["nothing", "interruption", "snapshot"])
+def test_a_purge_hides_the_names_in_several_transactions(event):
+    store, file, names = linked()
+    project, snapshots, path = at((b"p",)).number(store), [take(store)], (b"p", b"0")
+    search, reads = purging.Search(store, path), []
+    while not search.is_done:
+        names.clear()
+        search.put_back(store.run(partial(purging.purge, files=search.step(store)))[1])
+        reads.append(len(names))
+        if len(reads) == 1 and event == "interruption":
+            search = purging.Search(store, path)
+        elif len(reads) == 1 and event == "snapshot":
+            snapshots.append(take(store))
+    assert max(reads) < LINKS / 2
+    for snapshot in snapshots:
+        assert records.find_attr(Past(store, snapshot), file) is None
+        assert list(records.scan_dentries(Past(store, snapshot), project)) == []
+    assert len(list(records.scan_dentries(store, project))) == LINKS

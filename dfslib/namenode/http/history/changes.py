@@ -51,8 +51,9 @@ class _Purge(msgspec.Struct):
     search: purging.Search
     files: int = 0
 
-    def count(self, files: int) -> None:
-        self.files += files
+    def record(self, count: int, rest: list[purging.File]) -> None:
+        self.files += count
+        self.search.put_back(rest)
 
 
 class HistoryChangeRoutes:
@@ -173,7 +174,7 @@ class HistoryChangeRoutes:
                 purge = _Purge(self._engine.read(partial(purging.Search, names=path.target.path.names)))
             while not purge.search.is_done and self._monotonic() < now_s + _REQUEST_S:
                 if files := self._engine.read(purge.search.step):
-                    purge.count(await self._engine.transact(partial(purging.purge, files=files)))
+                    purge.record(*await self._engine.transact(partial(purging.purge, files=files)))
                 await asyncio.sleep(0)
         if not purge.search.is_done:
             self._suspend(raw, purge)
