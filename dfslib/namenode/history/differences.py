@@ -6,7 +6,7 @@ number of rows, and the next continues at the position that it returns.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from typing import Final, Literal, NamedTuple
 
 from dfslib.errors import Stale
@@ -202,11 +202,22 @@ class DeletionSearch:
             elif (
                 (dentry := records.get_dentry(past, parent, name)) is not None
                 and records.get_dentry(txn, live or parent, name) is None
-                and _has_lost_name(txn, records.named_attr(past, dentry.ino))
+                and _has_lost_name(txn, old := records.named_attr(past, dentry.ino))
+                and not self._was_renamed(txn, old, past.snapshot, snapshots)
             ):
                 found.append(Deletion(directory + name, past.snapshot))
         self._position = cursor.position
         return found
+
+    def _was_renamed(self, txn: ReadTxn, old: Attr, last: Snapshot, snapshots: Sequence[Snapshot]) -> bool:
+        """Return whether the snapshot after `last` has the inode under another name below the top."""
+        if (following := next((one for one in snapshots if one.generation > last.generation), None)) is None:
+            return False
+        past = Past(txn, following)
+        if (attr := records.find_attr(past, old.ino)) is None or (not old.is_dir and attr.nlink < old.nlink):
+            return False
+        place = next(_common_names(old.ino, past), None)
+        return place is not None and _Paths(self._tops[following], self._user).of(place[0], past) is not None
 
     def _paths_in(self, snapshot: Snapshot) -> _Paths:
         if self._paths is None or self._paths[0] != snapshot:
