@@ -6,6 +6,7 @@ import pytest
 
 from dfslib.client.namenode import HttpNameNode
 from tests.cluster.exporter import Exporter
+from tests.cluster.real_cluster import wait_until
 from tests.cluster.test_history_api import Client
 
 IMMUTABLE = "trusted.dfs.immutable"
@@ -157,3 +158,85 @@ def test_a_restore_reveals_nothing_that_its_token_cannot_read(make_cluster):
     assert (xattrs, refusal.headers["X-DFS-Error"], "secret" in refusal.text) == ({}, "EACCES", False)
     for to in ("/home/own", "/home/own/new", "/home/new/deep"):
         assert scoped.error("POST", "/history/home/own/drop", op="restore", snapshot="s", to=to) == "EACCES"
+
+
+def quotas(dfs, top):
+    return {one.path.removeprefix(f"{top}/"): one.max_bytes for one in dfs.projects(top)}
+
+
+MOVES = {
+    "later-name": ["m/p m/q"],
+    "earlier-name": ["m/p a"],
+    "parent": ["m n"],
+    "swapped": ["m/p t", "m/r m/p", "t m/r"],
+    "own-parent": ["m/p t", "m n", "t m"],
+    "below-own-name": ["m/p t", "other m/p", "t m/p/inner"],
+}
+
+
+@pytest.mark.parametrize("case", MOVES)
+def test_a_rollback_moves_renamed_projects_back(dfs, api, case):
+    top = f"/moved-{case}"
+    dfs.makedirs(f"{top}/other")
+    ids = [dfs.set_quota(f"{top}/m/{name}", size, parents=True).id for name, size in (("p", 100), ("r", 200))]
+    api.put(f"{top}/m/p/file", b"old")
+    api.take(f"{top}/m/p", "own")
+    api.take(top, "s")
+    replace_file(api, f"{top}/m/p/file", b"new")
+    for move in MOVES[case]:
+        dfs.rename(*(f"{top}/{path}" for path in move.split()))
+    dfs.rollback(top, "s")
+    assert quotas(dfs, top) == {"m/p": 100, "m/r": 200}
+    assert [one.id for one in dfs.projects(top)] == ids
+    assert [api.names(f"{top}{path}") for path in ("", "/m", "/m/r")] == [["m", "other"], ["p", "r"], []]
+    assert contents(api, f"{top}/m/p") == contents(api, f"{top}/m/p/.snapshots/own") == {"file": b"old"}
+
+
+def test_a_rollback_names_the_project_that_it_cannot_remove(dfs, api):
+    dfs.mkdir("/newer")
+    api.take("/newer", "s")
+    dfs.set_quota("/newer/a/p", 100, parents=True)
+    api.take("/newer/a/p", "own")
+    with pytest.raises(PermissionError, match="the project /newer/a/p, which has snapshots"):
+        dfs.rollback("/newer", "s")
+
+
+@pytest.mark.parametrize("case", ["undelete", "rollback", "one-file"])
+def test_a_deleted_project_comes_back_with_its_quota(dfs, api, case):
+    top = f"/revived-{case}"
+    dfs.set_quota(f"{top}/p", 100, parents=True)
+    before = {name: name.encode() * 30 for name in "ab"}
+    for name, data in before.items():
+        api.put(f"{top}/p/{name}", data)
+    dfs.set_quota(f"{top}/p", 50)  # less than it holds
+    api.take(top, "s")
+    count = len(dfs.projects())
+    dfs.rm(f"{top}/p", recursive=True)
+    wait_until(lambda: dfs.fsck().healthy and len(dfs.projects()) < count, "the project is gone")
+    if case == "one-file":
+        dfs.undelete(f"{top}/p/a")
+        del before["b"]
+    elif case == "undelete":
+        dfs.undelete(f"{top}/p")
+    else:
+        dfs.rollback(top, "s")
+    assert contents(api, f"{top}/p") == before
+    assert api.error("PUT", f"/fs{top}/p/more", bytes(30)) == "EDQUOT"
+    dfs.undelete(f"{top}/p", snapshot="s", to=f"{top}/copy")
+    assert quotas(dfs, top) == {"p": 50}
+
+
+def test_what_was_renamed_and_then_deleted_is_listed_under_its_last_name(dfs, api):
+    for path in ("a/file", "f", "linked", "left/file"):
+        api.put(f"/twice/{path}", b"data")
+    api.ok("POST", "/fs/twice/linked", op="link", to="/twice/second")
+    api.take("/twice", "first")
+    dfs.rename("/twice/a", "/twice/b")
+    dfs.rename("/twice/f", "/twice/g")
+    dfs.rename("/twice/left", "/elsewhere")
+    api.remove("/twice/linked")
+    api.take("/twice", "second")
+    for path in ("/twice/b", "/twice/g", "/twice/second", "/elsewhere"):
+        dfs.rm(path, recursive=True)
+    listed = [one.path.removeprefix("/twice/") for one in dfs.deleted("/twice").versions]
+    assert listed == ["b", "g", "left", "linked", "second"]

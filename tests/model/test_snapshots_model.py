@@ -277,7 +277,8 @@ class World:
         source, expected = self.shown(snapshot)
 
         def step(stage, position, txn):
-            restore = Restore(txn, find(txn, TreePath(source)), RestoreMode.MIRROR, None, self.now_ns, stage)
+            top = find(txn, TreePath(source))
+            restore = Restore(txn, top, RestoreMode.MIRROR, None, self.now_ns, stage, is_in_place=True)
             position = restore.run(resolve(txn, TreePath(source[:-2])), position)
             check_change(txn, Context())
             return position
@@ -311,9 +312,9 @@ class World:
             doomed |= {attr.ino for one, attr in below.items() if one[: len(path)] == path and not attr.is_dir}
         live, search, purged = self.copy_of(), self.engine.read(partial(purging.Search, names=path)), set()
         while not search.is_done:
-            for ino in self.engine.read(search.step):
-                await self.engine.transact(partial(purging.purge, files=[ino]))
-                purged.add(ino)
+            files = self.engine.read(search.step)
+            search.put_back((await self.engine.transact(partial(purging.purge, files=files)))[1])
+            purged.update(file.ino for file in files)
         assert doomed <= purged
         assert self.copy_of() == live
         for _, whole in self.copies.values():
@@ -369,6 +370,7 @@ def run(dice, steps, with_projects):
         patching.setattr(differences, "_STEP", 2)
         patching.setattr(freeing, "_STEP", 3)
         patching.setattr(purging, "_STEP", 2)
+        patching.setattr(purging, "_NAMES_MAX", 2)
         patching.setattr(restoring, "_ENTRIES_MAX", 3)
         asyncio.run(story(world, steps, with_projects))
 

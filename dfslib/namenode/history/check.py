@@ -28,6 +28,9 @@ def check(txn: ReadTxn) -> Iterator[Problem]:
     owned = {InodeId(keys.last_number(key)) for key, _ in _all(txn, keys.PURGED)}
     yield from _check_rows(txn, snapshots, owned)
     yield from _check_shadows(txn, owned)
+    for key, _ in _all(txn, keys.DELETED_PROJECTS):
+        if next(rows.scan(txn, keys.inode(ino := InodeId(keys.state_id(key)))), None) is None:
+            yield Problem("the quota of a deleted project is kept, but history lacks its directory", ino)
 
 
 def _all(txn: ReadTxn, prefix: bytes) -> Iterator[tuple[bytes, bytes]]:

@@ -9,7 +9,7 @@ from __future__ import annotations
 import enum
 from collections.abc import Iterator, Sequence
 from heapq import merge
-from itertools import groupby, islice
+from itertools import count, groupby, islice
 from typing import Final
 
 import msgspec
@@ -17,7 +17,7 @@ from msgspec.structs import replace
 
 from dfslib.errors import CrossesProjects, Exists, NotPermitted, Stale
 from dfslib.model import CAPABILITY_XATTR, ROOT, Attr, FileType, InodeId, User
-from dfslib.namenode.history import numbers
+from dfslib.namenode.history import numbers, restored_projects
 from dfslib.namenode.history.saving import is_modified
 from dfslib.namenode.metadata.engine import Txn
 from dfslib.namenode.namespace import content, keys, projects, records
@@ -25,7 +25,8 @@ from dfslib.namenode.namespace.attrs import AttrChange, set_attrs
 from dfslib.namenode.namespace.create import NewInode, create
 from dfslib.namenode.namespace.exports import require_entries, scan_exports
 from dfslib.namenode.namespace.link import link
-from dfslib.namenode.namespace.lookup import Location, is_below
+from dfslib.namenode.namespace.lookup import Location, is_below, is_in_tree
+from dfslib.namenode.namespace.rename import Name, rename
 from dfslib.namenode.namespace.unlink import detach
 from dfslib.namenode.namespace.xattr import IMMUTABLE, list_xattrs, remove_xattr, set_xattr
 from dfslib.security.modes import LIST, READ, may, require
@@ -79,12 +80,15 @@ class _Level(msgspec.Struct):
 class Restore:
     """One transaction of a restore from the inode `source`, in a snapshot, to `target`, for `user`.
 
-    The transaction enforces the user's right to write. Errors get the path relative to the target.
+    The transaction enforces the user's right to write. Errors get the path relative to the target. Only a restore
+    that `is_in_place`, to the source's own path, brings back projects.
     """
 
     def __init__(
-        self, txn: Txn, source: Attr, mode: RestoreMode, user: User | None, now_ns: int, stage: Stage = Stage.NORMAL
-    ) -> None:
+        self, txn: Txn, source: Attr, mode: RestoreMode, user: User | None, now_ns: int, stage: Stage = Stage.NORMAL,
+        *, is_in_place: bool = False,
+    ) -> None:  # fmt: skip
+        self._is_in_place = is_in_place
         self._stage = stage
         self._txn = txn
         self._source = source
@@ -113,23 +117,86 @@ class Restore:
                 raise Exists("the path exists and differs: restore to another path, or overwrite it by force")
         else:
             self._resume(target, position)
+        if self._is_in_place and self._mode is RestoreMode.MIRROR and self._levels and not self._levels[0].after:
+            self._move_projects_back(self._levels[0].target)
         while self._levels:
             level = self._levels[-1]
-            if self._left <= 0 or len(self._txn.writes) > _WRITES_MAX:
+            if self._is_full():
                 return Position(self._last_inode, level.path, level.after)
             self._left -= 1
             self._advance(level)
         return None
 
-    def create_like(self, source: Attr, parent: InodeId, name: bytes) -> Attr:
+    def create_parent(self, source: Attr, parent: InodeId, name: bytes) -> None:
+        """Create a missing directory above the target."""
+        restored_projects.enforce(self._txn, self._create_like(source, parent, name).ino)
+
+    def _is_full(self) -> bool:
+        return self._left <= 0 or len(self._txn.writes) > _WRITES_MAX
+
+    def _create_like(self, source: Attr, parent: InodeId, name: bytes) -> Attr:
         """Create an empty inode with the type, owner and permissions of `source`. Its owner may fill a directory."""
         new = NewInode(
             type=source.type, mode=0o700, rdev=source.rdev, target=source.target, replication=source.replication
         )
         made = create(self._txn, parent, name, new, self._now_ns)
+        if source.is_dir and self._is_in_place:
+            made = restored_projects.revive(self._txn, numbers.split(source.ino).ino, made)
         if source.is_dir:
             self._copy_metadata(replace(source, mode=source.mode | (0o700 if self._user else 0)), made.ino)
         return made
+
+    def _move_projects_back(self, top: InodeId) -> None:
+        """Rename the projects below `top` to their paths in the snapshot, until the transaction is full.
+
+        A copy would not be the same project: it would lack its snapshots and schedules.
+        """
+        if records.get_directory(self._txn, top).project:
+            return
+        known = {ROOT: False} | {top: True}
+        for project in [one for one, _ in projects.scan_projects(self._txn) if is_below(self._txn, one, known)]:
+            if self._is_full():
+                return
+            if is_in_tree(self._txn, project) and (path := self._source_path(project)):
+                self.path = tuple(path)
+                self._move_back(project, top, path)
+        self.path = ()
+
+    def _move_back(self, project: InodeId, parent: InodeId, path: Sequence[bytes]) -> None:
+        source: Attr | None = self._source
+        for name in path[:-1]:
+            if source is None or (source := self._find(source.ino, name)) is None:
+                return
+            require(self._user, source, LIST)
+            live, original = self._place(parent, name).attr, numbers.split(source.ino).ino
+            if projects.find_project(self._txn, original) is not None:  # projects do not nest
+                return
+            if live is None or not live.is_dir or live.project or self._is_export(live):
+                self._move_aside(parent, name)
+                live = self._create_like(source, parent, name)
+                self.restored += 1
+            require(self._user, live, LIST)
+            parent = live.ino
+            if live.project:  # it was a project when it was deleted
+                return
+        if (live := self._place(parent, path[-1]).attr) is None or live.ino != project:
+            self._move_aside(parent, path[-1])
+            self._rename(Name(*next(records.scan_names(self._txn, project))), Name(parent, path[-1]))
+            self.restored += 1
+
+    def _move_aside(self, parent: InodeId, name: bytes) -> None:
+        """Free a name. The rollback later removes what had it, which may still contain projects to move back."""
+        if (live := self._place(parent, name).attr) is None:
+            return
+        if self._has_export(live):
+            raise NotPermitted("cannot move a project back to its path: move or remove the export that is there")
+        names = (b".dfs-rollback-%d-%d" % (live.ino, number) for number in count())
+        self._rename(Name(parent, name), Name(parent, next(one for one in names if not self._find(parent, one))))
+
+    def _rename(self, source: Name, target: Name) -> None:
+        self._txn.end_step()
+        rename(self._txn, source, target, self._now_ns, noreplace=True)
+        self._txn.end_step()
 
     def _resume(self, target: Location, position: Position) -> None:
         self._last_inode = position.last_inode
@@ -156,6 +223,9 @@ class Restore:
             each = [(name for name, _ in records.scan_dentries(self._txn, ino, level.after)) for ino in listed]
             level.names = (name for name, _ in groupby(merge(*each)))
         if (name := next(level.names, None)) is None:
+            if self._txn.writes and restored_projects.is_postponed(self._txn, level.target):
+                self._left = 0  # or the quota would apply to what this transaction has restored
+                return
             self.path = self._levels.pop().path
             self._finish_directory(level)
             return
@@ -214,7 +284,7 @@ class Restore:
             if twin:
                 link(self._txn, twin, parent, name, self._now_ns)
                 return
-            live = self.create_like(source, parent, name)
+            live = self._create_like(source, parent, name)
         if source.is_dir:
             self._levels.append(_Level(source, live.ino, self.path))
             return
@@ -251,6 +321,7 @@ class Restore:
         """Restore a directory's attributes, now that its entries no longer change its times."""
         if level.source is None or self._stage is Stage.FREEING:
             return
+        restored_projects.enforce(self._txn, level.target)
         live = records.get_directory(self._txn, level.target)
         is_wanted = self._mode is not RestoreMode.KEEP or live.ino > self._last_inode
         if is_wanted and not _is_unchanged(level.source, live) and (self._user is None or self._user.uid == live.uid):

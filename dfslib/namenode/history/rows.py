@@ -125,6 +125,10 @@ def update(txn: Txn, key: bytes, row: Row) -> None:
 def delete(txn: Txn, key: bytes, row: Row) -> None:
     txn.delete(_row_key(key, row.tag))
     txn.delete(row.group.prefix + key)
+    if key[:1] == keys.INODES:
+        quota = keys.deleted_project(InodeId(keys.owner(key)))
+        if txn.get(quota) is not None and next(scan(txn, key), None) is None:
+            txn.delete(quota)
 
 
 def exist_from(txn: ReadTxn, generation: int) -> bool:

@@ -13,7 +13,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from dfslib.model import Attr, Extent, FileType, InodeId
-from dfslib.namenode.history import rows, shadows, table
+from dfslib.namenode.history import restored_projects, rows, shadows, table
 from dfslib.namenode.history.rows import Row
 from dfslib.namenode.history.table import Newest
 from dfslib.namenode.metadata.engine import ReadTxn, Txn
@@ -55,6 +55,8 @@ def _save_inode(txn: Txn, ino: InodeId, written: Sequence[bytes], newest: Mappin
         if row is not None and new is None:
             rows.delete(txn, inode_key, row)
         return
+    if new is None and project == ino:
+        restored_projects.remember(txn, ino)
     pages = [key for key in written if key[:1] == keys.CHUNKS]
     if pages and row is not None and row.reach:
         lost = shadows.lost_ranges(_extents([txn.before(key) for key in pages]), _extents([*map(txn.get, pages)]))

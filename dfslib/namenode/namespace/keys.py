@@ -39,6 +39,7 @@ have entries.
 | `o` ino             | ExportRecord    | an empty directory whose files are on another machine (exports.py) |
 | `j`                 | int             | the number of projects; absent if there is none (projects.py) |
 | `jp` ino            | ProjectRecord   | a project's usage and quota; present exactly if the directory has its own id |
+| `jd` ino            | Limits          | the quota of a deleted project, while history has a row of its directory |
 | `js` ino            | project ids     | the file has names in these projects, and on both sides of a border |
 | `jg` ino session    | Grant           | the part of the project's quota that a mount may use (quotas.py) |
 | `sj`                | (empty)         | present exactly if there is an `sj` ino key |
@@ -141,6 +142,7 @@ BUCKET_SETTINGS: Final = b"Bc"
 EXPORTS: Final = b"o"
 PROJECT_COUNT: Final = b"j"
 PROJECTS: Final = b"jp"
+DELETED_PROJECTS: Final = b"jd"
 SHARED: Final = b"js"
 GRANTS: Final = b"jg"
 CHANGING: Final = b"sj"
@@ -350,6 +352,10 @@ def project(ino: InodeId) -> bytes:
 
 def shared(ino: InodeId) -> bytes:
     return _STATE.pack(SHARED, ino)
+
+
+def deleted_project(ino: InodeId) -> bytes:
+    return _STATE.pack(DELETED_PROJECTS, ino)
 
 
 def grants(project_id: InodeId) -> bytes:

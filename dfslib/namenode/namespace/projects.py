@@ -27,6 +27,8 @@ from dfslib.namenode.metadata.engine import ReadTxn, Txn, prefix_end
 from dfslib.namenode.namespace import keys, records
 
 NO_PROJECT: Final = InodeId(0)
+PROJECTS_MAX: Final = 10_000
+"""A recursive delete and each listing examine all projects. Clients that are not administrators can use up half."""
 
 
 class Usage(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -43,13 +45,24 @@ class Usage(msgspec.Struct, frozen=True, array_like=True, gc=False):
     orphan_bytes: int = 0
 
 
+class Limits(msgspec.Struct, frozen=True, array_like=True):
+    """A quota that is not in force."""
+
+    max_bytes: int | None = None
+    max_files: int | None = None
+
+
 class ProjectRecord(msgspec.Struct, frozen=True, array_like=True):
-    """A project's usage and quota. A limit of None is no limit. `shared` counts the shared files with a name in it."""
+    """A project's usage and quota. A limit of None is no limit. `shared` counts the shared files with a name in it.
+
+    `postponed` is the quota of a project that is being restored from a snapshot (history/restored_projects.py).
+    """
 
     usage: Usage = Usage()
     max_bytes: int | None = None
     max_files: int | None = None
     shared: int = 0
+    postponed: Limits | None = None
 
 
 class Phase(enum.IntEnum):

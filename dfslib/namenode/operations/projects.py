@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
-from typing import Final, NamedTuple
+from typing import NamedTuple
 
 from msgspec.structs import replace
 
@@ -14,16 +14,13 @@ from dfslib.namenode.metadata.engine import ReadTxn, Txn, prefix_end
 from dfslib.namenode.namespace import keys, projects, records
 from dfslib.namenode.namespace.create import DEFAULT_DIRECTORY, create, make_directories
 from dfslib.namenode.namespace.exports import find_export
-from dfslib.namenode.namespace.lookup import is_below, is_in_tree
-from dfslib.namenode.namespace.projects import Phase, ProjectRecord
+from dfslib.namenode.namespace.lookup import is_below, is_in_tree, path_of
+from dfslib.namenode.namespace.projects import PROJECTS_MAX, Phase, ProjectRecord
 from dfslib.namenode.namespace.quotas import enforce_quotas
 from dfslib.namenode.operations.context import Context
 from dfslib.namenode.operations.operation import Done, Operation
 from dfslib.namenode.operations.places import ByPath
 from dfslib.namenode.operations.recalls import Held
-
-PROJECTS_MAX: Final = 10_000
-"""A recursive delete and each listing examine all projects. Clients that are not administrators can use up half."""
 
 Delegations = Callable[[Iterable[InodeId]], list[InodeId]]
 """Returns those of the directories that are delegated to a mount."""
@@ -57,6 +54,8 @@ class SetProject(Operation, frozen=True):
             top, record = _begin(txn, top, self.delegations, PROJECTS_MAX), ProjectRecord()
         elif projects.find_phase(txn, top.ino) is Phase.REMOVING:
             raise InvalidArgument("this project is being removed: wait until `dfs project ls` no longer lists it")
+        if (due := record.postponed) is not None:
+            record = replace(record, max_bytes=due.max_bytes, max_files=due.max_files, postponed=None)
         if self.max_bytes is not None:
             record = replace(record, max_bytes=self.max_bytes.value)
         if self.max_files is not None:
@@ -92,7 +91,7 @@ class RemoveQuota(Operation, frozen=True):
 
     def run(self, txn: Txn, now_ns: int) -> Done:
         top, record = _project_at(txn, self.place)
-        projects.put_project(txn, top.ino, replace(record, max_bytes=None, max_files=None))
+        projects.put_project(txn, top.ino, replace(record, max_bytes=None, max_files=None, postponed=None))
         return Done(top)
 
 
@@ -110,7 +109,7 @@ class RemoveProject(Operation, frozen=True):
         if phase is None:
             _require_no_snapshots(txn, top.ino)
             _require_undelegated(txn, top.ino, self.delegations)
-            projects.put_project(txn, top.ino, replace(record, max_bytes=None, max_files=None))
+            projects.put_project(txn, top.ino, replace(record, max_bytes=None, max_files=None, postponed=None))
             projects.begin_change(txn, top.ino, Phase.REMOVING)
         return Done(top)
 
@@ -188,8 +187,10 @@ def _require_undelegated(txn: ReadTxn, top: InodeId, delegations: Delegations) -
         raise Held({}, held)
 
 
-def _require_no_snapshots(txn: ReadTxn, project: InodeId) -> None:
+def _require_no_snapshots(txn: Txn, project: InodeId) -> None:
     if has_snapshots(txn, project):
+        path = (path_of(txn.initial, project) or b"").decode("utf-8", "replace")
         raise NotPermitted(
-            "cannot remove a project that has snapshots: delete them first (`dfs snapshot ls`, `dfs snapshot rm`)"
+            f"cannot remove the project {path}, which has snapshots: "
+            "delete them first (`dfs snapshot ls`, `dfs snapshot rm`)"
         )

@@ -125,7 +125,7 @@ class RestorePart(Operation, frozen=True):
 
     def run(self, txn: Txn, now_ns: int) -> Done:
         source = self._in_snapshot(txn, self.inode.attr(txn))
-        restore = Restore(txn, source, self.mode, self.who.user, now_ns, self.stage)
+        restore = Restore(txn, source, self.mode, self.who.user, now_ns, self.stage, is_in_place=self.is_in_place)
         names = self.place.target.path.names
         try:
             if self.position is None and self.is_in_place:
@@ -155,4 +155,4 @@ class RestorePart(Operation, frozen=True):
             parent, name, live = resolve(txn, TreePath(names[:depth]))
             if live is None:
                 old = find(txn, TreePath(self.inode.target.path.names[: depth - len(names)], must_be_dir=True))
-                restore.create_like(self._in_snapshot(txn, old), parent, name)
+                restore.create_parent(self._in_snapshot(txn, old), parent, name)
