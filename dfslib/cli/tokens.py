@@ -23,7 +23,7 @@ if TYPE_CHECKING:
     from dfslib.client.tokens import TokenInfo
 
 _TOKEN: Final = re.compile(r"dfs_([0-9a-f]{8})_.*")
-_CREATE_OPTIONS: Final = ("rights", "ttl", "name", "uid", "gid", "groups")
+CREATE_OPTIONS: Final = ("rights", "ttl", "name", "uid", "gid", "groups")
 _ID: Final = whole_number(0, ID_MAX)
 
 
@@ -38,18 +38,27 @@ def _configure(parser: argparse.ArgumentParser) -> None:
         metavar="create|ls|revoke",
         help="create: print a new token, which is shown only once; ls: list tokens; revoke: invalidate a token",
     )
-    parser.add_argument("id", metavar="ID", nargs="?", type=nonempty, help="revoke: the first 8 characters after dfs_")
+    parser.add_argument(
+        "id", metavar="ID", nargs="?", type=nonempty, help="revoke: the first 8 characters after dfs_, or an access key"
+    )
+    add_create_options(parser, "token", has_admin=True)
+    add_key_options(parser)
+    add_json(parser)
+
+
+def add_create_options(parser: argparse.ArgumentParser, kind: str, *, has_admin: bool = False) -> None:
+    """Add --path and CREATE_OPTIONS. `kind` names what they create."""
     parser.add_argument(
         "--path",
         metavar="DIR",
         type=remote_path,
-        help="directory that the token can access; created if missing (default: /)",
+        help=f"directory that the {kind} can access; created if missing (default: /)",
     )
     rights = parser.add_mutually_exclusive_group()
     for name, about in (
         ("ro", "create: read-only access"),
         ("rw", "create: read and write access (the default)"),
-        ("admin", "create: full access, including administration and tokens"),
+        *([("admin", "create: full access, including administration and tokens")] if has_admin else []),
     ):
         rights.add_argument(f"--{name}", dest="rights", action="store_const", const=name, help=about)
     parser.add_argument(
@@ -62,8 +71,6 @@ def _configure(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--groups", metavar="N,N", type=_ids, help="create: supplementary groups")
     parser.add_argument("--ttl", metavar="TIME", type=period, help="create: lifetime, such as 30d or 12h")
     parser.add_argument("--name", metavar="TEXT", type=nonempty, help="create: a label, such as the owner or purpose")
-    add_key_options(parser)
-    add_json(parser)
 
 
 def _run(args: argparse.Namespace, invocation: Invocation) -> None:
@@ -71,18 +78,18 @@ def _run(args: argparse.Namespace, invocation: Invocation) -> None:
     if problem:
         invocation.complain(problem)
         raise SystemExit(2)
-    _use_root_key(args, invocation)
+    use_root_key(args, invocation)
     if args.action == "create":
         _create(args, invocation)
     elif args.action == "ls":
-        _list(invocation.namenode.tokens(), invocation, as_json=args.json)
+        show(invocation.namenode.tokens(), invocation, "tokens", as_json=args.json)
     else:
         _revoke(args, invocation)
 
 
 def _usage_error(args: argparse.Namespace) -> str:
     """Return a usage error message, or "" if the arguments are valid."""
-    if args.action != "create" and any(getattr(args, name) is not None for name in _CREATE_OPTIONS):
+    if args.action != "create" and any(getattr(args, name) is not None for name in CREATE_OPTIONS):
         return "--ro, --rw, --admin, --uid, --gid, --groups, --ttl and --name apply only to: dfs token create"
     if args.uid is None and (args.gid is not None or args.groups is not None):
         return "--gid and --groups require --uid"
@@ -97,7 +104,7 @@ def _usage_error(args: argparse.Namespace) -> str:
     return ""
 
 
-def _use_root_key(args: argparse.Namespace, invocation: Invocation) -> None:
+def use_root_key(args: argparse.Namespace, invocation: Invocation) -> None:
     """Authenticate the command with the cluster's root key, if one is available.
 
     The key comes from `--data-dir` or `--secret-file`. If neither is given, no token is set and the namenode is on
@@ -112,7 +119,7 @@ def _use_root_key(args: argparse.Namespace, invocation: Invocation) -> None:
 
 
 def _create(args: argparse.Namespace, invocation: Invocation) -> None:
-    is_first = not invocation.namenode.tokens()
+    is_first = all(token.access_key for token in invocation.namenode.tokens())
     is_new_directory = args.path is not None and not invocation.namenode.exists(args.path)
     made = invocation.namenode.create_token(
         args.path or "/",
@@ -132,7 +139,7 @@ def _create(args: argparse.Namespace, invocation: Invocation) -> None:
         invocation.json(made.as_json())
         return
     if not invocation.quiet:
-        until = "until it is revoked" if made.expires_s is None else f"until {format_time(made.expires_s)}"
+        until = validity(made)
         invocation.write_error(f"dfs: token {made.id} ({made.rights}, {on_one_line(made.path)}) is valid {until}")
         invocation.write_error("dfs: it will not be shown again. To use it, set DFS_TOKEN=... or DFS_TOKEN_FILE=FILE")
         if is_first:
@@ -151,18 +158,19 @@ def _revoke(args: argparse.Namespace, invocation: Invocation) -> None:
         invocation.line(f"revoked: {token_id or on_one_line(args.path)}")
 
 
-def _list(tokens: list[TokenInfo], invocation: Invocation, *, as_json: bool) -> None:
+def show(tokens: list[TokenInfo], invocation: Invocation, kind: str, *, as_json: bool) -> None:
+    """Print a listing, with S3 keys under their access keys. `kind` names what an empty one lacks."""
     if as_json:
         invocation.json([token.as_json() for token in tokens])
         return
     if not tokens:
-        invocation.line("there are no tokens")
+        invocation.line(f"there are no {kind}")
         return
     rows = [["ID", "RIGHTS", "USER", "PATH", "CREATED", "EXPIRES", "NAME"]]
     for token in tokens:
         rows.append(
             [
-                token.id,
+                token.access_key or token.id,
                 token.rights,
                 "root" if token.uid is None else f"{token.uid}:{','.join(map(str, (token.gid, *token.groups)))}",
                 on_one_line(token.path),
@@ -173,6 +181,10 @@ def _list(tokens: list[TokenInfo], invocation: Invocation, *, as_json: bool) -> 
         )
     for line in align(rows, "lllllll"):
         invocation.line(line)
+
+
+def validity(token: TokenInfo) -> str:
+    return "until it is revoked" if token.expires_s is None else f"until {format_time(token.expires_s)}"
 
 
 def _expiry(token: TokenInfo) -> str:

@@ -32,11 +32,12 @@ from dfslib.wire import messages, routes
 
 if TYPE_CHECKING:
     from dfslib.client.balance import Balance
+    from dfslib.client.buckets import BucketInfo
     from dfslib.client.members import MemberInfo
     from dfslib.client.mounts import MountInfo
     from dfslib.client.projects import Limit, ProjectInfo
     from dfslib.client.remote_paths import RemotePath
-    from dfslib.client.tokens import NewToken, TokenInfo
+    from dfslib.client.tokens import NewS3Key, NewToken, TokenInfo
     from dfslib.client.traffic import Traffic
 
 
@@ -304,7 +305,7 @@ class Administration:
         return upgrade_of_body(self.transport.decode(answer, messages.UpgradeBody))
 
     def tokens(self) -> list[TokenInfo]:
-        """List the cluster's tokens, without their secrets."""
+        """List the cluster's tokens and S3 keys, without their secrets."""
         from dfslib.client import tokens
 
         return tokens.existing(self.transport)
@@ -321,10 +322,22 @@ class Administration:
         """
         from dfslib.client import tokens
 
-        return tokens.create(self.transport, path, rights, ttl_s, name, uid, gid, groups)
+        return tokens.create(self.transport, tokens.Wanted(path, rights, ttl_s, name, uid, gid, groups))
+
+    def create_s3_key(
+        self, path: RemotePath = "/", rights: str = "rw", *, ttl_s: int | None = None, name: str = "",
+        uid: int | None = None, gid: int | None = None, groups: Sequence[int] = (),
+    ) -> NewS3Key:  # fmt: skip
+        """Create an S3 key, with the arguments of `create_token`. It does not make other clients need a token.
+
+        `rights` is `ro` or `rw`. If NAME is a linked bucket, the path `/buckets/NAME` means its directory.
+        """
+        from dfslib.client import tokens
+
+        return tokens.create_s3_key(self.transport, tokens.Wanted(path, rights, ttl_s, name, uid, gid, groups))
 
     def revoke_token(self, token_id: str | None = None, *, path: RemotePath | None = None) -> list[TokenInfo]:
-        """Revoke one token by id, or all tokens for the directory `path`, and return the remaining ones.
+        """Revoke one token by id or access key, or all tokens for the directory `path`. Return the remaining ones.
 
         Raises FileNotFoundError if no token matches.
         """
@@ -333,6 +346,30 @@ class Administration:
         if (token_id is None) == (path is None):
             raise ValueError("pass exactly one of token_id and path")
         return tokens.revoke(self.transport, token_id, path)
+
+    def buckets(self) -> list[BucketInfo]:
+        """List the S3 buckets in name order."""
+        from dfslib.client import buckets
+
+        return buckets.existing(self.transport)
+
+    def link_bucket(self, name: str, path: RemotePath) -> BucketInfo:
+        """Serve an existing directory as the S3 bucket `name`. Raises FileExistsError if the name is in use."""
+        from dfslib.client import buckets
+
+        return buckets.link(self.transport, name, path)
+
+    def unlink_bucket(self, name: str) -> None:
+        """Remove the name of a linked bucket. Its directory and files stay."""
+        from dfslib.client import buckets
+
+        buckets.unlink(self.transport, name)
+
+    def set_bucket_public(self, name: str, public: bool = True) -> BucketInfo:
+        """Let anyone read the world-readable files of a bucket without a key, or with `public=False` end that."""
+        from dfslib.client import buckets
+
+        return buckets.set_public(self.transport, name, public)
 
     def _cluster(self, request: HttpRequest) -> ClusterStatus:
         return status_of_body(self.transport.decode(self.transport.send(request), messages.ClusterBody))

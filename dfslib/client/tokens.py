@@ -1,9 +1,10 @@
-"""Requests that create, list and revoke client tokens."""
+"""Requests that create, list and revoke client tokens and S3 keys."""
 
 from __future__ import annotations
 
 import os
 from collections.abc import Sequence
+from typing import NamedTuple
 
 import msgspec
 
@@ -14,7 +15,7 @@ from dfslib.client.remote_paths import RemotePath
 from dfslib.client.results import Result, fields_of
 from dfslib.client.transport import HttpAnswer, HttpRequest, Repeat, Transport
 from dfslib.wire import routes
-from dfslib.wire.tokens import NewTokenBody, TokensBody
+from dfslib.wire.tokens import NewS3KeyBody, NewTokenBody, TokensBody
 
 
 class TokenInfo(Result, frozen=True):
@@ -22,6 +23,7 @@ class TokenInfo(Result, frozen=True):
 
     `rights` is `ro`, `rw` or `admin`, and applies to the tree at `path`. The client acts as `uid`, `gid` and `groups`,
     or as root if `uid` is None. Times are in seconds since the epoch; `expires_s` is None if it never expires.
+    `access_key` is None unless the token is an S3 key.
     """
 
     id: str
@@ -33,6 +35,7 @@ class TokenInfo(Result, frozen=True):
     uid: int | None
     gid: int | None
     groups: tuple[int, ...]
+    access_key: str | None
 
 
 class NewToken(TokenInfo, frozen=True):
@@ -44,18 +47,44 @@ class NewToken(TokenInfo, frozen=True):
         return f"NewToken({self.id})"
 
 
-def create(
-    transport: Transport, path: RemotePath, rights: str, ttl_s: int | None, name: str, uid: int | None,
-    gid: int | None, groups: Sequence[int],
-) -> NewToken:  # fmt: skip
-    """Create an access token. `Administration.create_token` describes the arguments."""
-    text = query(
-        path=remote_paths.absolute(path), rights=rights, ttl=ttl_s, name=name or None, uid=uid, gid=gid,
-        groups=",".join(map(str, groups)) or None,
-    )  # fmt: skip
-    # The namenode does not deduplicate this request, so a retry could create a second token.
-    request = HttpRequest("POST", f"{routes.TOKENS}?{text}", repeat=Repeat.UNCHANGED, server_message=True)
-    return NewToken(**fields_of(transport.decode(transport.send(request), NewTokenBody), NewToken))
+class NewS3Key(TokenInfo, frozen=True):
+    """A newly created S3 key. `secret_key` cannot be retrieved again."""
+
+    access_key: str
+    secret_key: str
+
+    def __repr__(self) -> str:  # keeps the secret out of logs
+        return f"NewS3Key({self.access_key})"
+
+
+class Wanted(NamedTuple):
+    """The properties of a token or an S3 key to create. `Administration.create_token` describes them."""
+
+    path: RemotePath
+    rights: str
+    ttl_s: int | None
+    name: str
+    uid: int | None
+    gid: int | None
+    groups: Sequence[int]
+
+    def request(self, route: str) -> HttpRequest:
+        text = query(
+            path=remote_paths.absolute(self.path), rights=self.rights, ttl=self.ttl_s, name=self.name or None,
+            uid=self.uid, gid=self.gid, groups=",".join(map(str, self.groups)) or None,
+        )  # fmt: skip
+        # The namenode does not deduplicate this request, so a retry could create a second token.
+        return HttpRequest("POST", f"{route}?{text}", repeat=Repeat.UNCHANGED, server_message=True)
+
+
+def create(transport: Transport, wanted: Wanted) -> NewToken:
+    answer = transport.send(wanted.request(routes.TOKENS))
+    return NewToken(**fields_of(transport.decode(answer, NewTokenBody), NewToken))
+
+
+def create_s3_key(transport: Transport, wanted: Wanted) -> NewS3Key:
+    answer = transport.send(wanted.request(routes.S3_KEYS))
+    return NewS3Key(**fields_of(transport.decode(answer, NewS3KeyBody), NewS3Key))
 
 
 def exchange_setup_code(transport: Transport, code: str, name: str) -> NewToken:

@@ -3,18 +3,24 @@
 from __future__ import annotations
 
 import re
-from base64 import urlsafe_b64encode
+import string
 from typing import Final
 
 _ID_BYTES: Final = 4
-S3_KEY_BYTES: Final = _ID_BYTES + 30
-"""The number of random bytes in an S3 key. 30 bytes make a secret of 40 characters, as long as those of AWS."""
+S3_KEY_BYTES: Final = _ID_BYTES + 32
+"""The number of random bytes in an S3 key."""
+_SECRET_LENGTH: Final = 40
+"""As long as the secrets of AWS."""
+_ALPHABET: Final = string.ascii_letters + string.digits
+"""Without a hyphen, which would make a secret look like an option on a command line."""
 _ACCESS_KEY: Final = re.compile(r"DFS([0-9A-F]{8})", re.ASCII)
 
 
 def new_s3_key(random: bytes) -> tuple[str, str]:
     """Format S3_KEY_BYTES cryptographically random bytes as a token id and a secret key."""
-    return random[:_ID_BYTES].hex(), urlsafe_b64encode(random[_ID_BYTES:]).decode()
+    number, base = int.from_bytes(random[_ID_BYTES:]), len(_ALPHABET)
+    secret = "".join(_ALPHABET[number // base**place % base] for place in range(_SECRET_LENGTH))
+    return random[:_ID_BYTES].hex(), secret
 
 
 def access_key_of(token_id: str) -> str:

@@ -14,12 +14,13 @@ from typing import Final, Literal, NamedTuple
 import msgspec
 
 from dfslib.wire import balance, messages, routes, schedules, snapshots, trees
+from dfslib.wire.buckets import BucketBody, BucketsBody
 from dfslib.wire.events import CONTENT_TYPE
 from dfslib.wire.group import GroupBody
 from dfslib.wire.members import MembersBody
 from dfslib.wire.mounts import MountsBody
 from dfslib.wire.projects import ProjectBody, ProjectsBody
-from dfslib.wire.tokens import LoginBody, NewTokenBody, TokensBody
+from dfslib.wire.tokens import LoginBody, NewS3KeyBody, NewTokenBody, TokensBody
 from dfslib.wire.traffic import TrafficBody
 from dfslib.wire.versions import Role
 
@@ -72,6 +73,7 @@ PARAMETERS: Final = {
     "atime": Parameter("seconds", "the time of the last access"),
     "auto": Parameter("flag", "turn automatic snapshots of the whole tree on or off"),
     "below": Parameter("path", "a directory, relative to the one in the URL"),
+    "bucket": Parameter("text", "the name of an S3 bucket"),
     "cancel": Parameter("flag", "stop draining the datanode"),
     "containing": Parameter("flag", "list only the project that contains the path"),
     "create": Parameter("flag", "fail if the attribute exists"),
@@ -87,7 +89,7 @@ PARAMETERS: Final = {
     "groups": Parameter("text", "supplementary group ids, separated by commas"),
     "holes": Parameter("number", "the number of bytes that were not sent and read as zeros"),
     "hourly": Parameter("number", "the number of hourly snapshots to keep; 0 stops them"),
-    "id": Parameter("text", "a token's id"),
+    "id": Parameter("text", "a token's id, or the access key of an S3 key"),
     "only": Parameter("path", "look up only these relative paths, separated by //"),
     "limit": Parameter("number", "the maximum number of entries, up to 10000"),
     "max_bytes": Parameter("text", "the quota in bytes; in `/quotas`, `none` removes this limit"),
@@ -107,6 +109,7 @@ PARAMETERS: Final = {
     "path": Parameter("path", "a directory, including everything below it; the default is `/`"),
     "page": Parameter("text", "the page's path in the browser when behind a proxy, ending in a slash"),
     "parents": Parameter("flag", "create missing parent directories"),
+    "public": Parameter("flag", "let anyone read the bucket's world-readable files without a key"),
     "recursive": Parameter("flag", "remove a directory with its contents"),
     "redirect": Parameter("flag", "`false`: return the URL with status 200 instead of redirecting"),
     "replace": Parameter("flag", "fail if the attribute does not exist"),
@@ -425,7 +428,7 @@ ENDPOINTS: Final = (
     ),
     Endpoint(Who.ADMIN, "POST", routes.CLUSTER_EVICT, "End the session of a mount", MountsBody, ("mount",)),
     Endpoint(Who.WHOLE, "GET", routes.CLUSTER_UPGRADE, "List the version of each node and mount", messages.UpgradeBody),
-    Endpoint(Who.TOKEN_ADMIN, "GET", routes.TOKENS, "List the tokens", TokensBody),
+    Endpoint(Who.TOKEN_ADMIN, "GET", routes.TOKENS, "List the tokens and S3 keys", TokensBody),
     Endpoint(
         Who.TOKEN_ADMIN,
         "POST",
@@ -443,6 +446,29 @@ ENDPOINTS: Final = (
         TokensBody,
         ("id", "path"),
     ),
+    Endpoint(
+        Who.TOKEN_ADMIN,
+        "POST",
+        routes.S3_KEYS,
+        "Create an S3 key, and its directory if missing. The secret is returned only once",
+        NewS3KeyBody,
+        ("path", "rights", "ttl", "name", "uid", "gid", "groups"),
+        statuses=(201,),
+    ),
+    Endpoint(Who.WHOLE, "GET", routes.S3_BUCKETS, "List the S3 buckets", BucketsBody, ("after", "limit")),
+    Endpoint(
+        Who.ADMIN,
+        "PUT",
+        routes.S3_BUCKETS,
+        "Link a bucket name to an existing directory",
+        BucketBody,
+        ("bucket", "path"),
+        statuses=_MADE,
+    ),
+    Endpoint(
+        Who.ADMIN, "DELETE", routes.S3_BUCKETS, "Unlink a bucket; its files stay", None, ("bucket",), statuses=(204,)
+    ),
+    Endpoint(Who.ADMIN, "POST", routes.S3_BUCKETS, "Make a bucket public or private", BucketBody, ("bucket", "public")),
     Endpoint(Who.OPEN, "GET", routes.LOGIN, "Describe the caller's token, or why it is not valid", LoginBody),
     Endpoint(
         Who.OPEN,

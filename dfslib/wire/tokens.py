@@ -9,7 +9,8 @@ class TokenBody(msgspec.Struct, frozen=True, kw_only=True):
     """A client token, without its secret.
 
     `path` is the directory it is scoped to. `uid`, `gid` and `groups` are the identity it acts as; without `uid` it
-    acts as root. Times are seconds since the epoch; if `expires_s` is None, it never expires.
+    acts as root. Times are seconds since the epoch; if `expires_s` is None, it never expires. `access_key` is
+    set only for an S3 key.
     """
 
     id: str
@@ -21,12 +22,19 @@ class TokenBody(msgspec.Struct, frozen=True, kw_only=True):
     uid: int | None = None
     gid: int | None = None
     groups: tuple[int, ...] = ()
+    access_key: str | None = None
 
 
 class NewTokenBody(TokenBody, frozen=True):
     """A newly created token. Its secret, `token`, is returned only this once and is not stored."""
 
     token: str
+
+
+class NewS3KeyBody(TokenBody, frozen=True):
+    """A newly created S3 key. `secret_key` is returned only this once."""
+
+    secret_key: str
 
 
 class LoginRequest(msgspec.Struct, frozen=True):

@@ -57,7 +57,7 @@ def log_in(page: Page, token: str, place: str = "") -> None:
 
 def save_token(page: Page) -> str:
     """Return the token that the page shows once, and confirm."""
-    wait_text(page, "#new-token", "Save this token")
+    wait_text(page, "#new-token", "Save this")
     token = page.find("#new-token-text").get_attribute("value")
     press(page, "#new-token [value=saved]")
     return token

@@ -233,6 +233,28 @@ def test_other_tokens_get_no_administration(page, guarded, query):
     assert not [one for one in page.driver.find_elements("css selector", "#cluster button") if one.is_displayed()]
 
 
+def test_s3_keys_are_created_and_revoked_on_an_open_cluster(page, make_cluster):
+    cluster = make_cluster(0)
+    other = Page(page.driver, cluster.url)
+    other.open("#cluster")
+    press(other, "#create-s3-key")
+    other.find("#question [name=name]").send_keys("<b>camera</b>")
+    other.find("#question [name=path]").send_keys("buckets/photos" + Keys.ENTER)
+    wait_text(other, "#new-token", "Save this S3 key")
+    access_key = other.find("#new-access-key").get_attribute("value")
+    secret_key = save_token(other)
+    wait_text(other, "#tokens", "<b>camera</b>")
+    (made,) = call(cluster.url, "GET", routes.TOKENS).json()["tokens"]
+    assert (made["access_key"], made["path"], len(secret_key)) == (access_key, "/buckets/photos", 40)
+    assert access_key in text_of(other, "#tokens")
+    assert secret_key not in other.driver.page_source
+    wait_text(other, "#access", "needs no token")
+    press(other, f"#revoke-{made['id']}")
+    press(other, "#question-yes")
+    other.wait(lambda: access_key not in text_of(other, "#tokens"), "it is gone")
+    assert call(cluster.url, "GET", routes.TOKENS).json()["tokens"] == []
+
+
 def test_an_admin_creates_and_revokes_a_token(page, guarded):
     log_in(page, guarded.admin, "#cluster")
     press(page, "#create-token")

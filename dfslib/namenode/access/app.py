@@ -1,4 +1,7 @@
-"""`/cluster/tokens` creates, lists and revokes tokens. `/login` takes the setup code or a token."""
+"""`/cluster/tokens` creates, lists and revokes tokens, and `/cluster/s3/keys` creates S3 keys, which are tokens too.
+
+`/login` takes the setup code or a token.
+"""
 
 from __future__ import annotations
 
@@ -9,8 +12,8 @@ from functools import partial
 from random import Random
 from typing import Final
 
-import msgspec
 from aiohttp import web
+from msgspec.structs import asdict, replace
 
 from dfslib.errors import InvalidArgument, NotADirectory, NotFound, NoToken
 from dfslib.model import ID_MAX, Rights, User
@@ -21,10 +24,12 @@ from dfslib.namenode.access.setup import USED, SetupCode
 from dfslib.namenode.cluster import Cluster, State
 from dfslib.namenode.history.engine import change_tree
 from dfslib.namenode.metadata.engine import MetadataEngine, ReadTxn, Txn
+from dfslib.namenode.namespace.buckets import BUCKETS, find_bucket
 from dfslib.namenode.namespace.create import make_directories
 from dfslib.namenode.namespace.lookup import TreePath, resolve
 from dfslib.namenode.namespace.tokens import TokenRecord, delete_token, find_token, had_admin, put_token, scan_tokens
 from dfslib.runtime.logs import event
+from dfslib.security.s3_keys import S3_KEY_BYTES, access_key_of, new_s3_key
 from dfslib.security.tokens import TOKEN_BYTES, is_token, new_token, read_token
 from dfslib.transfer.answers import answer_json
 from dfslib.transfer.body import whole_body
@@ -34,7 +39,7 @@ from dfslib.wire.attributes import exact_text
 from dfslib.wire.messages import decode
 from dfslib.wire.params import Params
 from dfslib.wire.paths import encode_path, split_path
-from dfslib.wire.tokens import LoginBody, LoginRequest, NewTokenBody, TokenBody, TokensBody
+from dfslib.wire.tokens import LoginBody, LoginRequest, NewS3KeyBody, NewTokenBody, TokenBody, TokensBody
 
 log = logging.getLogger("dfs.access")
 
@@ -71,6 +76,7 @@ class TokenRoutes:
             web.get(routes.TOKENS, self.list),
             web.post(routes.TOKENS, self.create),
             web.delete(routes.TOKENS, self.revoke),
+            web.post(routes.S3_KEYS, self.create_s3_key),
             web.get(routes.LOGIN, self.current_login),
             web.post(routes.LOGIN, self.login),
             web.post(routes.LOGOUT, log_out),
@@ -81,61 +87,63 @@ class TokenRoutes:
         return self._answer_list()
 
     async def create(self, request: web.Request) -> web.Response:
-        params = Params(request.rel_url.raw_query_string, allowed("POST", routes.TOKENS))
-        path, rights, name = (
-            _path(params),
-            _rights(params),
-            _name((params.raw("name") or b"").decode("utf-8", "replace")),
-        )
-        if rights is Rights.ADMIN and path:
+        wanted = self._requested(Params(request.rel_url.raw_query_string, allowed("POST", routes.TOKENS)))
+        if wanted.rights is Rights.ADMIN and wanted.path:
             raise InvalidArgument("an admin token cannot be limited to a path")
-        user = _user(params)
-        if rights is Rights.ADMIN and user is not None:
+        if wanted.rights is Rights.ADMIN and wanted.user is not None:
             raise InvalidArgument("an admin token always acts as root and cannot have a uid")
-        return await self._issue(rights, name, path, user, params.number("ttl", 1, _TTL_MAX))
+        return await self._issue(wanted)
 
-    async def _issue(
-        self,
-        rights: Rights,
-        name: str,
-        path: tuple[bytes, ...] = (),
-        user: User | None = None,
-        ttl: int | None = None,
-        *,
-        for_setup_code: bool = False,
-    ) -> web.Response:
-        now_ns = self._wall_ns()
-        created_s = now_ns // 10**9
+    async def create_s3_key(self, request: web.Request) -> web.Response:
+        wanted = self._requested(Params(request.rel_url.raw_query_string, allowed("POST", routes.S3_KEYS)))
+        if wanted.rights is Rights.ADMIN:
+            raise InvalidArgument("an S3 key cannot have admin rights: parameter 'rights' must be ro or rw")
 
+        def insert(txn: Txn) -> TokenRecord:
+            path = _through_bucket_link(txn, wanted.path)
+            _prepare(txn, path, self._wall_ns())
+            while True:
+                token_id, secret = new_s3_key(self._chance.randbytes(S3_KEY_BYTES))
+                if find_token(txn, token_id) is None:
+                    break
+            record = replace(wanted, id=token_id, path=path, s3_secret=secret)
+            put_token(txn, record)
+            return record
+
+        record = await self._engine.transact(partial(change_tree, insert))  # it may create directories
+        log.info(event("S3 key created", token=record.id, rights=record.rights, path=_text(record.path)))
+        body = NewS3KeyBody(secret_key=record.s3_secret, **asdict(_body(record)))
+        return answer_json(body, 201, {"Cache-Control": "no-store"})
+
+    def _requested(self, params: Params) -> TokenRecord:
+        """Return the token that the parameters describe, still without an id and a secret."""
+        path, rights = _path(params), _rights(params)
+        name = _name((params.raw("name") or b"").decode("utf-8", "replace"))
+        now_s, ttl = self._wall_ns() // 10**9, params.number("ttl", 1, _TTL_MAX)
+        return TokenRecord("", b"", rights, path, now_s, None if ttl is None else now_s + ttl, name, _user(params))
+
+    async def _issue(self, wanted: TokenRecord, *, for_setup_code: bool = False) -> web.Response:
         def insert(txn: Txn) -> tuple[str, TokenRecord]:
             """Create and store a token. If the transaction is retried, this creates a different one."""
             if for_setup_code and had_admin(txn):  # a concurrent login was first
                 raise NoToken(USED)
-            known = list(scan_tokens(txn))
-            for old in known:
-                if old.expires_s is not None and old.expires_s < created_s - _KEEP_EXPIRED_S:
-                    delete_token(txn, old.id)
-            if len(known) >= _TOKENS_MAX:
-                raise InvalidArgument(f"the cluster has reached its limit of {_TOKENS_MAX} tokens: revoke some first")
-            _require_directory(txn, path, now_ns)
+            _prepare(txn, wanted.path, self._wall_ns())
             while True:
                 text = new_token(self._chance.randbytes(TOKEN_BYTES))
                 token = read_token(text)
                 assert token is not None
                 if find_token(txn, token.id) is None:
                     break
-            expires_s = None if ttl is None else created_s + ttl
-            record = TokenRecord(token.id, token.digest, rights, path, created_s, expires_s, name, user)
+            record = replace(wanted, id=token.id, digest=token.digest)
             put_token(txn, record)
             return text, record
 
         text, record = await self._engine.transact(partial(change_tree, insert))  # it may create directories
-        log.info(event("token created", token=record.id, rights=rights, path=_text(path)))
-        body = NewTokenBody(token=text, **msgspec.structs.asdict(_body(record)))
-        return answer_json(body, 201, {"Cache-Control": "no-store"})
+        log.info(event("token created", token=record.id, rights=record.rights, path=_text(record.path)))
+        return answer_json(NewTokenBody(token=text, **asdict(_body(record))), 201, {"Cache-Control": "no-store"})
 
     async def revoke(self, request: web.Request) -> web.Response:
-        """Revoke the token with the given `id`, or all tokens for `path`. Raises NotFound if none matches."""
+        """Revoke one token by `id` or access key, or all tokens for `path`. Raises NotFound if none matches."""
         params = Params(request.rel_url.raw_query_string, allowed("DELETE", routes.TOKENS))
         wanted, path = params.raw("id"), params.raw("path")
         if bool(wanted) == bool(path):
@@ -146,7 +154,7 @@ class TokenRoutes:
             found = [
                 token.id
                 for token in list(scan_tokens(txn))
-                if (token.id.encode() == wanted if names is None else _is_for(token, names))
+                if (_is_named(token, wanted) if names is None else _is_for(token, names))
             ]
             for token_id in found:
                 delete_token(txn, token_id)
@@ -175,7 +183,8 @@ class TokenRoutes:
         if is_code:
             asked = decode(body, LoginRequest)
             self._setup.require(asked.code, request.remote or "")
-            return await self._issue(Rights.ADMIN, _name(asked.name), for_setup_code=True)
+            admin = TokenRecord("", b"", Rights.ADMIN, (), self._wall_ns() // 10**9, name=_name(asked.name))
+            return await self._issue(admin, for_setup_code=True)
         shown = body.decode("ascii", "replace")
         who = self._clients.who(shown)
         if not (who.token or who.is_trusted):
@@ -195,6 +204,10 @@ class TokenRoutes:
             return [_body(token) for token in scan_tokens(txn)]
 
         return answer_json(TokensBody(self._engine.read(read)))
+
+
+def _is_named(token: TokenRecord, name: bytes | None) -> bool:
+    return name == token.id.encode() or (bool(token.s3_secret) and name == access_key_of(token.id).encode())
 
 
 def _is_for(token: TokenRecord, path: tuple[bytes, ...]) -> bool:
@@ -219,6 +232,23 @@ def _describe(shown: str, clients: Clients, namenode: str) -> LoginBody:
     if not (who.token or who.is_trusted):
         return LoginBody("open", namenode)
     return LoginBody("valid", namenode, None if known is None else _body(known))
+
+
+def _prepare(txn: Txn, path: tuple[bytes, ...], now_ns: int) -> None:
+    """Before a token is added, delete long-expired ones, check the limit, and create the token's directory."""
+    known = list(scan_tokens(txn))
+    for old in known:
+        if old.expires_s is not None and old.expires_s < now_ns // 10**9 - _KEEP_EXPIRED_S:
+            delete_token(txn, old.id)
+    if len(known) >= _TOKENS_MAX:
+        raise InvalidArgument(f"the cluster has reached its limit of {_TOKENS_MAX} tokens: revoke some first")
+    _require_directory(txn, path, now_ns)
+
+
+def _through_bucket_link(txn: ReadTxn, path: tuple[bytes, ...]) -> tuple[bytes, ...]:
+    """Replace a leading /buckets/NAME with the bucket's directory, which differs if the bucket is linked."""
+    bucket = find_bucket(txn, path[1].decode("latin-1")) if len(path) > 1 and path[0] == BUCKETS else None
+    return path if bucket is None else (*bucket.path, *path[2:])
 
 
 def _require_directory(txn: Txn, path: tuple[bytes, ...], now_ns: int) -> None:
@@ -285,4 +315,5 @@ def _body(token: TokenRecord) -> TokenBody:
         uid=None if token.user is None else token.user.uid,
         gid=None if token.user is None else token.user.gid,
         groups=() if token.user is None else token.user.groups,
+        access_key=access_key_of(token.id) if token.s3_secret else None,
     )

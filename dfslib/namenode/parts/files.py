@@ -23,6 +23,7 @@ from dfslib.namenode.exports.client import ExportedFiles
 from dfslib.namenode.exports.relaying import RelayRoutes
 from dfslib.namenode.history.engine import TreeEngine
 from dfslib.namenode.history.freeing import free_all
+from dfslib.namenode.http.buckets import BucketRoutes
 from dfslib.namenode.http.files.app import FileRoutes
 from dfslib.namenode.http.files.changes import ChangeRoutes
 from dfslib.namenode.http.files.deferred import DeferredFiles
@@ -182,6 +183,7 @@ class Files:
             *ScheduleRoutes(engine, paths, service, self.scheduler, undo).routes(),
             *HistoryReadRoutes(engine, paths).routes(),
             *HistoryChangeRoutes(engine, paths, service, undo, monotonic_s).routes(),
+            *BucketRoutes(store.engine, paths).routes(),
             *ProjectRoutes(
                 engine, service, paths, self.sessions.leases, marker, room, self.sessions.quotas_changed
             ).routes(),

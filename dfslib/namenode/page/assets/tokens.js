@@ -6,22 +6,22 @@ import { button, element } from "./elements.js";
 import { logIn, login, withoutRestart } from "./login-state.js";
 import { when } from "./names.js";
 import { ask } from "./requests.js";
-import { badge, choice, labelled, showNewToken, table, update, withCode } from "./widgets.js";
+import { badge, choice, labelled, showNewS3Key, showNewToken, table, update, withCode } from "./widgets.js";
 
 const DAY_S = 86400;
 const LIFETIMES = { [DAY_S]: "1 day", [30 * DAY_S]: "30 days", [365 * DAY_S]: "1 year", "": "Never" };
 
 export const tokensCard = element("section", { id: "tokens", className: "card" });
 
-/** Asks for a token's settings, creates it, shows it, and passes it to `use`. */
-function createToken(title, content, use) {
+/** Asks for the settings of a token or an S3 key, creates it, shows it, and passes it to `use`. */
+function createToken(title, content, use, route = "cluster/tokens") {
   const act = async () => {
     const given = [...new FormData(content[0].closest("form"))].map(([name, value]) => [name, value.trim()]).filter(([, value]) => value);
     const query = given.map(([name, value]) => `${name}=${encodeURIComponent(name === "path" ? value.replace(/^\/*/, "/") : value)}`);
-    const creating = ask("POST", `cluster/tokens?${query.join("&")}`, { checksLogin: false });
-    withoutRestart(() => creating.then(async ({ token }) => {
-      await showNewToken(token);
-      await use(token);
+    const creating = ask("POST", `${route}?${query.join("&")}`, { checksLogin: false });
+    withoutRestart(() => creating.then(async (made) => {
+      await (made.access_key ? showNewS3Key(made) : showNewToken(made.token));
+      await use(made.token);
     }, () => {})); // the form shows the failure
     await creating;
   };
@@ -40,6 +40,15 @@ function create() {
   ], () => { loadTokens(); });
 }
 
+function createS3Key() {
+  createToken("Create an S3 key", [
+    labelled("Name", element("input", { name: "name", required: true, maxLength: 100, autocomplete: "off", placeholder: "Who or what will use it" })),
+    labelled("Rights", choice("rights", { ro: RIGHTS.ro, rw: RIGHTS.rw }, "rw")),
+    labelled("Limit to a folder, such as /buckets/photos (created if missing)", element("input", { name: "path", placeholder: "/", autocomplete: "off", autocapitalize: "off" })),
+    labelled("Expires after", choice("ttl", LIFETIMES, "")),
+  ], () => { loadTokens(); }, "cluster/s3/keys");
+}
+
 /** The first token may close the cluster, so it has to be an admin token, and the page logs in with it. */
 function createFirst() {
   createToken("Create an admin token", [
@@ -51,8 +60,8 @@ function createFirst() {
 
 async function revoke(token, isLastAdmin) {
   const act = () => ask("DELETE", `cluster/tokens?id=${token.id}`);
-  await question({ title: `Revoke ${token.name || token.id}?`, verb: "Revoke", isDangerous: true, act },
-    element("p", {}, "Clients and mounts that use this token lose access. This cannot be undone."),
+  await question({ title: `Revoke ${token.name || token.access_key || token.id}?`, verb: "Revoke", isDangerous: true, act },
+    element("p", {}, token.access_key ? "S3 clients and presigned URLs that use this key" : "Clients and mounts that use this token", " lose access. This cannot be undone."),
     token.id === login.token?.id && element("p", { className: "error" }, "You are logged in with this token and will be logged out."),
     isLastAdmin && element("p", { className: "error" }, ...withCode("This is the last admin token. To get another, run `dfs token create --admin --data-dir FOLDER` on the namenode’s host.")));
   await loadTokens();
@@ -64,8 +73,8 @@ function row(token, admins) {
   const isLastAdmin = admins.length === 1 && admins[0] === token;
   return {
     cells: [
-      element("span", {}, token.name || "–", " ", token.id === login.token?.id && badge("You")),
-      element("code", {}, token.id),
+      element("span", {}, token.name || "–", " ", token.id === login.token?.id && badge("You"), token.access_key && badge("S3")),
+      element("code", {}, token.access_key ?? token.id),
       RIGHTS[token.rights] + (token.uid === null ? "" : ` as uid ${token.uid}`),
       token.path,
       hasExpired(token) ? badge("Expired", "warn") : token.expires_s ? when(token.expires_s) : "Never",
@@ -74,26 +83,30 @@ function row(token, admins) {
   };
 }
 
-function show(onCreate, body) {
-  const opener = onCreate && button({ id: "create-token", onclick: onCreate }, "Create token");
-  update(tokensCard, element("header", {}, element("h2", {}, "Tokens"), opener), body);
+function show(openers, ...body) {
+  update(tokensCard, element("header", {}, element("h2", {}, "Tokens and S3 keys"), ...openers), ...body);
 }
 
 function showFailure(failure) {
-  show(null, element("p", { className: "error" }, ...withCode(sentence(failure))));
+  show([], element("p", { className: "error" }, ...withCode(sentence(failure))));
+}
+
+function list(tokens) {
+  const admins = tokens.filter((token) => token.rights === "admin" && !hasExpired(token));
+  tokens.sort((one, other) => one.created_s - other.created_s);
+  return table(["Name", "Id", "Rights", "Folder", "Expires", ""], tokens.map((token) => row(token, admins)), "There are no tokens.");
 }
 
 export async function loadTokens() {
-  if (login.status === "open") {
-    show(createFirst, element("p", { id: "access" }, "This cluster needs no token: everyone who can reach it may read, change and delete everything."));
-    return;
-  }
+  const isOpen = login.status === "open";
+  const newToken = button({ id: "create-token", onclick: isOpen ? createFirst : create }, "Create token");
+  const newKey = button({ id: "create-s3-key", onclick: createS3Key }, "Create S3 key");
+  const access = isOpen && element("p", { id: "access" }, "This cluster needs no token: everyone who can reach it may read, change and delete everything.");
   try {
-    const { tokens } = await ask("GET", "cluster/tokens");
-    const admins = tokens.filter((token) => token.rights === "admin" && !hasExpired(token));
-    tokens.sort((one, other) => one.created_s - other.created_s);
-    show(create, table(["Name", "Id", "Rights", "Folder", "Expires", ""], tokens.map((token) => row(token, admins)), "There are no tokens."));
+    const { tokens } = await ask("GET", "cluster/tokens", { checksLogin: !isOpen });
+    show([newToken, newKey], access, (!isOpen || tokens.length > 0) && list(tokens));
   } catch (failure) {
-    showFailure(failure);
+    if (isOpen && failure.status === 401) show([newToken], access); // beyond loopback, only an admin manages keys
+    else showFailure(failure);
   }
 }

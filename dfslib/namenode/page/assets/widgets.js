@@ -41,20 +41,40 @@ export function update(place, ...children) {
   if (focused) document.getElementById(focused)?.focus({ preventScroll: true });
 }
 
-/** Shows a new token, which the namenode cannot show again. Resolves when the user confirms having saved it. */
-export async function showNewToken(token) {
-  const field = element("input", { id: "new-token-text", readOnly: true, value: token, onfocus: () => field.select() });
+/** Returns a read-only field and the button that copies its value. */
+function copyable(id, value) {
+  const field = element("input", { id, readOnly: true, value, onfocus: () => field.select() });
   const copy = button({}, "Copy");
   copy.onclick = () => {
     field.select();
     copy.textContent = document.execCommand("copy") ? "Copied" : "Press Ctrl+C"; // navigator.clipboard needs HTTPS
   };
+  return [field, copy];
+}
+
+/** Shows a new token, which the namenode cannot show again. Resolves when the user confirms having saved it. */
+export function showNewToken(token) {
+  const [field, copy] = copyable("new-token-text", token);
+  const about = withCode("It will not be shown again. Use it for `dfs login`, or to log in to this page.");
+  return showUntilSaved("Save this token", copy, element("p", {}, element("label", { htmlFor: field.id }, ...about)), field);
+}
+
+/** Shows a new S3 key in the same way. */
+export function showNewS3Key(key) {
+  const [field, copy] = copyable("new-token-text", key.secret_key);
+  copy.textContent = "Copy secret key";
+  return showUntilSaved("Save this S3 key", copy,
+    element("p", {}, "The secret key will not be shown again. Give both keys to your S3 client."),
+    labelled("Access key", copyable("new-access-key", key.access_key)[0]),
+    labelled("Secret key", field));
+}
+
+async function showUntilSaved(title, copy, ...content) {
   const form = element("form", { method: "dialog" },
-    element("p", {}, element("label", { htmlFor: field.id }, ...withCode("It will not be shown again. Use it for `dfs login`, or to log in to this page."))),
-    field,
+    ...content,
     element("menu", {}, copy, element("button", { className: "primary", value: "saved" }, "I have saved it")));
   for (;;) { // Escape must not lose the token
-    const { dialog, closed } = openDialog({ id: "new-token", title: "Save this token" }, form);
+    const { dialog, closed } = openDialog({ id: "new-token", title }, form);
     await new Promise((resolve) => closed.addEventListener("abort", resolve));
     if (dialog.returnValue === "saved") return;
   }
