@@ -87,6 +87,7 @@ def test_ls(run: Run, asked: Asked) -> None:
             "uid": None,
             "gid": None,
             "groups": [],
+            "access_key": None,
         }
     ]
 
