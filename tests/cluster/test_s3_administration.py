@@ -14,6 +14,7 @@ import pytest
 
 from dfs import AsyncNameNode, HttpNameNode
 from dfslib.wire import routes
+from tests.cluster.exporter import Exporter
 from tests.cluster.plain_http import call
 from tests.cluster.real_cluster import Cluster, MakeCluster
 
@@ -112,6 +113,16 @@ def test_a_bad_link_changes_nothing(own: Cluster, dfs: HttpNameNode) -> None:
     with pytest.raises(FileNotFoundError):
         dfs.set_bucket_public("missing")
     assert dfs.buckets() == before
+
+
+def test_an_export_cannot_be_linked(own: Cluster, dfs: HttpNameNode) -> None:
+    exporter = Exporter(own, "/exported")
+    (exporter.root / "inside").mkdir()
+    exporter.start()
+    for path in ("/exported", "/exported/inside"):
+        with pytest.raises(OSError, match="exported directory"):
+            dfs.link_bucket("new", path)
+    assert [one.name for one in dfs.buckets()] == ["plain"]
 
 
 def test_the_async_client_has_the_same_methods(own: Cluster, dfs: HttpNameNode) -> None:
