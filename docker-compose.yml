@@ -104,9 +104,48 @@ services:
       resources:
         limits: {memory: "${DATA_MEMORY:-1G}"}
 
+  # The S3 gateways. One runs on each host, and all share the routing mesh's address. They accept only signed requests.
+  s3:
+    <<: *confined
+    image: ${DFS_IMAGE:-dfs:latest}
+    environment:
+      DFS_NODE_CLASS: s3_node.S3Node
+      # Not 8190 as with `dfs up`: in the stack, that number is the join port.
+      DFS_PORT: "8191"
+      DFS_NAMENODE_URL: http://name:8190/
+      DFS_GATEWAY_STATE: /data/gateway
+      DFS_GATEWAY_INTERNAL: "true"
+      DFS_S3_DOMAINS: ${DFS_S3_DOMAINS:-localhost}
+      DFS_LOG_LEVEL: ${DFS_LOG_LEVEL:-INFO}
+      DFS_LOG_FORMAT: ${DFS_LOG_FORMAT:-text}
+    ports:
+      - {target: 8191, published: "${S3_PORT:-8191}", protocol: tcp, mode: ingress}
+    volumes:
+      # Only the gateway's identity key.
+      - s3:/data
+    logging: *logging
+    stop_grace_period: 40s
+    restart: unless-stopped
+    healthcheck:
+      test: ["CMD", "/opt/dfs/bin/python", "-I", "-S", "/opt/dfs/app/dfslib/runtime/healthcheck.py"]
+      interval: 5s
+      timeout: 30s
+      retries: 6
+      # The namenode may be waiting for datanodes or for a restore.
+      start_period: 24h
+    deploy:
+      mode: global
+      # Two gateways cannot share a volume. The mesh sends clients to the other hosts meanwhile.
+      update_config: {parallelism: 1, delay: 2s, order: stop-first, failure_action: pause, monitor: 10s}
+      rollback_config: {parallelism: 1, order: stop-first}
+      restart_policy: {condition: any, delay: 1s}
+      resources:
+        limits: {memory: "${S3_MEMORY:-1G}"}
+
 volumes:
   # With a driver, Docker does not ask the volume plugin, which reserves unknown names while DFS is down.
   name: {driver: local}
   data: {driver: local}
+  s3: {driver: local}
   # A fixed name, so that mounts can find this volume on every host.
   local: {driver: local, name: "${LOCAL_VOLUME:-dfs-local}"}

@@ -75,11 +75,12 @@ services:
     deploy:
       <<: *deploy
       placement: {constraints: [node.role == manager, node.labels.dfs.namenode == 3]}
-  data:
+  data: &joining
     environment:
       DFS_NAMENODE_URL: http://name:8180/,http://name2:8180/,http://name3:8180/
       DFS_SECRET_FILE: /run/secrets/dfs
     secrets: [dfs]
+  s3: *joining
 
 volumes:
   name2: {driver: local}

@@ -11,6 +11,7 @@ x-secret: &secret
 services:
   name: *secret
   data: *secret
+  s3: *secret
 
 secrets:
   dfs:

@@ -21,11 +21,12 @@ services:
       # For `docker exec CONTAINER dfs ...`. The certificate must therefore name localhost.
       DFS_URL: https://localhost:8180/
     secrets: *secrets
-  data:
+  data: &joining
     environment:
       <<: *files
       DFS_NAMENODE_URL: https://name:8190/
     secrets: *secrets
+  s3: *joining
 
 # With DFS_TLS_EXTERNAL=true, the secrets must already exist (`docker secret create`) and the files are not read.
 secrets:

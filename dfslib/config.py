@@ -319,7 +319,7 @@ class Setting(msgspec.Struct, frozen=True):
     secret: bool = False
 
 
-_SERVERS: Final = ("server", "namenode", "datanode", "exporter")
+_SERVERS: Final = ("server", "namenode", "datanode", "exporter", "gateway")
 
 SETTINGS: Final[tuple[Setting, ...]] = (
     Setting("DFS_NODE_CLASS", _text, None, ("server",), "class to run, as `module.Class`", required=True),
@@ -343,7 +343,7 @@ SETTINGS: Final[tuple[Setting, ...]] = (
         "origins whose pages may use the server, such as `https://app.example.org`; comma-separated; `*`: all",
     ),
     Setting(
-        "DFS_SECRET_FILE", _secrets, None, ("namenode", "datanode", "exporter"),
+        "DFS_SECRET_FILE", _secrets, None, ("namenode", "datanode", "exporter", "gateway"),
         "file with a secret of at least 16 bytes, shared by all servers; a server without it needs `dfs node approve`; "
         "with two lines, the first secret is used and both are accepted; reloaded on SIGHUP",
     ),
@@ -409,7 +409,7 @@ SETTINGS: Final[tuple[Setting, ...]] = (
         "seconds without progress before a write skips a stalled datanode",
     ),
     Setting(
-        "DFS_BODY_TIMEOUT", _seconds, "60", ("namenode", "datanode"),
+        "DFS_BODY_TIMEOUT", _seconds, "60", ("namenode", "datanode", "gateway"),
         "seconds without data before an upload is aborted",
     ),
     Setting(
@@ -462,7 +462,7 @@ SETTINGS: Final[tuple[Setting, ...]] = (
     ),
     Setting("DFS_FS_ROOT", _path, None, ("datanode",), "directory for the blocks", required=True),
     Setting(
-        "DFS_NAMENODE_URL", _urls, None, ("datanode", "exporter"),
+        "DFS_NAMENODE_URL", _urls, None, ("datanode", "exporter", "gateway"),
         "the namenode's address; for a group, any or all of them, such as `a:8180,b:8180`", required=True,
     ),
     Setting(
@@ -516,6 +516,19 @@ SETTINGS: Final[tuple[Setting, ...]] = (
         "namenode cannot reach the exporter, as behind NAT; `always`: use this if only clients cannot reach it",
     ),
     Setting(
+        "DFS_GATEWAY_STATE", _path, None, ("gateway",),
+        "directory for the gateway's identity key; unset: a directory for this namenode and port in "
+        "`~/.local/state/dfs`",
+    ),
+    Setting(
+        "DFS_GATEWAY_INTERNAL", _flag, "false", ("gateway",),
+        "`true`: reach datanodes at the addresses that they use among themselves, not at their `DFS_PUBLIC_URL`",
+    ),
+    Setting(
+        "DFS_S3_DOMAINS", _hosts, "localhost", ("gateway",),
+        "domains whose subdomains name S3 buckets, such as `s3.example.org`; comma-separated",
+    ),
+    Setting(
         "DFS_URL", _urls, f"http://localhost:{DEFAULT_PORT}/", ("dfs.py",),
         "the namenode's address; from a list such as `a:8180,b:8180`, the first that responds is used",
     ),
@@ -524,12 +537,12 @@ SETTINGS: Final[tuple[Setting, ...]] = (
         "the profile to use if `DFS_URL` is unset; see `dfs profile`",
     ),
     Setting(
-        "DFS_TOKEN", check_token, None, ("dfs.py", "datanode", "exporter"),
+        "DFS_TOKEN", check_token, None, ("dfs.py", "datanode", "exporter", "gateway"),
         "token that clients and mounts send to the namenode; a new server with an admin token needs no approval",
         secret=True,
     ),
     Setting(
-        "DFS_TOKEN_FILE", _path, None, ("dfs.py", "datanode", "exporter"),
+        "DFS_TOKEN_FILE", _path, None, ("dfs.py", "datanode", "exporter", "gateway"),
         "file that holds the token, if `DFS_TOKEN` is unset; reread when the namenode rejects the token",
     ),
     Setting(
@@ -564,5 +577,5 @@ def load(env: Mapping[str, str], *names: str) -> dict[str, Any]:
 
 
 def load_for(reader: str, env: Mapping[str, str]) -> dict[str, Any]:
-    """Return the parsed values of all variables that `reader` (server, namenode, datanode or exporter) reads."""
+    """Return the parsed values of all variables that `reader` (server, namenode, datanode, ...) reads."""
     return load(env, *(setting.name for setting in SETTINGS if reader in setting.readers))

@@ -49,6 +49,16 @@ class NotFound(DfsError):
     code, errno, http_status = "ENOENT", _errno.ENOENT, 404
 
 
+class NoSuchBucket(NotFound):
+    code = "ENOBUCKET"
+
+
+class NoSuchUpload(NotFound):
+    """The S3 multipart upload has been completed or aborted, or has expired."""
+
+    code = "ENOUPLOAD"
+
+
 class NoSuchAddress(DfsError):
     """The server has no such route, as opposed to no such file. The URL is wrong or needs a newer server."""
 
@@ -115,6 +125,12 @@ class Stale(DfsError):
     """The name now refers to a different inode, or the session that opened the file has ended."""
 
     code, errno, http_status = "ESTALE", _errno.ESTALE, 410
+
+
+class SourceChanged(Stale):
+    """The object or part that a gateway wants to copy or read has been replaced since it looked it up."""
+
+    code = "ESOURCE"
 
 
 class WouldBlock(DfsError):

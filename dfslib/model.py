@@ -59,8 +59,17 @@ REPLICATION_MAX: Final = 64
 CAPABILITY_XATTR: Final = b"security.capability"
 """A program's capabilities (capabilities(7)). A change of its content, owner or group removes them."""
 
-EXPORTER: Final = "e0e0e0e0"
-"""The suffix of exporters' node ids. A key is valid for one id, so an approved exporter cannot join as a datanode."""
+
+class ServerKind(enum.StrEnum):
+    """The kinds of server that join a cluster."""
+
+    DATANODE = "datanode"
+    EXPORTER = "exporter"
+    GATEWAY = "gateway"
+
+
+ID_SUFFIXES: Final = {ServerKind.EXPORTER: "e0e0e0e0", ServerKind.GATEWAY: "9a7e9a7e"}
+"""The ends of node ids that are not a datanode's. A key is valid for one id, so a server cannot change its kind."""
 
 
 class FileType(enum.IntEnum):
@@ -235,8 +244,8 @@ def is_in_snapshot(ino: int) -> bool:
     return FIRST_SNAPSHOT_INODE <= ino < FIRST_EXPORT_INODE
 
 
-def is_exporter(node: str) -> bool:
-    return node.endswith(EXPORTER)
+def kind_of(node: str) -> ServerKind:
+    return next((kind for kind, suffix in ID_SUFFIXES.items() if node.endswith(suffix)), ServerKind.DATANODE)
 
 
 LOST_FOUND: Final = b"lost+found"

@@ -52,7 +52,7 @@ class Listed(NamedTuple):
 
 
 COMMANDS: Final = (
-    Listed("up", "start a namenode and datanodes on this machine, until Ctrl-C", extra="server"),
+    Listed("up", "start a namenode, datanodes and an S3 gateway on this machine, until Ctrl-C", extra="server"),
     Listed("datanode", "run a datanode, until Ctrl-C", extra="server"),
     Listed("export", "share local directories in the tree without copying them, until Ctrl-C", extra="server"),
     Listed("mount", "mount the tree at a local directory", "mount_command", "mount"),

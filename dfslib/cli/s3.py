@@ -3,19 +3,36 @@
 from __future__ import annotations
 
 import argparse
+import os
 from collections.abc import Callable
 from typing import Final, NamedTuple
 
 from dfslib.cli import tokens
-from dfslib.cli.arguments import nonempty
+from dfslib.cli.arguments import local_path, nonempty, whole_number
 from dfslib.cli.command import Command, add_json
+from dfslib.cli.commands import require_extra
 from dfslib.cli.invocation import Invocation
 from dfslib.cli.key_options import add_key_options
 from dfslib.cli.paths import remote_path
 from dfslib.cli.project import usage_error
 from dfslib.cli.quoting import on_one_line
+from dfslib.cli.servers import LOOPBACK, S3_PORT_OFFSET, serve
 from dfslib.cli.tables import align
 from dfslib.security.s3_keys import access_key_of
+from dfslib.server_urls import DEFAULT_PORT
+
+_PORT: Final = DEFAULT_PORT + S3_PORT_OFFSET
+
+
+def _serve(args: argparse.Namespace, invocation: Invocation) -> None:
+    require_extra("s3 serve", "server")
+    chosen = invocation.url if args.url or args.profile or not os.environ.get("DFS_NAMENODE_URL") else None
+    options = {
+        "DFS_GATEWAY_STATE": ("--data-dir", None if args.data_dir is None else str(args.data_dir)),
+        "DFS_NAMENODE_URL": ("--namenode", args.namenode or chosen),
+        "DFS_SECRET_FILE": ("--secret-file", args.secret_file),
+    }
+    serve("gateway", args, options, invocation, DFS_PORT=str(_PORT))
 
 
 def _create_key(args: argparse.Namespace, invocation: Invocation) -> None:
@@ -106,6 +123,7 @@ class _Action(NamedTuple):
 
 _ADMIN: Final = ("data_dir", "secret_file", "json")
 _ACTIONS: Final = {
+    "serve": _Action(_serve, (), ("host", "port", "namenode", "data_dir", "secret_file")),
     "key create": _Action(_create_key, (), ("path", *tokens.CREATE_OPTIONS, *_ADMIN)),
     "key ls": _Action(_list_keys, (), _ADMIN),
     "key rm": _Action(_remove_key, ("ACCESS_KEY",), _ADMIN),
@@ -132,7 +150,20 @@ def _configure(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("directory", metavar="DIR", nargs="?", type=remote_path, help="link: an existing directory")
     tokens.add_create_options(parser, "key")
     parser.add_argument("--off", action="store_true", help="public: make the bucket private again")
-    add_key_options(parser)
+    parser.add_argument(
+        "--host", type=nonempty, help=f"serve: listen address; 0.0.0.0 means all (default: DFS_HOST, or {LOOPBACK})"
+    )
+    parser.add_argument("--port", type=whole_number(1, 65535), help=f"serve: port (default: DFS_PORT, or {_PORT})")
+    parser.add_argument(
+        "--namenode", metavar="URL", type=nonempty, help="serve: namenode address (default: DFS_NAMENODE_URL, or --url)"
+    )
+    parser.add_argument(
+        "--data-dir",
+        metavar="DIR",
+        type=local_path,
+        help="serve: directory for the gateway's identity; otherwise the namenode's folder, to use the cluster's key",
+    )
+    add_key_options(parser, has_data_dir=True)
     add_json(parser)
 
 
@@ -147,12 +178,15 @@ def _run(args: argparse.Namespace, invocation: Invocation) -> None:
         if option not in action.options and (value := getattr(args, option)) is not None and value is not False:
             flag = value if option == "rights" else option.replace("_", "-")
             raise usage_error(invocation, f"--{flag} does not apply to: dfs s3 {name}")
-    tokens.use_root_key(args, invocation)
+    if name != "serve":
+        tokens.use_root_key(args, invocation)
     action.run(args, invocation)
 
 
 COMMAND = Command(
     examples="""\
+  dfs s3 serve                                  a gateway on 127.0.0.1:8190, until Ctrl-C
+  dfs s3 serve --host 0.0.0.0 --namenode 10.0.0.1:8180
   dfs s3 key create                             read and write the whole tree
   dfs s3 key create --path /buckets/photos --ro --ttl 30d --name tablet
   dfs s3 key ls

@@ -1,4 +1,4 @@
-"""Run one server in the foreground, for `dfs namenode`, `dfs datanode` and `dfs export`.
+"""Run one server in the foreground, for `dfs namenode`, `dfs datanode`, `dfs export` and `dfs s3 serve`.
 
 Each command-line option overrides one of the DFS_* variables that server.py reads.
 """
@@ -20,11 +20,14 @@ from dfslib.config import ConfigError, load_for
 from dfslib.server_urls import DEFAULT_PORT, full_urls, is_local_url, server_url
 
 LOOPBACK: Final = "127.0.0.1"
+S3_PORT_OFFSET: Final = 10
+"""By default, an S3 gateway listens on the namenode's port plus this."""
 _REFRESH_S: Final = 1.0
-_CLASSES: Final = {
+CLASSES: Final = {
     "namenode": "dfslib.namenode.node.NameNode",
     "datanode": "dfslib.datanode.node.DataNode",
     "exporter": "dfslib.export.node.ExportNode",
+    "gateway": "dfslib.gateway.s3.node.S3Node",
 }
 
 
@@ -91,7 +94,7 @@ def serve(
         **defaults,
         **{name: value for name, value in os.environ.items() if value},
         **{name: value for name, (_, value) in options.items() if value is not None},
-        "DFS_NODE_CLASS": _CLASSES[role],
+        "DFS_NODE_CLASS": CLASSES[role],
     }
     try:
         load_for("server", env)
@@ -100,7 +103,7 @@ def serve(
         invocation.complain(_as_typed(str(error), options))
         raise SystemExit(2) from error
     if role != "namenode":
-        env = with_login(env, refresh=role == "exporter")
+        env = with_login(env, refresh=role != "datanode")
     url = server_url(env["DFS_HOST"], env["DFS_PORT"], "https" if env.get("DFS_TLS_CERT") else "http")
 
     def announce() -> None:

@@ -1,4 +1,4 @@
-"""`dfs up`: a namenode and datanodes on this machine, in the foreground, until Ctrl-C."""
+"""`dfs up`: a namenode, datanodes and an S3 gateway on this machine, in the foreground, until Ctrl-C."""
 
 from __future__ import annotations
 
@@ -29,6 +29,8 @@ from dfslib.cli.interruption import status_of
 from dfslib.cli.invocation import Invocation, describe, write_error
 from dfslib.cli.processes import Child, labels
 from dfslib.cli.root_key import token_from_environment
+from dfslib.cli.servers import CLASSES, S3_PORT_OFFSET
+from dfslib.cli.up_key import KEY_FILE, provide_key
 from dfslib.client.namenode import HttpNameNode
 from dfslib.client.owners import own_user
 from dfslib.config import PEERS_MAX, load, parse_replication
@@ -54,6 +56,9 @@ _STOPPED: Final = (0, -signal.SIGTERM, status_of(signal.SIGTERM))
 """Exit codes of a clean stop. The last two occur if SIGTERM arrives before the process is serving."""
 _NAMENODE: Final = "namenode"
 """The first namenode's directory, which holds its metadata and the root key."""
+_GATEWAY: Final = "s3"
+_OFF: Final = 0
+"""The value of `--s3-port off`."""
 _LOG: Final = "up.log"
 """The servers' combined log, in the data directory."""
 _MOUNT_LOG: Final = "mount.log"
@@ -63,7 +68,7 @@ _REQUEST_TIMEOUT_S: Final = 10.0
 _MANAGED_VARIABLES: Final = (
     "DFS_NODE_CLASS", "DFS_HOST", "DFS_PORT", "DFS_DB_PATH", "DFS_FS_ROOT", "DFS_NAMENODE_URL",
     "DFS_ADVERTISE_HOST", "DFS_PUBLIC_URL", "DFS_NEW_CLUSTER", "DFS_NODE_ID", "DFS_PEERS", "DFS_JOIN_PORT",
-    "DFS_JOIN_HOST",
+    "DFS_JOIN_HOST", "DFS_GATEWAY_STATE",
 )  # fmt: skip
 _REREAD: Final = ("DFS_SECRET_FILE", "DFS_TLS_CERT", "DFS_TLS_CA")
 """Variables naming files that servers reload on SIGHUP. A server with none of them exits on SIGHUP."""
@@ -79,7 +84,7 @@ class Plan:
 
 
 def plan(args: argparse.Namespace) -> list[Plan]:
-    """Return the processes to start for the command's arguments, namenodes first."""
+    """Return the namenodes and then the datanodes to start for the command's arguments."""
     everywhere = args.host in ("0.0.0.0", "::")
     near = {"0.0.0.0": "127.0.0.1", "::": "::1"}.get(args.host, args.host)
     public = args.public_host or (_address_of_this_machine() if everywhere else None)
@@ -120,6 +125,19 @@ def plan(args: argparse.Namespace) -> list[Plan]:
     return plans
 
 
+def plan_gateway(args: argparse.Namespace, plans: list[Plan]) -> Plan:
+    """Return the S3 gateway for these servers. If one of them has its default port, it takes the one after theirs."""
+    port = args.s3_port or max(args.port + S3_PORT_OFFSET, *(item.port + 1 for item in plans))
+    variables = {
+        "DFS_NODE_CLASS": CLASSES["gateway"],
+        "DFS_HOST": args.host,
+        "DFS_PORT": str(port),
+        "DFS_GATEWAY_STATE": str(args.data / _GATEWAY),
+        "DFS_NAMENODE_URL": plans[-1].variables["DFS_NAMENODE_URL"],
+    }
+    return Plan(_GATEWAY, port, variables)
+
+
 class Cluster:
     """The running processes of `dfs up`. One thread supervises them, waiting for signals and process exits."""
 
@@ -141,6 +159,10 @@ class Cluster:
         self._plans = plans
         self._namenodes = sum(item.name.startswith(_NAMENODE) for item in plans)
         """The number of namenodes, which come first in `_plans` and `_children`."""
+        self._datanodes = sum("DFS_FS_ROOT" in item.variables for item in plans)
+        """The number of datanodes, which come next."""
+        self._gateway = (near, plans[-1].port) if plans[-1].name == _GATEWAY else None
+        """The address of the S3 gateway, which comes last if there is one."""
         self._url = ",".join(_url(near, item.port) for item in plans[: self._namenodes])
         self._public_hosts = _public_hosts(args)
         self._is_closed = False
@@ -214,11 +236,12 @@ class Cluster:
         label = labels([plan.name for plan in self._plans], self._log is None and sys.stderr.isatty())
         inherited = {key: value for key, value in os.environ.items() if key not in _MANAGED_VARIABLES}
         command = command_of("dfslib.runtime.server")
-        deadline = time.monotonic() + _START_S
+        deadline, storage = time.monotonic() + _START_S, self._namenodes + self._datanodes
         with HttpNameNode(self._url, timeout_s=1.0, token=self._root_key) as namenode:
             for group, ready in (
                 (self._plans[: self._namenodes], lambda: self._alive(namenode) >= 0),
-                (self._plans[self._namenodes :], lambda: self._alive(namenode) >= self._datanodes),
+                (self._plans[self._namenodes : storage], lambda: self._alive(namenode) >= self._datanodes),
+                (self._plans[storage:], lambda: self._gateway is None or _is_listening(self._gateway)),
             ):
                 for item in group:
                     env = {**inherited, **item.variables, **self._credentials(item), "PYTHONUNBUFFERED": "1"}
@@ -230,9 +253,9 @@ class Cluster:
     def _credentials(self, item: Plan) -> dict[str, str]:
         """Return the environment variables with which a server authenticates when it joins the cluster.
 
-        A datanode gets a token derived from the root key. The namenodes of a group need a cluster secret if they listen
-        on a non-loopback address. The root key serves as that secret, so that the same data directories also work on
-        loopback.
+        A datanode or gateway gets a token derived from the root key. The namenodes of a group need a cluster secret if
+        they listen on a non-loopback address. The root key serves as that secret, so that the same data directories
+        also work on loopback.
         """
         if os.environ.get("DFS_SECRET_FILE"):
             return {}
@@ -248,10 +271,6 @@ class Cluster:
             own.parent.mkdir(0o700, exist_ok=True)
             SYSTEM.disk.replace_file(own, key, private=True)
         return {"DFS_SECRET_FILE": str(own)}
-
-    @property
-    def _datanodes(self) -> int:
-        return len(self._plans) - self._namenodes
 
     def _logger(self, label: str) -> Callable[[str], None]:
         """Return a function that logs one process's output lines with the prefix `label`."""
@@ -373,6 +392,7 @@ class Cluster:
         mounted = f"mounted: {self._mountpoint}\n" if self._mounted else ""
         namenodes = f"{self._namenodes} namenodes" if self._namenodes > 1 else "a namenode"
         datanodes = f"{self._datanodes} datanodes" if self._datanodes > 1 else "a datanode"
+        s3 = self._s3_hint()
         self._say(f"{namenodes} and {datanodes} are ready at {self._url}, with their state in {self._data}")
         sys.stdout.write(f"curl:    {curl}\nshell:   {shell}\nPython:  {script}\n{mounted}")
         if self._is_closed:
@@ -380,8 +400,28 @@ class Cluster:
             sys.stdout.write(f"token:   {create}\n")
         if self._remote_address:
             sys.stdout.write(f"others:  dfs login {self._remote_address}    # on their machines, with a token\n")
+        sys.stdout.write(s3)
         sys.stdout.flush()
         self._say(f"Ctrl-C stops them{self._log_hint()}")
+
+    def _s3_hint(self) -> str:
+        """Return the line with the gateway's endpoint and key, or "" without a gateway.
+
+        The secret of a cluster that requires tokens is shown only on a terminal, because other output may be logged.
+        """
+        if self._gateway is None or self._signals:
+            return ""
+        near, port = self._gateway
+        endpoint, file = _url([near, *self._public_hosts][-1], port).rstrip("/"), self._data / KEY_FILE
+        try:
+            with HttpNameNode(self._url, timeout_s=_REQUEST_TIMEOUT_S, token=self._root_key) as namenode:
+                key = provide_key(namenode, file)
+                is_shown = sys.stdout.isatty() or namenode.status().auth == "open"
+        except OSError as error:
+            self._say(f"cannot provide an S3 key: {describe(error)}; create one with `dfs s3 key create`")
+            return f"S3:      {endpoint}\n"
+        secret = f"secret_key: {key.secret_key}" if is_shown else f"(its secret is in {file})"
+        return f"S3:      {endpoint}  access_key: {key.access_key}  {secret}\n"
 
     def _serve(self) -> None:
         """Wait for a stop signal or for the last server to exit. Meanwhile, report exits and forward SIGHUP."""
@@ -403,11 +443,12 @@ class Cluster:
                     return
 
     def _stop(self) -> None:
-        """Stop the mount first, so that it can flush, then the datanodes, so that they can deregister, then the
-        namenodes.
+        """Stop the mount and the gateway first, so that they can finish their writes, then the datanodes, so that they
+        can deregister, then the namenodes.
         """
         self._unmount()
-        for group in (self._children[self._namenodes :], self._children[: self._namenodes]):
+        children, storage = self._children, self._namenodes + self._datanodes
+        for group in (children[storage:], children[self._namenodes : storage], children[: self._namenodes]):
             running = [child for child in group if child.running]
             for child in running:
                 child.signal(signal.SIGTERM)
@@ -489,6 +530,14 @@ def _is_accepted(url: str, token: str) -> bool:
     return True
 
 
+def _is_listening(address: tuple[str, int]) -> bool:
+    try:
+        socket.create_connection(address, timeout=1.0).close()
+    except OSError:
+        return False
+    return True
+
+
 def _is_served(mountpoint: Path) -> bool:
     """Return whether `mountpoint` is a DFS mount with a live process."""
     return life_of(mountpoint) not in (None, Life.DEAD)
@@ -504,7 +553,7 @@ def _has_state(data: Path) -> bool:
     return any(folder.is_dir() for folder in (data / _NAMENODE, *data.glob("data*")))
 
 
-def _check_ports(host: str, plans: list[Plan]) -> None:
+def _check_ports(host: str, plans: list[Plan], option: str = "--port") -> None:
     """Raise OSError naming the first port that is taken, before anything is started."""
     for item in plans:
         try:
@@ -519,8 +568,29 @@ def _check_ports(host: str, plans: list[Plan]) -> None:
             except OSError as error:
                 why = f"is unavailable: {error.strerror}"
                 if error.errno == errno.EADDRINUSE:
-                    why = "is already in use; choose another with --port N, or make up PORT=N"
+                    why = f"is already in use; choose another with {option} N, or make up PORT=N"
                 raise OSError(error.errno, f"port {item.port} on {host} (for {item.name}) {why}") from error
+
+
+def _with_gateway(args: argparse.Namespace, plans: list[Plan]) -> list[Plan]:
+    """Add the S3 gateway, unless it is off or its default port is unavailable. Raises OSError for a chosen port."""
+    if args.s3_port == _OFF:
+        return plans
+    gateway = plan_gateway(args, plans)
+    try:
+        if gateway.port > 65535 or any(item.port == gateway.port for item in plans):
+            raise OSError(errno.EADDRNOTAVAIL, f"port {gateway.port} is not available for S3; choose another --s3-port")
+        _check_ports(args.host, [gateway], "--s3-port")
+    except OSError as error:
+        if args.s3_port is not None:
+            raise
+        write_error(f"dfs: starting without an S3 gateway: {error.strerror}")
+        return plans
+    return [*plans, gateway]
+
+
+def _s3_port(text: str) -> int:
+    return _OFF if text == "off" else whole_number(1, 65535)(text)
 
 
 def _has_terminal() -> bool:
@@ -574,6 +644,9 @@ def _configure(parser: argparse.ArgumentParser) -> None:
         default=DEFAULT_PORT,
         help="the namenode's port; datanodes and further namenodes use the following ports (default: 8180)",
     )
+    parser.add_argument(
+        "--s3-port", metavar="N|off", type=_s3_port, help="the S3 gateway's port (default: the namenode's port + 10)"
+    )
     parser.add_argument("--replication", metavar="N|all", type=_replication, help="replicas per block (default: all)")
     parser.add_argument("--mount", metavar="DIR", type=local_path, help="also mount the tree at DIR")
     parser.add_argument(
@@ -596,6 +669,7 @@ def _run(args: argparse.Namespace, invocation: Invocation) -> None:
         )
         raise SystemExit(2)
     _check_ports(args.host, plans)
+    plans = _with_gateway(args, plans)
     near = {"0.0.0.0": "127.0.0.1", "::": "::1"}.get(args.host, args.host)
     try:
         cluster = Cluster(plans, near, args)
@@ -608,7 +682,7 @@ def _run(args: argparse.Namespace, invocation: Invocation) -> None:
 
 COMMAND = Command(
     examples="""\
-  dfs up                                    three datanodes, state in ./var
+  dfs up                                    three datanodes and an S3 gateway, state in ./var
   dfs up --mount ./mnt                      the same, mounted at ./mnt
   dfs up --namenodes 3                      survives the loss of any one process
   dfs up --datanodes 5 --data /srv/dfs --replication 3

@@ -30,6 +30,7 @@ from dfslib.wire import messages, routes
 from dfslib.wire.batch_layouts import LayoutsBody, LayoutsRequest
 from dfslib.wire.entries import EntriesBody
 from dfslib.wire.exporters import ExporterAnswer, ExporterRequest
+from dfslib.wire.gateways import GatewayAnswer, GatewayRequest
 from dfslib.wire.given_keys import OwnKeyBody
 from dfslib.wire.messages import (
     BatchPart,
@@ -126,6 +127,13 @@ class NamenodeClient:
         await self._install_key(answer.key, signed)
         return answer
 
+    async def admit_gateway(self, request: GatewayRequest) -> GatewayAnswer:
+        answer, signed = await self._request_with_key(routes.CLUSTER_GATEWAY, GatewayAnswer, request)
+        self._trust.set_root(answer.root)
+        await self._note_secret()
+        await self._install_key(answer.key, signed)
+        return answer
+
     async def _note_secret(self) -> None:
         if self._trust.is_first_with_secret:
             try:
@@ -134,7 +142,7 @@ class NamenodeClient:
                 log.warning(event("cannot record that the namenode has the cluster secret", reason=error))
 
     async def _request_with_key(
-        self, path: str, kind: type[T], request: JoinRequest | ExporterRequest
+        self, path: str, kind: type[T], request: JoinRequest | ExporterRequest | GatewayRequest
     ) -> tuple[T, Signed | None]:
         """Send a signed POST request to the namenode, first requesting a signing key if this node has none."""
         # after a full round, all may just be slow

@@ -29,6 +29,7 @@ from dfslib.export.registration import Registration
 from dfslib.export.services import Export, Services, Uploads
 from dfslib.export.tunnels import Tunnels
 from dfslib.export.watches import Watches
+from dfslib.model import ServerKind
 from dfslib.runtime.hangup import Rereads
 from dfslib.runtime.own_address import Addresses
 from dfslib.runtime.ports import Ports
@@ -202,7 +203,9 @@ class ExportNode:
         settings, ports = self._settings, self._ports
         clock, chance, disk, executor = ports.clock, ports.chance, ports.disk, ports.executor
         async with AsyncExitStack() as stack:
-            identity = await asyncio.to_thread(partial(Volume.open, settings.state, chance, disk, is_exporter=True))
+            identity = await asyncio.to_thread(
+                partial(Volume.open, settings.state, chance, disk, kind=ServerKind.EXPORTER)
+            )
             stack.callback(identity.close)
             exports = []
             for root, path, is_writable in settings.folders:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import enum
 
-from dfslib.errors import Unavailable
+from dfslib.errors import ForeignVolume, Unavailable
 
 
 class State(enum.StrEnum):
@@ -48,3 +48,11 @@ class Cluster:
         """Raise Unavailable unless the metadata is being served."""
         if self.state is not State.OPEN:
             raise Unavailable(f"the namenode is {self.state}: {self.detail}")
+
+    def require_same(self, peer: str, cluster_id: str, epoch: int) -> None:
+        """Raise ForeignVolume for a server of another cluster, and Unavailable if this namenode is closed or stale."""
+        self.require_open()
+        if cluster_id and cluster_id != self.id:
+            raise ForeignVolume(f"the {peer} belongs to cluster {cluster_id}, not to {self.id}")
+        if epoch > self.epoch:
+            raise Unavailable(f"this namenode is out of date: the {peer} has seen a later epoch")

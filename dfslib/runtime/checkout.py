@@ -19,7 +19,19 @@ if TYPE_CHECKING:
 FOLDER = os.path.dirname(os.path.dirname(os.path.dirname(os.path.realpath(__file__))))
 """The directory that contains dfslib: the checkout or the installation directory."""
 OURS = frozenset(
-    {"dfslib", "dfs", "server", "name_node", "data_node", "export_node", "http_client", "tests", "bench", "standalone"}
+    {
+        "dfslib",
+        "dfs",
+        "server",
+        "name_node",
+        "data_node",
+        "export_node",
+        "s3_node",
+        "http_client",
+        "tests",
+        "bench",
+        "standalone",
+    }
 )
 
 

@@ -5,6 +5,7 @@
           ├─ namenodes                   signs traffic within a namenode group
           ├─ open files                  lets a mount reopen files that the namenode has forgotten
           ├─ locks                       lets a mount reclaim locks that the namenode has forgotten
+          ├─ gateways                    opens the session of an admitted gateway
           └─ operators                   gives the holder of the root key full access without a token
 
 See docs/security.md for what each key protects.
@@ -59,6 +60,9 @@ class RootKey(NamedTuple):
     def of_namenodes(self) -> bytes:
         """Return the key that signs traffic within a namenode group."""
         return derived(self.key, "namenodes")
+
+    def of_gateways(self) -> bytes:
+        return derived(self.key, "gateways")
 
     def of_operators(self) -> bytes:
         return derived(self.key, "operators")

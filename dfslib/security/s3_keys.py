@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import hmac
 import re
 import string
+from base64 import b64encode
 from typing import Final
 
 _ID_BYTES: Final = 4
@@ -31,3 +33,16 @@ def token_id_of(access_key: str) -> str | None:
     """Return the id of the token that an access key names, or None if `access_key` is malformed."""
     found = _ACCESS_KEY.fullmatch(access_key)
     return None if found is None else found[1].lower()
+
+
+def signing_key(secret: str, day: str, region: str) -> bytes:
+    """Derive the key of AWS Signature Version 4 that signs S3 requests for one day (YYYYMMDD) and region."""
+    key = f"AWS4{secret}".encode()
+    for part in (day, region, "s3", "aws4_request"):
+        key = hmac.digest(key, part.encode(), "sha256")
+    return key
+
+
+def signature_v2(secret: str, text: bytes) -> bytes:
+    """Return the signature of AWS Signature Version 2, in base 64."""
+    return b64encode(hmac.digest(secret.encode(), text, "sha1"))

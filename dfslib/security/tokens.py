@@ -11,7 +11,7 @@ from contextlib import suppress
 from hashlib import sha256
 from typing import Final, NamedTuple
 
-from dfslib.errors import AccessDenied
+from dfslib.errors import AccessDenied, NoToken
 from dfslib.security import access_tokens
 from dfslib.security.keys import Root
 
@@ -20,6 +20,7 @@ TOKEN_BYTES: Final = _ID_BYTES + 32
 """The number of random bytes in a token."""
 _TOKEN: Final = re.compile(r"dfs_([0-9a-f]{8})_[A-Za-z0-9_-]{43}", re.ASCII)
 _OF_ROOT: Final = "root_"
+_OF_GATEWAY: Final = "gateway_"
 
 
 class Token(NamedTuple):
@@ -66,3 +67,20 @@ def is_of_operator(root: Root, text: str, now_s: float) -> bool:
             )
             return True
     return False
+
+
+def gateway_token(root: Root, node: str, now_s: float) -> str:
+    """Sign a short-lived token with which the gateway `node` opens its session. No other route accepts it."""
+    return f"{_OF_GATEWAY}{node}_{access_tokens.sign_access_token(root.first.of_gateways(), node.encode(), now_s)}"
+
+
+def gateway_of(root: Root, text: str, now_s: float) -> str | None:
+    """Return the node id in a gateway's token, or None if `text` is another kind of token. Raises NoToken."""
+    if not text.startswith(_OF_GATEWAY):
+        return None
+    node, _, signature = text.removeprefix(_OF_GATEWAY).partition("_")
+    for key in root.keys if node.isascii() else ():
+        with suppress(AccessDenied):
+            access_tokens.require_access_token(key.of_gateways(), node.encode(), signature, now_s)
+            return node
+    raise NoToken("the gateway's token has expired, or was issued by another namenode")

@@ -34,7 +34,12 @@ def accept_body(request: web.Request) -> None:
         raise InvalidArgument("Content-Range is not supported in uploads: append to the file, or send all of it")
     if headers.get("Transfer-Encoding", "chunked").strip().lower() != "chunked":
         raise NotSupported("the only supported Transfer-Encoding is chunked")
-    expected = headers.get("Expect", "").lower()
+    send_continue(request)
+
+
+def send_continue(request: web.Request) -> None:
+    """Send `100 Continue` if the client waits for it before it sends the body."""
+    expected = request.headers.get("Expect", "").lower()
     if "100-continue" in expected and request.version >= HttpVersion11 and request.transport is not None:
         request.transport.write(b"HTTP/1.1 100 Continue\r\n\r\n")
 

@@ -63,8 +63,7 @@ def error_middleware(*listeners: Listener) -> Middleware:
             if isinstance(error, web.HTTPException) and error.status < 400:
                 raise
             response = _of_failure(request, error)
-        if not request.content.is_eof() and not response.prepared and _is_long(request):
-            response.force_close()
+        close_if_body_is_unread(request, response)
         for listener in listeners:
             listener(request, response)
         if routes.HEADER_ERROR in response.headers and is_navigation(request):
@@ -81,6 +80,12 @@ def _show_to_person(request: web.Request, response: web.StreamResponse) -> None:
     if isinstance(response, web.Response) and isinstance(response.body, bytes) and response.content_type == _JSON:
         error = messages.decode(response.body, messages.ErrorBody)
         show_as_page(request, response, error.error, error.message)
+
+
+def close_if_body_is_unread(request: web.Request, response: web.StreamResponse) -> None:
+    """Make a response close its connection if a long request body is unread, so that the client stops sending."""
+    if not request.content.is_eof() and not response.prepared and _is_long(request):
+        response.force_close()
 
 
 def _is_long(request: web.Request) -> bool:

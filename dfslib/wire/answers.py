@@ -6,6 +6,7 @@ import msgspec
 
 from dfslib.model import Attr, BlockId, Entry, Extent, InodeId, NodeId
 from dfslib.wire.leases import Grant
+from dfslib.wire.objects import ObjectResult
 from dfslib.wire.quotas import QuotaGrant
 
 
@@ -188,7 +189,7 @@ class Followed(msgspec.Struct, frozen=True, array_like=True, tag=13):
 
 Result = (
     Done | Attributes | Entries | Layout | BlockGrants | Value | Names | LockAnswer | SpaceAnswer | Exporter | Grant
-    | Numbers | Followed | QuotaGrant
+    | Numbers | Followed | QuotaGrant | ObjectResult
 )  # fmt: skip
 
 

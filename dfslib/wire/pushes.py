@@ -11,13 +11,15 @@ class Node(msgspec.Struct, frozen=True, array_like=True):
     """A readable datanode and its URL for clients.
 
     `reading` is the access token for all of its blocks; a path-scoped mount gets none. If `drained`, the datanode is
-    about to be removed, and a mount on its host must not use its disk directly.
+    about to be removed, and a mount on its host must not use its disk directly. Only a gateway gets `url`, the
+    address for servers.
     """
 
     id: NodeId
     public_url: str
     reading: str = ""
     drained: bool = False
+    url: str = ""
 
 
 class Nodes(msgspec.Struct, frozen=True, array_like=True, tag=4):

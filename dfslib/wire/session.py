@@ -65,6 +65,7 @@ from dfslib.wire.answers import (
     Value,
 )
 from dfslib.wire.leases import ALL_OF_THEM, RENEW, Acquire, Grant, Inode, Level, Recall, Release
+from dfslib.wire.objects import Call, Caller
 from dfslib.wire.open_modes import OpenMode, OpenModes, Probe, Probed
 from dfslib.wire.pushes import Node, Nodes, Waiting
 from dfslib.wire.quotas import ClaimQuota, QuotasChanged
@@ -642,12 +643,19 @@ class Transferred(msgspec.Struct, frozen=True, array_like=True, tag=40):
     written_bytes: Annotated[int, msgspec.Meta(ge=0)]
 
 
+class ForClient(msgspec.Struct, frozen=True, array_like=True, tag=70):
+    """Gateway to namenode: a call on behalf of a client (objects.py)."""
+
+    caller: Caller
+    call: Call
+
+
 Operation = (
     Lookup | GetAttr | SetAttr | ReadDirectory | Create | Link | Unlink | Rmdir | Rename | Open | Close | GetLayout
     | Allocate | Commit | Write | Abandon | Sync | GetXattr | SetXattr | ListXattrs | RemoveXattr | Punch
     | CopyRange | GetLock | SetLock | CancelLock | GetSpace | Goodbye | NoteAccess
     | ReadDeferred | GetExport | Release | Acquire | Reserve | Follow | Probed | Transferred | CreateUnnamed | Resolve
-    | ClaimQuota
+    | ClaimQuota | ForClient
 )  # fmt: skip
 
 

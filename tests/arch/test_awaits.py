@@ -14,6 +14,8 @@ ROOT = Path(__file__).parents[2]
 PACKAGE = sorted((ROOT / "dfslib").rglob("*.py"))
 
 EXCEPTIONS = {
+    ("dfslib/gateway/uploads.py", "_Body.finish"): "only the body's own request ends its staging",
+    ("dfslib/gateway/uploads.py", "_Body._until_storing"): "others only append, and only its own request removes",
     ("dfslib/mount/exports/connection.py", "ExporterConnection._connected"): "it has the connection's turn",
     ("dfslib/mount/volumes/driver.py", "Driver.mount"): "whoever changes a volume has the driver's lock",
     ("dfslib/namenode/log/database/postgres.py", "_Connection.query"): "it has the connection's turn",

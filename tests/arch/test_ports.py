@@ -43,6 +43,7 @@ COMPOSED_IN = {
     "namenode/node.py": {"SYSTEM"},
     "datanode/node.py": {"SYSTEM"},
     "export/node.py": {"SYSTEM"},
+    "gateway/node.py": {"SYSTEM"},
     "mount/process/lifecycle.py": {"SYSTEM"},
     "mount/volumes/serving.py": {"CLOCK", "DISK"},
     "namenode/store/check_process.py": {"DISK", "EXECUTOR"},

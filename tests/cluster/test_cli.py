@@ -2,15 +2,18 @@
 
 from __future__ import annotations
 
+import contextlib
 import json
 import os
 import signal
+import socket
 import subprocess
 import sys
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Protocol
 
+import boto3
 import pytest
 
 from tests.children import child
@@ -151,7 +154,7 @@ class Up:
     """`dfs up` on free ports."""
 
     def __init__(self, folder: Path, *arguments: str) -> None:
-        self.port = free_ports(4)[0]
+        self.port = free_ports(11)[0]
         self.url = f"http://127.0.0.1:{self.port}/"
         self.log = folder / "up.log"
         with self.log.open("ab") as log:
@@ -220,7 +223,7 @@ def test_up_serves_stops_and_finds_its_files_again(up: StartUp) -> None:
     children = first.children()
     first.process.send_signal(signal.SIGINT)
     assert first.process.wait(DEADLINE_S) == 0
-    assert first.output.read() == b""
+    assert [line[:3] for line in first.output.readlines()] == [b"S3:"]
     assert not any(alive(pid) for pid in children)
     assert "ERROR" not in first.log.read_text()
     second = up("--datanodes", "2")
@@ -236,6 +239,7 @@ def test_up_owns_the_key_of_a_cluster_that_asks_for_tokens(up: StartUp, monkeypa
         cluster = up("--datanodes", "1")
         cluster.lines()
         assert b"token create" in cluster.output.readline()
+        assert b"its secret is in" in cluster.output.readline()  # a pipe may lead to a log
         assert ask(cluster.url, "token", "create").returncode == 0  # it has logged its user in
         assert ask(cluster.url, "logout").returncode == 0
         refused = ask(cluster.url, "ls")
@@ -243,6 +247,40 @@ def test_up_owns_the_key_of_a_cluster_that_asks_for_tokens(up: StartUp, monkeypa
         assert b"requires a token" in refused.stderr
         cluster.process.send_signal(signal.SIGINT)
         assert cluster.process.wait(DEADLINE_S) == 0
+
+
+def test_up_keeps_its_s3_key_until_it_is_revoked(up: StartUp, tmp_path: Path) -> None:
+    keys = []
+    for revokes in (False, True, False):
+        cluster = up("--datanodes", "1")
+        cluster.lines()
+        _, endpoint, _, access_key, _, secret_key = cluster.output.readline().decode().split()
+        assert endpoint == f"http://127.0.0.1:{cluster.port + 10}"
+        client = boto3.client(
+            "s3", "us-east-1", endpoint_url=endpoint, aws_access_key_id=access_key, aws_secret_access_key=secret_key
+        )
+        with contextlib.closing(client):
+            client.create_bucket(Bucket=f"bucket{len(keys)}")
+            client.put_object(Bucket="bucket0", Key="key", Body=access_key.encode())
+        assert ask(cluster.url, "cat", "/buckets/bucket0/key").stdout == access_key.encode()
+        if revokes:
+            assert ask(cluster.url, "s3", "key", "rm", access_key).returncode == 0
+        cluster.process.send_signal(signal.SIGINT)
+        assert cluster.process.wait(DEADLINE_S) == 0
+        assert secret_key not in cluster.log.read_text() + (tmp_path / "data" / "up.log").read_text()
+        keys.append((access_key, secret_key))
+    assert keys[0] == keys[1] != keys[2]
+
+
+def test_up_starts_without_a_gateway_if_its_port_is_taken(up: StartUp) -> None:
+    port = free_ports(11)[0]
+    with socket.create_server(("127.0.0.1", port + 10)):
+        cluster = up("--datanodes", "1", "--port", str(port))
+        assert "curl" in cluster.lines()[0]
+        assert "starting without an S3 gateway" in cluster.log.read_text()
+        cluster.process.send_signal(signal.SIGINT)
+        assert cluster.process.wait(DEADLINE_S) == 0
+        assert up("--datanodes", "1", "--port", str(port), "--s3-port", str(port + 10)).process.wait(DEADLINE_S) == 1
 
 
 def test_up_is_interrupted_while_it_starts(up: StartUp) -> None:
@@ -269,7 +307,7 @@ def test_children_die_with_up(up: StartUp) -> None:
     cluster = up("--datanodes", "1")
     cluster.lines()
     children = cluster.children()
-    assert len(children) == 2
+    assert len(children) == 3
     cluster.process.kill()
     wait_until(lambda: not any(alive(pid) for pid in children), "the children end")
 

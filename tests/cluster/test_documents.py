@@ -148,10 +148,11 @@ def test_make_up_on_a_clean_clone(tmp_path: Path) -> None:
     """From nothing to a cluster that holds a file over a restart, with the output that docs/install.md shows."""
     clone = tmp_path / "clone"
     subprocess.run(["git", "clone", "-q", str(ROOT), str(clone)], check=True)
-    port = free_ports(4)[0]
+    port = free_ports(11)[0]
     url = f"http://127.0.0.1:{port}/"
     shown_there = next(text for text in blocks(ROOT / "docs" / "install.md", "") if "Ctrl-C stops" in text)
-    told = {line.replace("8180", str(port)) for line in shown_there.splitlines() if not line.startswith("mounted:")}
+    varying = ("mounted:", "S3:")
+    told = {line.replace("8180", str(port)) for line in shown_there.splitlines() if not line.startswith(varying)}
 
     def said() -> set[str]:
         return set((clone / "running.log").read_text().splitlines())

@@ -50,12 +50,12 @@ def test_a_server_that_cannot_start_says_why_in_one_line(tmp_path: Path, role: s
 
 def test_up_says_little_and_keeps_the_rest(tmp_path: Path) -> None:
     """Also of a start and a stop in which nothing is wrong there is no warning."""
-    port = free_ports(3)[0]
+    port = free_ports(11)[0]
     command = [*DFS, "up", "--datanodes", "2", "--port", str(port), "--data", "var/state"]
     for _ in range(2):
         with child(command, cwd=tmp_path, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True) as up:
             assert up.stdout is not None and up.stderr is not None
-            said = [up.stderr.readline(), *(up.stdout.readline() for _ in range(3)), up.stderr.readline()]
+            said = [up.stderr.readline(), *(up.stdout.readline() for _ in range(4)), up.stderr.readline()]
             up.send_signal(signal.SIGINT)
             assert (up.stdout.read(), up.stderr.read()) == ("", "")
         assert up.returncode == 0
@@ -73,7 +73,7 @@ def test_up_has_its_servers_read_their_files_again(tmp_path: Path) -> None:
     """And ends with the terminal in which it runs."""
     secret, log = tmp_path / "secret", tmp_path / "var" / "up.log"
     secret.write_text("sixteen bytes or more")
-    command = ["setsid", "--ctty", *DFS, "up", "--datanodes", "1", "--port", str(free_ports(2)[0])]
+    command = ["setsid", "--ctty", *DFS, "up", "--datanodes", "1", "--port", str(free_ports(11)[0])]
     variables = os.environ | {"DFS_SECRET_FILE": str(secret)}
     ours, its = os.openpty()
     with child(command, cwd=tmp_path, env=variables, stdin=its, stdout=its, stderr=its) as up:
@@ -84,9 +84,9 @@ def test_up_has_its_servers_read_their_files_again(tmp_path: Path) -> None:
                 said += terminal.read(4096)
             secret.write_text("another one, and\nsixteen bytes or more")
             up.send_signal(signal.SIGHUP)
-            wait_until(lambda: log.read_text().count("reloaded what=secrets") == 2, "both servers have read it")
+            wait_until(lambda: log.read_text().count("reloaded what=secrets") == 3, "all servers have read it")
         assert up.wait(DEADLINE_S) == 0
-    wait_until(lambda: log.read_text().count(" stopped node=") == 2, "both have stopped in order")
+    wait_until(lambda: log.read_text().count(" stopped node=") == 3, "all have stopped in order")
 
 
 def test_a_first_start_that_fails_leaves_nothing(tmp_path: Path) -> None:

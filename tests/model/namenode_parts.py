@@ -7,6 +7,7 @@ import asyncio
 import itertools
 from collections.abc import AsyncIterator, Mapping, Sequence
 from random import Random
+from types import SimpleNamespace
 from typing import Any
 
 from crc32c import crc32c
@@ -67,6 +68,9 @@ class FakeDatanode:
         self.blocks: dict[BlockId, bytes] = {}
 
 
+NO_GATEWAYS = SimpleNamespace(look=None, change=None)
+
+
 class Parts:
     """`fails`: how likely a datanode does not answer a write that it has got, or has not."""
 
@@ -114,7 +118,7 @@ class Parts:
         receipts = ReclaimTokens(root_of(b""))
         quotas = QuotaGrants(self.engine, self.service, Room(self.engine, self.sessions, self.now_ns))
         self.requests = Requests(
-            self.service, self.sessions, asking, reading, self.writing, receipts, delegated, quotas
+            self.service, self.sessions, asking, reading, self.writing, receipts, delegated, quotas, NO_GATEWAYS
         )
 
     def now_ns(self) -> int:

@@ -23,13 +23,14 @@ def files(overlays: Sequence[str | Path] = (), option: str = "-f") -> list[str |
 
 def settings(image: str, **changes: str) -> dict[str, str]:
     """Variables of the compose file: free ports, so that nothing else on this machine is in the way."""
-    name_port, data_port = free_ports(2)
+    name_port, data_port, s3_port = free_ports(3)
     return {
         "DFS_IMAGE": image,
         "BASE_IMAGE": engine.BASE,
         "DATA_HOST": "localhost",
         "NAME_PORT": str(name_port),
         "DATA_PORT": str(data_port),
+        "S3_PORT": str(s3_port),
         "LOCAL_VOLUME": f"dfs-local-{name_port}",
     } | changes
 

@@ -158,7 +158,9 @@ def test_every_route_of_every_published_port_is_closed(cluster, tmp_path):
     }
     ports = published_ports(cluster)
     default = engine.run(["docker", "stack", "config", *files(option="-c")], env=cluster.env)
-    assert ports.keys() == nodes.keys() == set(map(int, re.findall(r"target: (\d+)", default)))
+    assert ports.keys() == {*nodes, 8191} == set(map(int, re.findall(r"target: (\d+)", default)))
+    for method, path in (("GET", "/"), ("GET", f"/fs/{_SECRET}"), ("PUT", "/bucket"), ("PUT", "/bucket/key")):
+        assert requests.request(method, f"http://127.0.0.1:{ports[8191]}{path}", timeout=DEADLINE_S).status_code >= 400
     answered, count = [], 0
     for inside, node in nodes.items():
         found = asyncio.run(routes_of(node))
@@ -286,7 +288,7 @@ def test_the_redis_overlay_is_closed_and_works(deploy, with_engine, redis_image)
     stack.wait_settled()
     assert requests.get(f"{stack.url}fs/", timeout=DEADLINE_S).status_code == 401
     assert Stranger(stack.url, "f" * 32).enrol().error == "EUNPROVEN"
-    assert published_ports(stack).keys() == {8180, 8181}
+    assert published_ports(stack).keys() == {8180, 8181, 8191}
     assert reachable_from_host(stack.containers("name")[0], 8190) == []
     assert reachable_from_host(stack.containers("redis")[0], 6379) == []
     with HttpNameNode(stack.url, 2 * DEADLINE_S) as dfs:

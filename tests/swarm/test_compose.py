@@ -81,7 +81,7 @@ def test_down_and_up_again_keeps_the_data(image: str) -> None:
 
 def test_a_container_may_do_no_more_than_it_needs(image: str) -> None:
     with project("dfs-confined", image) as confined:
-        for service in ("name", "data"):
+        for service in ("name", "data", "s3"):
             look = "touch /opt/dfs/x 2>&1; grep -E 'CapBnd|NoNewPrivs' /proc/self/status"
             seen = confined.compose("exec", "-T", service, "sh", "-c", look)
             assert "Read-only file system" in seen

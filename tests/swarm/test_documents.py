@@ -33,6 +33,7 @@ _NOT_RUN = {
 }
 _BUILD = f"docker build --network host --build-arg BASE_IMAGE={engine.BASE}"
 """What `docker build` is where no image can be pulled."""
+_SERVICES = ("name", "data", "s3")
 _NAME = "dfs-documents"
 
 
@@ -92,7 +93,7 @@ def test_from_a_bare_swarm_to_a_file_and_to_the_next_image(
         {"docker build": _BUILD, "registry.example:5000": images},
     )
     stack = Stack(_NAME, f"{images}/dfs:1", ["host-ports"])
-    set_up(checkout, **{name: stack.env[name] for name in ("DFS_IMAGE", "NAME_PORT", "DATA_PORT")})
+    set_up(checkout, **{name: stack.env[name] for name in ("DFS_IMAGE", "NAME_PORT", "DATA_PORT", "S3_PORT")})
     try:
         _deploy(stack, checkout)
         content = _put_and_get(stack, checkout)
@@ -139,16 +140,16 @@ def _put_and_get(stack: Stack, checkout: Path) -> bytes:
 
 
 def _update(stack: Stack, images: str, checkout: Path) -> None:
-    before = {container for service in ("name", "data") for container in stack.containers(service)}
+    before = {container for service in _SERVICES for container in stack.containers(service)}
     built = engine.derive("next", "LABEL version=next")
     assert engine.client().images.get(built).tag(f"{images}/dfs", "2")
     engine.client().images.push(f"{images}/dfs", "2")
     documents.run(
         documents.block("docker service update --image"),
-        {"registry.example:5000": images, "dfs_(name|data)$": rf"{_NAME}_\1"},
+        {"registry.example:5000": images, "dfs_(name|data|s3)$": rf"{_NAME}_\1"},
     )
     stack.wait_alive(1)
-    after = {container for service in ("name", "data") for container in stack.containers(service)}
+    after = {container for service in _SERVICES for container in stack.containers(service)}
     assert before.isdisjoint(after)
     assert {container.labels["version"] for container in after} == {"next"}
     here = {"^./dfs.py": f"./dfs.py --url {stack.url}"}

@@ -18,6 +18,8 @@ CONCRETE = [cls for cls in ALL if cls is not DfsError]
 
 OS_ERRORS = {
     errors.NotFound: FileNotFoundError,
+    errors.NoSuchBucket: FileNotFoundError,
+    errors.NoSuchUpload: FileNotFoundError,
     errors.Exists: FileExistsError,
     errors.ConditionFailed: FileExistsError,
     errors.IsADirectory: IsADirectoryError,

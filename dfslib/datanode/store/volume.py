@@ -34,7 +34,7 @@ from dfslib.datanode.store.incarnation import Incarnation
 from dfslib.datanode.store.mount_points import MountPoints
 from dfslib.errors import ForeignVolume, InputOutput, Unavailable
 from dfslib.migrations import FIRST_FORMAT, too_new
-from dfslib.model import EXPORTER, NodeId
+from dfslib.model import ID_SUFFIXES, NodeId, ServerKind
 from dfslib.runtime.disk import Disk
 from dfslib.runtime.logs import event
 from dfslib.runtime.pinned_folders import real_names_in_errors
@@ -43,6 +43,11 @@ from dfslib.wire.undecodable import UNDECODABLE
 
 log = logging.getLogger("dfs.volume")
 
+_LOCKED: Final = {
+    ServerKind.DATANODE: "the volume",
+    ServerKind.EXPORTER: "this folder is already exported to that path: its key",
+    ServerKind.GATEWAY: "this gateway's key",
+}
 _FOLDERS: Final = ("blocks", "tmp", "metadata", "quarantine")
 _IDENTITY: Final = "identity.json"
 _IDENTITY_NEW: Final = "identity.json.new"
@@ -84,9 +89,15 @@ class Volume:
 
     @classmethod
     def open(
-        cls, root: Path, chance: Random, disk: Disk, *, is_exporter: bool = False, mounts: MountPoints | None = None
+        cls,
+        root: Path,
+        chance: Random,
+        disk: Disk,
+        *,
+        kind: ServerKind = ServerKind.DATANODE,
+        mounts: MountPoints | None = None,
     ) -> Volume:
-        """Open and lock the volume, creating it if `root` is missing or empty. An exporter's volume has no blocks.
+        """Open and lock the volume, creating it if `root` is missing or empty. Only a datanode's has blocks.
 
         Raises ForeignVolume if another process uses it, the directory contains unrelated files, or `mounts` finds that
         its disk is not mounted. Raises OSError if the directory cannot be created or read.
@@ -112,16 +123,15 @@ class Volume:
                 try:
                     fcntl.flock(lock_fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
                 except BlockingIOError:
-                    what = "this folder is already exported to that path: its key" if is_exporter else "the volume"
-                    raise ForeignVolume(f"{what} is in use by another process", str(root)) from None
+                    raise ForeignVolume(f"{_LOCKED[kind]} is in use by another process", str(root)) from None
                 identity = _read_identity(pinned)
                 if identity is None:
                     for leftover in leftovers:
                         leftover.unlink(missing_ok=True)
-                    identity = Identity(_new_id(chance, is_exporter=is_exporter), "", FORMAT_VERSION)
+                    identity = Identity(_new_id(chance, kind), "", FORMAT_VERSION)
                     _write_identity(pinned, identity, disk)
                     log.info(event("new volume", root=root, node=identity.node_id))
-                for name in () if is_exporter else _FOLDERS:
+                for name in _FOLDERS if kind is ServerKind.DATANODE else ():
                     (pinned / name).mkdir(exist_ok=True)
                 disk.sync_directory(pinned)
             if mounts is not None:
@@ -225,9 +235,9 @@ def _has_no_files(folder: Path) -> bool:
     return folder.is_dir() and not folder.is_symlink() and all(map(_has_no_files, folder.iterdir()))
 
 
-def _new_id(chance: Random, *, is_exporter: bool) -> str:
-    node = chance.randbytes(16).hex()
-    return node[: -len(EXPORTER)] + EXPORTER if is_exporter else node
+def _new_id(chance: Random, kind: ServerKind) -> str:
+    suffix = ID_SUFFIXES.get(kind, "")
+    return chance.randbytes(16).hex()[: 32 - len(suffix)] + suffix
 
 
 def _read_identity(root: Path) -> Identity | None:

@@ -112,7 +112,8 @@ class Authenticator:
         if self._cluster.state is not State.OPEN and self._setup is not None and read_setup_code(shown):
             self._setup.require(shown, request.remote or "")
             return THE_CLUSTER
-        return self.clients.who(shown)
+        gateway = self.clients.gateway(shown) if request.path == routes.SESSION else None
+        return gateway or self.clients.who(shown)
 
     def _require_token_admin(self, request: web.Request, who: Principal) -> None:
         if _is_admin(who) or (self._policy.is_local(request) and not self.clients.had_admin()):
@@ -195,10 +196,10 @@ def client_of(request: web.Request) -> Principal | None:
 def payer_of(request: web.Request) -> str:
     """Return the key under which a request is rate-limited: its token's id, or else its address (limits.py).
 
-    The key is empty for admins, who have no limits.
+    The key is empty for admins, who have no limits, and for gateways, whose clients are limited one by one.
     """
     who = principal_of(request)
-    return "" if _is_admin(who) else who.token or rate_limit_key(request.remote or "")
+    return "" if _is_admin(who) or who.gateway else who.token or rate_limit_key(request.remote or "")
 
 
 def _is_admin(who: Principal) -> bool:

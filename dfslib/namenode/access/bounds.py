@@ -14,6 +14,7 @@ from dfslib.model import ROOT, Entry, InodeId
 from dfslib.namenode.metadata.engine import ReadTxn
 from dfslib.namenode.namespace import keys, records
 from dfslib.namenode.namespace.lookup import Location
+from dfslib.namenode.objects.places import Confined
 from dfslib.namenode.operations.names import Create, MakeDirectories
 from dfslib.namenode.operations.operation import Operation, Query
 from dfslib.namenode.operations.places import ByNumber, ByPath, Named, followed
@@ -94,6 +95,10 @@ def require_within(txn: ReadTxn, what: Operation | Query[object], path: Sequence
 
     An inode that is addressed by number and not by path counts as outside.
     """
+    if isinstance(what, Confined):
+        if any(one[: len(path)] != tuple(path) for one in what.paths(txn)):
+            raise AccessDenied("this path is outside the key's directory")
+        return
     fields = {field: getattr(what, field) for field in what.__struct_fields__}
     places = {
         field: value if isinstance(value, ByPath) else ByPath(value, followed)

@@ -14,6 +14,7 @@ from dfslib.model import Attr, Entry, FileType, InodeId
 from dfslib.namenode.access.known_names import KnownNames
 from dfslib.namenode.metadata.engine import ReadTxn, Txn
 from dfslib.namenode.namespace.tokens import find_token
+from dfslib.namenode.objects.changes import ObjectOperation
 from dfslib.namenode.operations import attributes, contents, names, projects, snapshots, uploads
 from dfslib.namenode.operations.context import Context
 from dfslib.namenode.operations.mount_requests import Follow
@@ -57,7 +58,7 @@ class ChangeAudit:
             audit.info(line if is_confirmed else event(line.what, **line.values, outcome="unconfirmed"))
 
     def _wrapped(self, txn: ReadTxn, operation: Operation, actor: _Fields, lines: list[Event]) -> Operation:
-        if isinstance(operation, _NOT_LOGGED):
+        if isinstance(operation, _NOT_LOGGED) or (isinstance(operation, ObjectOperation) and not operation.action):
             return operation
         if isinstance(operation, Follow):  # a path is valid only at the time of its operation in the batch
             steps = [one._replace(operation=self._wrapped(txn, one.operation, actor, lines)) for one in operation.steps]
@@ -108,6 +109,11 @@ class _Recorded(Operation, frozen=True):
     def _describe(self) -> _Fields:
         operation, path = self.operation, self._path
         match operation:
+            case ObjectOperation():
+                target, *sources = (_text(b"/" + b"/".join(one)) for one in operation.paths(self.unrestricted))
+                if sources:
+                    return {"action": "copy", "path": sources[0], "to": target}
+                return {"action": operation.action, "path": target}
             case names.Create(place, new):
                 link = {"target": _text(new.target)} if new.type is FileType.SYMLINK else {}
                 return {"action": _CREATES.get(new.type, "create"), "path": path(place), **link}

@@ -8,13 +8,13 @@ from collections.abc import Callable, Container, Sequence
 from typing import Final, TypeVar
 
 from dfslib.errors import AccessDenied, NotFound, NoToken, NotPermitted
-from dfslib.model import Attr, Rights
+from dfslib.model import Attr, NodeId, Rights
 from dfslib.namenode.access.bounds import require_within
 from dfslib.namenode.access.inodes import filter_visible, require_learned
 from dfslib.namenode.access.permissions import READ, require
 from dfslib.namenode.access.views import ReadView, WriteView
 from dfslib.namenode.metadata.engine import MetadataReader, ReadTxn, Txn
-from dfslib.namenode.namespace import records
+from dfslib.namenode.namespace import keys, records
 from dfslib.namenode.namespace.immutable import clears_immutable
 from dfslib.namenode.namespace.tokens import TokenRecord, are_required, find_token, had_admin
 from dfslib.namenode.operations.attributes import NoteAccess
@@ -26,7 +26,7 @@ from dfslib.namenode.operations.principal import ANYBODY, THE_CLUSTER, Principal
 from dfslib.namenode.operations.queries import FindWritable
 from dfslib.runtime.logs import event
 from dfslib.security.keys import Root
-from dfslib.security.tokens import is_of_operator, read_token
+from dfslib.security.tokens import gateway_of, is_of_operator, read_token
 
 log = logging.getLogger("dfs.access")
 T = TypeVar("T")
@@ -81,6 +81,11 @@ class Clients:
             return ANYBODY
         return THE_CLUSTER if self.has_root(shown) else self._engine.read(lambda txn: self._find(txn, shown))
 
+    def gateway(self, shown: str) -> Principal | None:
+        """Return the principal for a gateway's token, or None for any other kind of token. Raises NoToken."""
+        node = gateway_of(self._root, shown, self._wall_ns() / 1e9)
+        return None if node is None else Principal(rights=Rights.WRITE, gateway=NodeId(node))
+
     def has_root(self, shown: str) -> bool:
         """Return whether `shown` proves possession of the cluster's root key."""
         return is_of_operator(self._root, shown, self._wall_ns() / 1e9)
@@ -111,6 +116,10 @@ class Clients:
     def require_valid(self, txn: ReadTxn, who: Principal) -> None:
         """Raise NoToken if `who` lacks a required token, or has one that is revoked or expired."""
         if who.is_trusted:
+            return
+        if who.gateway:
+            if txn.get(keys.admitted(who.gateway)) is None:
+                raise NoToken("this gateway was revoked or forgotten")
             return
         if not who.token:
             if self._needs_token(txn):

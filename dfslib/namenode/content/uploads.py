@@ -15,7 +15,9 @@ from dfslib.errors import InvalidArgument
 from dfslib.model import InodeId
 from dfslib.namenode.metadata.engine import MetadataEngine
 from dfslib.namenode.namespace.uploads import Upload, end_upload, scan_uploads
+from dfslib.namenode.objects.multipart import find_expired, find_target
 from dfslib.namenode.operations.targets import RequestPath
+from dfslib.runtime.clocks import Clock
 from dfslib.runtime.logs import event
 
 log = logging.getLogger("dfs.uploads")
@@ -49,10 +51,10 @@ class Uploads:
     The times of last use are monotonic and kept in memory, so a new leader gives every upload the full timeout.
     """
 
-    def __init__(self, engine: MetadataEngine, monotonic_s: Callable[[], float], new_secret: Callable[[], str]) -> None:
+    def __init__(self, engine: MetadataEngine, clock: Clock, new_secret: Callable[[], str]) -> None:
         """Set up the expiry of uploads. `new_secret` returns 32 random hexadecimal digits."""
         self._engine = engine
-        self._monotonic_s = monotonic_s
+        self._wall_ns, self._monotonic_s = clock
         self.new_secret: Final = new_secret
         self._used_s: dict[InodeId, float] = {}
         self._receiving: Counter[InodeId] = Counter()
@@ -68,10 +70,14 @@ class Uploads:
             self._used_s[ino] = self._monotonic_s()
 
     async def expire(self) -> None:
-        """Drop the uploads that have been idle for IDLE_S."""
+        """Drop the uploads that have been idle for IDLE_S. S3's multipart uploads are kept for a week instead."""
         now_s = self._monotonic_s()
-        self._used_s = self._engine.read(lambda txn: {ino: self._used_s.get(ino, now_s) for ino in scan_uploads(txn)})
+        found = self._engine.read(lambda txn: [ino for ino in scan_uploads(txn) if find_target(txn, ino) is None])
+        self._used_s = {ino: self._used_s.get(ino, now_s) for ino in found}
         for ino in list(self._used_s):
             if ino not in self._receiving and now_s - self._used_s[ino] >= IDLE_S:
                 await self._engine.transact(partial(end_upload, ino=ino))
                 log.info(event("abandoned upload dropped", ino=ino))
+        for ino in self._engine.read(partial(find_expired, now_ns=self._wall_ns())):
+            await self._engine.transact(partial(end_upload, ino=ino))
+            log.info(event("multipart upload expired", ino=ino))

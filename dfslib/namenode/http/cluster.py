@@ -208,7 +208,7 @@ class ClusterRoutes:
         known = {node.id: node.url for node in self._registry.all()}
         if also_away:
             known = {one.node_id: one.address for one in self._registry.approvals.all()} | known
-            known = dict.fromkeys(self._registry.exporters(), "") | known
+            known = dict.fromkeys(self._registry.other_servers(), "") | known
         found = [id for id, url in known.items() if id.startswith(wanted) or url.rstrip("/") == wanted.rstrip("/")]
         if len(found) == 1 and len(wanted) < LETTERS_MIN and found[0] != wanted:
             raise InvalidArgument(f"give at least {LETTERS_MIN} characters of the datanode's id", wanted)

@@ -10,8 +10,8 @@ from typing import Final
 
 from aiohttp import web
 
-from dfslib.errors import Exists, Exported, ForeignVolume, Unavailable
-from dfslib.model import InodeId
+from dfslib.errors import Exists, Exported
+from dfslib.model import InodeId, ServerKind
 from dfslib.namenode.cluster import Cluster
 from dfslib.namenode.exports.exporters import Exporter, Exporters
 from dfslib.namenode.exports.tunnels import Tunnels
@@ -76,7 +76,7 @@ class ExporterRoutes:
         self._stopping = asyncio.Event()
 
     def routes(self) -> list[web.RouteDef]:
-        handler = signed_handler(self._trust, self.offer, check_version=_check_version, exporters=True)
+        handler = signed_handler(self._trust, self.offer, check_version=_check_version, kind=ServerKind.EXPORTER)
         return [web.post(routes.CLUSTER_EXPORT, handler), web.get(routes.CLUSTER_EXPORT_LINE, self._tunnels.answer)]
 
     def stop_waiting(self) -> None:
@@ -87,7 +87,7 @@ class ExporterRoutes:
         """Handle a heartbeat. Raises if the exporter may not join or a folder cannot be exported at its path."""
         message = messages.decode(signed.body, ExporterRequest)
         signed.require(message.node_id)
-        self._require_cluster(message)
+        self._cluster.require_same(ServerKind.EXPORTER, message.cluster_id, message.epoch)
         self._acceptance.require(signed.by, signed.request.remote or "")
         url = (message.url or server_url(signed.request.remote or "localhost", message.port)).rstrip("/")
         node, exporter = signed.by.node, await self._located(message, signed.by, url)
@@ -152,15 +152,6 @@ class ExporterRoutes:
                 await (self._tunnels.wanted(exporter.url) if exporter.relayed else self._stopping.wait())
         except TimeoutError:
             pass
-
-    def _require_cluster(self, message: ExporterRequest) -> None:
-        """Raise ForeignVolume for an exporter of another cluster, and Unavailable if this namenode is stale."""
-        cluster = self._cluster
-        cluster.require_open()
-        if message.cluster_id and message.cluster_id != cluster.id:
-            raise ForeignVolume(f"the exporter belongs to cluster {message.cluster_id}, not to {cluster.id}")
-        if message.epoch > cluster.epoch:
-            raise Unavailable("this namenode is out of date: the exporter has seen a later epoch")
 
     async def _place(self, request: web.Request, by: Signed, message: ExporterRequest) -> list[InodeId]:
         """Return the inode of each export's directory, in order, creating the missing ones."""

@@ -28,7 +28,7 @@ from dfslib.namenode.membership.orders import Orders
 from dfslib.namenode.membership.registry import Registry
 from dfslib.namenode.membership.trust import Signed, Trust
 from dfslib.namenode.metadata.engine import MetadataEngine, ReadTxn, Txn
-from dfslib.namenode.namespace import holders, records
+from dfslib.namenode.namespace import holders, keys, records
 from dfslib.namenode.namespace.approvals import (
     ApprovalRecord,
     ApprovalState,
@@ -173,6 +173,21 @@ class Acceptance:
         record = replace(record, standing=ApprovalState.MEMBER)
         self._approvals.put(record)
         return record
+
+    async def admit(self, by: Signed) -> bool:
+        """Record that a server which stores nothing has joined, and return whether that is its first time.
+
+        From now on, no other process is issued a key for its id.
+        """
+        if self._registry.admitted(by.node, self._monotonic()) is not None:
+            await self.note_key(by)
+            record = self._registry.admitted(by.node, self._monotonic())
+            if record is None or self._engine.read(lambda txn: txn.get(keys.admitted(by.node))) is not None:
+                return False  # otherwise the commit of its admission has failed
+        admitted = records.AdmittedRecord(by.node, root=by.root, keyed_ns=self._now_ns())
+        self._registry.remember(admitted)
+        await self._engine.transact(partial(_admit, admitted, self.joined(by.node)))
+        return True
 
     async def note_key(self, by: Signed) -> None:
         """Record which root key a member's key is derived from, if that has changed, so that no other server can get a
@@ -331,6 +346,12 @@ class Acceptance:
 
 def _remember(record: records.AdmittedRecord, txn: Txn) -> None:
     records.put_admitted(txn, record)
+
+
+def _admit(record: records.AdmittedRecord, standing: ApprovalRecord | None, txn: Txn) -> None:
+    records.put_admitted(txn, record)
+    if standing is not None:
+        put_approval(txn, standing)
 
 
 def _forget(node: NodeId, standing: ApprovalRecord | None, txn: Txn) -> None:

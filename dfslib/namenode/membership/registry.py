@@ -16,7 +16,7 @@ from typing import Final
 from urllib.parse import urlsplit
 
 from dfslib.errors import Fenced, Unavailable, UnknownNode
-from dfslib.model import BLOCK_SIZE, NodeId, is_exporter
+from dfslib.model import BLOCK_SIZE, NodeId, ServerKind, kind_of
 from dfslib.namenode.membership.approvals import Approvals
 from dfslib.namenode.membership.incarnations import GONE_S, Admitted, Presence
 from dfslib.namenode.namespace.records import AdmittedRecord, NodeRecord
@@ -320,9 +320,9 @@ class Registry:
         """Cache an admission record. Start the transaction that commits it with no await in between."""
         self._admitted[record.node_id] = record
 
-    def exporters(self) -> list[NodeId]:
-        """Return the exporters that have presented a key."""
-        return [node for node in self._admitted if is_exporter(node)]
+    def other_servers(self) -> list[NodeId]:
+        """Return the exporters and gateways that have presented a key."""
+        return [node for node in self._admitted if kind_of(node) is not ServerKind.DATANODE]
 
     def _presence(self, node: Datanode, now_s: float) -> Presence:
         silent_s = now_s - node.last_contact_s

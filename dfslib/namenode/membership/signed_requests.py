@@ -9,7 +9,7 @@ from typing import Final, NamedTuple
 from aiohttp import web
 
 from dfslib.errors import Unproven
-from dfslib.model import is_exporter
+from dfslib.model import ServerKind, kind_of
 from dfslib.namenode.membership.trust import Signed, Trust
 from dfslib.security.signatures import Message
 from dfslib.transfer.body import whole_body
@@ -53,9 +53,9 @@ def signed_handler(
     handler: Callable[[SignedRequest], Awaitable[web.Response]],
     *,
     check_version: Callable[[Introduction, Signed | None], None] | None = None,
-    exporters: bool = False,
+    kind: ServerKind = ServerKind.DATANODE,
 ) -> Handler:
-    """Wrap a handler of signed requests. The route is for datanodes, or with `exporters`, for exporters only.
+    """Wrap a handler of signed requests. The route is only for servers of this `kind`.
 
     `check_version` is for a peer's first request, and raises VersionMismatch. It also sees unsigned requests, because a
     peer of another version may be unable to sign.
@@ -72,8 +72,8 @@ def signed_handler(
             return error_response(refusal, {routes.HEADER_CHALLENGE: trust.challenge})
         try:
             trust.require_valid_key(by)
-            if is_exporter(by.node) != exporters:
-                raise Unproven("a datanode's key cannot be used on an exporter's route, or the reverse")
+            if kind_of(by.node) is not kind:
+                raise Unproven(f"this route is for {kind}s, and the key belongs to another kind of server")
             response = await handler(SignedRequest(request, body, by))
         except Unproven as error:  # signed too: a datanode discards its key only on an authentic refusal
             response = error_response(error, {})

@@ -12,7 +12,7 @@ from random import Random
 from typing import Final, NamedTuple
 
 from dfslib.errors import AccessDenied, Unproven
-from dfslib.model import Attr, BlockId, Extent, InodeId, NodeId, is_exporter
+from dfslib.model import Attr, BlockId, Extent, InodeId, NodeId, ServerKind, kind_of
 from dfslib.namenode.membership.reading_keys import ReadingKeys
 from dfslib.runtime.clocks import Clock
 from dfslib.security import access_tokens
@@ -156,7 +156,7 @@ class Trust:
     def register_address(self, url: str, by: Signed) -> None:
         """Record that the signer listens at `url`, so that requests to that address are signed with its key."""
         process = _Process(by.node, by.signature.salt, by.signature.by, by.key)
-        at = self._exporters if is_exporter(by.node) else self._datanodes
+        at = self._exporters if kind_of(by.node) is ServerKind.EXPORTER else self._datanodes
         self._latest[by.node] = at[place_of(url)] = self._renewed(process)
 
     def forget(self, node: NodeId) -> None:

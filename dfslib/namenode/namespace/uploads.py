@@ -34,10 +34,12 @@ class Upload(NamedTuple):
     digest: bytes
 
 
-def begin_upload(txn: Txn, digest: bytes, replication: int, now_ns: int, project: InodeId = NO_PROJECT) -> Attr:
+def begin_upload(
+    txn: Txn, digest: bytes, replication: int, now_ns: int, project: InodeId = NO_PROJECT, limit: int = UPLOADS_MAX
+) -> Attr:
     """Create an empty upload, whose parts count against the quota of `project`. Raises LimitReached."""
-    if next(islice(scan_uploads(txn), UPLOADS_MAX - 1, None), None) is not None:
-        raise LimitReached(f"the cluster has {UPLOADS_MAX} unfinished uploads: wait until some finish or expire")
+    if next(islice(scan_uploads(txn), limit - 1, None), None) is not None:
+        raise LimitReached(f"the cluster has {limit} unfinished uploads: wait until some finish or expire")
     attr = Attr(
         ino=records.next_inode(txn),
         type=FileType.FILE,

@@ -6,7 +6,7 @@ from typing import Final
 
 import msgspec
 
-from dfslib.model import Rights, User
+from dfslib.model import NodeId, Rights, User
 from dfslib.wire.routes import KEY_CLIENT
 
 
@@ -15,7 +15,7 @@ class Principal(msgspec.Struct, frozen=True):
 
     `token` is its token's id, or empty without one. `path` holds the components of the directory it is scoped to, and
     is empty for the whole tree. `user` is None for root. If `is_trusted`, the client has the root key or is a server of
-    the cluster, and needs no token.
+    the cluster, and needs no token. `gateway` is the node id of a gateway, which may use files only for its clients.
     """
 
     token: str = ""
@@ -23,6 +23,7 @@ class Principal(msgspec.Struct, frozen=True):
     path: tuple[bytes, ...] = ()
     user: User | None = None
     is_trusted: bool = False
+    gateway: NodeId = NodeId("")
 
     @property
     def is_bound(self) -> bool:

@@ -15,6 +15,7 @@ from dfslib.namenode.access.policy import Policy
 from dfslib.namenode.access.setup import SetupCode
 from dfslib.namenode.events.app import EventRoutes
 from dfslib.namenode.exports.reach import probe_exporter
+from dfslib.namenode.gateways.app import GatewayRoutes
 from dfslib.namenode.group.app import NamenodeRoutes
 from dfslib.namenode.health.activity import EVERY_S as ACTIVITY_EVERY_S
 from dfslib.namenode.health.activity import Activity
@@ -135,6 +136,7 @@ class ControlPlane:
             *PageRoutes(activity.body).routes(),
             *UpgradeRoutes(registry, files.sessions, monotonic_s).routes(),
             *self.exporters.routes(),
+            *GatewayRoutes(trust, acceptance, recovery.cluster, wall_ns).routes(),
             *backups.routes(),
             *EventRoutes(durability.feed, engine, recovery.cluster, clients).routes(),
             *TokenRoutes(engine, clients, recovery.cluster, self.setup, wall_ns, context.ports.chance).routes(),

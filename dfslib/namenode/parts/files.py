@@ -21,6 +21,8 @@ from dfslib.namenode.content.storing import BodyStore
 from dfslib.namenode.content.uploads import Uploads
 from dfslib.namenode.exports.client import ExportedFiles
 from dfslib.namenode.exports.relaying import RelayRoutes
+from dfslib.namenode.gateways.callers import Callers
+from dfslib.namenode.gateways.calls import Contents, GatewayCalls
 from dfslib.namenode.history.engine import TreeEngine
 from dfslib.namenode.history.freeing import free_all
 from dfslib.namenode.http.buckets import BucketRoutes
@@ -126,6 +128,16 @@ class Files:
             Entries(engine, Steps(engine)),
         )
         writing = Writing(service, contexts, self.sessions, writer, packer, deferral, blocks.unsynced, trust.sending)
+        receiver = Receiver(writer, packer)
+        uploads = Uploads(engine, context.ports.clock, lambda: chance.randbytes(16).hex())
+
+        def is_log_enough() -> bool:
+            is_one_disk_enough = context.relies_on_own_disk and context.settings["DFS_MIN_REPLICAS"] is None
+            return context.works_without_datanodes or is_one_disk_enough or durability.standby.node is not None
+
+        paths = Paths(engine, service, self.sessions.leases, exported, entries)
+        bodies = BodyStore(service, writer, receiver, deferral, is_log_enough)
+        gateway_contents = Contents(service, writer, bodies, writing, uploads)
         session_routes = SessionRoutes(
             self.sessions,
             Requests(
@@ -137,6 +149,7 @@ class Files:
                 ReclaimTokens(peers.root),
                 Delegated(engine, service, self.sessions, contexts, deferral, writing),
                 QuotaGrants(engine, service, room),
+                GatewayCalls(engine, service, Callers(engine, wall_ns), paths, gateway_contents, room, limits),
             ),
             cluster,
             context.tasks,
@@ -145,14 +158,6 @@ class Files:
             context.ports.clock,
             count=self.traffic.count_mount,
         )
-        receiver = Receiver(writer, packer)
-        uploads = Uploads(engine, monotonic_s, lambda: chance.randbytes(16).hex())
-
-        def is_log_enough() -> bool:
-            is_one_disk_enough = context.relies_on_own_disk and context.settings["DFS_MIN_REPLICAS"] is None
-            return context.works_without_datanodes or is_one_disk_enough or durability.standby.node is not None
-
-        paths = Paths(engine, service, self.sessions.leases, exported, entries)
         own_disk = OwnDisk(store.engine, partial(context.ports.disk.space, context.folder), context.follower_space)
         undo = Undo(
             store.engine, wall_ns, monotonic_s, lambda: own_disk.has_space, default=settings["DFS_AUTO_SNAPSHOTS"]
@@ -161,7 +166,7 @@ class Files:
         changes = ChangeRoutes(
             service,
             paths,
-            BodyStore(service, writer, receiver, deferral, is_log_enough),
+            bodies,
             writer,
             limits,
             settings["DFS_BODY_TIMEOUT"],

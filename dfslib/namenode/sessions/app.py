@@ -50,6 +50,7 @@ from dfslib.wire.session import (
     Close,
     Entries,
     Failure,
+    ForClient,
     GetLock,
     Goodbye,
     Hello,
@@ -180,7 +181,7 @@ class SessionRoutes:
         session.version = hello.version
         self._note_time(session, hello.time_ms)
         session.who, session.payer, session.address = who, payer, request.remote or ""
-        session.leases.may_read = who.user is None and not who.is_bound
+        session.leases.may_read = not (who.is_bound or who.gateway)
         restarted, update = session.known_before, self._sessions.send_nodes()
         connection.send(
             Welcome(
@@ -339,8 +340,8 @@ def _audit_refusal(session: Session, request: Request, error: DfsError) -> None:
         operation = request.operation
         line = event(
             "refused",
-            who=session.who.token or ANONYMOUS,
-            operation=type(operation).__name__,
+            who=(operation.caller.key if isinstance(operation, ForClient) else session.who.token) or ANONYMOUS,
+            operation=type(operation.call if isinstance(operation, ForClient) else operation).__name__,
             inode=getattr(operation, "parent", getattr(operation, "ino", "")),
             name=repr(getattr(operation, "name", b"")[:NAME_MAX])[2:-1],
             mount=session.name,

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Mapping
-from typing import Any, Final
+from typing import Any, Final, Protocol
 
 from msgspec.structs import replace
 
-from dfslib.errors import BadHandle, NotEmpty, NotFound, ReadOnly, Stale, WouldBlock
+from dfslib.errors import AccessDenied, BadHandle, NotEmpty, NotFound, ReadOnly, Stale, WouldBlock
 from dfslib.model import Attr, FileType, InodeId, is_in_snapshot
 from dfslib.namenode.access.reclaim_tokens import ReclaimTokens
 from dfslib.namenode.operations import attributes
@@ -37,6 +37,14 @@ as cached before the request runs. Inodes that it does change are marked anyway 
 """
 
 
+class GatewayCalls(Protocol):
+    """Answers the calls that gateways make for their clients, like `Requests.look` and `Requests.change`."""
+
+    def look(self, session: Session, request: wire.ForClient) -> wire.Result | None: ...
+
+    async def change(self, session: Session, seq: int, request: wire.ForClient) -> wire.Result: ...
+
+
 class Requests:
     done: Final = wire.Done()
 
@@ -50,6 +58,7 @@ class Requests:
         reclaim_tokens: ReclaimTokens,
         delegated: Delegated,
         quotas: QuotaGrants,
+        gateways: GatewayCalls,
     ) -> None:
         self._service = service
         self._sessions = sessions
@@ -76,6 +85,7 @@ class Requests:
             wire.Close: self._close,
             wire.Allocate: writing.allocate,
             wire.Abandon: writing.abandon,
+            wire.ForClient: gateways.look,
         }
         self._changes: Mapping[type, Callable[[Session, int, Any], Awaitable[wire.Result]]] = {
             wire.GetLayout: lambda session, seq, request: reading.long_layout(session, request),
@@ -104,10 +114,13 @@ class Requests:
             wire.Reserve: self._delegated.reserve,
             wire.Follow: self._delegated.follow,
             ClaimQuota: quotas.claim,
+            wire.ForClient: gateways.change,
         }
 
     def look(self, session: Session, operation: wire.Operation) -> wire.Result | None:
         """Handle a quick request synchronously. Return None if it needs a transaction or may have to wait."""
+        if session.who.gateway or isinstance(operation, wire.ForClient):
+            _require_gateway_request(session, operation)
         handler = self._looks.get(type(operation))
         try:
             return None if handler is None else handler(session, operation)
@@ -399,3 +412,12 @@ class Requests:
             session.leases.grant_entries(one)
         outcome = await self._service.run(operation, self._contexts.context(session, seq, *directories))
         return wire.Done(outcome.directories)
+
+
+def _require_gateway_request(session: Session, operation: wire.Operation) -> None:
+    """Raise AccessDenied unless a gateway has sent a call for a client, or a request that concerns no file."""
+    if not session.who.gateway:
+        raise AccessDenied("only a gateway can make calls for other clients")
+    is_for_new_blocks = isinstance(operation, wire.Allocate) and operation.ino == wire.NOTHING
+    if not (is_for_new_blocks or isinstance(operation, wire.ForClient | wire.Abandon | wire.Release)):
+        raise AccessDenied("a gateway can use files only on behalf of its clients")

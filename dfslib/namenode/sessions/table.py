@@ -316,7 +316,7 @@ class Sessions:
     def nodes(self) -> list[Node]:
         """Return the readable datanodes, with the addresses that clients use."""
         readable = self._registry.readable(self._monotonic())
-        return [Node(node.id, node.public_url, self._reading(), node.drained) for node in readable]
+        return [Node(node.id, node.public_url, self._reading(), node.drained, node.url) for node in readable]
 
     # --------------------------------------------------------------------------------------------- open files
 
@@ -397,7 +397,9 @@ def seen_by(who: Principal, nodes: list[Node]) -> list[Node]:
 
     Such a client gets tokens only for individual block ranges.
     """
-    return [Node(node.id, node.public_url, drained=node.drained) for node in nodes] if who.is_bound else nodes
+    if who.gateway:
+        return nodes
+    return [Node(node.id, node.public_url, "" if who.is_bound else node.reading, node.drained) for node in nodes]
 
 
 def _forget(session_id: str, txn: Txn) -> None:

@@ -123,7 +123,8 @@ class Writing:
                 raise InvalidArgument("two commits describe the same block differently")
             with self._writer.committing(refs):
                 for commit in commits:
-                    self._unsynced.note(commit.ino, commit.blocks)
+                    if commit.ino != wire.NOTHING:  # a gateway's blocks are synced before it commits them
+                        self._unsynced.note(commit.ino, commit.blocks)
                 done, repeated, _ = await self._service.run(operation, context)
         for ref in refs.values():
             if not repeated:  # a retry's block references have not been validated

@@ -33,11 +33,11 @@ class _Call(Protocol):
 class BlockGrants:
     """Stores the blocks that `request` allocates. `call` sends a request to the namenode."""
 
-    def __init__(self, request: wire.Allocate, call: _Call, datanodes: Datanodes) -> None:
+    def __init__(self, request: wire.Allocate, call: _Call, datanodes: Datanodes, uploads_max: int = _UPLOADS) -> None:
         self._request = request
         self._call = call
         self._datanodes = datanodes
-        self._uploads = asyncio.Semaphore(_UPLOADS)
+        self._uploads = asyncio.Semaphore(uploads_max)
         self._waiting = 0
         """How many batches wait for their turn."""
         self._ready: deque[wire.BlockGrant] = deque()

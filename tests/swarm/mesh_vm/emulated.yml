@@ -14,3 +14,5 @@ services:
     healthcheck: *patient
   data:
     healthcheck: *patient
+  s3:
+    healthcheck: *patient

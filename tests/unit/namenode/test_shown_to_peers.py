@@ -4,14 +4,14 @@ from __future__ import annotations
 
 import random
 
-from dfslib.model import EXPORTER
+from dfslib.model import ID_SUFFIXES, ServerKind
 from dfslib.namenode.membership.trust import Signed, Trust
 from dfslib.runtime.system import CLOCK
 from dfslib.security.keys import root_of
 from dfslib.security.signatures import Signature
 from dfslib.wire import routes
 
-DATANODE, EXPORTING = "a" * 32, EXPORTER.rjust(32, "b")
+DATANODE, EXPORTING = "a" * 32, ID_SUFFIXES[ServerKind.EXPORTER].rjust(32, "b")
 
 
 def test_an_exporter_gains_nothing_by_the_address_that_it_names() -> None:

@@ -9,6 +9,7 @@ from dfslib.namenode.content.uploads import IDLE_S, Uploads
 from dfslib.namenode.namespace import records
 from dfslib.namenode.namespace.fsck.check import check
 from dfslib.namenode.namespace.uploads import begin_upload
+from dfslib.runtime.clocks import Clock
 from tests.model.namenode_parts import Parts
 
 
@@ -18,7 +19,7 @@ def test_only_idle_uploads_expire():
         await parts.begin()
         engine = parts.engine
         problems = engine.read(lambda txn: list(check(txn)))
-        uploads = Uploads(engine, lambda: now_s, str)
+        uploads = Uploads(engine, Clock(parts.now_ns, lambda: now_s), str)
         inodes = [(await engine.transact(lambda txn: begin_upload(txn, b"digest", 0, 1))).ino for _ in range(3)]
         _, used, receiving = inodes
 

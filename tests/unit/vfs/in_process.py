@@ -45,6 +45,7 @@ from dfslib.vfs.options import Options
 from dfslib.wire import routes
 from tests.deadline import DEADLINE_S
 from tests.fixtures.memory_engine import MemoryEngine
+from tests.model.namenode_parts import NO_GATEWAYS
 from tests.unit.namenode.no_limits import NO_LIMITS
 
 
@@ -158,7 +159,15 @@ class InProcess:
         delegated = Delegated(self.engine, service, self.sessions, asking, self._deferral, writing)
         quotas = QuotaGrants(self.engine, service, Room(self.engine, self.sessions, time.time_ns))
         requests = Requests(
-            service, self.sessions, asking, reading, writing, ReclaimTokens(root_of(b"")), delegated, quotas
+            service,
+            self.sessions,
+            asking,
+            reading,
+            writing,
+            ReclaimTokens(root_of(b"")),
+            delegated,
+            quotas,
+            NO_GATEWAYS,
         )
         cluster = Cluster()
         self.routes = SessionRoutes(self.sessions, requests, cluster, self._tasks, NO_LIMITS)

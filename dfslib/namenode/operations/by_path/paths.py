@@ -70,6 +70,11 @@ class Paths:
             await self.recall([target.path] if other is None else [target.path, other.path], is_deep=is_deep)
         return ClientPath(self._service, self._exports, self._listings, who, target)
 
+    @property
+    def has_delegations(self) -> bool:
+        """Whether `recall` may have to wait."""
+        return bool(self._leases.directories())
+
     async def recall(self, paths: Iterable[TreePath], *, is_deep: bool = False) -> None:
         """Wait until mounts have flushed their changes along these paths, and with `is_deep` anywhere below them.
 

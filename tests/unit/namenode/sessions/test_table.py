@@ -50,6 +50,7 @@ from dfslib.wire.messages import JoinRequest
 from tests.deadline import DEADLINE_S
 from tests.fixtures.memory_engine import MemoryEngine
 from tests.interleaving import chance, memory_engine, run
+from tests.model.namenode_parts import NO_GATEWAYS
 from tests.unit.namenode.no_limits import NO_LIMITS
 from tests.unit.namenode.nobody import NOBODY
 
@@ -328,7 +329,9 @@ def requests_on(engine: MemoryEngine, sessions: Sessions) -> Requests:
     deferral = Deferral(engine, room, nobody, lambda: BlockId(1 << 40))
     delegated = Delegated(engine, service, sessions, asking, deferral, writing)
     quotas = QuotaGrants(engine, service, Room(engine, sessions, time.time_ns))
-    return Requests(service, sessions, asking, reading, writing, ReclaimTokens(root_of(b"")), delegated, quotas)
+    return Requests(
+        service, sessions, asking, reading, writing, ReclaimTokens(root_of(b"")), delegated, quotas, NO_GATEWAYS
+    )
 
 
 def test_nothing_is_done_for_a_session_behind_its_end() -> None:

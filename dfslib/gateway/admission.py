@@ -1,0 +1,67 @@
+"""Keeps a gateway admitted to the cluster, like a datanode, and renews the token that opens its session."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from typing import Final
+
+from dfslib.datanode.namenode_client import NamenodeClient
+from dfslib.datanode.store.volume import Volume
+from dfslib.errors import DfsError, ForeignVolume
+from dfslib.runtime.logs import event
+from dfslib.version import PROTOCOL_VERSION, VERSION
+from dfslib.wire.gateways import GatewayRequest
+
+log = logging.getLogger("dfs.gateway")
+
+_RENEW_S: Final = 10.0
+"""A token lasts an hour, but each request also follows a rotation of the cluster's root key."""
+_RETRY_S: Final = 0.3
+
+
+class Admission:
+    def __init__(self, namenode: NamenodeClient, identity: Volume) -> None:
+        self._namenode = namenode
+        self._identity = identity
+        self._is_due = asyncio.Event()
+        self.token = ""
+        self.problem = ""
+        """Why the last attempt failed, or empty."""
+
+    def renew_now(self) -> None:
+        self._is_due.set()
+
+    async def run(self, connect: Callable[[], Awaitable[None]]) -> None:
+        """Renew the token until cancelled, and call `connect` after each renewal.
+
+        Raises ForeignVolume at startup if the gateway's key is for another cluster.
+        """
+        while True:
+            self._is_due.clear()
+            try:
+                await self._renew()
+                await connect()
+            except DfsError as error:
+                if isinstance(error, ForeignVolume) and not self.token:
+                    raise ForeignVolume(f"{error}. To serve it, remove {self._identity.root}") from error
+                if str(error) != self.problem:
+                    self.problem = str(error)
+                    log.warning(event("waiting for the namenode", namenode=self._namenode.url, reason=error))
+                await asyncio.sleep(_RETRY_S)
+                continue
+            self.problem = ""
+            with suppress(TimeoutError):
+                async with asyncio.timeout(_RENEW_S):
+                    await self._is_due.wait()
+                await asyncio.sleep(_RETRY_S)
+
+    async def _renew(self) -> None:
+        known = self._identity
+        request = GatewayRequest(known.node_id, PROTOCOL_VERSION, VERSION, known.cluster_id, known.epoch)
+        answer = await self._namenode.admit_gateway(request)
+        if (answer.cluster_id, answer.epoch) != (request.cluster_id, request.epoch):
+            await asyncio.to_thread(known.bind, answer.cluster_id, answer.epoch)
+        self.token = answer.token

@@ -1,0 +1,144 @@
+"""Reads an object's bytes from the datanodes, a bounded distance ahead of the client."""
+
+from __future__ import annotations
+
+import asyncio
+from collections import deque
+from collections.abc import AsyncGenerator, Iterator
+from typing import Final, NamedTuple
+
+from dfslib.errors import InputOutput, NotFound, SourceChanged
+from dfslib.gateway.namenode import Namenode
+from dfslib.model import BlockId, format_block
+from dfslib.vfs.data.datanodes import Datanodes, Reading
+from dfslib.wire.objects import Caller, Find, Found, Name
+
+_PIECE_BYTES: Final = 2 << 20
+_AHEAD_BYTES: Final = 6 << 20
+_SHARED_BYTES: Final = 48 << 20
+"""What all downloads together read ahead. With very many, each still gets `_PIECE_MIN_BYTES`."""
+_PIECE_MIN_BYTES: Final = 128 << 10
+_READS_MAX: Final = 16
+"""Concurrent reads of one download, for a file with many short extents."""
+_LOOKUPS_MAX: Final = 4
+"""How often a layout is fetched again without any progress, because its blocks have moved."""
+
+Data = bytes | bytearray
+
+
+class _Stored(NamedTuple):
+    """Bytes [start, end) of a block."""
+
+    block: BlockId
+    start: int
+    end: int
+
+
+class _Read(NamedTuple):
+    """A piece that is on its way. `data` gets its bytes or the error."""
+
+    size: int
+    data: asyncio.Future[Data | Exception]
+    reading: Reading | None
+
+
+class Downloads:
+    def __init__(self, namenode: Namenode, datanodes: Datanodes) -> None:
+        self._namenode = namenode
+        self._datanodes = datanodes
+        self._running = 0
+
+    async def read(self, caller: Caller, name: Name, found: Found, start: int, end: int) -> AsyncGenerator[Data, None]:
+        """Yield bytes [start, end) of the version `found`, whose layout begins at `start` or is empty.
+
+        Raises SourceChanged if more of the layout is needed and the object has been replaced, and InputOutput.
+        """
+        self._running += 1
+        is_known, lookups = found.end > start, 0
+        reads: deque[_Read] = deque()
+        try:
+            while start < end:
+                if not is_known:
+                    found = await self._find_again(caller, name, found, start, end)
+                pieces, is_known = self._pieces(found, start, min(end, found.end)), False
+                while self._read_ahead(reads, pieces, found):
+                    data = await reads[0].data
+                    size = reads.popleft().size
+                    if isinstance(data, NotFound) and (lookups := lookups + 1) <= _LOOKUPS_MAX:
+                        await _cancel(reads)
+                        break
+                    if isinstance(data, Exception):
+                        raise InputOutput(data.message) if isinstance(data, NotFound) else data
+                    if len(data) != size:
+                        raise InputOutput(f"a datanode sent {len(data)} bytes instead of {size}")
+                    start, lookups = start + size, 0
+                    yield data
+        finally:
+            self._running -= 1
+            await _cancel(reads)
+
+    async def _find_again(self, caller: Caller, name: Name, before: Found, start: int, end: int) -> Found:
+        try:
+            found = await self._namenode.call(caller, Find(name, start, end), Found)
+        except NotFound:
+            raise SourceChanged("the object was removed while it was being read") from None
+        if (found.attr.ino, found.attr.version) != (before.attr.ino, before.attr.version):
+            raise SourceChanged("the object was replaced while it was being read")
+        return found
+
+    @property
+    def _ahead_bytes(self) -> int:
+        return min(_AHEAD_BYTES, _SHARED_BYTES // self._running)
+
+    @property
+    def _piece_bytes(self) -> int:
+        return max(_PIECE_MIN_BYTES, min(_PIECE_BYTES, self._ahead_bytes // 3))
+
+    def _read_ahead(self, reads: deque[_Read], pieces: Iterator[_Stored | bytes], found: Found) -> bool:
+        """Start reading further pieces, and return whether any is on its way."""
+        while len(reads) < _READS_MAX and sum(one.size for one in reads) < self._ahead_bytes - self._piece_bytes:
+            if (piece := next(pieces, None)) is None:
+                break
+            reads.append(self._begin(piece, found))
+        if not reads and (piece := next(pieces, None)) is not None:
+            reads.append(self._begin(piece, found))
+        return bool(reads)
+
+    def _begin(self, piece: _Stored | bytes, found: Found) -> _Read:
+        data: asyncio.Future[Data | Exception] = asyncio.get_running_loop().create_future()
+        if isinstance(piece, bytes):
+            data.set_result(piece)
+            return _Read(len(piece), data, None)
+
+        def done(outcome: Data | Exception) -> None:
+            if not data.done():
+                data.set_result(outcome)
+
+        return _Read(piece.end - piece.start, data, self._datanodes.begin(*piece, found.holders[piece.block], done))
+
+    def _pieces(self, found: Found, start: int, end: int) -> Iterator[_Stored | bytes]:
+        """Yield the ranges of blocks that make up bytes [start, end), or the bytes themselves if they are known."""
+        extents = deque(found.extents)
+        while start < end:
+            while extents and extents[0].end <= start:
+                extents.popleft()
+            stop = min(end, start + self._piece_bytes)
+            if not extents or start < extents[0].offset:
+                stop = min(stop, extents[0].offset) if extents else stop
+                yield bytes(stop - start)
+            else:
+                extent = extents[0]
+                stop, shift = min(stop, extent.end), extent.block_offset - extent.offset
+                if (deferred := found.deferred.get(extent.block)) is None:
+                    yield _Stored(extent.block, start + shift, stop + shift)
+                elif len(deferred) < stop + shift:
+                    raise InputOutput(f"the namenode did not send block {format_block(extent.block)}")
+                else:
+                    yield deferred[start + shift : stop + shift]
+            start = stop
+
+
+async def _cancel(reads: deque[_Read]) -> None:
+    while reads:
+        if (reading := reads.pop().reading) is not None:
+            await reading.cancel()

@@ -1,0 +1,87 @@
+"""A gateway's session with the namenode, over which it makes the calls of all its clients."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import Final, TypeVar
+
+from msgspec.structs import replace
+
+from dfslib.errors import NoToken, TokenRefused, Unavailable
+from dfslib.gateway.admission import Admission
+from dfslib.runtime.ports import Ports
+from dfslib.runtime.tls import ClientTls
+from dfslib.vfs.data.datanodes import Datanodes
+from dfslib.vfs.session.client import Call as SessionCall
+from dfslib.vfs.session.client import SessionClient
+from dfslib.wire.objects import Call, Caller
+from dfslib.wire.open_modes import Probe
+from dfslib.wire.session import RENEW, ForClient, Node, Recall
+
+T = TypeVar("T")
+
+TIMEOUT_S: Final = 20.0
+"""How long a request waits for an absent server. A failover takes seconds, and clients give up after a minute."""
+
+
+class Listener:
+    """Receives the session's events. A gateway caches no metadata and has no open files, so few concern it."""
+
+    def __init__(self, admission: Admission, datanodes: Datanodes, *, is_internal: bool) -> None:
+        self._admission = admission
+        self._datanodes = datanodes
+        self._is_internal = is_internal
+
+    def nodes_changed(self, nodes: list[Node]) -> None:
+        self._datanodes.use([replace(node, public_url=node.url) for node in nodes] if self._is_internal else nodes)
+
+    def refused(self, refusal: TokenRefused) -> None:
+        self._admission.renew_now()
+
+    async def recover(self, call: SessionCall, *, lost: bool) -> None:
+        await call(RENEW)  # a restarted namenode grants no lock until each session has ended its recovery
+
+    def recalled(self, recall: Recall) -> None: ...
+    def probed(self, probe: Probe) -> None: ...
+    def quotas_changed(self) -> None: ...
+    def may_have_changed(self, named: Recall) -> None: ...
+    def disconnected(self) -> None: ...
+
+
+class Namenode:
+    def __init__(
+        self, urls: str, name: str, admission: Admission, listener: Listener, ports: Ports, tls: ClientTls
+    ) -> None:
+        self._admission = admission
+        self.session: Final = SessionClient(
+            urls,
+            name,
+            listener,
+            TIMEOUT_S,
+            ports.chance,
+            ports.lease_clock.monotonic_s,
+            lambda: admission.token,
+            tls,
+            wall_ns=ports.clock.wall_ns,
+        )
+        self.opened: Final = asyncio.Event()
+
+    async def connect(self) -> None:
+        """Open the session unless that has happened. It reconnects by itself from then on. Raises DfsError."""
+        if not self.opened.is_set():
+            await self.session.start()
+            self.opened.set()
+
+    async def close(self) -> None:
+        await self.session.close()
+
+    async def call(self, caller: Caller, call: Call, result: type[T]) -> T:
+        """Make a call with the rights of `caller`, and return its result. Raises the namenode's errors, Unavailable."""
+        if not self.opened.is_set() or (self.session.refusal is not None and self._admission.problem):
+            raise Unavailable("the gateway has not been admitted to the cluster: see its log")
+        try:
+            answer = await self.session.ask(ForClient(caller, call))
+        except TokenRefused as error:  # here it concerns the client, not the session
+            raise NoToken(error.message) from None
+        assert isinstance(answer, result)
+        return answer

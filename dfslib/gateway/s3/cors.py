@@ -1,0 +1,128 @@
+"""A bucket's CORS rules, which say what the pages of other origins may request and read."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Final
+from xml.etree.ElementTree import Element
+
+import msgspec
+from aiohttp import web
+
+from dfslib.gateway.node import Cluster
+from dfslib.gateway.s3.bodies import read_document
+from dfslib.gateway.s3.documents import document, element, fields, malformed
+from dfslib.gateway.s3.errors import S3Error
+from dfslib.gateway.s3.request import Request, parse_number
+from dfslib.wire import objects as wire
+from dfslib.wire.answers import Value
+
+_METHODS: Final = frozenset({"GET", "HEAD", "PUT", "POST", "DELETE"})
+_RULES_MAX: Final = 100
+_BYTES_MAX: Final = 64 << 10
+_LISTS: Final = ("AllowedOrigin", "AllowedMethod", "AllowedHeader", "ExposeHeader")
+
+
+class _Rule(msgspec.Struct, frozen=True, array_like=True):
+    origins: list[str]
+    methods: list[str]
+    headers: list[str]
+    exposed: list[str]
+    max_age_s: int | None
+    id: str | None
+
+
+_decode: Final = msgspec.msgpack.Decoder(list[_Rule]).decode
+
+
+def _parse_rule(rule: Element) -> _Rule:
+    origins, methods, headers, exposed = ([(one.text or "").strip() for one in rule.iterfind(tag)] for tag in _LISTS)
+    if not origins or not methods:
+        raise malformed("each rule needs an AllowedOrigin and an AllowedMethod")
+    if not _METHODS.issuperset(methods):
+        raise S3Error("InvalidRequest", f"AllowedMethod must be one of {', '.join(sorted(_METHODS))}")
+    if not all(text.isascii() and text.isprintable() and text.count("*") <= 1 for text in origins + headers + exposed):
+        raise S3Error("InvalidRequest", "origins and header names must be ASCII, with at most one *")
+    age = rule.findtext("MaxAgeSeconds")
+    max_age_s = None if age is None else parse_number(age.strip(), "MaxAgeSeconds")
+    return _Rule(origins, methods, headers, exposed, max_age_s, rule.findtext("ID"))
+
+
+async def put_cors(cluster: Cluster, request: Request) -> web.Response:
+    listed = (await read_document(request, "CORSConfiguration")).findall("CORSRule")
+    rules = msgspec.msgpack.encode([_parse_rule(rule) for rule in listed[: _RULES_MAX + 1]])
+    if not 0 < len(listed) <= _RULES_MAX or len(rules) > _BYTES_MAX:
+        raise malformed(f"it must have 1 to {_RULES_MAX} rules in at most {_BYTES_MAX} bytes")
+    await cluster.namenode.call(request.caller, wire.SetCors(request.name, rules), wire.Written)
+    return web.Response()
+
+
+async def delete_cors(cluster: Cluster, request: Request) -> web.Response:
+    await cluster.namenode.call(request.caller, wire.SetCors(request.name, b""), wire.Written)
+    return web.Response(status=204)
+
+
+async def get_cors(cluster: Cluster, request: Request) -> web.Response:
+    stored = (await cluster.namenode.call(request.caller, wire.FindBucket(request.name), wire.FoundBucket)).cors
+    if not stored:
+        raise S3Error("NoSuchCORSConfiguration", "the bucket has no CORS rules")
+    rules = (
+        element(
+            "CORSRule",
+            fields(ID=rule.id),
+            *(
+                element(tag, value)
+                for tag, values in zip(_LISTS, (rule.origins, rule.methods, rule.headers, rule.exposed), strict=True)
+                for value in values
+            ),
+            fields(MaxAgeSeconds=rule.max_age_s),
+        )
+        for rule in _decode(stored)
+    )
+    return document("CORSConfiguration", *rules)
+
+
+async def cors_headers(cluster: Cluster, request: Request) -> dict[str, str]:
+    """Return the response headers of the first rule that allows a request with an `Origin`, if there is one."""
+    headers = request.http.headers
+    origin, method = headers["Origin"], headers.get("Access-Control-Request-Method", request.http.method)
+    wanted = [
+        one.strip().lower() for one in headers.get("Access-Control-Request-Headers", "").split(",") if one.strip()
+    ]
+    stored = (await cluster.namenode.call(wire.ANONYMOUS, wire.GetCors(request.name.bucket), Value)).value
+    for rule in _decode(stored) if stored and "".join([origin, *wanted]).isascii() else ():
+        if (
+            method in rule.methods
+            and _matches(origin, rule.origins)
+            and all(_matches(one, rule.headers) for one in wanted)
+        ):
+            is_any = "*" in rule.origins
+            allowed = {
+                "Access-Control-Allow-Origin": "*" if is_any else origin,
+                "Access-Control-Allow-Credentials": "" if is_any else "true",
+                "Access-Control-Allow-Methods": ", ".join(rule.methods),
+                "Access-Control-Allow-Headers": ", ".join(wanted),
+                "Access-Control-Expose-Headers": ", ".join(rule.exposed),
+                "Access-Control-Max-Age": "" if rule.max_age_s is None else str(rule.max_age_s),
+                "Vary": "Origin, Access-Control-Request-Headers, Access-Control-Request-Method",
+            }
+            return {name: value for name, value in allowed.items() if value}
+    return {}
+
+
+def _matches(text: str, patterns: Sequence[str]) -> bool:
+    text = text.lower()
+    for pattern in patterns:
+        head, star, tail = pattern.lower().partition("*")
+        if text.startswith(head) and text[len(head) :].endswith(tail) if star else text == head:
+            return True
+    return False
+
+
+def preflight(request: Request) -> web.Response:
+    """Answer an OPTIONS request, whose `extra_headers` come from `cors_headers`."""
+    if not ("Origin" in request.headers and "Access-Control-Request-Method" in request.headers):
+        raise S3Error("BadRequest", "a preflight request needs Origin and Access-Control-Request-Method")
+    if "Access-Control-Allow-Origin" not in request.extra_headers:
+        raise S3Error("AccessForbidden", "the bucket's CORS rules do not allow this request")
+    return web.Response()

@@ -1,0 +1,93 @@
+"""Builds and parses S3's XML documents."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Mapping
+from datetime import UTC, datetime, timedelta
+from typing import Final
+from xml.etree.ElementTree import Element, ParseError
+
+from aiohttp import web
+from defusedxml.ElementTree import fromstring
+
+from dfslib.gateway.s3.errors import S3Error
+
+_NAMESPACE: Final = "http://s3.amazonaws.com/doc/2006-03-01/"
+_ESCAPES: Final = {
+    **{code: f"&#x{code:x};" for code in range(32) if chr(code) not in "\t\n"},
+    **dict.fromkeys(range(0xDC80, 0xDD00), "\ufffd"),  # bytes that are not UTF-8
+    **str.maketrans({"&": "&amp;", "<": "&lt;", ">": "&gt;"}),
+}
+_TAGS_MAX: Final = 100_000
+"""Enough for 10,000 parts. It bounds the depth and the memory of a document."""
+_IN_THREAD_BYTES: Final = 32 << 10
+_EPOCH: Final = datetime.fromtimestamp(0, UTC)
+
+
+class Xml(str):
+    """Markup, as opposed to text that must be escaped."""
+
+    __slots__ = ()
+
+
+def element(tag: str, *content: str | int | None) -> Xml:
+    """Return an element with this text or these children. Any that is None is left out."""
+    return Xml(f"<{tag}>{''.join(map(_markup, content))}</{tag}>")
+
+
+def joined(*children: Xml) -> Xml:
+    return Xml("".join(children))
+
+
+def fields(**values: str | int | None) -> Xml:
+    """Return one element for each value that is not None."""
+    return Xml("".join([f"<{tag}>{_markup(value)}</{tag}>" for tag, value in values.items() if value is not None]))
+
+
+def _markup(value: str | int | None) -> str:
+    if isinstance(value, str):
+        return value if isinstance(value, Xml) else value.translate(_ESCAPES)
+    return "" if value is None else str(value).lower()
+
+
+OWNER_ID: Final = "dfs"
+OWNER: Final = fields(ID=OWNER_ID, DisplayName=OWNER_ID)
+"""All buckets and objects have the same owner. Access depends on the scope of a key."""
+
+
+def timestamp(time_ns: int) -> Xml:
+    """Format a time to the second, which is all that the `Last-Modified` header can repeat."""
+    return Xml(f"{_EPOCH + timedelta(seconds=time_ns // 10**9):%Y-%m-%dT%H:%M:%S}.000Z")
+
+
+def document(
+    root: str, *content: str | None, status: int = 200, headers: Mapping[str, str] | None = None
+) -> web.Response:
+    namespace = "" if root == "Error" else f' xmlns="{_NAMESPACE}"'
+    text = f'<?xml version="1.0" encoding="UTF-8"?>\n<{root}{namespace}>{"".join(map(_markup, content))}</{root}>'
+    return web.Response(status=status, body=text.encode(), content_type="application/xml", headers=headers)
+
+
+async def parse(data: bytes, root: str) -> Element:
+    """Parse a document, and remove the namespaces from its tags. Raises S3Error, also for a DTD."""
+    if data.count(b"<") > _TAGS_MAX:
+        raise malformed("it has too many elements")
+    top = _parse(data) if len(data) < _IN_THREAD_BYTES else await asyncio.to_thread(_parse, data)
+    if top.tag != root:
+        raise malformed(f"its root must be {root}")
+    return top
+
+
+def _parse(data: bytes) -> Element:
+    try:
+        top = fromstring(data, forbid_dtd=True)
+    except (ParseError, ValueError, LookupError) as error:  # LookupError: an unknown encoding
+        raise malformed(str(error)) from None
+    for one in top.iter():
+        one.tag = one.tag.rpartition("}")[2]
+    return top
+
+
+def malformed(reason: str) -> S3Error:
+    return S3Error("MalformedXML", f"the XML document is not valid: {reason}")

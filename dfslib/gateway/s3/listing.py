@@ -1,0 +1,188 @@
+"""The listings of a bucket: ListObjects in both versions, ListObjectVersions and ListMultipartUploads."""
+
+from __future__ import annotations
+
+from base64 import urlsafe_b64encode
+from typing import Final, NamedTuple
+from urllib.parse import quote
+
+from aiohttp import web
+
+from dfslib.gateway.node import Cluster
+from dfslib.gateway.s3 import checksums
+from dfslib.gateway.s3.documents import OWNER, Xml, document, element, fields, joined, timestamp
+from dfslib.gateway.s3.errors import S3Error
+from dfslib.gateway.s3.multipart import parse_upload_id
+from dfslib.gateway.s3.request import Request, check_key, to_bytes, to_text
+from dfslib.wire import objects as wire
+from dfslib.wire.objects import Listed, Name
+
+_PAGE: Final = 1000
+_AFTER_ALL_INODES: Final = (1 << 63) - 1
+
+
+class _Query(NamedTuple):
+    """The parameters that all listings share."""
+
+    name: Name
+    delimiter: bytes
+    limit: int
+    is_encoded: bool
+
+    @classmethod
+    def of(cls, request: Request, limit: str = "max-keys") -> _Query:
+        encoding = request.query.get("encoding-type")
+        if encoding not in (None, "url"):
+            raise S3Error("InvalidArgument", "encoding-type must be url")
+        name = Name(request.name.bucket, _key(request, "prefix"))
+        return cls(name, _key(request, "delimiter"), min(_PAGE, request.number(limit, _PAGE)), encoding == "url")
+
+    def shown(self, key: bytes) -> str:
+        return Xml(quote(key)) if self.is_encoded else to_text(key)
+
+    def common_prefix(self, key: bytes) -> bytes | None:
+        """Return the common prefix that stands for `key` in the listing, if any."""
+        prefix, delimiter = self.name.key, self.delimiter
+        cut = key.find(delimiter, len(prefix)) if delimiter and key.startswith(prefix) else -1
+        return None if cut < 0 else key[: cut + len(delimiter)]
+
+    def described(self, *, is_prefix_encoded: bool = True) -> Xml:
+        return fields(
+            Prefix=self.shown(self.name.key) if is_prefix_encoded else to_text(self.name.key),
+            Delimiter=self.shown(self.delimiter) or None,
+            EncodingType="url" if self.is_encoded else None,
+        )
+
+    def prefixes(self, keys: list[bytes]) -> Xml:
+        return joined(*(element("CommonPrefixes", fields(Prefix=self.shown(key))) for key in keys))
+
+
+def _key(request: Request, parameter: str) -> bytes:
+    key = to_bytes(request.query.get(parameter, ""))
+    check_key(key)
+    return key
+
+
+class _Page(NamedTuple):
+    """`last` is the last key or common prefix if more follow, and otherwise None."""
+
+    objects: list[Listed]
+    prefixes: list[bytes]
+    last: bytes | None
+
+
+def _past(prefix: bytes) -> bytes:
+    """Return a key that sorts after all keys with this prefix, and before all later ones."""
+    stem = prefix.rstrip(b"\xff")
+    return stem[:-1] + bytes([stem[-1] + 1]) if stem else b"\xff" * 8192
+
+
+async def _list(cluster: Cluster, request: Request, query: _Query, after: bytes) -> _Page:
+    common = query.common_prefix(after)
+    start: bytes | None = _past(common) if common is not None else after and after + b"\0"
+    found: list[Listed] = []
+    while start is not None and len(found) <= query.limit:  # one more shows whether the page is the last
+        call = wire.ListKeys(query.name, query.delimiter, start, query.limit + 1 - len(found))
+        listing = await cluster.namenode.call(request.caller, call, wire.Listing)
+        found, start = found + listing.keys, listing.resume
+    page = found[: query.limit]
+    last = page[-1].key if page and len(found) > len(page) else None
+    return _Page([one for one in page if one.etag], [one.key for one in page if not one.etag], last)
+
+
+def _objects(query: _Query, page: _Page, tag: str, more: Xml) -> Xml:
+    """Describe a page. This is written out because it runs for each key, and only the key needs escaping."""
+    objects = [
+        f"<{tag}>{element('Key', query.shown(one.key))}<LastModified>{timestamp(one.mtime_ns)}</LastModified>"
+        f'<ETag>"{one.etag}"</ETag><Size>{one.size}</Size><StorageClass>STANDARD</StorageClass>{more}</{tag}>'
+        for one in page.objects
+    ]
+    return Xml("".join(objects) + query.prefixes(page.prefixes))
+
+
+async def list_objects(cluster: Cluster, request: Request) -> web.Response:
+    if request.query.get("list-type") == "2":
+        return await _list_objects_v2(cluster, request)
+    query, marker = _Query.of(request), _key(request, "marker")
+    page = await _list(cluster, request, query, marker)
+    return document(
+        "ListBucketResult",
+        fields(Name=query.name.bucket, Marker=query.shown(marker), MaxKeys=query.limit),
+        query.described(is_prefix_encoded=False),  # the SDKs do not decode it in this version
+        fields(IsTruncated=page.last is not None, NextMarker=None if page.last is None else query.shown(page.last)),
+        _objects(query, page, "Contents", fields(Owner=OWNER)),
+    )
+
+
+async def _list_objects_v2(cluster: Cluster, request: Request) -> web.Response:
+    query, after, token = _Query.of(request), _key(request, "start-after"), request.query.get("continuation-token")
+    resumed = checksums.decoded(token.replace("-", "+").replace("_", "/")) if token else after
+    if token and not resumed:
+        raise S3Error("InvalidArgument", "the continuation token is not one that a listing has returned")
+    page = await _list(cluster, request, query, resumed)
+    return document(
+        "ListBucketResult",
+        fields(Name=query.name.bucket, MaxKeys=query.limit, KeyCount=len(page.objects) + len(page.prefixes)),
+        query.described(),
+        fields(
+            StartAfter=query.shown(after) or None,
+            ContinuationToken=token,
+            IsTruncated=page.last is not None,
+            NextContinuationToken=None if page.last is None else urlsafe_b64encode(page.last).decode(),
+        ),
+        _objects(query, page, "Contents", fields(Owner=OWNER if request.query.get("fetch-owner") == "true" else None)),
+    )
+
+
+async def list_versions(cluster: Cluster, request: Request) -> web.Response:
+    query, marker = _Query.of(request), _key(request, "key-marker")
+    page = await _list(cluster, request, query, marker)
+    return document(
+        "ListVersionsResult",
+        fields(Name=query.name.bucket, MaxKeys=query.limit, KeyMarker=query.shown(marker)),
+        fields(VersionIdMarker=request.query.get("version-id-marker", ""), IsTruncated=page.last is not None),
+        None if page.last is None else fields(NextKeyMarker=query.shown(page.last), NextVersionIdMarker="null"),
+        query.described(),
+        _objects(query, page, "Version", fields(VersionId="null", IsLatest=True, Owner=OWNER)),
+    )
+
+
+async def list_uploads(cluster: Cluster, request: Request) -> web.Response:
+    query, marker = _Query.of(request, "max-uploads"), _key(request, "key-marker")
+    id_marker = request.query.get("upload-id-marker", "") if marker else ""
+    after = marker, parse_upload_id(id_marker).ino if id_marker else _AFTER_ALL_INODES
+    found: list[wire.ListedUpload | bytes] = []
+    common, more = query.common_prefix(marker), True
+    while more and len(found) <= query.limit:
+        page = await cluster.namenode.call(request.caller, wire.ListUploads(query.name, *after), wire.Uploads)
+        more = page.more
+        for one in page.uploads:
+            previous, common, after = common, query.common_prefix(one.key), (one.key, one.upload.ino)
+            if common is None or common != previous:
+                found.append(one if common is None else common)
+    listed = found[: query.limit]
+    last = listed[-1] if listed else b""
+    uploads = (
+        element(
+            "Upload",
+            fields(Key=query.shown(one.key), UploadId=str(one.upload), Initiator=OWNER, Owner=OWNER),
+            fields(StorageClass="STANDARD", Initiated=timestamp(one.began_ns)),
+        )
+        for one in listed
+        if not isinstance(one, bytes)
+    )
+    return document(
+        "ListMultipartUploadsResult",
+        fields(
+            Bucket=query.name.bucket,
+            KeyMarker=query.shown(marker),
+            UploadIdMarker=id_marker,
+            NextKeyMarker=query.shown(last if isinstance(last, bytes) else last.key),
+            NextUploadIdMarker="" if isinstance(last, bytes) else str(last.upload),
+            MaxUploads=query.limit,
+            IsTruncated=0 < len(listed) < len(found),
+        ),
+        query.described(),
+        *uploads,
+        query.prefixes([one for one in listed if isinstance(one, bytes)]),
+    )

@@ -1,0 +1,158 @@
+"""Reads an object's headers, tags and conditions from a request, and refuses those that DFS cannot honour."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Mapping
+from email.utils import parsedate_to_datetime
+from typing import Final
+from urllib.parse import parse_qsl
+from xml.etree.ElementTree import Element
+
+from dfslib.gateway.s3 import checksums
+from dfslib.gateway.s3.documents import OWNER_ID, malformed
+from dfslib.gateway.s3.errors import S3Error, not_implemented
+from dfslib.gateway.s3.request import is_utf8, to_bytes
+from dfslib.wire.objects import UNCONDITIONAL, Condition, Description, Found
+
+CONTENT_HEADERS: Final = frozenset(
+    {"cache-control", "content-disposition", "content-encoding", "content-language", "content-type", "expires"}
+)
+PUBLIC_READ: Final = "public-read"
+_USER: Final = "x-amz-meta-"
+_USER_BYTES_MAX: Final = 8 << 10
+"""For all stored headers together. S3 allows 2 KiB of user metadata in 8 KiB of headers."""
+_NAME: Final = re.compile(r"[!#$%&'*+\-.^_`|~0-9a-z]+")
+_CONTROL: Final = re.compile(r"[\x00-\x08\x0a-\x1f\x7f]")
+_TAGS_MAX: Final = 10
+_TAG_LENGTHS: Final = (128, 256)
+
+_UNSUPPORTED: Final = {
+    "x-amz-server-side-encryption": "server-side encryption",
+    "x-amz-copy-source-server-side-encryption": "server-side encryption",
+    "x-amz-object-lock-": "object lock",
+    "x-amz-grant-": "access control lists",
+    "x-amz-website-": "websites",
+    "x-amz-write-offset-": "appending to an object",
+    "x-amz-if-match-": "conditions on the size or time of an object",
+    "x-amz-rename-": "renaming",
+    "x-amz-security-token": "session tokens",
+}
+"""The features that headers with these prefixes ask for."""
+_UNSUPPORTED_PREFIXES: Final = tuple(_UNSUPPORTED)
+_ONLY: Final = {
+    "x-amz-acl": ("private", "bucket-owner-full-control", "bucket-owner-read", PUBLIC_READ),
+    "x-amz-storage-class": ("STANDARD", "REDUCED_REDUNDANCY"),
+    "x-amz-bucket-object-lock-enabled": ("false", "False"),
+    "x-amz-object-ownership": ("BucketOwnerEnforced", "BucketOwnerPreferred"),
+}
+"""The values of these headers that describe what DFS does anyway."""
+
+
+def require_supported(headers: Mapping[str, str]) -> None:
+    """Raise S3Error if a header asks for a feature that DFS does not have."""
+    for given, value in headers.items():
+        name = given.lower()
+        if not value:
+            continue
+        if name.startswith(_UNSUPPORTED_PREFIXES):
+            raise not_implemented(next(what for prefix, what in _UNSUPPORTED.items() if name.startswith(prefix)))
+        if name in _ONLY and value not in _ONLY[name]:
+            raise not_implemented(f"{name}: {value!r:.60}")
+        if name.endswith("expected-bucket-owner") and value != OWNER_ID:
+            raise S3Error("AccessDenied", f"the owner of every bucket is {OWNER_ID}")
+
+
+def is_sendable(name: str, value: str) -> bool:
+    """Return whether this is a header that objects have, and can be sent as it is."""
+    is_known = name in CONTENT_HEADERS or (name.startswith(_USER) and _NAME.fullmatch(name) is not None)
+    return is_known and _CONTROL.search(value) is None and is_utf8(value)
+
+
+def stored_headers(headers: Mapping[str, str]) -> dict[str, str]:
+    """Return the headers to store with an object, by lower-case name. Raises S3Error."""
+    stored: dict[str, str] = {}
+    for given, value in headers.items():
+        name = given.lower()
+        if name in CONTENT_HEADERS or name.startswith(_USER):
+            if not is_sendable(name, value):
+                raise S3Error("InvalidArgument", f"the header {name!r:.80} must be UTF-8 without control characters")
+            stored[name] = f"{stored[name]},{value}" if name in stored else value
+    if "aws-chunked" in (encodings := stored.get("content-encoding", "")):  # it applied only to the request
+        del stored["content-encoding"]
+        if rest := ",".join(one for one in encodings.split(",") if one.strip() != "aws-chunked").strip():
+            stored["content-encoding"] = rest
+    if sum(len(name) + len(to_bytes(value)) for name, value in stored.items()) > _USER_BYTES_MAX:
+        raise S3Error("MetadataTooLarge", f"an object's metadata can have at most {_USER_BYTES_MAX} bytes")
+    return stored
+
+
+def checksum_headers(algorithm: str, checksum: str) -> dict[str, str]:
+    if not checksum:
+        return {}
+    return {checksums.header_of(algorithm): checksum, checksums.TYPE_HEADER: checksums.type_of(checksum)}
+
+
+def written_headers(description: Description) -> dict[str, str]:
+    return {"ETag": f'"{description.etag}"', **checksum_headers(description.algorithm, description.checksum)}
+
+
+def tags_in_header(headers: Mapping[str, str]) -> dict[str, str]:
+    text = headers.get("x-amz-tagging")
+    return _checked_tags(parse_qsl(text, keep_blank_values=True, errors="surrogateescape")) if text else {}
+
+
+def tags_in_document(tagging: Element) -> dict[str, str]:
+    if tagging.find("TagSet") is None:
+        raise malformed("it has no TagSet")
+    return _checked_tags((tag.findtext("Key", ""), tag.findtext("Value", "")) for tag in tagging.iterfind("TagSet/Tag"))
+
+
+def _checked_tags(given: Iterable[tuple[str, str]]) -> dict[str, str]:
+    pairs = list(given)
+    if len(pairs) > _TAGS_MAX or len(dict(pairs)) < len(pairs):
+        raise S3Error("InvalidTag", f"an object can have at most {_TAGS_MAX} tags, each with a different key")
+    for key, value in pairs:
+        if not key or len(key) > _TAG_LENGTHS[0] or len(value) > _TAG_LENGTHS[1] or not is_utf8(key + value):
+            raise S3Error(
+                "InvalidTag", "a tag's key must have 1 to {} characters, and its value up to {}".format(*_TAG_LENGTHS)
+            )
+    return dict(sorted(pairs))
+
+
+def parse_etags(text: str | None) -> tuple[str, ...]:
+    """Return the entity tags in a header, without quotes. Clients often leave those out."""
+    if not text:
+        return ()
+    return tuple(one.strip().strip('"').encode("ascii", "replace").decode() for one in text.split(","))
+
+
+def write_condition(headers: Mapping[str, str]) -> Condition:
+    if "If-Match" not in headers and "If-None-Match" not in headers:
+        return UNCONDITIONAL
+    return Condition(parse_etags(headers.get("If-Match")), parse_etags(headers.get("If-None-Match")))
+
+
+def is_modified(headers: Mapping[str, str], found: Found, prefix: str = "") -> bool:
+    """Evaluate the conditions of a read (RFC 9110, 13.2.2), and return False for "not modified". Raises S3Error."""
+    matching, mtime_s = {"*", found.description.etag}, found.attr.mtime_ns // 10**9
+    if etags := parse_etags(headers.get(f"{prefix}if-match")):
+        holds = not matching.isdisjoint(etags)
+    else:
+        holds = (since_s := _parse_date(headers.get(f"{prefix}if-unmodified-since"))) is None or mtime_s <= since_s
+    if not holds:
+        raise precondition_failed()
+    if etags := parse_etags(headers.get(f"{prefix}if-none-match", "").replace("W/", "")):
+        return matching.isdisjoint(etags)
+    return (since_s := _parse_date(headers.get(f"{prefix}if-modified-since"))) is None or mtime_s > since_s
+
+
+def precondition_failed() -> S3Error:
+    return S3Error("PreconditionFailed", "a precondition of the request does not hold")
+
+
+def _parse_date(text: str | None) -> float | None:
+    try:
+        return parsedate_to_datetime(text).timestamp() if text else None
+    except (ValueError, OverflowError):  # an invalid date is ignored
+        return None

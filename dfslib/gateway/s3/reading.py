@@ -1,0 +1,199 @@
+"""GetObject, HeadObject, GetObjectAttributes and GetObjectTagging."""
+
+from __future__ import annotations
+
+import asyncio
+import re
+from contextlib import aclosing
+from typing import Final
+
+from aiohttp import web
+
+from dfslib.errors import SourceChanged
+from dfslib.gateway.node import Cluster
+from dfslib.gateway.s3 import checksums
+from dfslib.gateway.s3.documents import document, element, fields, joined
+from dfslib.gateway.s3.errors import S3Error
+from dfslib.gateway.s3.metadata import CONTENT_HEADERS, checksum_headers, is_modified, is_sendable
+from dfslib.gateway.s3.request import Request, parse_number
+from dfslib.model import FILE_SIZE_MAX
+from dfslib.wire.conditions import http_date
+from dfslib.wire.content_types import content_type
+from dfslib.wire.objects import PARTS_MAX, Find, Found, PartList
+
+_RANGE: Final = re.compile(r"bytes=(\d{0,30})-(\d{0,30})", re.ASCII | re.IGNORECASE)
+_ATTEMPTS: Final = 4
+_PARTS_PER_PAGE: Final = 1000
+_SANDBOX: Final = "sandbox allow-scripts allow-forms allow-popups allow-downloads"
+"""A stored page gets an origin of its own. Otherwise it would count as the same site as the cluster's web page."""
+
+
+async def get_object(cluster: Cluster, request: Request) -> web.StreamResponse:
+    """Answer a GET or HEAD. If the object is replaced before its first byte is sent, answer with the new one."""
+    for _ in range(_ATTEMPTS - 1):
+        try:
+            return await _get(cluster, request)
+        except SourceChanged:
+            if request.is_answered:
+                raise
+    return await _get(cluster, request)
+
+
+async def _get(cluster: Cluster, request: Request) -> web.StreamResponse:
+    asked, number = _parse_range(request.headers.get("Range", "")), _part_number(request)
+    if number and asked is not None:
+        raise S3Error("InvalidRequest", "a request cannot have both a range and a part number")
+    is_head, (first, last) = request.http.method == "HEAD", asked or (0, None)
+    start = 0 if first is None else min(first, FILE_SIZE_MAX)
+    end = 0 if is_head or number or first is None else FILE_SIZE_MAX if last is None else min(last + 1, FILE_SIZE_MAX)
+    found = await cluster.namenode.call(request.caller, Find(request.name, start, end, bool(number)), Found)
+    headers = _headers(request, found)
+    if not is_modified(request.headers, found):
+        kept = ("ETag", "Last-Modified", "cache-control", "expires")
+        return web.Response(status=304, headers={name: headers[name] for name in kept if name in headers})
+    span, checksum = range(found.size), found.description.checksum
+    if number:
+        span, checksum = _part_of(found, number)
+        headers |= {"x-amz-mp-parts-count": str(len(found.parts.sizes))} if found.parts else {}
+    elif asked is not None and request.headers.get("If-Range") in (None, headers["ETag"], headers["Last-Modified"]):
+        span, checksum = _span_of(asked, found.size), ""
+    elif asked is not None:
+        asked, found = None, Found(found.attr, found.description)
+    is_partial = bool(span) and (asked is not None or bool(number))
+    if is_partial:
+        headers["Content-Range"] = f"bytes {span.start}-{span.stop - 1}/{found.size}"
+    if checksum and request.headers.get("x-amz-checksum-mode", "").upper() == "ENABLED":
+        headers |= checksum_headers(found.description.algorithm, checksum)
+        headers[checksums.TYPE_HEADER] = checksums.type_of(found.description.checksum)
+    headers["Content-Length"] = str(len(span))
+    status = 206 if is_partial else 200
+    if is_head or not span:
+        return web.Response(status=status, headers=headers)
+    return await _send(cluster, request, found, span, status, headers)
+
+
+async def _send(
+    cluster: Cluster, request: Request, found: Found, span: range, status: int, headers: dict[str, str]
+) -> web.StreamResponse:
+    async with aclosing(cluster.downloads.read(request.caller, request.name, found, span.start, span.stop)) as pieces:
+        piece = await anext(pieces)  # before the headers, so that an error can still be reported
+        if len(piece) == len(span):
+            return web.Response(status=status, headers=headers, body=piece)
+        response = web.StreamResponse(status=status, headers=headers | request.extra_headers)
+        request.is_answered = True
+        await response.prepare(request.http)
+        while piece:
+            async with asyncio.timeout(request.timeout_s):
+                await response.write(piece)
+            piece = await anext(pieces, b"")
+    return response
+
+
+def _headers(request: Request, found: Found) -> dict[str, str]:
+    description = found.description
+    headers = {name: value for name, value in description.headers.items() if is_sendable(name, value)}
+    for name in CONTENT_HEADERS if request.query else ():
+        if (value := request.query.get(f"response-{name}")) is not None:
+            if not request.caller.key or not is_sendable(name, value):
+                raise S3Error("InvalidRequest", f"response-{name} needs a signed request and a valid header value")
+            headers[name] = value
+    if "content-type" not in headers:
+        is_dir = found.attr.is_dir
+        headers["content-type"] = (
+            "application/x-directory" if is_dir else content_type(request.name.key.split(b"/")[-1])
+        )
+    if "ml" in headers["content-type"].lower():  # HTML, XML and SVG
+        headers["Content-Security-Policy"] = _SANDBOX
+    if description.tags:
+        headers["x-amz-tagging-count"] = str(len(description.tags))
+    headers["X-Content-Type-Options"] = "nosniff"
+    headers["ETag"] = f'"{description.etag}"'
+    headers["Last-Modified"] = http_date(found.attr.mtime_ns)
+    headers["Accept-Ranges"] = "bytes"
+    return headers
+
+
+def _parse_range(header: str) -> tuple[int | None, int | None] | None:
+    """Return the numbers before and after the hyphen. Like S3, ignore a header that is not one valid range."""
+    found = _RANGE.fullmatch(header.strip()) if header else None
+    if found is None or not (found[1] or found[2]):
+        return None
+    first, last = (int(digits) if digits else None for digits in found.groups())
+    return None if first is not None and last is not None and last < first else (first, last)
+
+
+def _span_of(asked: tuple[int | None, int | None], size: int) -> range:
+    first, last = asked
+    if first is None:
+        span = range(max(0, size - (last or 0)), size)
+    else:
+        span = range(first, size if last is None else min(last + 1, size))
+    if not span and not (first is None and last):
+        raise S3Error("InvalidRange", "the range is outside the object", ActualObjectSize=str(size))
+    return span
+
+
+def _part_number(request: Request) -> int:
+    return part_number(request) if "partNumber" in request.query else 0
+
+
+def part_number(request: Request) -> int:
+    if not 1 <= (number := request.number("partNumber", 0)) <= PARTS_MAX:
+        raise S3Error("InvalidArgument", f"partNumber must be 1 to {PARTS_MAX}")
+    return number
+
+
+def _part_of(found: Found, number: int) -> tuple[range, str]:
+    """Return the bytes and the checksum of a part. An object that was written whole is its own first part."""
+    parts = found.parts or PartList([found.size], [found.description.checksum])
+    if number > len(parts.sizes):
+        raise S3Error("InvalidPart", f"the object has only {len(parts.sizes)} parts")
+    start = sum(parts.sizes[: number - 1])
+    return range(start, start + parts.sizes[number - 1]), parts.checksums[number - 1] if parts.checksums else ""
+
+
+async def get_attributes(cluster: Cluster, request: Request) -> web.Response:
+    wanted = {name.strip() for name in ",".join(request.headers.getall("x-amz-object-attributes", ())).split(",")}
+    if not wanted <= {"ETag", "Checksum", "ObjectParts", "StorageClass", "ObjectSize"}:
+        raise S3Error("InvalidArgument", "x-amz-object-attributes is missing, or names an unknown attribute")
+    found = await cluster.namenode.call(request.caller, Find(request.name, with_parts=True), Found)
+    description = found.description
+    checksum = {f"Checksum{description.algorithm}": description.checksum}
+    values: dict[str, str | int | None] = {
+        "ETag": description.etag,
+        "Checksum": fields(**checksum, ChecksumType=checksums.type_of(description.checksum))
+        if description.checksum
+        else None,
+        "ObjectParts": _describe_parts(request, found.parts, description.algorithm) if found.parts else None,
+        "StorageClass": "STANDARD",
+        "ObjectSize": found.size,
+    }
+    chosen = fields(**{name: value for name, value in values.items() if name in wanted})
+    return document("GetObjectAttributesResponse", chosen, headers={"Last-Modified": http_date(found.attr.mtime_ns)})
+
+
+def _describe_parts(request: Request, parts: PartList, algorithm: str) -> str:
+    after = parse_number(request.headers.get("x-amz-part-number-marker", "0"), "x-amz-part-number-marker")
+    limit = min(_PARTS_PER_PAGE, parse_number(request.headers.get("x-amz-max-parts", "1000"), "x-amz-max-parts"))
+    last = min(len(parts.sizes), after + limit)
+    listed = [
+        element(
+            "Part",
+            fields(PartNumber=index + 1, Size=parts.sizes[index]),
+            fields(**{f"Checksum{algorithm}": parts.checksums[index]}) if parts.checksums else None,
+        )
+        for index in range(after, last)
+    ]
+    page = fields(
+        PartsCount=len(parts.sizes),
+        PartNumberMarker=after,
+        NextPartNumberMarker=last,
+        MaxParts=limit,
+        IsTruncated=last < len(parts.sizes),
+    )
+    return joined(page, *listed)
+
+
+async def get_tagging(cluster: Cluster, request: Request) -> web.Response:
+    tags = (await cluster.namenode.call(request.caller, Find(request.name), Found)).description.tags
+    return document("Tagging", element("TagSet", *(element("Tag", fields(Key=k, Value=v)) for k, v in tags.items())))

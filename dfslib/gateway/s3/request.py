@@ -1,0 +1,97 @@
+"""Parses the address and the parameters of an S3 request."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Final
+from urllib.parse import quote, unquote_plus, unquote_to_bytes
+
+from aiohttp import web
+from multidict import CIMultiDict, MultiMapping
+
+from dfslib.gateway.s3.errors import S3Error
+from dfslib.gateway.s3.signatures import ChunkSigner
+from dfslib.model import PATH_MAX
+from dfslib.wire.objects import ANONYMOUS, Name
+
+_KEY_BYTES_MAX: Final = 1024
+_DIGITS_MAX: Final = 19
+
+
+def to_bytes(text: str) -> bytes:
+    return text.encode("utf-8", "surrogateescape")
+
+
+def to_text(data: bytes) -> str:
+    return data.decode("utf-8", "surrogateescape")
+
+
+class Request:
+    """An S3 request. `headers` includes the `x-amz-` parameters of a presigned URL, which stand for headers."""
+
+    def __init__(self, http: web.Request, domains: Sequence[str], timeout_s: float) -> None:
+        self.http: Final = http
+        self.timeout_s: Final = timeout_s
+        """How long the client may stall while it sends or receives a body."""
+        url = http.rel_url
+        self.raw_path: Final = url.raw_path
+        self.pairs: Final = _parse_query(url.raw_query_string)
+        self.query: Final = dict(self.pairs)
+        self.headers: MultiMapping[str] = http.headers
+        if hoisted := [pair for pair in self.pairs if pair[0][:6].lower() == "x-amz-" and pair[0] not in http.headers]:
+            self.headers = CIMultiDict([*http.headers.items(), *hoisted])
+        path = unquote_to_bytes(to_bytes(self.raw_path))[1:]
+        self.hosted_bucket: Final = _bucket_in_host(http.headers.get("Host", ""), domains)
+        bucket, _, key = (to_bytes(self.hosted_bucket), b"", path) if self.hosted_bucket else path.partition(b"/")
+        self.name: Final = Name(bucket.decode("ascii", "replace"), key)
+        self.caller = ANONYMOUS
+        self.chunk_signer: ChunkSigner | None = None
+        self.extra_headers: dict[str, str] = {}
+        """Headers for the response, whatever it turns out to be."""
+        self.is_answered = False
+        """Whether the response has begun, so that an error can only close the connection."""
+
+    def location(self, name: Name) -> str:
+        """Return the URL of an object in the request's bucket."""
+        path = quote(name.key) if self.hosted_bucket else f"{name.bucket}/{quote(name.key)}"
+        return f"{self.http.scheme}://{quote(to_bytes(self.http.host), ':[]')}/{path}"
+
+    def number(self, parameter: str, default: int) -> int:
+        """Return a parameter that must be a whole number. Raises S3Error."""
+        text = self.query.get(parameter)
+        return default if text is None else parse_number(text, parameter)
+
+
+def parse_number(text: str, name: str) -> int:
+    if not (text.isascii() and text.isdigit() and len(text) < _DIGITS_MAX):
+        raise S3Error("InvalidArgument", f"{name} must be a whole number that is not negative", ArgumentName=name)
+    return int(text)
+
+
+def check_key(key: bytes, *, is_new: bool = False) -> None:
+    """Raise S3Error for a key that is too long. A file that was made on a mount may break S3's rules for new keys."""
+    if len(key) > (_KEY_BYTES_MAX if is_new else PATH_MAX):
+        raise S3Error("KeyTooLongError", f"a key can have at most {_KEY_BYTES_MAX} bytes")
+    if is_new and not is_utf8(to_text(key)):
+        raise S3Error("InvalidURI", "a key must be UTF-8")
+
+
+def is_utf8(text: str) -> bool:
+    """Return whether `text` was decoded without any escaped byte."""
+    return text.isascii() or not any("\ud800" <= character <= "\udfff" for character in text)
+
+
+def _parse_query(query: str) -> list[tuple[str, str]]:
+    pairs = (pair.partition("=") for pair in query.split("&") if pair)
+    return [(_unquote(name), _unquote(value)) for name, _, value in pairs]
+
+
+def _unquote(text: str) -> str:
+    return unquote_plus(text, errors="surrogateescape")
+
+
+def _bucket_in_host(host: str, domains: Sequence[str]) -> str:
+    name = host.partition(":")[0].lower()
+    if name in domains:
+        return ""
+    return next((name[: -len(domain) - 1] for domain in domains if name.endswith(f".{domain}")), "")

@@ -1,0 +1,190 @@
+"""PutObject, CopyObject, DeleteObject, DeleteObjects and the changes of an object's tags."""
+
+from __future__ import annotations
+
+import asyncio
+from collections import deque
+from collections.abc import Awaitable, Callable
+from contextlib import aclosing
+from typing import Final
+from urllib.parse import unquote_to_bytes
+from xml.etree.ElementTree import Element
+
+from aiohttp import web
+
+from dfslib.errors import DfsError, SourceChanged
+from dfslib.gateway.node import Cluster
+from dfslib.gateway.s3 import checksums, metadata
+from dfslib.gateway.s3.bodies import OBJECT_BYTES_MAX, Body, read_document
+from dfslib.gateway.s3.documents import Xml, document, element, fields, malformed, timestamp
+from dfslib.gateway.s3.errors import S3Error, not_implemented, s3_error
+from dfslib.gateway.s3.request import Request, check_key, to_bytes
+from dfslib.wire import objects as wire
+from dfslib.wire.objects import Caller, Description, Found, Name, Written
+
+COPY_SOURCE: Final = "x-amz-copy-source"
+_DELETED_MAX: Final = 1000
+_DELETING_MAX: Final = 64
+_COPY_ATTEMPTS: Final = 4
+
+
+async def put_object(cluster: Cluster, request: Request) -> web.Response:
+    check_key(request.name.key, is_new=True)
+    if COPY_SOURCE in request.headers:
+        return await with_source(cluster, request, _copy)
+    headers = request.headers
+    template = Description("", headers=metadata.stored_headers(headers), tags=metadata.tags_in_header(headers))
+    body, condition = Body.of(request, OBJECT_BYTES_MAX), metadata.write_condition(headers)
+    description = await store_object(cluster, request.caller, request.name, body, template, condition)
+    return web.Response(headers=metadata.written_headers(description))
+
+
+async def store_object(
+    cluster: Cluster, caller: Caller, name: Name, body: Body, template: Description, condition: wire.Condition
+) -> Description:
+    """Store a body as an object with the headers and tags of `template`, and return its description."""
+
+    def describe() -> Description:
+        return Description(body.md5, body.algorithm, body.checksum(body.algorithm), template.headers, template.tags)
+
+    await cluster.uploads.store(
+        caller,
+        wire.Prepare(name, body.size or 0, condition),
+        body.pieces(),
+        lambda source: wire.Put(name, source, describe(), condition),
+        is_sized=body.size is not None,
+    )
+    return describe()
+
+
+Copy = Callable[[Cluster, Request, Name, Found], Awaitable[web.Response]]
+
+
+async def with_source(cluster: Cluster, request: Request, copy: Copy) -> web.Response:
+    """Look up the source of a copy, check its conditions and call `copy`, again if it has been replaced meanwhile."""
+    path, _, version = request.headers[COPY_SOURCE].partition("?versionId=")
+    bucket, _, key = unquote_to_bytes(to_bytes(path)).removeprefix(b"/").partition(b"/")
+    if not key:
+        raise S3Error("InvalidArgument", f"{COPY_SOURCE} must be BUCKET/KEY")
+    check_key(key)
+    require_null_version(version)
+    source = Name(bucket.decode("ascii", "replace"), key)
+    for _ in range(_COPY_ATTEMPTS):
+        found = await cluster.namenode.call(request.caller, wire.Find(source), Found)
+        if not metadata.is_modified(request.headers, found, f"{COPY_SOURCE}-"):
+            raise metadata.precondition_failed()
+        try:
+            return await copy(cluster, request, source, found)
+        except SourceChanged:
+            continue
+    raise S3Error("SlowDown", "the source of the copy keeps being replaced")
+
+
+def require_null_version(version: str | None) -> None:
+    if version not in (None, "", "null"):
+        raise S3Error("InvalidArgument", "buckets have no versions, so the only version id is null")
+
+
+async def checksum_of(cluster: Cluster, caller: Caller, name: Name, found: Found, span: range, algorithm: str) -> str:
+    """Return the checksum of a range of an object. Its bytes are read only if that checksum is not stored."""
+    stored = found.description
+    if not algorithm or (stored.algorithm == algorithm and len(span) == found.size and "-" not in stored.checksum):
+        return algorithm and stored.checksum
+    digest = checksums.new_hash(algorithm)
+    async with aclosing(cluster.downloads.read(caller, name, found, span.start, span.stop)) as pieces:
+        async for piece in pieces:
+            await asyncio.to_thread(digest.update, piece)
+    return checksums.encoded(digest.digest())
+
+
+async def _copy(cluster: Cluster, request: Request, source: Name, found: Found) -> web.Response:
+    headers, old, caller = request.headers, found.description, request.caller
+    new_headers, new_tags = _is_replaced(request, "metadata"), _is_replaced(request, "tagging")
+    algorithm = checksums.parse_algorithm(headers.get("x-amz-checksum-algorithm", ""))
+    if source == request.name and not (new_headers or algorithm or "x-amz-storage-class" in headers):
+        raise S3Error("InvalidRequest", "copying an object to itself must change its metadata")
+    description = Description(
+        old.etag,
+        algorithm or old.algorithm,
+        await checksum_of(cluster, caller, source, found, range(found.size), algorithm) or old.checksum,
+        metadata.stored_headers(headers) if new_headers else old.headers,
+        metadata.tags_in_header(headers) if new_tags else old.tags,
+    )
+    copied = wire.Copied(source, found.attr.ino, found.attr.version, 0, found.size)
+    put = wire.Put(request.name, copied, description, metadata.write_condition(headers))
+    written = await cluster.namenode.call(caller, put, Written)
+    return document(
+        "CopyObjectResult",
+        fields(LastModified=timestamp(written.mtime_ns), ETag=f'"{description.etag}"'),
+        checksum_fields(description.algorithm, description.checksum),
+    )
+
+
+def checksum_fields(algorithm: str, checksum: str) -> Xml:
+    return fields(**{f"Checksum{algorithm}": checksum}) if checksum else Xml()
+
+
+def _is_replaced(request: Request, what: str) -> bool:
+    directive = request.headers.get(f"x-amz-{what}-directive", "COPY").upper()
+    if directive not in ("COPY", "REPLACE"):
+        raise S3Error("InvalidArgument", f"x-amz-{what}-directive must be COPY or REPLACE")
+    return directive == "REPLACE"
+
+
+async def delete_object(cluster: Cluster, request: Request) -> web.Response:
+    await cluster.namenode.call(
+        request.caller, wire.Delete(request.name, metadata.write_condition(request.headers)), Written
+    )
+    return web.Response(status=204)
+
+
+async def delete_objects(cluster: Cluster, request: Request) -> web.Response:
+    await cluster.namenode.call(request.caller, wire.FindBucket(request.name), wire.FoundBucket)
+    listed = await read_document(request, "Delete")
+    objects = listed.findall("Object")
+    if not 0 < len(objects) <= _DELETED_MAX or not all(one.findtext("Key") for one in objects):
+        raise malformed(f"it must list 1 to {_DELETED_MAX} objects, each with a key")
+    is_quiet = listed.findtext("Quiet", "").strip().lower() == "true"
+    waiting, results = deque(enumerate(objects)), [Xml()] * len(objects)
+
+    async def delete_waiting() -> None:
+        while waiting:
+            index, one = waiting.popleft()
+            named = fields(Key=one.findtext("Key"), VersionId=one.findtext("VersionId"))
+            try:
+                await _delete_listed(cluster, request, one)
+                results[index] = Xml() if is_quiet else element("Deleted", named)
+            except (S3Error, DfsError) as failure:
+                error = s3_error(failure)
+                if error.code == "ServiceUnavailable":  # each further key would wait as long
+                    raise
+                results[index] = element("Error", named, fields(Code=error.code, Message=error.message))
+
+    try:
+        async with asyncio.TaskGroup() as deleters:
+            for _ in range(min(_DELETING_MAX, len(objects))):
+                deleters.create_task(delete_waiting())
+    except ExceptionGroup as errors:
+        raise errors.exceptions[0] from None
+    return document("DeleteResult", *results)
+
+
+async def _delete_listed(cluster: Cluster, request: Request, listed: Element) -> None:
+    key = listed.findtext("Key", "").encode()
+    check_key(key)
+    require_null_version(listed.findtext("VersionId"))
+    if listed.findtext("Size") or listed.findtext("LastModifiedTime"):
+        raise not_implemented("conditions on the size or time of an object")
+    condition = wire.Condition(metadata.parse_etags(listed.findtext("ETag", "")[:100]))
+    await cluster.namenode.call(request.caller, wire.Delete(Name(request.name.bucket, key), condition), Written)
+
+
+async def put_tagging(cluster: Cluster, request: Request) -> web.Response:
+    tags = metadata.tags_in_document(await read_document(request, "Tagging"))
+    await cluster.namenode.call(request.caller, wire.SetTags(request.name, tags), Written)
+    return web.Response()
+
+
+async def delete_tagging(cluster: Cluster, request: Request) -> web.Response:
+    await cluster.namenode.call(request.caller, wire.SetTags(request.name, {}), Written)
+    return web.Response(status=204)

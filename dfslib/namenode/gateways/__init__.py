@@ -1,0 +1,1 @@
+"""The namenode's side of gateways: admits them, and answers the calls that they make for their clients."""

@@ -1,0 +1,73 @@
+"""Identifies the clients of gateways, and gives gateways what they need to verify signatures.
+
+A secret key never leaves the namenode. A gateway gets only the keys that are derived from it for single days.
+"""
+
+from __future__ import annotations
+
+import hmac
+from collections.abc import Callable
+from datetime import UTC, datetime
+from typing import Final
+
+from dfslib.errors import AccessDenied, NoToken
+from dfslib.model import Rights, User
+from dfslib.namenode.metadata.engine import MetadataEngine, ReadTxn
+from dfslib.namenode.namespace import buckets
+from dfslib.namenode.namespace.tokens import TokenRecord, find_token
+from dfslib.namenode.operations.principal import Principal
+from dfslib.security.s3_keys import signature_v2, signing_key
+from dfslib.wire import objects as wire
+from dfslib.wire.answers import Value
+
+_PUBLIC: Final = Principal(rights=Rights.READ, user=User(65534, 65534), is_trusted=True)
+"""A reader of a public bucket is the user `nobody`, so that a file which others may not read stays private."""
+_PUBLIC_CALLS: Final = (wire.FindBucket, wire.Find, wire.ListKeys)
+_DAYS: Final = (-8, 1)
+"""The first and last day, from today, for which keys are derived. A presigned URL lasts up to a week."""
+_KEY_ID_MAX: Final = 64
+
+
+class Callers:
+    def __init__(self, engine: MetadataEngine, wall_ns: Callable[[], int]) -> None:
+        self._engine = engine
+        self._wall_ns = wall_ns
+
+    def principal(self, caller: wire.Caller, call: wire.Call) -> Principal:
+        """Return the rights with which a call runs. Raises NoToken, AccessDenied."""
+        if caller.key:
+            key = self._key(caller)
+            return Principal(key.id, key.rights, key.path, key.user)
+        if isinstance(call, _PUBLIC_CALLS) and self._settings(call.name.bucket).is_public:
+            return _PUBLIC
+        raise AccessDenied("the request is not signed: create a key with `dfs s3 key create`")
+
+    def check(self, caller: wire.Caller, call: wire.Check) -> Value | wire.Verdict:
+        """Answer a call that a gateway makes before it has authenticated its client. Raises NoToken, AccessDenied."""
+        if isinstance(call, wire.GetCors):
+            return Value(self._settings(call.bucket).cors)
+        secret = self._key(caller).s3_secret
+        if isinstance(call, wire.VerifyV2):
+            expected = (signature_v2(secret, text) for text in call.texts)
+            return wire.Verdict(any(hmac.compare_digest(one, call.signature) for one in expected))
+        now_s = self._wall_ns() // 10**9
+        first, last = (f"{datetime.fromtimestamp(now_s + days * 86400, UTC):%Y%m%d}" for days in _DAYS)
+        if not first <= call.day <= last:
+            raise AccessDenied("the date of the signature is too far from today")
+        return Value(signing_key(secret, call.day, call.region))
+
+    def _key(self, caller: wire.Caller) -> TokenRecord:
+        is_possible = 0 < len(caller.key) <= _KEY_ID_MAX
+        key = self._engine.read(lambda txn: find_token(txn, caller.key)) if is_possible else None
+        if key is None or not key.s3_secret:
+            raise NoToken("the access key is not known, or was revoked")
+        if key.expires_s is not None and self._wall_ns() >= key.expires_s * 10**9:
+            raise NoToken("the access key has expired")
+        return key
+
+    def _settings(self, name: str) -> buckets.BucketSettings:
+        def read(txn: ReadTxn) -> buckets.BucketSettings:
+            bucket = buckets.find_bucket(txn, name)
+            return buckets.BucketSettings() if bucket is None else buckets.get_settings(txn, bucket.attr.ino)
+
+        return self._engine.read(read)

@@ -1,0 +1,221 @@
+"""Answers the calls that a gateway makes for its clients, each with that client's rights.
+
+A gateway caches no metadata and holds no leases. Like a request by path, a call waits for the mounts that have
+unflushed changes along its path.
+"""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator
+from contextlib import AbstractContextManager, nullcontext
+from functools import partial
+from typing import cast
+
+from dfslib.errors import BlockGone, FileTooLarge
+from dfslib.model import Extent, InodeId, Origin
+from dfslib.namenode.access.clients import require_writing
+from dfslib.namenode.access.limits import Limits
+from dfslib.namenode.blocks.write import BlockWriter
+from dfslib.namenode.content.receive import ReceivedBody
+from dfslib.namenode.content.storing import BodyStore
+from dfslib.namenode.content.uploads import Uploads
+from dfslib.namenode.gateways.callers import Callers
+from dfslib.namenode.metadata.engine import MetadataEngine, ReadTxn
+from dfslib.namenode.namespace.buckets import BUCKETS
+from dfslib.namenode.namespace.lookup import TreePath
+from dfslib.namenode.objects import changes, queries
+from dfslib.namenode.objects.contents import Content, Source
+from dfslib.namenode.objects.places import directory_of, path_of
+from dfslib.namenode.operations.by_path.paths import Paths
+from dfslib.namenode.operations.context import Context
+from dfslib.namenode.operations.fingerprints import Identity
+from dfslib.namenode.operations.once import Remembered
+from dfslib.namenode.operations.operation import Done, Operation, Query
+from dfslib.namenode.operations.principal import Principal
+from dfslib.namenode.operations.service import Service
+from dfslib.namenode.projects.room import Room
+from dfslib.namenode.sessions.contexts import request_id
+from dfslib.namenode.sessions.session import Session
+from dfslib.namenode.sessions.writing import Writing
+from dfslib.wire import objects as wire
+from dfslib.wire.session import INLINE_MAX, NOTHING, Commit, ForClient, Result, Sync
+
+
+class Contents:
+    """Runs the changes that bring content, after it has been stored in the way that its source needs."""
+
+    def __init__(
+        self, service: Service, writer: BlockWriter, bodies: BodyStore, writing: Writing, uploads: Uploads
+    ) -> None:
+        self._service = service
+        self._writer = writer
+        self._bodies = bodies
+        self._writing = writing
+        self._uploads = uploads
+
+    async def write(
+        self, session: Session, call: wire.Put | wire.PutPart | wire.Stage, path: bytes, context: Context
+    ) -> Done:
+        """Apply a call. `path` is its object's path, which datanodes record for recovery without metadata."""
+        source, operation = call.source, partial(_write, call, context.who)
+        if isinstance(source, wire.Inline):
+            return await self._write_inline(call, source.data, path, context)
+        if isinstance(source, wire.Uploaded):
+            pieces = [Extent(0, source.block.size, source.block.block)]
+            commit, content = (
+                Commit(NOTHING, pieces, [source.block]),
+                Content(source.block.size, pieces, [source.block]),
+            )
+            with self._uploads.using(call.upload.ino) if isinstance(call, wire.Stage) else nullcontext():
+                return await self._writing.run_commits(session, operation(content), context, [commit])
+        if isinstance(source, wire.Copied):
+            await self._writing.sync(Sync(source.ino))  # a mount may have written the source without fsync
+        return (await self._service.run(operation(source), context)).done
+
+    async def _write_inline(
+        self, call: wire.Put | wire.PutPart | wire.Stage, data: bytes, path: bytes, context: Context
+    ) -> Done:
+        if len(data) > INLINE_MAX:
+            raise FileTooLarge(f"an inline body must be at most {INLINE_MAX} bytes")
+        upload = None if isinstance(call, wire.Put) else call.upload
+        query = queries.Prepare(wire.Prepare(call.name, len(data), upload=upload), context.who.user)
+        found = self._service.unless_done(context, lambda: self._service.look(query, context))
+        if isinstance(found, Remembered):
+            await self._service.until_replicated()
+            return found.done
+
+        def operation(new: ReceivedBody) -> Operation:
+            return _write(call, context.who, Content(new.size, new.pieces, new.blocks, new.deferred))
+
+        origin, copies = Origin(path, InodeId(0), 0, 0), self._writer.copies(found.replication)
+        return (await self._bodies.store(_once(data), len(data), origin, copies, context, operation)).done
+
+
+class GatewayCalls:
+    def __init__(
+        self,
+        engine: MetadataEngine,
+        service: Service,
+        callers: Callers,
+        paths: Paths,
+        contents: Contents,
+        room: Room,
+        limits: Limits,
+    ) -> None:
+        self._engine = engine
+        self._service = service
+        self._callers = callers
+        self._paths = paths
+        self._contents = contents
+        self._room = room
+        self._limits = limits
+
+    def look(self, session: Session, request: ForClient) -> Result | None:
+        """Answer a call that needs no waiting, and return None for any other. Each call passes here first."""
+        caller, call = request.caller, request.call
+        if isinstance(call, wire.Check):
+            return self._callers.check(caller, call)
+        self._limits.ask(caller.key or session.name)
+        if isinstance(call, wire.Change | wire.Prepare) or self._paths.has_delegations:
+            return None
+        return self._read(call, self._callers.principal(caller, call))
+
+    async def change(self, session: Session, seq: int, request: ForClient) -> Result:
+        """Answer a call that `look` has not. A change is applied once, however often it is sent."""
+        call = request.call
+        assert not isinstance(call, wire.Check)
+        who = self._callers.principal(request.caller, call)
+        if isinstance(call, wire.Change | wire.Prepare):
+            require_writing(who)
+        if self._paths.has_delegations:
+            await self._recall(call)
+            who = self._callers.principal(request.caller, call)  # the name may now lead to a bucket that is private
+        if isinstance(call, wire.Prepare):
+            found = self._service.look(queries.Prepare(call, who.user), Context(who=who))
+            if found.project:
+                await self._room.require(found.project, call.size - found.replaced_bytes, is_new=found.is_new)
+            return wire.Prepared(found.replication)
+        if not isinstance(call, wire.Change):
+            return self._read(call, who)
+        attr, created = await self._apply(session, call, _context(session, seq, call, who))
+        return wire.Written() if attr is None else wire.Written(attr.ino, attr.mtime_ns, created)
+
+    def _read(self, call: wire.Read, who: Principal) -> Result:
+        query: Query[Result]
+        match call:
+            case wire.Find():
+                query = queries.Find(call, who.user)
+            case wire.ListKeys():
+                query = queries.ListKeys(call, who.user)
+            case wire.FindBucket(name):
+                query = queries.FindBucket(name, who.path)
+            case wire.ListBuckets():
+                query = queries.ListBuckets(call, who.path)
+            case wire.ListParts():
+                query = queries.ListParts(call, who.user)
+            case _:
+                assert isinstance(call, wire.ListUploads)
+                query = queries.ListUploads(call, who.user)
+        return cast(Result, self._service.look(query, Context(who=who)))
+
+    async def _apply(self, session: Session, call: wire.Change, context: Context) -> Done:
+        if isinstance(call, wire.Put | wire.PutPart | wire.Stage):
+            path = self._engine.read(lambda txn: path_of(txn, call.name))
+            return await self._contents.write(session, call, b"/" + b"/".join(path), context)
+        return (await self._service.run(_operation(call, context.who), context)).done
+
+    async def _recall(self, call: wire.Read | wire.Change) -> None:
+        if isinstance(call, wire.ListBuckets):
+            await self._paths.recall([TreePath([BUCKETS])])
+            return
+        names = [directory_of(call.name) if isinstance(call, wire.ListKeys) else call.name]
+        if isinstance(call, wire.Put | wire.PutPart) and isinstance(call.source, wire.Copied):
+            names.append(call.source.source)
+        is_deep = isinstance(call, wire.DeleteBucket) or (isinstance(call, wire.ListKeys) and call.delimiter != b"/")
+        paths = self._engine.read(lambda txn: [TreePath(path_of(txn, name)) for name in names])
+        await self._paths.recall(paths, is_deep=is_deep)
+
+
+def _context(session: Session, seq: int, call: wire.Change, who: Principal) -> Context:
+    """Return the context of a change. It names no session, because the gateway is granted nothing by the change."""
+    source = call.source if isinstance(call, wire.Put | wire.PutPart | wire.Stage) else None
+
+    def holding(_: ReadTxn) -> AbstractContextManager[None]:
+        if isinstance(source, wire.Uploaded) and source.block.block not in session.blocks:
+            raise BlockGone
+        return nullcontext()
+
+    identity = Identity(request_id(session, seq))
+    return Context(who=who, identity=identity, holding=holding, address=session.address, mount=session.name)
+
+
+def _write(call: wire.Put | wire.PutPart | wire.Stage, who: Principal, source: Source) -> Operation:
+    if isinstance(call, wire.Put):
+        return changes.Put(call.name, who.user, source, call.description, call.condition)
+    if isinstance(call, wire.PutPart):
+        return changes.PutPart(call.name, who.user, source, call.upload, call.part)
+    return changes.Stage(call.name, who.user, source, call.upload, call.offset)
+
+
+def _operation(call: wire.Change, who: Principal) -> Operation:
+    match call:
+        case wire.Delete(name, condition):
+            return changes.Delete(name, who.user, condition, who.path)
+        case wire.SetTags(name, tags):
+            return changes.SetTags(name, who.user, tags)
+        case wire.BeginMultipart(name, nonce, settings):
+            return changes.BeginUpload(name, who.user, nonce, settings)
+        case wire.BeginStaging(name, nonce):
+            return changes.BeginUpload(name, who.user, nonce, None)
+        case wire.Abort(name, upload, is_staging):
+            return changes.Abort(name, who.user, upload, is_staging)
+        case wire.SetCors(name, rules):
+            return changes.SetCors(wire.Name(name.bucket), who.user, rules)
+        case wire.DeleteBucket(name):
+            return changes.DeleteBucket(wire.Name(name.bucket), who.user, who.path)
+    assert isinstance(call, wire.CreateBucket)
+    return changes.CreateBucket(wire.Name(call.name.bucket), who.user, call.is_public)
+
+
+async def _once(data: bytes) -> AsyncIterator[bytes]:
+    yield data

@@ -1,0 +1,109 @@
+"""What S3 records about an object, stored in extended attributes so that snapshots and backups include it.
+
+The ETag and checksums hold only for the version of the inode that they were computed for. Headers and tags also
+survive a copy that keeps the size and modification time, such as a restore. A mount can write anything to these
+attributes, so a malformed one counts as absent.
+"""
+
+from __future__ import annotations
+
+from hashlib import md5
+from typing import Final
+
+import msgspec
+
+from dfslib.errors import ConditionFailed, NotFound
+from dfslib.model import Attr, FileType, InodeId
+from dfslib.namenode.metadata.engine import ReadTxn, Txn
+from dfslib.namenode.namespace import keys, records
+from dfslib.wire.objects import UNCONDITIONAL, Condition, Description, PartList
+from dfslib.wire.undecodable import UNDECODABLE
+
+OBJECT: Final = b"user.dfs.object"
+"""The description, as JSON. A directory that has one was created as a key that ends in a slash."""
+PARTS: Final = b"user.dfs.parts"
+IMPLICIT: Final = b"user.dfs.implicit"
+"""Marks a directory that exists only to hold objects, and is removed with the last of them."""
+EMPTY_ETAG: Final = md5(usedforsecurity=False).hexdigest()
+_VALUE_MAX: Final = 64 << 10
+
+
+class _Stored(msgspec.Struct, frozen=True):
+    ino: InodeId
+    version: int
+    size: int
+    mtime_ns: int
+    s3: Description
+
+
+_decode: Final = msgspec.json.Decoder(_Stored).decode
+_decode_parts: Final = msgspec.msgpack.Decoder(PartList).decode
+
+
+def is_object(txn: ReadTxn, attr: Attr) -> bool:
+    """Return whether an inode is an object. A directory is one if a PUT created it by name, or if it is empty."""
+    if attr.is_dir:
+        return is_marker(txn, attr.ino) or records.is_empty(txn, attr.ino)
+    return attr.type is FileType.FILE
+
+
+def is_marker(txn: ReadTxn, directory: InodeId) -> bool:
+    return txn.get(keys.xattr(directory, OBJECT)) is not None
+
+
+def derived_etag(attr: Attr) -> str:
+    """Return the ETag of a file whose MD5 is not known. Clients would take one without a suffix for an MD5."""
+    if attr.is_dir:
+        return EMPTY_ETAG
+    return md5(b"%d-%d" % (attr.ino, attr.version), usedforsecurity=False).hexdigest() + "-1"
+
+
+def describe(txn: ReadTxn, attr: Attr) -> Description:
+    data = txn.get(keys.xattr(attr.ino, OBJECT))
+    try:
+        stored = None if data is None else _decode(data)
+    except UNDECODABLE:
+        stored = None
+    if stored is not None and (attr.is_dir or (stored.ino, stored.version) == (attr.ino, attr.version)):
+        return stored.s3
+    if stored is not None and (stored.size, stored.mtime_ns) == (attr.size, attr.mtime_ns):
+        return Description(derived_etag(attr), headers=stored.s3.headers, tags=stored.s3.tags)
+    return Description(derived_etag(attr))
+
+
+def encode_description(attr: Attr, description: Description) -> bytes:
+    """Return the value of the attribute OBJECT for this version of an inode."""
+    return msgspec.json.encode(_Stored(attr.ino, attr.version, attr.size, attr.mtime_ns, description))
+
+
+def find_parts(txn: ReadTxn, attr: Attr, description: Description) -> PartList | None:
+    """Return the parts of an object that a multipart upload made, and None for any other."""
+    data = txn.get(keys.xattr(attr.ino, PARTS)) if description.upload else None
+    try:
+        parts = None if data is None else _decode_parts(data)
+    except UNDECODABLE:
+        return None
+    is_valid = parts is not None and sum(parts.sizes) == attr.size and len(parts.checksums) in (0, len(parts.sizes))
+    return parts if is_valid else None
+
+
+def put_parts(txn: Txn, ino: InodeId, parts: PartList | None) -> None:
+    key = keys.xattr(ino, PARTS)
+    if parts is not None:
+        data = records.encode(parts)
+        txn.put(key, data if len(data) <= _VALUE_MAX else records.encode(PartList(parts.sizes)))
+    elif txn.get(key) is not None:
+        txn.delete(key)
+
+
+def require_condition(txn: ReadTxn, present: Attr | None, condition: Condition) -> None:
+    """Check a condition against the present object. Raises ConditionFailed, or NotFound if it needs an object."""
+    if condition == UNCONDITIONAL:
+        return
+    if present is None:
+        if condition.if_match:
+            raise NotFound
+        return
+    matching = {"*", describe(txn, present).etag}
+    if (condition.if_match and matching.isdisjoint(condition.if_match)) or matching & set(condition.if_none_match):
+        raise ConditionFailed("a precondition of the request does not hold")

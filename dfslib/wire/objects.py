@@ -1,0 +1,417 @@
+"""The calls that a gateway makes for its clients, inside `session.ForClient`, and their results.
+
+A call names an object by bucket and key. The namenode resolves that name and checks the caller's rights in the
+transaction that does the work, so conditional writes are atomic across gateways and mounts.
+
+A body reaches the namenode in one of these ways:
+
+    up to INLINE_MAX    Put(Inline)
+    one block           Prepare, Allocate, the block to a datanode, Put(Uploaded)
+    more                Prepare, BeginStaging, then Allocate and Stage for each block, Put(Staged)
+"""
+
+from __future__ import annotations
+
+from typing import Annotated, Final
+
+import msgspec
+
+from dfslib.model import FILE_SIZE_MAX, Attr, BlockId, BlockRef, Extent, InodeId, NodeId
+
+PARTS_MAX: Final = 10_000
+PART_BYTES_MAX: Final = 5 << 30
+NONCE_BYTES: Final = 16
+
+Offset = Annotated[int, msgspec.Meta(ge=0, le=FILE_SIZE_MAX)]
+PartNumber = Annotated[int, msgspec.Meta(ge=1, le=PARTS_MAX)]
+Etag = Annotated[str, msgspec.Meta(pattern=r"\A[0-9a-f]{32}(-[0-9]{1,5})?\Z")]
+"""An entity tag without its quotes."""
+Digest = Annotated[str, msgspec.Meta(pattern=r"\A[A-Za-z0-9+/=]{0,44}(-[0-9]{1,5})?\Z")]
+"""A checksum in base 64. One that was computed from the checksums of parts ends in their number."""
+Algorithm = Annotated[str, msgspec.Meta(pattern=r"\A(|CRC32|CRC32C|CRC64NVME|SHA1|SHA256)\Z")]
+
+
+class Caller(msgspec.Struct, frozen=True, array_like=True, gc=False):
+    """The gateway's client. `key` is the id of the S3 key whose signature the gateway has verified, or empty."""
+
+    key: str = ""
+
+
+ANONYMOUS: Final = Caller()
+
+
+class Name(msgspec.Struct, frozen=True, array_like=True, gc=False):
+    """An object. A key that ends in a slash is a directory, and the empty key is the bucket itself."""
+
+    bucket: str
+    key: bytes = b""
+
+
+class Description(msgspec.Struct, frozen=True, omit_defaults=True):
+    """What S3 records about an object besides its bytes.
+
+    `headers` holds the content headers and user metadata, by lower-case name. `upload` is the id of the multipart
+    upload that made the object.
+    """
+
+    etag: Etag
+    algorithm: Algorithm = ""
+    checksum: Digest = ""
+    headers: dict[str, str] = {}
+    tags: dict[str, str] = {}
+    upload: str = ""
+
+
+class PartList(msgspec.Struct, frozen=True, array_like=True):
+    """The sizes of an object's parts. `checksums` is empty if they have none, or if there are too many to store."""
+
+    sizes: list[Offset] = []
+    checksums: list[Digest] = []
+
+
+class Condition(msgspec.Struct, frozen=True, array_like=True, gc=False):
+    """The ETags of which the present object must have one, and of which it must have none. `*` matches any."""
+
+    if_match: tuple[str, ...] = ()
+    if_none_match: tuple[str, ...] = ()
+
+
+UNCONDITIONAL: Final = Condition()
+
+
+class UploadId(msgspec.Struct, frozen=True, array_like=True, gc=False):
+    """An unfinished upload. The gateway chooses `nonce`, because inode numbers recur after a restore."""
+
+    ino: Annotated[InodeId, msgspec.Meta(ge=0)]
+    nonce: bytes
+
+    def __str__(self) -> str:
+        return f"{self.ino}-{self.nonce.hex()}"
+
+
+class Multipart(msgspec.Struct, frozen=True, array_like=True):
+    """The settings of a multipart upload. With `is_composite`, its checksum is that of its parts' checksums."""
+
+    headers: dict[str, str]
+    tags: dict[str, str]
+    algorithm: Algorithm
+    is_composite: bool
+
+
+class Part(msgspec.Struct, frozen=True, array_like=True, gc=False):
+    number: PartNumber
+    size: Offset
+    etag: Etag
+    checksum: Digest = ""
+    time_ns: int = 0
+
+
+# Sources of content
+
+
+class Inline(msgspec.Struct, frozen=True, array_like=True, tag=1):
+    data: bytes
+
+
+class Uploaded(msgspec.Struct, frozen=True, array_like=True, tag=2):
+    """One block that the session has allocated, and that is on the datanodes' disks."""
+
+    block: BlockRef
+
+
+class Staged(msgspec.Struct, frozen=True, array_like=True, tag=3):
+    """The `size` bytes of an upload from `BeginStaging`, which ends."""
+
+    staging: UploadId
+    size: Offset
+
+
+class Copied(msgspec.Struct, frozen=True, array_like=True, tag=4):
+    """Bytes [start, end) of another object. The call fails with SourceChanged unless it is still this version."""
+
+    source: Name
+    ino: InodeId
+    version: int
+    start: Offset
+    end: Offset
+
+
+class Joined(msgspec.Struct, frozen=True, array_like=True, tag=5):
+    """These parts of a multipart upload, which ends. The call fails with SourceChanged if one has been replaced."""
+
+    upload: UploadId
+    parts: Annotated[list[Part], msgspec.Meta(max_length=PARTS_MAX)]
+
+
+Source = Inline | Uploaded | Staged | Copied | Joined
+
+
+# Calls that the gateway makes before it knows its client
+
+
+class GetSigningKey(msgspec.Struct, frozen=True, array_like=True, tag=1):
+    """Derive the caller's SigV4 key for a day (YYYYMMDD) and region. Returns `Value`."""
+
+    day: Annotated[str, msgspec.Meta(pattern=r"\A[0-9]{8}\Z")]
+    region: Annotated[str, msgspec.Meta(max_length=64)]
+
+
+class VerifyV2(msgspec.Struct, frozen=True, array_like=True, tag=2):
+    """Check that the caller's secret gives a SigV2 `signature` for one of the `texts`. Returns `Verdict`."""
+
+    texts: list[bytes]
+    signature: bytes
+
+
+class GetCors(msgspec.Struct, frozen=True, array_like=True, tag=3):
+    """Get a bucket's CORS rules, or nothing if it does not exist. Returns `Value`."""
+
+    bucket: str
+
+
+# Queries
+
+
+class ListBuckets(msgspec.Struct, frozen=True, array_like=True, tag=10):
+    """List the caller's buckets whose names follow `after` and begin with `prefix`. Returns `Buckets`."""
+
+    after: str
+    prefix: str
+    limit: Annotated[int, msgspec.Meta(ge=1)]
+
+
+class FindBucket(msgspec.Struct, frozen=True, array_like=True, tag=11):
+    """Returns `FoundBucket`."""
+
+    name: Name
+
+
+class Find(msgspec.Struct, frozen=True, array_like=True, tag=12):
+    """Describe an object, with the layout of bytes [start, end) or of their beginning. Returns `Found`."""
+
+    name: Name
+    start: Offset = 0
+    end: Offset = 0
+    with_parts: bool = False
+
+
+class ListKeys(msgspec.Struct, frozen=True, array_like=True, tag=13):
+    """List up to `limit` keys and common prefixes that begin with `name.key`, from `start` on. Returns `Listing`."""
+
+    name: Name
+    delimiter: bytes
+    start: bytes
+    limit: Annotated[int, msgspec.Meta(ge=1)]
+
+
+class Prepare(msgspec.Struct, frozen=True, array_like=True, tag=14):
+    """Raise the errors that a `Put` or `PutPart` of `size` bytes would. Returns `Prepared`."""
+
+    name: Name
+    size: Offset
+    condition: Condition = UNCONDITIONAL
+    upload: UploadId | None = None
+    number: PartNumber = 1
+
+
+class ListParts(msgspec.Struct, frozen=True, array_like=True, tag=15):
+    """Describe a multipart upload, with up to `limit` of its parts after the number `after`. Returns `Parts`."""
+
+    name: Name
+    upload: UploadId
+    after: Annotated[int, msgspec.Meta(ge=0, le=PARTS_MAX)] = 0
+    limit: Annotated[int, msgspec.Meta(ge=0)] = 0
+
+
+class ListUploads(msgspec.Struct, frozen=True, array_like=True, tag=16):
+    """List multipart uploads to keys that begin with `name.key`, by key and then inode number. Returns `Uploads`.
+
+    The list starts after the upload with the key `after` and the number `after_ino`.
+    """
+
+    name: Name
+    after: bytes
+    after_ino: int
+
+
+# Changes
+
+
+class CreateBucket(msgspec.Struct, frozen=True, array_like=True, tag=20):
+    """Create a bucket unless it exists. Only a new one can be made public this way. Returns `Written`."""
+
+    name: Name
+    is_public: bool = False
+
+
+class DeleteBucket(msgspec.Struct, frozen=True, array_like=True, tag=21):
+    """Remove a bucket that has no objects. A linked one keeps its directory. Returns `Written`."""
+
+    name: Name
+
+
+class SetCors(msgspec.Struct, frozen=True, array_like=True, tag=22):
+    """Returns `Written`."""
+
+    name: Name
+    rules: Annotated[bytes, msgspec.Meta(max_length=64 << 10)]
+
+
+class Put(msgspec.Struct, frozen=True, array_like=True, tag=23):
+    """Create or replace an object. Returns `Written`."""
+
+    name: Name
+    source: Source
+    description: Description
+    condition: Condition = UNCONDITIONAL
+
+
+class Delete(msgspec.Struct, frozen=True, array_like=True, tag=24):
+    """Remove an object if it exists. Returns `Written`."""
+
+    name: Name
+    condition: Condition = UNCONDITIONAL
+
+
+class SetTags(msgspec.Struct, frozen=True, array_like=True, tag=25):
+    """Returns `Written`."""
+
+    name: Name
+    tags: dict[str, str]
+
+
+class BeginMultipart(msgspec.Struct, frozen=True, array_like=True, tag=26):
+    """Returns `Written`, with the upload's inode."""
+
+    name: Name
+    nonce: bytes
+    settings: Multipart
+
+
+class PutPart(msgspec.Struct, frozen=True, array_like=True, tag=27):
+    """Add or replace a part of a multipart upload. Returns `Written`."""
+
+    name: Name
+    upload: UploadId
+    source: Source
+    part: Part
+
+
+class BeginStaging(msgspec.Struct, frozen=True, array_like=True, tag=28):
+    """Begin an upload that collects the blocks of one long body. Returns `Written`, with its inode."""
+
+    name: Name
+    nonce: bytes
+
+
+class Stage(msgspec.Struct, frozen=True, array_like=True, tag=29):
+    """Write a block at `offset` in an upload from `BeginStaging`. Returns `Written`."""
+
+    name: Name
+    upload: UploadId
+    source: Uploaded
+    offset: Offset
+
+
+class Abort(msgspec.Struct, frozen=True, array_like=True, tag=30):
+    """Drop a multipart upload, or one from `BeginStaging`. Returns `Written`."""
+
+    name: Name
+    upload: UploadId
+    is_staging: bool = False
+
+
+Check = GetSigningKey | VerifyV2 | GetCors
+Read = ListBuckets | FindBucket | Find | ListKeys | Prepare | ListParts | ListUploads
+Change = (
+    CreateBucket | DeleteBucket | SetCors | Put | Delete | SetTags | BeginMultipart | PutPart | BeginStaging | Stage
+    | Abort
+)  # fmt: skip
+Call = Check | Read | Change
+
+
+# Results. Their tags continue those of answers.py.
+
+
+class Verdict(msgspec.Struct, frozen=True, array_like=True, tag=39):
+    is_valid: bool
+
+
+class FoundBucket(msgspec.Struct, frozen=True, array_like=True, tag=31):
+    name: str
+    created_ns: int
+    is_public: bool = False
+    cors: bytes = b""
+
+
+class Buckets(msgspec.Struct, frozen=True, array_like=True, tag=32):
+    """Some buckets. Unless `resume` is None, more may follow that name."""
+
+    buckets: list[FoundBucket]
+    resume: str | None
+
+
+class Found(msgspec.Struct, frozen=True, array_like=True, tag=33):
+    """An object, and where the bytes from the requested start to `end` are. Gaps between extents are zeros."""
+
+    attr: Attr
+    description: Description
+    end: int = 0
+    extents: list[Extent] = []
+    holders: dict[BlockId, list[NodeId]] = {}
+    deferred: dict[BlockId, bytes] = {}
+    parts: PartList | None = None
+
+    @property
+    def size(self) -> int:
+        return 0 if self.attr.is_dir else self.attr.size
+
+
+class Listed(msgspec.Struct, frozen=True, array_like=True, gc=False):
+    """An object or, without an `etag`, a common prefix."""
+
+    key: bytes
+    etag: str = ""
+    size: int = 0
+    mtime_ns: int = 0
+
+
+class Listing(msgspec.Struct, frozen=True, array_like=True, tag=34):
+    """Some keys in order. Unless `resume` is None, more may follow from that key on, even if these are few."""
+
+    keys: list[Listed]
+    resume: bytes | None
+
+
+class Prepared(msgspec.Struct, frozen=True, array_like=True, tag=35):
+    """The `replication` setting with which to allocate blocks."""
+
+    replication: int
+
+
+class Parts(msgspec.Struct, frozen=True, array_like=True, tag=36):
+    settings: Multipart
+    parts: list[Part]
+    more: bool
+
+
+class ListedUpload(msgspec.Struct, frozen=True, array_like=True):
+    key: bytes
+    upload: UploadId
+    began_ns: int
+
+
+class Uploads(msgspec.Struct, frozen=True, array_like=True, tag=37):
+    uploads: list[ListedUpload]
+    more: bool
+
+
+class Written(msgspec.Struct, frozen=True, array_like=True, tag=38, gc=False):
+    """A change is durable. The fields describe the inode that it wrote, if any."""
+
+    ino: InodeId = InodeId(0)
+    mtime_ns: int = 0
+    created: bool = False
+
+
+ObjectResult = Verdict | FoundBucket | Buckets | Found | Listing | Prepared | Parts | Uploads | Written
