@@ -123,6 +123,7 @@ services:
     volumes:
       # Only the gateway's identity key.
       - s3:/data
+      - local:/run/dfs
     logging: *logging
     stop_grace_period: 40s
     restart: unless-stopped

@@ -492,9 +492,9 @@ SETTINGS: Final[tuple[Setting, ...]] = (
         "seconds per scrub cycle, which reads and verifies every block at 1 to 64 MiB/s",
     ),
     Setting(
-        "DFS_LOCAL_SOCKET", _folder_or_off, None, ("datanode", "dfs.py"),
-        "directory for the sockets through which mounts read blocks directly from datanodes on the same host; unset: "
-        "`/run/dfs`, or `dfs` in `XDG_RUNTIME_DIR` for non-root users; `off`: disabled",
+        "DFS_LOCAL_SOCKET", _folder_or_off, None, ("datanode", "gateway", "dfs.py"),
+        "directory for the sockets through which mounts and gateways read blocks from datanodes on the same host; "
+        "unset: `/run/dfs`, or `dfs` in `XDG_RUNTIME_DIR` for non-root users; `off`: disabled",
     ),
     Setting(
         "DFS_EXPORT_ROOT", _folders, None, ("exporter",),

@@ -1,4 +1,4 @@
-"""Reads an object's bytes from the datanodes, a bounded distance ahead of the client."""
+"""Reads an object's bytes from this host's disk or from datanodes, a bounded distance ahead of the client."""
 
 from __future__ import annotations
 
@@ -10,7 +10,10 @@ from typing import Final, NamedTuple
 from dfslib.errors import InputOutput, NotFound, SourceChanged
 from dfslib.gateway.namenode import Namenode
 from dfslib.model import BlockId, format_block
-from dfslib.vfs.data.datanodes import Datanodes, Reading
+from dfslib.vfs.data.block_cache import Fetching
+from dfslib.vfs.data.block_fetches import BlockFetches
+from dfslib.vfs.data.datanodes import Datanodes
+from dfslib.vfs.data.local import LocalReader
 from dfslib.wire.objects import Caller, Find, Found, Name
 
 _PIECE_BYTES: Final = 2 << 20
@@ -23,7 +26,7 @@ _READS_MAX: Final = 16
 _LOOKUPS_MAX: Final = 4
 """How often a layout is fetched again without any progress, because its blocks have moved."""
 
-Data = bytes | bytearray
+Data = bytes | bytearray | memoryview
 
 
 class _Stored(NamedTuple):
@@ -39,14 +42,26 @@ class _Read(NamedTuple):
 
     size: int
     data: asyncio.Future[Data | Exception]
-    reading: Reading | None
+    reading: Fetching | None
 
 
 class Downloads:
-    def __init__(self, namenode: Namenode, datanodes: Datanodes) -> None:
+    def __init__(self, namenode: Namenode, local: LocalReader, datanodes: Datanodes) -> None:
         self._namenode = namenode
-        self._datanodes = datanodes
+        self._local = local
+        self._fetches = BlockFetches(local, datanodes)
         self._running = 0
+
+    def at_hand(self, found: Found, start: int, end: int) -> bytes | None:
+        """Return bytes [start, end) if one extent has them all, in the layout or in this host's page cache."""
+        if len(found.extents) != 1 or not found.extents[0].offset <= start < end <= found.extents[0].end:
+            return None
+        extent = found.extents[0]
+        start, end = (at - extent.offset + extent.block_offset for at in (start, end))
+        if (deferred := found.deferred.get(extent.block)) is not None:
+            return deferred[start:end] if end <= len(deferred) else None
+        is_local = self._local.has(extent.block, found.holders[extent.block])
+        return None if not is_local or (data := self._local.find(extent.block, start, end)) is None else bytes(data)
 
     async def read(self, caller: Caller, name: Name, found: Found, start: int, end: int) -> AsyncGenerator[Data, None]:
         """Yield bytes [start, end) of the version `found`, whose layout begins at `start` or is empty.
@@ -114,7 +129,7 @@ class Downloads:
             if not data.done():
                 data.set_result(outcome)
 
-        return _Read(piece.end - piece.start, data, self._datanodes.begin(*piece, found.holders[piece.block], done))
+        return _Read(piece.end - piece.start, data, self._fetches.begin(*piece, found.holders[piece.block], done))
 
     def _pieces(self, found: Found, start: int, end: int) -> Iterator[_Stored | bytes]:
         """Yield the ranges of blocks that make up bytes [start, end), or the bytes themselves if they are known."""

@@ -9,6 +9,7 @@ from msgspec.structs import replace
 
 from dfslib.errors import NoToken, TokenRefused, Unavailable
 from dfslib.gateway.admission import Admission
+from dfslib.mount.shortcircuit.reads import LocalBlocks
 from dfslib.runtime.ports import Ports
 from dfslib.runtime.tls import ClientTls
 from dfslib.vfs.data.datanodes import Datanodes
@@ -27,12 +28,14 @@ TIMEOUT_S: Final = 20.0
 class Listener:
     """Receives the session's events. A gateway caches no metadata and has no open files, so few concern it."""
 
-    def __init__(self, admission: Admission, datanodes: Datanodes, *, is_internal: bool) -> None:
+    def __init__(self, admission: Admission, datanodes: Datanodes, local: LocalBlocks, *, is_internal: bool) -> None:
         self._admission = admission
         self._datanodes = datanodes
+        self._local = local
         self._is_internal = is_internal
 
     def nodes_changed(self, nodes: list[Node]) -> None:
+        self._local.use(nodes)
         self._datanodes.use([replace(node, public_url=node.url) for node in nodes] if self._is_internal else nodes)
 
     def refused(self, refusal: TokenRefused) -> None:

@@ -20,10 +20,13 @@ from dfslib.datanode.store.volume import Volume
 from dfslib.datanode.trust import Trust
 from dfslib.gateway.admission import Admission
 from dfslib.gateway.downloads import Downloads
+from dfslib.gateway.lookups import Lookups
 from dfslib.gateway.namenode import TIMEOUT_S, Listener, Namenode
 from dfslib.gateway.uploads import Uploads
 from dfslib.model import ServerKind
+from dfslib.mount.shortcircuit.reads import LocalBlocks
 from dfslib.runtime.hangup import Rereads
+from dfslib.runtime.local_sockets import folders_of_mount
 from dfslib.runtime.ports import Ports
 from dfslib.runtime.secret_file import read_secrets
 from dfslib.runtime.system import SYSTEM
@@ -42,6 +45,7 @@ class Cluster(NamedTuple):
     """A gateway's access to the cluster."""
 
     namenode: Namenode
+    lookups: Lookups
     uploads: Uploads
     downloads: Downloads
 
@@ -58,6 +62,7 @@ class GatewayNode:
         self._tls = ClientTls(TlsFiles.of(self.settings))
         self._secret_file = env.get("DFS_SECRET_FILE", "")
         self._state: Path = self.settings["DFS_GATEWAY_STATE"] or self._default_state(env)
+        self._local_folders = folders_of_mount(env)
         self._trust: Trust
         self._admission: Admission
         self._namenode: Namenode
@@ -117,12 +122,22 @@ class GatewayNode:
             stack.push_async_callback(blocks.close)
             datanodes = Datanodes(blocks, Parts(), TIMEOUT_S, monotonic_s)
             name = f"{socket.gethostname()}:{settings['DFS_PORT']} ({self.protocol} gateway {identity.node_id[:8]})"
-            listener = Listener(self._admission, datanodes, is_internal=settings["DFS_GATEWAY_INTERNAL"])
+            local = LocalBlocks(self._local_folders, monotonic_s, ports.disk, ports.executor)
+            stack.callback(local.close)
+            listener = Listener(self._admission, datanodes, local, is_internal=settings["DFS_GATEWAY_INTERNAL"])
             self._namenode = namenode = Namenode(urls, name, self._admission, listener, ports, self._tls)
             stack.push_async_callback(namenode.close)
             tasks = Tasks()
             stack.push_async_callback(tasks.close)
             uploads = Uploads(namenode, datanodes, tasks, ports.chance)
             stack.push_async_callback(uploads.close)
-            self._handle = self.handler(Cluster(namenode, uploads, Downloads(namenode, datanodes)))
+            tasks.spawn(_tick(local), "local datanodes")
+            downloads = Downloads(namenode, local, datanodes)
+            self._handle = self.handler(Cluster(namenode, Lookups(namenode, tasks), uploads, downloads))
             yield
+
+
+async def _tick(local: LocalBlocks) -> None:
+    while True:
+        await asyncio.sleep(1)
+        local.tick()

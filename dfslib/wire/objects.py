@@ -21,6 +21,7 @@ from dfslib.model import FILE_SIZE_MAX, Attr, BlockId, BlockRef, Extent, InodeId
 PARTS_MAX: Final = 10_000
 PART_BYTES_MAX: Final = 5 << 30
 NONCE_BYTES: Final = 16
+FINDS_MAX: Final = 64
 
 Offset = Annotated[int, msgspec.Meta(ge=0, le=FILE_SIZE_MAX)]
 PartNumber = Annotated[int, msgspec.Meta(ge=1, le=PARTS_MAX)]
@@ -195,6 +196,12 @@ class Find(msgspec.Struct, frozen=True, array_like=True, tag=12):
     with_parts: bool = False
 
 
+class FindMany(msgspec.Struct, frozen=True, array_like=True, tag=17):
+    """The `Find` calls of one caller that arrived together, which then share a frame. Returns `FoundMany`."""
+
+    calls: Annotated[list[Find], msgspec.Meta(max_length=FINDS_MAX)]
+
+
 class ListKeys(msgspec.Struct, frozen=True, array_like=True, tag=13):
     """List up to `limit` keys and common prefixes that begin with `name.key`, from `start` on. Returns `Listing`."""
 
@@ -327,7 +334,7 @@ Change = (
     CreateBucket | DeleteBucket | SetCors | Put | Delete | SetTags | BeginMultipart | PutPart | BeginStaging | Stage
     | Abort
 )  # fmt: skip
-Call = Check | Read | Change
+Call = Check | Read | Change | FindMany
 
 
 # Results. Their tags continue those of answers.py.
@@ -365,6 +372,12 @@ class Found(msgspec.Struct, frozen=True, array_like=True, tag=33):
     @property
     def size(self) -> int:
         return 0 if self.attr.is_dir else self.attr.size
+
+
+class FoundMany(msgspec.Struct, frozen=True, array_like=True, tag=40):
+    """The results of the first calls, with None for a missing key. The others must be made one by one."""
+
+    found: list[Found | None]
 
 
 class Listed(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -414,4 +427,4 @@ class Written(msgspec.Struct, frozen=True, array_like=True, tag=38, gc=False):
     created: bool = False
 
 
-ObjectResult = Verdict | FoundBucket | Buckets | Found | Listing | Prepared | Parts | Uploads | Written
+ObjectResult = Verdict | FoundBucket | Buckets | Found | FoundMany | Listing | Prepared | Parts | Uploads | Written

@@ -11,7 +11,7 @@ from botocore.config import Config
 from botocore.exceptions import ClientError
 
 from tests.cluster.group import Group
-from tests.cluster.real_cluster import Cluster, Server, free_ports, wait_until
+from tests.cluster.real_cluster import LOCAL_SOCKETS, Cluster, Server, free_ports, wait_until
 
 
 class S3Gateway(Server):
@@ -25,6 +25,7 @@ class S3Gateway(Server):
                 "DFS_STOP_TIMEOUT": "5",
                 "DFS_PORT": str(free_ports(1)[0]),
                 "DFS_NAMENODE_URL": cluster.url,
+                "DFS_LOCAL_SOCKET": str(LOCAL_SOCKETS),
                 "DFS_GATEWAY_STATE": str(cluster.folder / name),
             }
             | settings,

@@ -11,6 +11,7 @@ from typing import Final, NamedTuple, Protocol
 from awscrt import checksums
 
 from dfslib.gateway.s3.errors import S3Error, not_implemented
+from dfslib.vfs.filesystem import Buffer
 from dfslib.wire.objects import Part
 
 PREFIX: Final = "x-amz-checksum-"
@@ -22,14 +23,14 @@ _SETTINGS: Final = frozenset({"ALGORITHM", "MODE", "TYPE"})
 
 
 class Hash(Protocol):
-    def update(self, data: bytes | bytearray, /) -> None: ...
+    def update(self, data: Buffer, /) -> None: ...
 
     def digest(self) -> bytes: ...
 
 
 class _CrcKind(NamedTuple):
     size_bytes: int
-    extend: Callable[[bytes | bytearray, int], int]
+    extend: Callable[[Buffer, int], int]
     combine: Callable[[int, int, int], int]
 
 
@@ -46,7 +47,7 @@ class _Crc:
         self._kind = kind
         self._value = 0
 
-    def update(self, data: bytes | bytearray, /) -> None:
+    def update(self, data: Buffer, /) -> None:
         self._value = self._kind.extend(data, self._value)
 
     def digest(self) -> bytes:

@@ -46,7 +46,7 @@ async def _get(cluster: Cluster, request: Request) -> web.StreamResponse:
     is_head, (first, last) = request.http.method == "HEAD", asked or (0, None)
     start = 0 if first is None else min(first, FILE_SIZE_MAX)
     end = 0 if is_head or number or first is None else FILE_SIZE_MAX if last is None else min(last + 1, FILE_SIZE_MAX)
-    found = await cluster.namenode.call(request.caller, Find(request.name, start, end, bool(number)), Found)
+    found = await cluster.lookups.find(request.caller, Find(request.name, start, end, bool(number)))
     headers = _headers(request, found)
     if not is_modified(request.headers, found):
         kept = ("ETag", "Last-Modified", "cache-control", "expires")
@@ -69,6 +69,8 @@ async def _get(cluster: Cluster, request: Request) -> web.StreamResponse:
     status = 206 if is_partial else 200
     if is_head or not span:
         return web.Response(status=status, headers=headers)
+    if (body := cluster.downloads.at_hand(found, span.start, span.stop)) is not None:
+        return web.Response(status=status, headers=headers, body=body)
     return await _send(cluster, request, found, span, status, headers)
 
 
@@ -78,7 +80,7 @@ async def _send(
     async with aclosing(cluster.downloads.read(request.caller, request.name, found, span.start, span.stop)) as pieces:
         piece = await anext(pieces)  # before the headers, so that an error can still be reported
         if len(piece) == len(span):
-            return web.Response(status=status, headers=headers, body=piece)
+            return web.Response(status=status, headers=headers, body=bytes(piece))
         response = web.StreamResponse(status=status, headers=headers | request.extra_headers)
         request.is_answered = True
         await response.prepare(request.http)

@@ -7,11 +7,11 @@ unflushed changes along its path.
 from __future__ import annotations
 
 from collections.abc import AsyncIterator
-from contextlib import AbstractContextManager, nullcontext
+from contextlib import AbstractContextManager, nullcontext, suppress
 from functools import partial
-from typing import cast
+from typing import Final, cast
 
-from dfslib.errors import BlockGone, FileTooLarge
+from dfslib.errors import BlockGone, DfsError, FileTooLarge, NotFound
 from dfslib.model import Extent, InodeId, Origin
 from dfslib.namenode.access.clients import require_writing
 from dfslib.namenode.access.limits import Limits
@@ -38,7 +38,10 @@ from dfslib.namenode.sessions.contexts import request_id
 from dfslib.namenode.sessions.session import Session
 from dfslib.namenode.sessions.writing import Writing
 from dfslib.wire import objects as wire
-from dfslib.wire.session import INLINE_MAX, NOTHING, Commit, ForClient, Result, Sync
+from dfslib.wire.session import INLINE_MAX, NOTHING, Commit, ForClient, Result, Sync, encode
+
+_FOUND_BYTES: Final = 2 << 20
+"""The limit on a `FoundMany`, well below that of a frame."""
 
 
 class Contents:
@@ -53,13 +56,10 @@ class Contents:
         self._writing = writing
         self._uploads = uploads
 
-    async def write(
-        self, session: Session, call: wire.Put | wire.PutPart | wire.Stage, path: bytes, context: Context
-    ) -> Done:
-        """Apply a call. `path` is its object's path, which datanodes record for recovery without metadata."""
+    async def write(self, session: Session, call: wire.Put | wire.PutPart | wire.Stage, context: Context) -> Done:
         source, operation = call.source, partial(_write, call, context.who)
         if isinstance(source, wire.Inline):
-            return await self._write_inline(call, source.data, path, context)
+            return await self._write_inline(call, source.data, context)
         if isinstance(source, wire.Uploaded):
             pieces = [Extent(0, source.block.size, source.block.block)]
             commit, content = (
@@ -72,9 +72,7 @@ class Contents:
             await self._writing.sync(Sync(source.ino))  # a mount may have written the source without fsync
         return (await self._service.run(operation(source), context)).done
 
-    async def _write_inline(
-        self, call: wire.Put | wire.PutPart | wire.Stage, data: bytes, path: bytes, context: Context
-    ) -> Done:
+    async def _write_inline(self, call: wire.Put | wire.PutPart | wire.Stage, data: bytes, context: Context) -> Done:
         if len(data) > INLINE_MAX:
             raise FileTooLarge(f"an inline body must be at most {INLINE_MAX} bytes")
         upload = None if isinstance(call, wire.Put) else call.upload
@@ -87,7 +85,7 @@ class Contents:
         def operation(new: ReceivedBody) -> Operation:
             return _write(call, context.who, Content(new.size, new.pieces, new.blocks, new.deferred))
 
-        origin, copies = Origin(path, InodeId(0), 0, 0), self._writer.copies(found.replication)
+        origin, copies = Origin(found.path, InodeId(0), 0, 0), self._writer.copies(found.replication)
         return (await self._bodies.store(_once(data), len(data), origin, copies, context, operation)).done
 
 
@@ -115,6 +113,8 @@ class GatewayCalls:
         caller, call = request.caller, request.call
         if isinstance(call, wire.Check):
             return self._callers.check(caller, call)
+        if isinstance(call, wire.FindMany):
+            return self._find_many(session, caller, call)
         self._limits.ask(caller.key or session.name)
         if isinstance(call, wire.Change | wire.Prepare) or self._paths.has_delegations:
             return None
@@ -123,7 +123,7 @@ class GatewayCalls:
     async def change(self, session: Session, seq: int, request: ForClient) -> Result:
         """Answer a call that `look` has not. A change is applied once, however often it is sent."""
         call = request.call
-        assert not isinstance(call, wire.Check)
+        assert not isinstance(call, wire.Check | wire.FindMany)
         who = self._callers.principal(request.caller, call)
         if isinstance(call, wire.Change | wire.Prepare):
             require_writing(who)
@@ -139,6 +139,26 @@ class GatewayCalls:
             return self._read(call, who)
         attr, created = await self._apply(session, call, _context(session, seq, call, who))
         return wire.Written() if attr is None else wire.Written(attr.ino, attr.mtime_ns, created)
+
+    def _find_many(self, session: Session, caller: wire.Caller, many: wire.FindMany) -> wire.FoundMany:
+        """Answer calls until one has to wait or is refused. The gateway repeats that one alone, and gets its error."""
+        results: list[wire.Found | None] = []
+        size_bytes, context = 0, None
+        with suppress(DfsError):
+            for call in () if self._paths.has_delegations else many.calls:
+                self._limits.ask(caller.key or session.name)
+                if context is None or not caller.key:  # anonymous access depends on the bucket
+                    context = Context(who=self._callers.principal(caller, call))
+                try:
+                    found = self._service.look(queries.Find(call, context.who.user), context)
+                except NotFound as error:
+                    if type(error) is not NotFound:
+                        raise
+                    found = None
+                if (size_bytes := size_bytes + len(encode(found))) > _FOUND_BYTES:
+                    break
+                results.append(found)
+        return wire.FoundMany(results)
 
     def _read(self, call: wire.Read, who: Principal) -> Result:
         query: Query[Result]
@@ -160,8 +180,7 @@ class GatewayCalls:
 
     async def _apply(self, session: Session, call: wire.Change, context: Context) -> Done:
         if isinstance(call, wire.Put | wire.PutPart | wire.Stage):
-            path = self._engine.read(lambda txn: path_of(txn, call.name))
-            return await self._contents.write(session, call, b"/" + b"/".join(path), context)
+            return await self._contents.write(session, call, context)
         return (await self._service.run(_operation(call, context.who), context)).done
 
     async def _recall(self, call: wire.Read | wire.Change) -> None:

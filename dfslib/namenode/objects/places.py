@@ -43,6 +43,10 @@ class Place(NamedTuple):
     found: list[Attr]
 
     @property
+    def path(self) -> bytes:
+        return b"/".join((b"", *self.bucket.path, *self.names))
+
+    @property
     def attr(self) -> Attr | None:
         """The inode at the key's path, whatever its type."""
         return self.found[-1] if len(self.found) > len(self.names) else None

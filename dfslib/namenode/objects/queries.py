@@ -140,19 +140,20 @@ class ListKeys(Query[wire.Listing], Confined, frozen=True):
 
 
 class Writable(NamedTuple):
-    """What a write inherits, how many bytes it replaces, and whether it creates a file."""
+    """What a write inherits, how many bytes it replaces, whether it creates a file, and its absolute path."""
 
     replication: int
     project: InodeId
     replaced_bytes: int
     is_new: bool
+    path: bytes
 
 
 def find_writable(txn: ReadTxn, place: Place) -> Writable:
     """Check the target of a write, like `check_target`, and return what the write inherits from it."""
     check_target(place)
     last = place.found[-1]
-    return Writable(last.replication, inherited(txn, last), last.allocated, place.attr is None)
+    return Writable(last.replication, inherited(txn, last), last.allocated, place.attr is None, place.path)
 
 
 class Prepare(Query[Writable], Confined, frozen=True):
@@ -171,7 +172,7 @@ class Prepare(Query[Writable], Confined, frozen=True):
             file = multipart.get_multipart(txn, place, call.name, call.upload)
             require(self.user, file, WRITE)
             part = multipart.find_part(txn, file.ino, call.number)
-            return Writable(file.replication, file.project, 0 if part is None else part.size, is_new=False)
+            return Writable(file.replication, file.project, 0 if part is None else part.size, False, place.path)
         found = find_writable(txn, place)
         require(self.user, place.found[-1], WRITE | SEARCH if place.attr is None else WRITE)
         require_condition(txn, replaced_object(txn, place), call.condition)
