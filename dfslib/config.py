@@ -484,6 +484,10 @@ SETTINGS: Final[tuple[Setting, ...]] = (
         "bytes per second that rebalancing moves in the whole cluster; `off`: no rebalancing",
     ),
     Setting(
+        "DFS_EC_RATE", _rate, "64MiB", ("namenode",),
+        "bytes per second that are erasure-coded or returned to replicas in the whole cluster",
+    ),
+    Setting(
         "DFS_REPAIR_RATE", _rate, "256MiB", ("datanode",), "bytes per second at which a datanode fetches replicas"
     ),
     Setting("DFS_RESERVED_SPACE", parse_size, "64MiB", ("datanode",), "free space that blocks never use"),

@@ -19,6 +19,7 @@ from dfslib.client.transport import HttpRequest, NoAnswer, error_of, failure_of,
 from dfslib.errors import DfsError, NotFound
 from dfslib.model import BlockId, InodeId, format_block
 from dfslib.wire import messages, routes
+from dfslib.wire.stripes import LocatedStripe
 
 _PIECE_BYTES: Final = 1 << 20
 _CHANGES_MAX: Final = 5
@@ -27,7 +28,10 @@ _CHANGES_MAX: Final = 5
 
 @dataclass(frozen=True, slots=True)
 class Copies:
-    """The result of verifying a file's replicas. `copies` is the lowest number of good replicas among its blocks."""
+    """The result of verifying a file's replicas. `copies` is the lowest number of good replicas among its blocks.
+
+    An erasure-coded block counts as one replica, plus one for each further shard that its stripe could lose.
+    """
 
     blocks: int
     copies: int
@@ -40,6 +44,11 @@ class _Block:
     copies: int
     bytes: int
     problems: tuple[str, ...]
+    sums: frozenset[str] = frozenset()
+
+
+def _ids(where: messages.CopiesBody) -> list[int]:
+    return [one.block for one in where.blocks]
 
 
 class Checker:
@@ -58,11 +67,14 @@ class Checker:
         """
         for _ in range(_CHANGES_MAX):
             where = self._copies(path, info)
-            found = [self._block(BlockId(one.block), one.urls, where.reading) for one in where.blocks]
+            plain = [one for one in where.blocks if one.stripe is None]
+            stripes = {one.stripe.stripe.id: one.stripe for one in where.blocks if one.stripe is not None}
+            found = [self._block(BlockId(one.block), one.urls, where.reading) for one in plain]
+            found += [self._stripe(one, where.reading) for one in stripes.values()]
             if not any(block.problems for block in found):
                 break
             now = self._operations.attributes(path, follow=False)
-            if now.etag == info.etag:
+            if now.etag == info.etag and _ids(self._copies(path, now)) == _ids(where):  # else its bytes have moved
                 break
             info = now  # the old version's blocks may have been deleted meanwhile
         else:
@@ -77,6 +89,20 @@ class Checker:
     def _copies(self, path: str, info: FileInfo) -> messages.CopiesBody:
         answer = self._transport.send(HttpRequest("GET", routes.copies(InodeId(info.ino)), filename=path))
         return self._transport.decode(answer, messages.CopiesBody)
+
+    def _stripe(self, located: LocatedStripe, access_token: str) -> _Block:
+        """Read every shard of a stripe, including the parity."""
+        stripe = located.stripe
+        problems: list[str] = []
+        good = size = 0
+        for shard, urls, checksum in zip(stripe.shards, located.urls, stripe.sums, strict=True):
+            found, expected = self._block(shard, urls, access_token), f"{checksum:08x}"
+            problems += (f"{problem} (a shard of a {stripe.scheme} stripe)" for problem in found.problems)
+            if found.sums - {expected}:
+                problems.append(f"block {format_block(shard)} does not have the checksum that its stripe records")
+            good += expected in found.sums
+            size += found.bytes
+        return _Block(max(0, good - stripe.data + 1), size, tuple(problems))
 
     def _block(self, block: BlockId, urls: Sequence[str], access_token: str) -> _Block:
         with self._lock:
@@ -104,7 +130,7 @@ class Checker:
             size += length
         if len(sums) > 1:
             problems.append(f"{name} has copies that differ")
-        return _Block(copies, size, tuple(problems))
+        return _Block(copies, size, tuple(problems), frozenset(sums))
 
     def _read(self, url: str, access_token: str) -> tuple[str, int]:
         """Read one replica, using an access token, and return its checksum and size."""

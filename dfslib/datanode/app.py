@@ -17,6 +17,7 @@ from dfslib.datanode.web.log_routes import close_sockets_on_shutdown, follow_log
 from dfslib.datanode.web.metadata_routes import delete_metadata, get_metadata, list_metadata, put_metadata
 from dfslib.datanode.web.proof_routes import prove_blocks
 from dfslib.datanode.web.reads import get_blocks
+from dfslib.datanode.web.stripe_routes import encode_block
 from dfslib.errors import Unavailable
 from dfslib.transfer.answers import answer_json
 from dfslib.transfer.browsers import HostNames, guard
@@ -77,6 +78,7 @@ def make_app(
             web.get(routes.LOG, follow_log),
             web.get(f"{routes.LOG}/{{name:[^/]*}}", get_log),
             web.get(routes.PROOFS, prove_blocks),
+            web.post(routes.STRIPES, encode_block),
             web.post(routes.SYNC, sync_blocks),
             web.get(f"{routes.FILES}/{{ino}}/{{version}}/{{name:[^/]*}}", get_file),
             web.post(routes.BATCH, get_batch),

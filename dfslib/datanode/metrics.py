@@ -17,6 +17,8 @@ class Metrics:
         self.sent_bytes = self._counter("sent_bytes", "Bytes of blocks and files sent")
         self._traffic = (self.received_bytes, self.sent_bytes)
         self.peer_reads = self._counter("peer_reads", "Ranges fetched from another datanode, missing or bad here")
+        self.encoded_bytes = self._counter("encoded_bytes", "Bytes of blocks that were erasure-coded")
+        self.decoded_bytes = self._counter("decoded_bytes", "Bytes of shards computed for reads and rebuilds")
         self.findings = {
             Finding.BAD: self._counter("bad_blocks", "Blocks moved to the quarantine"),
             Finding.MISSING: self._counter("missing_blocks", "Blocks whose files have vanished"),

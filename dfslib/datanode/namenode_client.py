@@ -214,12 +214,12 @@ class NamenodeClient:
         """
         return await self._read("GET", routes.layout(ino, version, path, span), LayoutBody)
 
-    async def locate(self, block: BlockId) -> list[str]:
-        """Return the URLs of the datanodes that hold a block; the list is empty if the block is lost.
+    async def locate(self, block: BlockId) -> LocateBody:
+        """Return the URLs of the datanodes that hold a block, and its stripe. A lost block has neither.
 
         Raises NotFound for an unknown block, and NotEnoughDatanodes while all its holders are unreachable.
         """
-        return (await self._read("GET", routes.locate(block), LocateBody)).urls
+        return await self._read("GET", routes.locate(block), LocateBody)
 
     async def list_directory(self, path: bytes, after: bytes, within: bytes) -> EntriesBody:
         """Return a page of directory entries following the name `after`.

@@ -24,12 +24,12 @@ from dfslib.datanode.losses import Losses
 from dfslib.datanode.metrics import Metrics
 from dfslib.datanode.metrics_access import MetricsAccess
 from dfslib.datanode.namenode_client import NamenodeClient
-from dfslib.datanode.pacing import Pace
 from dfslib.datanode.recheck import RECHECK_EVERY_S, QuarantineRecheck
 from dfslib.datanode.registration import Registration
 from dfslib.datanode.replication import Replication
 from dfslib.datanode.scrub import CURSOR_FILE, Scrubber, ScrubTarget
 from dfslib.datanode.services import Services
+from dfslib.datanode.shard_reads import ShardReader
 from dfslib.datanode.store.block_store import BlockStore, Finding
 from dfslib.datanode.store.key_ring import KeyRing
 from dfslib.datanode.store.metadata_files import MetadataFiles
@@ -44,6 +44,7 @@ from dfslib.runtime.hangup import Rereads
 from dfslib.runtime.local_sockets import folder_of_datanode
 from dfslib.runtime.logs import event
 from dfslib.runtime.own_address import Addresses
+from dfslib.runtime.pacing import Pace
 from dfslib.runtime.pinned_folders import real_names_in_errors
 from dfslib.runtime.ports import Ports
 from dfslib.runtime.secret_file import read_secrets
@@ -243,7 +244,8 @@ class DataNode:
             block_client = BlockClient(self._tls)
             stack.push_async_callback(block_client.close)
             pace = Pace(settings.repair_bytes_per_s, clock.monotonic_s)
-            replication = Replication(store, sync, pool, peers, pace)
+            shards = ShardReader(peers, pool, clock.monotonic_s, metrics.decoded_bytes.inc)
+            replication = Replication(store, sync, pool, peers, pace, shards)
             await stack.enter_async_context(replication.running())
             namenode = NamenodeClient(peers, settings.namenode_urls, trust, settings.token, clock.wall_ns)
             metadata = await asyncio.to_thread(
@@ -308,6 +310,7 @@ class DataNode:
                 pool=pool,
                 peers=peers,
                 block_client=block_client,
+                shards=shards,
                 namenode=namenode,
                 layouts=Layouts(namenode),
                 downloads=downloads,

@@ -12,18 +12,20 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import asynccontextmanager
 from typing import Final, NamedTuple, TypeVar
 
-from dfslib.datanode.pacing import Pace
+from dfslib.datanode.shard_reads import ShardReader
 from dfslib.datanode.store.block_store import BlockStore
 from dfslib.datanode.store.block_writer import IncomingBlock, NewBlock
 from dfslib.datanode.store.volume_sync import VolumeSync
 from dfslib.errors import ChecksumMismatch, DfsError, Exists, NotFound
 from dfslib.model import BlockId, format_block
 from dfslib.runtime.logs import event, traceback_of
+from dfslib.runtime.pacing import Pace
 from dfslib.runtime.tasks import staying_cancelled
 from dfslib.transfer.block_file import BadBlock
 from dfslib.transfer.block_source import describe_block, read_block
 from dfslib.transfer.peer_session import PeerSession
 from dfslib.wire.messages import CopyOrder
+from dfslib.wire.stripes import LocatedStripe
 
 log = logging.getLogger("dfs.replication")
 T = TypeVar("T")
@@ -53,14 +55,16 @@ class Replication:
     """
 
     def __init__(
-        self, store: BlockStore, sync: VolumeSync, pool: ThreadPoolExecutor, peers: PeerSession, pace: Pace
-    ) -> None:
+        self, store: BlockStore, sync: VolumeSync, pool: ThreadPoolExecutor, peers: PeerSession, pace: Pace,
+        shards: ShardReader,
+    ) -> None:  # fmt: skip
         """Start with an empty queue. `pace` limits the rate of reads from peer datanodes."""
         self._store = store
         self._sync = sync
         self._pace = pace
         self._pool = pool
         self._peers = peers
+        self._shards = shards
         self._orders: asyncio.Queue[CopyOrder] = asyncio.Queue()
         self._known: set[int] = set()
         self._copied: dict[BlockId, int] = {}
@@ -150,6 +154,8 @@ class Replication:
 
         The checksum that a peer reports is not trusted, because it may be wrong.
         """
+        if order.stripe is not None:
+            return await self._rebuild(order, order.stripe)
         for turn in range(1, len(order.urls)):
             try:
                 return await self._fetch_from([*order.urls[turn - 1 :], *order.urls[: turn - 1]], order)
@@ -170,14 +176,22 @@ class Replication:
         described = await describe_block(self._peers, urls, block, order.crc32c)
         with self._store.writing(block) as intent:
             new = NewBlock(block, described.origins, described.crc32c, intent=intent)
-            await self._receive(new, urls, described.size)
+            await self._receive(new, read_block(self._peers, urls, block, 0, described.size), described.size)
 
-    async def _receive(self, new: NewBlock, urls: Sequence[str], block_bytes: int) -> None:
+    async def _rebuild(self, order: CopyOrder, located: LocatedStripe) -> None:
+        """Compute a shard from the rest of its stripe. It is stored only if it has the checksum in the order."""
+        block = BlockId(order.block)
+        intact, origins = await self._shards.find_intact(located)
+        with self._store.writing(block) as intent:
+            new = NewBlock(block, origins, order.crc32c, intent=intent)
+            await self._receive(new, self._shards.read(intact, block, 0, order.size), order.size)
+
+    async def _receive(self, new: NewBlock, source: AsyncIterator[bytes], block_bytes: int) -> None:
         writer = await self._in_thread(IncomingBlock, self._store, new, block_bytes)
         try:
             gathered: list[bytes] = []
             size = 0
-            async for piece in read_block(self._peers, urls, new.block, 0, block_bytes):
+            async for piece in source:
                 gathered.append(piece)
                 size += len(piece)
                 if size >= _GATHER_BYTES:

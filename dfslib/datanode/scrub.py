@@ -19,7 +19,6 @@ import msgspec
 from msgspec.structs import replace
 
 from dfslib.datanode.metrics import Metrics
-from dfslib.datanode.pacing import Pace
 from dfslib.datanode.store.block_check import new_buffer
 from dfslib.datanode.store.block_index import DIRECTORIES
 from dfslib.datanode.store.block_store import BlockStore
@@ -30,6 +29,7 @@ from dfslib.runtime.clocks import Clock
 from dfslib.runtime.disk import Disk
 from dfslib.runtime.executor import Executor
 from dfslib.runtime.logs import event, traceback_of
+from dfslib.runtime.pacing import Pace
 from dfslib.runtime.priority import lower_io_priority
 from dfslib.transfer.block_file import BadBlock
 from dfslib.wire.undecodable import UNDECODABLE

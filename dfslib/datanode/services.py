@@ -18,6 +18,7 @@ from dfslib.datanode.losses import Losses
 from dfslib.datanode.metrics import Metrics
 from dfslib.datanode.metrics_access import MetricsAccess
 from dfslib.datanode.namenode_client import NamenodeClient
+from dfslib.datanode.shard_reads import ShardReader
 from dfslib.datanode.store.block_store import BlockStore
 from dfslib.datanode.store.metadata_files import MetadataFiles
 from dfslib.datanode.store.standby_log import StandbyLog
@@ -42,6 +43,7 @@ class Services:
     """Runs blocking disk I/O."""
     peers: aiohttp.ClientSession
     block_client: BlockClient
+    shards: ShardReader
     namenode: NamenodeClient
     layouts: Layouts
     downloads: Downloads

@@ -30,3 +30,8 @@ class BlockIds:
         now = (self._clock() // 1_000_000) << _RANDOM_BITS | self._chance.getrandbits(_RANDOM_BITS)
         self._last = max(now, self._last + 1)
         return BlockId(self._last)
+
+
+def written_ns(block: BlockId) -> int:
+    """Return when a block's id was generated, in nanoseconds since the epoch."""
+    return (block >> _RANDOM_BITS) * 1_000_000

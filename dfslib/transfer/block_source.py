@@ -9,6 +9,7 @@ from collections import deque
 from collections.abc import AsyncGenerator, Awaitable, Callable, Iterator, Sequence
 from contextlib import aclosing
 from dataclasses import dataclass, field
+from functools import partial
 from itertools import groupby
 from typing import Final
 
@@ -32,6 +33,10 @@ _SPAN_BYTES: Final = 8 << 20
 _BLOCKS_AT_ONCE: Final = 4
 """The pieces of a fragmented range lie in hundreds of blocks, whose round trips would otherwise add up."""
 _CONTENT_RANGE: Final = re.compile(r"bytes (\d+)-(\d+)/(\d+)", re.ASCII)
+
+
+RangeReader = Callable[[int, int], AsyncGenerator[bytes, None]]
+"""Yields the bytes [start, end) of one block."""
 
 
 class PeerFailed(Exception):
@@ -117,17 +122,27 @@ async def read_pieces(
 
     `urls` returns the datanodes that hold a block, and is called once for each. Raises as `read_block`.
     """
+
+    async def reader(block: BlockId) -> RangeReader:
+        return partial(read_block, session, await urls(block), block, unreached=unreached)
+
+    return await read_pieces_from(reader, wanted)
+
+
+async def read_pieces_from(
+    reader: Callable[[BlockId], Awaitable[RangeReader]], wanted: Sequence[BlockRange]
+) -> list[bytes]:
+    """Like `read_pieces`, with a function that is called once for each block and returns its reader."""
     found: dict[BlockRange, bytes] = {}
     waiting = deque((block, list(groups)) for block, groups in groupby(_nearby(wanted), lambda near: near[0].block))
 
     async def read_waiting() -> None:
         while waiting:
             block, groups = waiting.popleft()
-            holders = await urls(block)
+            read = await reader(block)
             for near in groups:
                 start, end = near[0].start, max(one.end for one in near)
-                parts = read_block(session, holders, block, start, end, unreached=unreached)
-                data = b"".join([part async for part in parts])
+                data = b"".join([part async for part in read(start, end)])
                 found.update((one, data[one.start - start : one.end - start]) for one in near)
 
     try:

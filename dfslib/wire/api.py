@@ -15,6 +15,7 @@ import msgspec
 
 from dfslib.wire import balance, messages, routes, schedules, snapshots, trees
 from dfslib.wire.buckets import BucketBody, BucketsBody
+from dfslib.wire.erasure import ErasureBody, ErasurePolicyBody
 from dfslib.wire.events import CONTENT_TYPE
 from dfslib.wire.group import GroupBody
 from dfslib.wire.members import MembersBody
@@ -67,6 +68,7 @@ class Endpoint(NamedTuple):
 
 PARAMETERS: Final = {
     "after": Parameter("path", "start after this name; for events and restores, after this position"),
+    "after_s": Parameter("number", "encode data once it has been unchanged for this many seconds; by default 7 days"),
     "append": Parameter("flag", "append the upload to the file"),
     "archive": Parameter("text", "`tar`: download a directory recursively as one archive"),
     "at": Parameter("seconds", "use the newest snapshot that was taken by this time"),
@@ -81,7 +83,9 @@ PARAMETERS: Final = {
     "download": Parameter("flag", "make browsers save the file instead of displaying it"),
     "flush": Parameter("flag", "first apply recursive deletes, and the changes that mounts have queued"),
     "follow": Parameter("flag", "`false`: act on a symbolic link itself instead of its target"),
-    "force": Parameter("flag", "proceed even if metadata may be outdated, or blocks or files would be lost"),
+    "force": Parameter(
+        "flag", "proceed even if metadata may be outdated, redundancy would drop, or data would be lost"
+    ),
     "from": Parameter(
         "text", "the URL of the datanode whose metadata archive is restored, or the first snapshot to compare"
     ),
@@ -118,6 +122,7 @@ PARAMETERS: Final = {
     "xattrs": Parameter("flag", "include extended attributes"),
     "replication": Parameter("text", "replicas of each block: a number, `all`, or `default`"),
     "rights": Parameter("text", "`ro` to read, `rw` to read and write, `admin` for everything"),
+    "scheme": Parameter("text", "the numbers of data and parity shards, such as `4+2`; by default the widest possible"),
     "size": Parameter("number", "the size in bytes"),
     "sizes": Parameter("flag", "include the space that deleting each snapshot would free"),
     "snapshot": Parameter("text", "the name of a snapshot"),
@@ -132,6 +137,7 @@ _SNAPSHOTS: Final = f"{routes.SNAPSHOTS}/{{path}}"
 _SCHEDULES: Final = f"{routes.SCHEDULES}/{{path}}"
 _HISTORY: Final = f"{routes.HISTORY}/{{path}}"
 _PROJECT: Final = f"{routes.PROJECTS}/{{path}}"
+_ERASURE: Final = f"{routes.ERASURE}/{{path}}"
 _QUOTA: Final = f"{routes.QUOTAS}/{{path}}"
 _GET: Final = ("redirect", "follow", "limit", "after", "op", "download", "archive")
 _ATTR: Final = messages.AttrBody
@@ -341,6 +347,17 @@ ENDPOINTS: Final = (
     ),
     Endpoint(Who.ADMIN, "DELETE", _QUOTA, "Remove a project's quota", ProjectBody),
     Endpoint(Who.CLIENT, "GET", f"{routes.BROWSE}/{{path}}", "List a directory as HTML", "text/html"),
+    Endpoint(Who.WHOLE, "GET", _ERASURE, "Get the erasure coding policies and their progress", ErasureBody),
+    Endpoint(
+        Who.ADMIN,
+        "PUT",
+        _ERASURE,
+        "Erasure-code a directory's cold data, or change its policy",
+        ErasurePolicyBody,
+        ("scheme", "after_s", "force"),
+        statuses=_MADE,
+    ),
+    Endpoint(Who.ADMIN, "DELETE", _ERASURE, "Return a directory's data to replicas", statuses=(204,)),
     Endpoint(Who.CLIENT, "GET", routes.CLUSTER, "Get the status of the cluster and its datanodes", _CLUSTER),
     Endpoint(Who.CLIENT, "GET", routes.CLUSTER_DF, "Get used and free space", messages.DfBody),
     Endpoint(Who.WHOLE, "GET", routes.CLUSTER_BALANCE, "Get the rebalancing plan and progress", balance.BalanceBody),
@@ -531,6 +548,7 @@ DATANODE: Final = (
     Endpoint(Who.PASS, "GET", f"{_BLOCK}/{{part}}", "Read the range of a block that belongs to one file"),
     Endpoint(Who.NAMENODE, "DELETE", _BLOCK, "Delete a block"),
     Endpoint(Who.NAMENODE, "GET", routes.PROOFS, "Prove that blocks are stored here"),
+    Endpoint(Who.NAMENODE, "POST", routes.STRIPES, "Erasure-code a block and store its shards"),
     Endpoint(Who.NAMENODE, "POST", routes.SYNC, "Make all acknowledged blocks durable"),
     Endpoint(Who.NAMENODE, "GET", routes.METADATA, "List the files of the metadata archive"),
     Endpoint(Who.NAMENODE, "PUT", _COPY, "Store a file of the metadata archive"),

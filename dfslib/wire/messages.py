@@ -19,6 +19,7 @@ from dfslib.wire.given_keys import OwnKeyBody, ReadingKeyBody
 from dfslib.wire.group import GroupBody
 from dfslib.wire.health import ClusterHealthBody
 from dfslib.wire.members import ExportBody
+from dfslib.wire.stripes import LocatedStripe
 from dfslib.wire.undecodable import UNDECODABLE
 from dfslib.wire.versions import Version, VersionNumber
 
@@ -261,6 +262,8 @@ class DfBody(msgspec.Struct, frozen=True):
     directories: int
     nodes: int
     snapshot_bytes: int = 0
+    erasure_saved_bytes: int = 0
+    """The disk space that erasure-coded data takes less than its replicas would."""
 
 
 class ProblemBody(msgspec.Struct, frozen=True):
@@ -431,6 +434,8 @@ class CopyOrder(msgspec.Struct, frozen=True):
     size: int
     urls: list[str]
     crc32c: int | None = None
+    stripe: LocatedStripe | None = None
+    """If set, the block is a shard that must be computed from the others."""
 
 
 class HeartbeatAnswer(msgspec.Struct, frozen=True):
@@ -529,6 +534,8 @@ class LocateBody(msgspec.Struct, frozen=True):
     """Namenode to datanode: the URLs of the reachable datanodes that hold a block."""
 
     urls: list[str]
+    stripe: LocatedStripe | None = None
+    """Set for a shard that can be computed from the others."""
 
 
 class CopiesOfBlock(msgspec.Struct, frozen=True):
@@ -536,6 +543,7 @@ class CopiesOfBlock(msgspec.Struct, frozen=True):
 
     block: int
     urls: list[str]
+    stripe: LocatedStripe | None = None
 
 
 class CopiesBody(msgspec.Struct, frozen=True):

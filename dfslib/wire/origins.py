@@ -14,6 +14,8 @@ from dfslib.model import InodeId, Origin
 from dfslib.wire import routes
 from dfslib.wire.undecodable import UNDECODABLE
 
+_LABEL_BYTES: Final = 512
+"""A shard has the origins of its source, and one more that describes its stripe (stripes.py)."""
 _decode: Final = msgspec.msgpack.Decoder(list[Origin]).decode
 
 
@@ -30,7 +32,7 @@ def parse_origins(text: str | None) -> list[Origin]:
     """Decode the header, or return no origins if it is missing. Raises InvalidArgument."""
     if text is None:
         return []
-    if len(text) > routes.MAX_ORIGIN_BYTES * 4 // 3 + 4:
+    if len(text) > (routes.MAX_ORIGIN_BYTES + _LABEL_BYTES) * 4 // 3 + 4:
         raise InvalidArgument(f"{routes.HEADER_ORIGIN} has more than {routes.MAX_ORIGIN_BYTES} bytes")
     try:
         padded = text + "=" * (-len(text) % 4)  # both forms of base64url are in use

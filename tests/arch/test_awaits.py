@@ -22,6 +22,8 @@ EXCEPTIONS = {
     ("dfslib/mount/volumes/driver.py", "Driver.remove"): "the catalog removes only the definition that was seen",
     ("dfslib/namenode/log/raft/store.py", "Store._apply"): "its caller has the store's lock",
     ("dfslib/namenode/content/receive.py", "_Upload.write"): "only its request's task uses an upload",
+    ("dfslib/namenode/erasure/decoder.py", "Decoder.run_once"): "only one periodic task calls it",
+    ("dfslib/namenode/recovery/restore/lost_blocks.py", "Finder._recover_stripes"): "only one periodic task calls it",
     ("dfslib/namenode/history/measuring.py", "Meter.advance"): "it holds the meter's lock",
     ("dfslib/namenode/group/follower_disks.py", "FollowerDisks.steps_left"): "only one periodic task calls it",
     ("dfslib/namenode/schedules/own_disk.py", "OwnDisk.run_once"): "only one periodic task calls it",

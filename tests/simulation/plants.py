@@ -16,6 +16,7 @@ from dfslib.model import BlockId, InodeId, is_in_snapshot
 from dfslib.namenode.blocks.deferral import Deferral, _count_bytes, _Counted
 from dfslib.namenode.blocks.garbage import GarbageCollector
 from dfslib.namenode.blocks.in_flight import InFlight
+from dfslib.namenode.erasure.encoder import Encoder
 from dfslib.namenode.events.event_store import EventStore
 from dfslib.namenode.events.feed import Feed
 from dfslib.namenode.heartbeats import joining
@@ -279,12 +280,27 @@ def dropped_shadow() -> None:
     shadows.dissolve = lambda txn, ino, limit, key=b"", heir=None: dissolve(txn, ino, limit)
 
 
+def early_drop() -> None:
+    """The replicas of a block are deleted when its encoding begins, before the shards are durable and committed."""
+    write_shards = Encoder._write_shards
+
+    async def drop_first(encoder: Encoder, block: BlockId, record: records.BlockRecord, *rest: Any) -> Any:
+        writing = asyncio.ensure_future(write_shards(encoder, block, record, *rest))
+        await asyncio.wait([writing], timeout=0.005)  # by then the datanode has read its replica
+        for node in encoder._holders(record):
+            await encoder._ports.session.delete(f"{node.url.rstrip('/')}/blocks/{block:016x}")
+        return await writing
+
+    Encoder._write_shards = drop_first  # type: ignore[method-assign,assignment]
+
+
 PLANTS: Final[dict[str, Callable[[], None]]] = {
     "cached-record": cached_record,
     "discarded-conflicts": discarded_conflicts,
     "dropped-push": dropped_push,
     "dropped-shadow": dropped_shadow,
     "early-answer": early_answer,
+    "early-drop": early_drop,
     "early-fence": early_fence,
     "early-grant": early_grant,
     "early-opening": early_opening,

@@ -13,6 +13,7 @@ from tests.simulation.clients import Broken, HttpFiles, MountFiles, Unknown
 from tests.simulation.cluster import Cluster, Mount, World
 from tests.simulation.contents import change_contents
 from tests.simulation.copies import Copies
+from tests.simulation.erasure import code_cold_data
 from tests.simulation.failed_syncs import fail_syncs
 from tests.simulation.faults import Faults
 from tests.simulation.grants import read_after_grants
@@ -168,6 +169,7 @@ TRIALS: Final[dict[str, Callable[[Simulation], Awaitable[None]]]] = {
     "members": harm_members,
     "sharing": share_blocks,
     "capacity": change_capacity,
+    "erasure": code_cold_data,
     "snapshots": keep_snapshots,
 }
 """What a seed may be spent on: all of a trial, that with a group of namenodes, its turns of three mounts alone, or

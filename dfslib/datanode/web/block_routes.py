@@ -131,8 +131,12 @@ async def _describe(services: Services, block: BlockId, local: bool) -> BlockDes
     except (NotFound, BadBlock):
         if local:
             raise NotFound(f"block {format_block(block)} is not on this datanode") from None
-    urls = await services.namenode.locate(block)
-    if not urls:
+    located = await services.namenode.locate(block)
+    if located.stripe is not None:  # its holder may hang, and the stripe says enough
+        stripe = located.stripe.stripe
+        index = stripe.shards.index(block)
+        return BlockDescription(stripe.size_of(index), stripe.sums[index])
+    if not (urls := located.urls):
         raise NotFound(f"block {format_block(block)} is lost: no datanode has a replica")
     return await describe_block(services.peers, urls, block)
 

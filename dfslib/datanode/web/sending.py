@@ -28,7 +28,7 @@ from dfslib.errors import DfsError, NotEnoughDatanodes, NotFound
 from dfslib.model import BlockId, format_block
 from dfslib.runtime.logs import event
 from dfslib.transfer.block_file import BadBlock
-from dfslib.transfer.block_source import read_block, read_pieces
+from dfslib.transfer.block_source import RangeReader, read_block, read_pieces_from
 from dfslib.transfer.open_block import OpenBlock
 from dfslib.wire.reads import BlockRange
 
@@ -96,8 +96,7 @@ class Sender:
         found = dict(zip(wanted, local, strict=True))
         remote = {at: one for at, one in wanted.items() if found[at] is None and one.block not in self._store}
         if remote and self._from_peers:
-            peers, ranges = self._services.peers, list(remote.values())
-            fetched = await read_pieces(peers, self._locate, ranges, unreached=NotEnoughDatanodes)
+            fetched = await read_pieces_from(self._locate, list(remote.values()))
             found.update(zip(remote, fetched, strict=True))
         return [found.get(at) or await self._read_piece(piece) for at, piece in enumerate(pieces)]
 
@@ -137,12 +136,14 @@ class Sender:
     async def _from_peer(self, block: BlockId, start: int, end: int, reason: Exception) -> AsyncGenerator[bytes, None]:
         if not self._from_peers:
             raise NotFound(f"block {format_block(block)} is not on this datanode: {reason}")
-        urls = await self._locate(block)
-        return read_block(self._services.peers, urls, block, start, end, unreached=NotEnoughDatanodes)
+        return (await self._locate(block))(start, end)
 
-    async def _locate(self, block: BlockId) -> list[str]:
+    async def _locate(self, block: BlockId) -> RangeReader:
         self._services.metrics.peer_reads.inc()
-        return await self._services.namenode.locate(block)
+        located = await self._services.namenode.locate(block)
+        if located.stripe is not None:
+            return partial(self._services.shards.read, located.stripe, block)
+        return partial(read_block, self._services.peers, located.urls, block, unreached=NotEnoughDatanodes)
 
     async def send(
         self,

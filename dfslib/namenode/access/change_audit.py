@@ -15,7 +15,7 @@ from dfslib.namenode.access.known_names import KnownNames
 from dfslib.namenode.metadata.engine import ReadTxn, Txn
 from dfslib.namenode.namespace.tokens import find_token
 from dfslib.namenode.objects.changes import ObjectOperation
-from dfslib.namenode.operations import attributes, contents, names, projects, snapshots, uploads
+from dfslib.namenode.operations import attributes, contents, erasure, names, projects, snapshots, uploads
 from dfslib.namenode.operations.context import Context
 from dfslib.namenode.operations.mount_requests import Follow
 from dfslib.namenode.operations.operation import Done, Operation, Query
@@ -148,6 +148,11 @@ class _Recorded(Operation, frozen=True):
                 return {"action": "snapshot", "path": path(inode), "name": _text(name)}
             case snapshots.DeleteSnapshot(target, name):
                 return {"action": "delete-snapshot", "path": _text(target.raw), "name": _text(name)}
+            case erasure.EnableErasure(inode, scheme, after_s, force):
+                asked = {"scheme": str(scheme or "default"), "after_s": after_s, "force": force}
+                return {"action": "ec-enable", "path": path(inode), **asked}
+            case erasure.DisableErasure(inode):
+                return {"action": "ec-disable", "path": path(inode)}
             case schedule.SetSchedule(inode, kept):
                 return {"action": "schedule", "path": path(inode), **{kind.value: n for kind, n in kept.items()}}
             case schedule.RemoveSchedule(target):

@@ -27,6 +27,7 @@ _PATHS_OF_BROWSERS: Final = (
     routes.RANGES,
     routes.SNAPSHOTS,
     routes.SCHEDULES,
+    routes.ERASURE,
     routes.HISTORY,
     routes.PROJECTS,
     routes.QUOTAS,

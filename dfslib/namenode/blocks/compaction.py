@@ -104,6 +104,16 @@ class Compaction:
                         sweep.postpone()
                 budget_bytes -= max(_EXAMINED_BYTES, plan.size)
 
+    async def pack(self, pieces: list[UsedPiece], copies: int) -> BlockId | None:
+        """Merge pieces of small blocks into a new block, and return its id. Return None if that must wait."""
+        async with self._lock:
+            found = self._engine.read(lambda txn: {one.block: records.find_block(txn, one.block) for one in pieces})
+            nodes = {block: record.nodes for block, record in found.items() if record is not None and record.live}
+            size = sum(piece.size for piece in pieces)
+            if len(nodes) < len(found) or not self._writer.can_afford_move(copies, size, set(nodes.values())):
+                return None
+            return await self._rewrite(_Batch(pieces, nodes, copies))
+
     async def _carry_out(self, plan: fragments.Plan) -> bool:
         """Rewrite a window. Return False if that failed, or must wait for datanodes or free space."""
         wanted = [self._writer.copies(attr.replication) for attr in (plan.file, *plan.clones)]
@@ -112,7 +122,7 @@ class Compaction:
         holders = set(nodes.values())
         if not (all(map(self._urls, holders)) and self._writer.can_afford_move(copies, plan.size, holders)):
             return False
-        return await self._rewrite(_Batch(plan.pieces, nodes, copies, plan.within))
+        return await self._rewrite(_Batch(plan.pieces, nodes, copies, plan.within)) is not None
 
     def _choose_sparse(self, room: int, txn: ReadTxn) -> _Batch:
         """Choose as many sparse blocks with the same replication factor as fit in one batch.
@@ -164,17 +174,17 @@ class Compaction:
             chunks.pop()
         return _Batch(chosen, {piece.block: records.used_block(txn, piece.block).nodes for piece in chosen}, copies)
 
-    async def _rewrite(self, batch: _Batch) -> bool:
-        """Move a batch into a new block. Return False if it was empty or the move failed."""
+    async def _rewrite(self, batch: _Batch) -> BlockId | None:
+        """Move a batch into a new block and return its id, or None if it was empty or the move failed."""
         if not batch.pieces:
-            return False
+            return None
         try:
             ref = await self._mover.move(batch.pieces, await self._read(batch), batch.copies, within=batch.within)
         except DfsError as error:
             log.warning(event("compaction postponed", error=error))
-            return False
+            return None
         log.info(event("blocks compacted", old=len(batch.nodes), new=f"{ref.block:x}", bytes=ref.size))
-        return True
+        return ref.block
 
     async def _read(self, batch: _Batch) -> bytes:
         async def urls(block: BlockId) -> list[str]:

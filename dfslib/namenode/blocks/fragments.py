@@ -56,7 +56,7 @@ class Policy(NamedTuple):
 
 
 AT_REST: Final = Policy(True, 256 << 10, extents.is_wasteful, 32 * _WINDOW_BYTES, 0)
-BUSY: Final = Policy(False, 16 << 10, extents.is_sparse, _WINDOW_BYTES, 150)
+BUSY: Final = Policy(False, 16 << 10, attrgetter("is_sparse"), _WINDOW_BYTES, 150)
 """A file that is being written will be fragmented again, so only its worst ranges are rewritten, and slowly."""
 
 

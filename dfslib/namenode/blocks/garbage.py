@@ -17,7 +17,7 @@ from dfslib.namenode.blocks.in_flight import InFlight
 from dfslib.namenode.blocks.reclaiming import Reclaimable
 from dfslib.namenode.membership.orders import Orders
 from dfslib.namenode.metadata.engine import MetadataEngine, ReadTxn, Txn
-from dfslib.namenode.namespace import holders, keys, records
+from dfslib.namenode.namespace import holders, keys, records, stripes
 from dfslib.namenode.namespace.unlink import closed_orphans, free_orphans, reap
 from dfslib.namenode.operations.once import KEEP_S, expire
 from dfslib.runtime.clocks import Clocks
@@ -115,7 +115,11 @@ class GarbageCollector:
         collected: list[Garbage] = []
         for block in blocks:
             record = records.find_block(txn, block)
-            if record is not None and record.live == 0 and block not in self._in_flight:
+            if record is None or record.live or block in self._in_flight:
+                continue
+            if record.stripe:
+                collected += [Garbage(shard, its.nodes) for shard, its in stripes.collect_shard(txn, block, record)]
+            else:
                 holders.delete_block(txn, block, record)
                 collected.append(Garbage(block, record.nodes))
         return collected

@@ -19,6 +19,7 @@ from dfslib.model import REPLICATION_ALL, BlockId, BlockRef, Extent, InodeId, No
 from dfslib.namenode.metadata.engine import MetadataEngine, ReadTxn, Txn
 from dfslib.namenode.namespace import extents, records
 from dfslib.namenode.namespace.content import Range
+from dfslib.wire.stripes import Stripe
 
 MOVING: Final = object()
 """Marks a move's transaction for watchers of the engine: it changes no file's content."""
@@ -189,6 +190,30 @@ def _repoint(
                     old = extents.in_pages(pages)
                     if (new := extents.join(list(map(moved, extents.split_at(old, edges))))) != old:
                         yield extents.Edit(ino, pages, new)
+
+    extents.store_moved(txn, edits())
+
+
+def move_to_shards(txn: Txn, stripe: Stripe, indexes: Iterable[int]) -> None:
+    """Point every extent of a stripe's source at the data shards with these indexes, which must have records."""
+    shards, step = {index: stripe.shards[index] for index in indexes}, stripe.shard_bytes
+
+    def moved(extent: Extent) -> Iterator[Extent]:
+        if extent.block != stripe.source:
+            yield extent
+            return
+        at, end = extent.block_offset, extent.block_offset + extent.length
+        while at < end:
+            index, within = divmod(at, step)
+            length = min(end - at, step - within)
+            block, start = (shards[index], within) if index in shards else (stripe.source, at)
+            yield Extent(extent.offset + at - extent.block_offset, length, block, start)
+            at += length
+
+    def edits() -> Iterator[extents.Edit]:
+        for ino, places in groupby(sorted(records.find_references(txn, [stripe.source])), itemgetter(0)):
+            for pages in extents.page_runs(txn, ino, ((page, page + 1) for _, page in places)):
+                yield extents.Edit(ino, pages, [new for old in extents.in_pages(pages) for new in moved(old)])
 
     extents.store_moved(txn, edits())
 

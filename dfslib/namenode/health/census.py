@@ -17,13 +17,15 @@ from functools import partial
 from itertools import islice
 from typing import Final, NamedTuple
 
-from dfslib.model import REPLICATION_ALL, NodeId
+from dfslib.model import REPLICATION_ALL, BlockId, NodeId
 from dfslib.namenode.health.facts import BlockCounts
 from dfslib.namenode.membership.registry import NodeState, Registry
 from dfslib.namenode.metadata.engine import MetadataEngine, ReadTxn, prefix_end
-from dfslib.namenode.namespace import holders, keys, records
+from dfslib.namenode.namespace import holders, keys, records, stripes
 from dfslib.namenode.namespace.copies import wanted_copies
-from dfslib.namenode.repair.domains import Groups, group, is_crowded, only_shrinks
+from dfslib.namenode.namespace.records import BlockRecord
+from dfslib.namenode.repair import shards
+from dfslib.namenode.repair.domains import Groups, by_node, group, is_crowded, only_shrinks
 
 _STEP_S: Final = 0.003
 _STEP_KEYS: Final = 2000
@@ -80,11 +82,13 @@ class _Pass:
         """For each key range still to scan: its prefix, the datanode whose blocks it lists, and the next key."""
         self._unavailable = self._lost = self._misplaced = 0
         self._short: Counter[tuple[int, int]] = Counter()
+        self._missing_shards: Counter[tuple[int, int]] = Counter()
         self.spent_s = 0.0
 
     @property
     def counts(self) -> BlockCounts:
-        return BlockCounts(self._unavailable, self._lost, dict(self._short), not self._ranges, self._misplaced)
+        short, missing = dict(self._short), dict(self._missing_shards)
+        return BlockCounts(self._unavailable, self._lost, short, not self._ranges, self._misplaced, missing)
 
     def step(self, monotonic: Callable[[], float], txn: ReadTxn) -> None:
         began_s = monotonic()
@@ -108,6 +112,9 @@ class _Pass:
         )
         if is_indexed and min(away, default=None) != number:
             return
+        if record.stripe:
+            self._count_shard(txn, block, record)
+            return
         if reach.readable.isdisjoint(record.nodes):
             self._unavailable += 1
             self._lost += reach.known.isdisjoint(record.nodes)
@@ -119,9 +126,20 @@ class _Pass:
         elif reach.domains and is_crowded(record.nodes, asked, reach.domains):
             self._misplaced += 1
 
+    def _count_shard(self, txn: ReadTxn, block: BlockId, record: BlockRecord) -> None:
+        reach, stripe = self._reach, stripes.get_shards(txn, record.stripe)
+        if not reach.readable.isdisjoint(record.nodes):
+            state = shards.read_shard(txn, block, record)
+            self._misplaced += state is not None and shards.is_crowded(state, by_node(reach.expected, reach.domains))
+        elif (spare := stripe.count_on(reach.readable) - stripe.stripe.data) >= 0:
+            self._missing_shards[spare, len(stripe.records)] += 1
+        elif record.live:
+            self._unavailable += 1
+            self._lost += reach.known.isdisjoint(record.nodes) and not stripe.is_readable_from(reach.known)
+
 
 def _severity(counts: BlockCounts) -> tuple[int, bool, bool]:
-    return counts.unavailable, bool(counts.short), bool(counts.misplaced)
+    return counts.unavailable, bool(counts.short or counts.missing_shards), bool(counts.misplaced)
 
 
 class Census:

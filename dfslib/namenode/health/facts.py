@@ -18,6 +18,7 @@ class BlockCounts(NamedTuple):
     `short`: the other blocks, counted by (replicas that can be read, replicas wanted).
     `is_complete`: False until the first count since a datanode came or went has ended; the numbers are lower bounds.
     `misplaced`: blocks with enough replicas in too few failure domains.
+    `missing_shards`: unreachable shards that can be computed, counted by (shards to spare, shards in the stripe).
     """
 
     unavailable: int = 0
@@ -25,6 +26,7 @@ class BlockCounts(NamedTuple):
     short: Mapping[tuple[int, int], int] = MappingProxyType({})
     is_complete: bool = True
     misplaced: int = 0
+    missing_shards: Mapping[tuple[int, int], int] = MappingProxyType({})
 
     @property
     def under_replicated(self) -> int:
@@ -79,3 +81,5 @@ class Facts(NamedTuple):
     skews: Sequence[Skew] = ()
     projects: Sequence[ProjectBody] = ()
     snapshots: Snapshots = Snapshots()
+    erasure_bytes: Mapping[str, int] = MappingProxyType({})
+    """The bytes that are `encoded`, `waiting` for that or `decoding`, and the disk space `saved`."""

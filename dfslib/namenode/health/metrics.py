@@ -43,8 +43,14 @@ def health_metrics(facts: Facts) -> list[GaugeMetricFamily]:
         ("unavailable", "Blocks without a replica on a reachable datanode", facts.blocks.unavailable),
         ("under_replicated", "Readable blocks with too few reachable replicas", facts.blocks.under_replicated),
         ("misplaced", "Blocks with replicas in too few failure domains", facts.blocks.misplaced),
+        ("missing_shards", "Unreachable shards that can be computed", sum(facts.blocks.missing_shards.values())),
     )
     found += _snapshot_metrics(facts)
+    found.append(
+        GaugeMetricFamily("dfs_erasure_bytes", "Erasure-coded data by state, and the space saved", labels=["state"])
+    )
+    for state, size in facts.erasure_bytes.items():
+        found[-1].add_metric([state], size)
     return [*found, *(GaugeMetricFamily(f"dfs_blocks_{name}", text, value=n) for name, text, n in counts)]
 
 

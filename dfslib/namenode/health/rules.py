@@ -142,6 +142,20 @@ def _replicas(facts: Facts) -> _Findings:
             f"{_readability(blocks)} {risk}",
             _repair_outlook(facts),
         )
+    if blocks.missing_shards:
+        spare = min(blocks.missing_shards)[0]
+        risk = (
+            f"The data survives {_count(spare, 'more disk failure')}."
+            if spare
+            else "One more disk failure can lose data."
+        )
+        yield FindingBody(
+            "shards_missing",
+            DEGRADED,
+            f"{_count(sum(blocks.missing_shards.values()), 'shard')} of erasure-coded data cannot be reached.",
+            f"{_readability(blocks)} Reads of these shards are slower. {risk}",
+            _rebuild_outlook(facts),
+        )
     if misplaced := blocks.misplaced:
         yield FindingBody(
             "blocks_misplaced",
@@ -163,6 +177,17 @@ def _repair_outlook(facts: Facts) -> str:
         return "Start the unreachable datanodes. Otherwise repair begins when they count as dead (DFS_DEAD_AFTER)."
     if max(wanted for _, wanted in short) > sum(node.writable for node in nodes):
         return "Too few datanodes have free space: add one, free space, or ask for fewer replicas with `dfs setrep`."
+    return "Repair starts automatically. If the number does not fall, see the namenode's log."
+
+
+def _rebuild_outlook(facts: Facts) -> str:
+    repair, nodes = facts.cluster.repair, facts.cluster.nodes
+    if repair.waiting or repair.running:
+        return "Wait: repair is running."
+    if any(node.state == "suspect" for node in nodes):
+        return "Start the unreachable datanodes. Otherwise repair begins when they count as dead (DFS_DEAD_AFTER)."
+    if (width := max(width for _, width in facts.blocks.missing_shards)) > sum(node.writable for node in nodes):
+        return f"The shards need {width} datanodes with free space: add one, free space, or run `dfs ec disable`."
     return "Repair starts automatically. If the number does not fall, see the namenode's log."
 
 

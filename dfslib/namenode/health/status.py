@@ -10,7 +10,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from dfslib.model import InodeId, NodeId, format_block, is_in_snapshot
+from dfslib.model import BlockId, InodeId, NodeId, format_block, is_in_snapshot
 from dfslib.namenode.blocks.capacity import Space, storable
 from dfslib.namenode.blocks.held_space import HeldSpace
 from dfslib.namenode.blocks.placement import is_misplaced
@@ -21,14 +21,15 @@ from dfslib.namenode.history.check import check
 from dfslib.namenode.history.locating import describe_shadow
 from dfslib.namenode.membership.registry import Registry
 from dfslib.namenode.metadata.engine import MetadataEngine, ReadTxn
-from dfslib.namenode.namespace import keys, records
+from dfslib.namenode.namespace import keys, records, stripes
 from dfslib.namenode.namespace.copies import wanted_copies
 from dfslib.namenode.namespace.exports import scan_exports
 from dfslib.namenode.namespace.lookup import path_of
-from dfslib.namenode.namespace.records import Totals
+from dfslib.namenode.namespace.records import BlockRecord, Totals
 from dfslib.namenode.recovery.standby import Standby
 from dfslib.namenode.recovery.startup.lifecycle import Recovery
 from dfslib.namenode.recovery.startup.verifier import Verifier
+from dfslib.namenode.repair.shards import is_crowded, read_shard
 from dfslib.namenode.repair.worker import Repair
 from dfslib.version import VERSION
 from dfslib.wire import routes
@@ -59,6 +60,7 @@ class ClusterStatus:
         group: Callable[[], GroupBody],
         metadata_only_bytes: Callable[[], int | None],
         held: HeldSpace,
+        erasure_saved_bytes: Callable[[], int],
         *,
         relies_on_own_disk: bool,
     ) -> None:
@@ -72,6 +74,7 @@ class ClusterStatus:
         self._relies_on_own_disk = relies_on_own_disk
         self._metadata_only_bytes = metadata_only_bytes
         self._held = held
+        self._erasure_saved_bytes = erasure_saved_bytes
         self._needs_token = needs_token
         self._exporters = exporters
         self._group = group
@@ -185,6 +188,7 @@ class ClusterStatus:
             files=totals.files,
             directories=totals.directories,
             nodes=len(alive),
+            erasure_saved_bytes=self._erasure_saved_bytes(),
             snapshot_bytes=self._held.snapshot_bytes,
         )
 
@@ -227,6 +231,9 @@ class ClusterStatus:
                 continue
             asked = wanted_copies(txn, block, self._replication)
             copies, wanted = reach.replicas(record.nodes, asked)
+            if record.stripe and (asked == 1 or not copies):
+                yield _shard_problems(txn, block, record, reach, domains)
+                continue
             placed = [domains[node] for node in record.nodes if node in domains]
             if copies >= wanted and not is_misplaced(placed, asked, available):
                 yield []
@@ -246,6 +253,29 @@ class ClusterStatus:
             else:
                 kind, detail = "lost", "no datanode has a good replica; damaged ones are kept in quarantine"
             yield [ProblemBody(kind, ino, detail, format_block(block), copies, wanted) for ino in users or [""]]
+
+
+def _shard_problems(
+    txn: ReadTxn, block: BlockId, record: BlockRecord, reach: Reach, domains: dict[NodeId, str]
+) -> list[ProblemBody]:
+    """Return a shard's problems. `copies` and `wanted` count its stripe's shards; `copies` is 0 if it is lost."""
+    shards, state = stripes.get_shards(txn, record.stripe), read_shard(txn, block, record)
+    scheme, count = shards.stripe.scheme, shards.count_on(reach.readable)
+    if not reach.readable.isdisjoint(record.nodes):
+        if state is None or not is_crowded(state, domains):
+            return []
+        kind, detail = "misplaced", f"this shard of a {scheme} stripe shares a failure domain with another"
+    elif count >= scheme.data or not record.live:
+        kind, detail = (
+            "missing copies",
+            f"{count} of the {scheme.width} shards of a {scheme} stripe are on live datanodes",
+        )
+    else:
+        detail = f"only {count} shards of a {scheme} stripe are on live datanodes; it needs {scheme.data}"
+        users = records.scan_users(txn, block)
+        return [ProblemBody("lost", str(ino), detail, format_block(block), 0, scheme.width) for ino in users]
+    user = next((str(ino) for one in (block, *shards.stripe.shards) for ino in records.scan_users(txn, one)), "")
+    return [ProblemBody(kind, user, detail, format_block(block), count, scheme.width)]
 
 
 def _seconds(time_ns: int | None) -> float | None:

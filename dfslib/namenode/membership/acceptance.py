@@ -28,7 +28,7 @@ from dfslib.namenode.membership.orders import Orders
 from dfslib.namenode.membership.registry import Registry
 from dfslib.namenode.membership.trust import Signed, Trust
 from dfslib.namenode.metadata.engine import MetadataEngine, ReadTxn, Txn
-from dfslib.namenode.namespace import holders, keys, records
+from dfslib.namenode.namespace import holders, keys, records, stripes
 from dfslib.namenode.namespace.approvals import (
     ApprovalRecord,
     ApprovalState,
@@ -292,7 +292,7 @@ class Acceptance:
         self._orders.forget(node)
 
     def _count_sole_replicas(self, txn: ReadTxn, node: NodeId) -> int:
-        """Count the blocks in use that have no replica on another readable datanode."""
+        """Count the blocks in use that cannot be read or computed from the other readable datanodes."""
         reachable = {other.id for other in self._registry.readable(self._monotonic())} - {node}
         index = holders.find_index(txn)
         if index is not None and index.is_kept:
@@ -302,7 +302,8 @@ class Acceptance:
         count = 0
         for _, record in held:
             if record is not None and record.wants_copies and reachable.isdisjoint(record.nodes):
-                count += 1
+                shards = stripes.shards_of(txn, record)
+                count += shards is None or not shards.is_readable_from(reachable)
                 if count == _SOLE_REPLICAS_COUNTED:
                     break
         return count

@@ -1,4 +1,7 @@
-"""The number of replicas that a block needs: the highest replication among the files that use it."""
+"""The number of replicas that a block needs: the highest replication among the files that use it.
+
+A shard needs only one, because its stripe protects it.
+"""
 
 from __future__ import annotations
 
@@ -6,12 +9,15 @@ from collections.abc import Collection
 
 from dfslib.model import REPLICATION_ALL, REPLICATION_DEFAULT, BlockId, NodeId
 from dfslib.namenode.metadata.engine import ReadTxn
-from dfslib.namenode.namespace import records
+from dfslib.namenode.namespace import records, stripes
 
 
 def wanted_copies(txn: ReadTxn, block: BlockId, default: int) -> int:
     """Return the block's replica target, or REPLICATION_ALL. `default` applies to files without their own setting."""
     wanted = 1
+    record = records.find_block(txn, block)
+    if record is not None and record.stripe and not stripes.get_stripe(txn, record.stripe).is_decoding:
+        return wanted
     for ino in records.scan_users(txn, block):
         attr = records.find_attr(txn, ino)
         asked = attr.replication if attr else REPLICATION_DEFAULT

@@ -210,17 +210,9 @@ def bytes_by_block(extents: Sequence[Extent]) -> dict[BlockId, int]:
     return total
 
 
-def is_sparse(record: BlockRecord) -> bool:
-    """Return whether a block is in use but less than half live, and so worth compacting.
-
-    A deferred block never counts, because it will be rewritten anyway.
-    """
-    return not record.deferred and 0 < record.live * 2 < record.size
-
-
 def is_wasteful(record: BlockRecord) -> bool:
     """Return whether more than an eighth of a block that is in use is not live."""
-    return not record.deferred and 0 < record.live * 8 < record.size * 7
+    return not (record.deferred or record.stripe) and 0 < record.live * 8 < record.size * 7
 
 
 def _splice(extents: list[Extent], start: int, end: int, new: list[Extent]) -> None:
@@ -338,8 +330,8 @@ def _add_live(txn: Txn, block: BlockId, record: BlockRecord, change: int) -> Blo
         records.put_state(txn, keys.garbage(block))
     elif record.live == 0:
         txn.delete(keys.garbage(block))
-    if is_sparse(changed) != is_sparse(record):
-        if is_sparse(changed):
+    if changed.is_sparse != record.is_sparse:
+        if changed.is_sparse:
             records.put_state(txn, keys.sparse(block))
         else:
             txn.delete(keys.sparse(block))

@@ -20,6 +20,8 @@ have entries.
 | `h` node block      | (empty)         | present exactly if the block's record lists the datanode (holders.py) |
 | `u` replicas block  | commit number   | repair queue; the block is in use and has this many holders |
 | `p` block           | (empty)         | replaces `u` if the block has enough replicas in too few failure domains |
+| `Es` stripe         | StripeRecord    | present exactly if its shards' records name it (stripes.py) |
+| `Ep` ino            | Policy          | a directory's erasure coding policy; it may be gone (erasure_policy.py) |
 | `x` ino name        | bytes           | an extended attribute, unless it is in Attr (xattr.py); the inode exists |
 | `n` node            | NodeRecord      | a datanode that has joined |
 | `a` node            | AdmittedRecord  | that datanode's most recently admitted process |
@@ -68,6 +70,9 @@ have entries.
 | `sk` `index`        | IndexRecord     | how complete `h`, `p` and `u` are |
 | `sk` `reading`      | GenerationRecord | the generation of the read key that datanodes share |
 | `sk` `lineage`, `runs` | private      | the engine's hash chain and timelines (hash_chain.py) |
+
+A shard of a stripe needs a replica even without live bytes, is never in `sc`, and leaves `sg` without being deleted
+while another shard is in use.
 
 A shadow file has `i`, `e`, `f` and `r` keys like an orphan, but no `so` key, and it is not counted in the totals. Its
 `parent` is the file whose old bytes it holds.
@@ -120,6 +125,8 @@ REFERENCES: Final = b"r"
 HOLDINGS: Final = b"h"
 MISPLACED: Final = b"p"
 UNSETTLED: Final = b"u"
+STRIPES: Final = b"Es"
+ERASURE_POLICIES: Final = b"Ep"
 XATTRS: Final = b"x"
 NODES: Final = b"n"
 ADMITTED: Final = b"a"
@@ -288,6 +295,14 @@ def misplaced(block_id: BlockId) -> bytes:
 def last_number(key: bytes) -> BlockId:
     """Return the number at the end of a key, such as the block id in `b`, `h`, `p` and `u`."""
     return BlockId(_NUMBER.unpack_from(key, len(key) - _NUMBER.size)[0])
+
+
+def stripe(stripe_id: int) -> bytes:
+    return _STATE.pack(STRIPES, stripe_id)
+
+
+def erasure_policy(directory: InodeId) -> bytes:
+    return _STATE.pack(ERASURE_POLICIES, directory)
 
 
 def xattr(ino: InodeId, name: bytes) -> bytes:

@@ -44,7 +44,7 @@ class BlockRecord(msgspec.Struct, frozen=True, array_like=True):
     """A block's size, checksum, live bytes and holders. Change it only through holders.py.
 
     `nodes` lists the datanodes known to hold it durably. If `deferred`, its data is in the metadata store instead
-    (deferred.py).
+    (deferred.py). `stripe` is the id of the stripe that it is a shard of, or 0 (stripes.py).
     """
 
     size: int
@@ -52,11 +52,20 @@ class BlockRecord(msgspec.Struct, frozen=True, array_like=True):
     live: int
     nodes: tuple[NodeId, ...]
     deferred: bool = False
+    stripe: int = 0
 
     @property
     def wants_copies(self) -> bool:
-        """Whether the block needs replicas on datanodes: it is in use and not deferred."""
-        return self.live > 0 and not self.deferred
+        """Whether the block needs replicas on datanodes: it is a shard, or in use and not deferred."""
+        return (self.live > 0 and not self.deferred) or self.stripe != 0
+
+    @property
+    def is_sparse(self) -> bool:
+        """Whether the block is in use but less than half live, and so worth compacting.
+
+        A deferred block will be rewritten anyway, and emptying a shard frees nothing.
+        """
+        return not (self.deferred or self.stripe) and 0 < self.live * 2 < self.size
 
 
 class ClusterRecord(msgspec.Struct, frozen=True, array_like=True):

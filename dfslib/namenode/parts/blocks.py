@@ -16,8 +16,12 @@ from dfslib.namenode.blocks.in_flight import InFlight
 from dfslib.namenode.blocks.moving import Mover
 from dfslib.namenode.blocks.unsynced import Unsynced
 from dfslib.namenode.blocks.write import BlockWriter
+from dfslib.namenode.erasure.decoder import Decoder
+from dfslib.namenode.erasure.encoder import Encoder, EncoderPorts
+from dfslib.namenode.erasure.survey import ErasureSurvey
 from dfslib.namenode.health.status import ClusterStatus
 from dfslib.namenode.history.measuring import Meter
+from dfslib.namenode.http.erasure import ErasureState
 from dfslib.namenode.membership.deaths import Deaths
 from dfslib.namenode.membership.orders import Orders
 from dfslib.namenode.namespace.copies import wanted_copies
@@ -32,6 +36,7 @@ from dfslib.namenode.repair.survey import Survey
 from dfslib.namenode.repair.throttle import Throttle
 from dfslib.namenode.repair.worker import Repair
 from dfslib.runtime.ids import BlockIds
+from dfslib.runtime.pacing import Pace
 from dfslib.transfer import proofs
 from dfslib.wire.group import GroupBody
 
@@ -44,6 +49,7 @@ _REPAIR_EVERY_S: Final = 0.5
 _SURPLUS_EVERY_S: Final = 0.5
 _SURVEY_EVERY_S: Final = 1
 _BALANCE_EVERY_S: Final = 1
+_ERASURE_EVERY_S: Final = 1
 _DEATHS_EVERY_S: Final = 1
 _DEFER_S: Final = 1
 """How often the deferred small writes of mounts are moved to datanodes, as one batch."""
@@ -141,6 +147,7 @@ class Blocks:
             self.repair.copy_urgently,
             lacks,
         )
+        stripe_survey = ErasureSurvey(engine, registry, default, context.ports.clock)
         self.status: Final = ClusterStatus(
             engine,
             recovery,
@@ -156,6 +163,7 @@ class Blocks:
             group,
             lambda: self.deferral.metadata_only_bytes,
             self.writer.held,
+            lambda: stripe_survey.last.saved_bytes,
             relies_on_own_disk=context.relies_on_own_disk,
         )
 
@@ -179,7 +187,20 @@ class Blocks:
         space = snapshot_space.SnapshotSpace(
             engine, registry, self.writer, self.meter, monotonic_s, lambda: recovery.safe_mode.held
         )
+        rate = context.settings["DFS_EC_RATE"]
+        pace = Pace(rate, monotonic_s)
+        ports = EncoderPorts(
+            session, registry, self.in_flight, self.writer, compaction, new_id, trust.writing, monotonic_s, chance
+        )
+        encoder = Encoder(engine, stripe_survey, ports, pace, default, obstacle)
+        decoder = Decoder(engine, stripe_survey, self.repair, pace, default, monotonic_s)
+        self.erasure: Final = ErasureState(
+            stripe_survey, encoder, lambda: len(set(self.repair.domains().values())), default, rate
+        )
         self.periodic_tasks: Final = (
+            PeriodicTask(stripe_survey.run_once, _ERASURE_EVERY_S, "erasure survey"),
+            PeriodicTask(encoder.run_once, _ERASURE_EVERY_S, "encoding"),
+            PeriodicTask(decoder.run_once, _ERASURE_EVERY_S, "decoding"),
             PeriodicTask(space.run_once, snapshot_space.EVERY_S, "snapshot space"),
             PeriodicTask(self.repair.run_once, _REPAIR_EVERY_S, "repair"),
             PeriodicTask(surplus.run_once, _SURPLUS_EVERY_S, "surplus"),

@@ -26,6 +26,7 @@ from dfslib.namenode.gateways.calls import Contents, GatewayCalls
 from dfslib.namenode.history.engine import TreeEngine
 from dfslib.namenode.history.freeing import free_all
 from dfslib.namenode.http.buckets import BucketRoutes
+from dfslib.namenode.http.erasure import ErasureRoutes
 from dfslib.namenode.http.files.app import FileRoutes
 from dfslib.namenode.http.files.changes import ChangeRoutes
 from dfslib.namenode.http.files.deferred import DeferredFiles
@@ -186,6 +187,7 @@ class Files:
             *TreeRoutes(paths, service, writer, packer, limits, settings["DFS_BODY_TIMEOUT"]).routes(),
             *SnapshotRoutes(engine, paths, service, blocks.meter.sizes).routes(),
             *ScheduleRoutes(engine, paths, service, self.scheduler, undo).routes(),
+            *ErasureRoutes(engine, paths, service, blocks.erasure).routes(),
             *HistoryReadRoutes(engine, paths).routes(),
             *HistoryChangeRoutes(engine, paths, service, undo, monotonic_s).routes(),
             *BucketRoutes(store.engine, paths).routes(),

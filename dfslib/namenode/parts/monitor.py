@@ -62,6 +62,7 @@ class Monitor:
         self._census = Census(
             store.engine, peers.registry, context.replication, self._monotonic, lambda: blocks.repair.progress
         )
+        self._erasure = blocks.erasure.survey
         self._projects = RecentProjects(store.engine)
         self._followers = FollowerClocks(group, peers.tls, context.ports.clock.wall_ns)
         self._copied: deque[tuple[float, int]] = deque(maxlen=_SPEED_SAMPLES)
@@ -117,6 +118,7 @@ class Monitor:
             mounts=mounts_of(self._sessions, None).mounts,
             skews=self._skews(),
             projects=self._projects.projects,
+            erasure_bytes=self._erasure.last.bytes_by_state(),
             snapshots=self._engine.read(self._snapshots),
         )
 

@@ -22,6 +22,12 @@ def group(domains: Mapping[NodeId, str]) -> Groups:
     return tuple(map(tuple, groups.values())) if 1 < len(groups) < len(domains) else ()
 
 
+def by_node(nodes: Collection[NodeId], groups: Groups) -> dict[NodeId, str]:
+    """Return a name for the domain of each of `nodes`. A datanode that is in no group has a domain of its own."""
+    grouped = {node: one[0] for one in groups for node in one}
+    return {node: grouped.get(node, node) for node in nodes}
+
+
 def only_shrinks(before: Groups, after: Groups) -> bool:
     """Return whether `after` is `before` without some datanodes. Such a change misplaces no block."""
     remaining = {node for nodes in after for node in nodes}

@@ -114,7 +114,8 @@ class Levels:
 
         Only a block with exactly the wanted replicas, all of them alive, is moved; others are left to repair.
         """
-        if len(state.holders) != state.wanted or source not in state.holders or state.block in self._moved:
+        unit = state.shard.stripe if state.shard else state.block  # two shards could move to the same domain
+        if len(state.holders) != state.wanted or source not in state.holders or unit in self._moved:
             return None
         if not all(node in self._disk_of for node in state.holders):
             return None
@@ -122,7 +123,7 @@ class Levels:
             if self._keeps_spread(state, source, target) and self._helps(state.size, source, target):
                 self._disk_of[source].used -= state.size
                 self._disk_of[target].used += state.size
-                self._moved.add(state.block)
+                self._moved.add(unit)
                 return Move(state.block, state.size, source, target)
         return None
 
@@ -130,6 +131,10 @@ class Levels:
         """Return whether the block stays on as many datanodes, failure domains and file systems."""
         if target in state.holders:
             return False
+        if (shard := state.lone_shard) is not None:
+            others = [node for at, nodes in enumerate(shard.holders) if at != shard.position for node in nodes]
+            taken, goal = [self._members[node] for node in others if node in self._members], self._members[target]
+            return all(one.domain != goal.domain for one in taken)
         before = [self._members[node] for node in state.holders]
         after = [self._members[target if node == source else node] for node in state.holders]
         during = [one.domain for one in (*before, self._members[target])]

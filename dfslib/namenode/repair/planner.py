@@ -12,6 +12,7 @@ from typing import Final, NamedTuple
 
 from dfslib.model import REPLICATION_ALL, BlockId, NodeId
 from dfslib.namenode.blocks.placement import Candidate, is_misplaced, place
+from dfslib.namenode.repair.shards import ShardState, choose_target, is_crowded, match
 
 PLAN_MAX: Final = 5000
 """The most copies in one plan. The most urgent are included, and the rest wait for the next plan."""
@@ -42,7 +43,7 @@ class Member(NamedTuple):
 
 class BlockState(NamedTuple):
     """A block in use. `wanted` is a number of replicas or REPLICATION_ALL. `crc32c` is the checksum of its bytes.
-    `source` is the holder from which rebalancing is moving it.
+    `source` is the holder from which rebalancing is moving it. `shard` is set if it belongs to a stripe.
     """
 
     block: BlockId
@@ -51,13 +52,19 @@ class BlockState(NamedTuple):
     wanted: int
     crc32c: int | None = None
     source: NodeId | None = None
+    shard: ShardState | None = None
+
+    @property
+    def lone_shard(self) -> ShardState | None:
+        """`shard`, unless the block is getting replicas of its own, which are placed like any others."""
+        return self.shard if self.wanted == 1 else None
 
 
 class Copy(NamedTuple):
     """An order to copy `block` from one of `sources` to `target`.
 
     Orders sort by urgency, fewest readable replicas (`copies`) first. `only_spreads`: the block has enough replicas,
-    and this one adds a failure domain.
+    and this one adds a failure domain. A shard without `sources` is computed from its stripe.
     """
 
     copies: int
@@ -100,19 +107,26 @@ def make_plan(blocks: Iterable[BlockState], members: Mapping[NodeId, Member]) ->
     held_back: dict[NodeId, int] = {}
     misplaced: list[BlockId] = []
     short = 0
-    available = {member.domain for member in members.values() if member.counts}
+    counting = {node: member.domain for node, member in members.items() if member.counts}
+    available = set(counting.values())
     for state in blocks:
         counted = [node for node in state.holders if node in members and members[node].counts]
         sources = tuple(node for node in state.holders if node in members and members[node].readable)
         missing = _missing(state, counted, members)
         domains = [members[node].domain for node in counted]
         targets: list[NodeId] = []
+        copies = len(sources) or _computable(state, members)
         if missing > 0:
             short += 1
-            if sources:
-                targets = _targets(state, missing, members)
+            if copies and state.lone_shard:
+                targets = _shard_targets(state.lone_shard, state.size, counting, members)
+            elif copies:
+                targets = _targets(state, missing if sources else 1, members)
             elif not counted:
                 lost.append(state.block)
+        elif state.lone_shard and is_crowded(state.lone_shard, counting):
+            misplaced.append(state.block)
+            targets = _shard_targets(state.lone_shard, state.size, counting, members) if sources else []
         elif is_misplaced(domains, state.wanted, available):
             misplaced.append(state.block)
             best = _targets(state, state.wanted - len(set(domains)), members) if sources else []
@@ -123,7 +137,7 @@ def make_plan(blocks: Iterable[BlockState], members: Mapping[NodeId, Member]) ->
             for node in state.holders:
                 held_back[node] = held_back.get(node, 0) + 1
         for target in targets:
-            copy = Copy(len(sources), state.block, state.size, target, sources, state.crc32c, missing <= 0)
+            copy = Copy(copies, state.block, state.size, target, sources, state.crc32c, missing <= 0)
             heapq.heappush(urgent, (-copy.copies, -copy.block, copy))
             if len(urgent) > PLAN_MAX:
                 heapq.heappop(urgent)
@@ -178,6 +192,34 @@ def _targets(state: BlockState, missing: int, members: Mapping[NodeId, Member]) 
     return chosen
 
 
+def _computable(state: BlockState, members: Mapping[NodeId, Member]) -> int:
+    """Return how many more shards must fail before a missing one cannot be computed; 0 if it cannot be now."""
+    if state.shard is None:
+        return 0
+    readable = sum(any(node in members and members[node].readable for node in nodes) for nodes in state.shard.holders)
+    return max(0, readable - state.shard.needed + 1)
+
+
+def _shard_targets(
+    shard: ShardState, size: int, counting: Mapping[NodeId, str], members: Mapping[NodeId, Member]
+) -> list[NodeId]:
+    roomy = [one for one in members.values() if one.writable and one.counts and one.free > size]
+    target = choose_target(shard, counting, [Candidate(one.node, one.domain, one.free) for one in roomy])
+    return [] if target is None else [target]
+
+
+def _shard_home(shard: ShardState, live: Sequence[NodeId], members: Mapping[NodeId, Member]) -> NodeId:
+    """Choose which of a shard's `live` holders, given in order of preference, keeps it."""
+    others = {node for at, nodes in enumerate(shard.holders) if at != shard.position for node in nodes}
+    preferred = sorted(live, key=lambda node: node in others)
+    counting = {node: member.domain for node, member in members.items() if member.counts}
+
+    def spread(node: NodeId) -> int:
+        return len(match([*shard.holders[: shard.position], [node], *shard.holders[shard.position + 1 :]], counting))
+
+    return max(preferred, key=spread)
+
+
 def _in_new_domains(nodes: Iterable[NodeId], taken: Iterable[str], members: Mapping[NodeId, Member]) -> list[NodeId]:
     """Return the first of `nodes` in each domain that is not taken."""
     firsts: dict[str, NodeId | None] = dict.fromkeys(taken)
@@ -205,6 +247,11 @@ def _surplus(state: BlockState, excess: int, members: Mapping[NodeId, Member]) -
     spare = min(excess, len(live) - state.wanted)
     if spare <= 0:
         return []
+    if state.lone_shard:
+        home = _shard_home(
+            state.lone_shard, sorted((one.node for one in live), key=lambda node: node == state.source), members
+        )
+        return [Drop(state.block, one.node) for one in live if one.node != home][:spare]
     others = [candidate for candidate in live if candidate.node != state.source]
     can_move = keeps_domains([one.domain for one in live], [one.domain for one in others], state.wanted)
     kept = place(others if can_move else live, state.block, len(live) - spare)

@@ -41,6 +41,7 @@ from dfslib.namenode.repair.planner import (
     make_plan,
 )
 from dfslib.namenode.repair.rounds import Round, Tally
+from dfslib.namenode.repair.shards import read_shard
 from dfslib.runtime.logs import event
 
 log = logging.getLogger("dfs.repair")
@@ -294,8 +295,8 @@ class Scanner:
         return any(other < number and other in self._away for other in map(keys.node_number, record.nodes))
 
     def _state(self, txn: ReadTxn, block: BlockId, record: BlockRecord, view: ClusterView) -> BlockState:
-        wanted = self._wanted(txn, block)
-        return BlockState(block, record.size, record.nodes, wanted, record.crc32c, view.moving.get(block))
+        wanted, shard = self._wanted(txn, block), read_shard(txn, block, record)
+        return BlockState(block, record.size, record.nodes, wanted, record.crc32c, view.moving.get(block), shard)
 
     def _find_updates(
         self, seen: Sequence[_Seen], plan: Plan, view: ClusterView, *, were_misplaced: bool = False

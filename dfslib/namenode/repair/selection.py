@@ -15,6 +15,7 @@ from dfslib.namenode.namespace import holders, records
 from dfslib.namenode.repair.levels import Levels
 from dfslib.namenode.repair.moves import Move
 from dfslib.namenode.repair.planner import BlockState
+from dfslib.namenode.repair.shards import read_shard
 
 _MOVES_MAX: Final = 2000
 """The most moves in one batch."""
@@ -94,7 +95,8 @@ class Selection:
             record = records.find_block(txn, block)
             is_idle = record is not None and record.wants_copies and block not in self._in_flight
             if record is not None and is_idle and any(target not in record.nodes for target in targets):
-                state = BlockState(block, record.size, record.nodes, self._wanted(txn, block))
+                shard = read_shard(txn, block, record)
+                state = BlockState(block, record.size, record.nodes, self._wanted(txn, block), shard=shard)
                 if move := levels.move(state, source, targets):
                     return move, count
             if self._monotonic() >= until_s:

@@ -23,7 +23,8 @@ from dfslib.namenode.metadata.history import History
 from dfslib.namenode.namespace import holders, keys, records
 from dfslib.namenode.namespace.copies import lacking, wanted_copies
 from dfslib.namenode.namespace.records import IndexRecord
-from dfslib.namenode.repair.domains import Groups, group, is_crowded, only_shrinks
+from dfslib.namenode.repair import shards
+from dfslib.namenode.repair.domains import Groups, by_node, group, is_crowded, only_shrinks
 from dfslib.runtime.logs import event
 
 log = logging.getLogger("dfs.repair")
@@ -163,7 +164,11 @@ def _survey_block(txn: Txn, key: bytes, value: bytes, index: IndexRecord) -> Non
             txn.put(holding, b"")
     if record.wants_copies:
         wanted = wanted_copies(txn, block, index.replication)
-        if lacking(record.nodes, wanted, index.nodes) or is_crowded(record.nodes, wanted, index.domains):
+        shard = shards.read_shard(txn, block, record)
+        is_misplaced = is_crowded(record.nodes, wanted, index.domains)
+        if shard is not None and wanted == 1:
+            is_misplaced = shards.is_crowded(shard, by_node(index.nodes, index.domains))
+        if lacking(record.nodes, wanted, index.nodes) or is_misplaced:
             holders.queue_for_repair(txn, block, record)
 
 

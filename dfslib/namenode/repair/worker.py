@@ -17,12 +17,13 @@ from dfslib.model import BlockId, NodeId, format_block
 from dfslib.namenode.membership.orders import Orders
 from dfslib.namenode.membership.registry import NodeState, Registry
 from dfslib.namenode.metadata.engine import MetadataEngine, ReadTxn, Txn
-from dfslib.namenode.namespace import holders, records
+from dfslib.namenode.namespace import holders, records, stripes
 from dfslib.namenode.repair.moves import Moves
 from dfslib.namenode.repair.planner import BlockState, Copy, Drop, Member, make_plan
 from dfslib.namenode.repair.scanner import ClusterView, Finding, Scanner
 from dfslib.runtime.logs import event
 from dfslib.wire.messages import CopyOrder
+from dfslib.wire.stripes import LocatedStripe
 
 log = logging.getLogger("dfs.repair")
 
@@ -283,11 +284,16 @@ class Repair:
                 if copy.block in running:
                     continue
                 urls = [source.url for id in copy.sources if (source := self._registry.get(id))]
-                self._orders.copy(target, CopyOrder(copy.block, copy.size, urls, copy.crc32c))
+                stripe = None if copy.sources else self._locate_stripe(copy.block, now)
+                self._orders.copy(target, CopyOrder(copy.block, copy.size, urls, copy.crc32c, stripe))
                 running[copy.block] = _Running(now, copy.size, copy.only_spreads)
                 size += copy.size
             if not waiting:
                 del self._waiting[target]
+
+    def _locate_stripe(self, shard: BlockId, now: float) -> LocatedStripe | None:
+        shards = self._engine.read(lambda txn: stripes.shards_of(txn, records.find_block(txn, shard)))
+        return shards and shards.located({node.id: node.url for node in self._registry.readable(now)})
 
     def _withdraw_orders(self, nodes: Iterable[NodeId]) -> None:
         """Withdraw the queued and running copies to these datanodes, so that they are planned again."""

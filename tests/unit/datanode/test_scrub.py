@@ -13,13 +13,13 @@ import pytest
 from crc32c import crc32c
 
 from dfslib.datanode.metrics import Metrics
-from dfslib.datanode.pacing import Pace
 from dfslib.datanode.scrub import CURSOR_FILE, Scrubber, ScrubTarget
 from dfslib.datanode.store.block_check import PIECE_BYTES
 from dfslib.datanode.store.block_store import BlockStore, Finding
 from dfslib.datanode.store.block_writer import IncomingBlock, NewBlock
 from dfslib.datanode.store.metadata_files import MetadataFiles, MetadataWriter
 from dfslib.model import BlockId, InodeId, Origin
+from dfslib.runtime.pacing import Pace
 from dfslib.runtime.system import CLOCK, DISK, EXECUTOR
 from tests.deadline import DEADLINE_S
 from tests.unit.datanode.fake_cluster import block_file_bytes, block_path

@@ -67,6 +67,7 @@ INDEPENDENT = {
     "blocks_lost": ("critical", lambda f: blocks(f, unavailable=f.blocks.unavailable + 1, lost=1)),
     "writes_refused": ("critical", lambda f: f._replace(write_refusal="the namenode's disk is full")),
     "blocks_under_replicated": ("degraded", lambda f: blocks(f, short={(2, 3): 4, (1, 3): 1})),
+    "shards_missing": ("degraded", lambda f: blocks(f, missing_shards={(1, 6): 2})),
     "blocks_misplaced": ("degraded", lambda f: blocks(f, misplaced=3)),
     "datanodes_down": ("degraded", lambda f: node(f, 0, state="suspect")),
     "datanodes_full": ("degraded", lambda f: node(f, 1, full=True, free=0)),

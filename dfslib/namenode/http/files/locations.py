@@ -24,7 +24,7 @@ from dfslib.namenode.membership.registry import Registry
 from dfslib.namenode.membership.signed_requests import SignedRequest, signed_handler
 from dfslib.namenode.membership.trust import Trust
 from dfslib.namenode.metadata.engine import MetadataEngine, ReadTxn
-from dfslib.namenode.namespace import records
+from dfslib.namenode.namespace import records, stripes
 from dfslib.namenode.namespace.content import read_some
 from dfslib.namenode.namespace.deferred import find_deferred
 from dfslib.namenode.namespace.lookup import CachingResolver, TreePath
@@ -153,13 +153,13 @@ class LocationRoutes:
 
     def _located(self, txn: ReadTxn, blocks: Sequence[BlockId]) -> list[messages.CopiesOfBlock]:
         reachable = {node.id: node.url for node in self._registry.readable(self._monotonic())}
-        known = [(block, records.find_block(txn, block)) for block in blocks]
-        return [
-            messages.CopiesOfBlock(
-                block, [reachable[node] for node in record.nodes if node in reachable] if record else []
-            )
-            for block, record in known
-        ]
+        found = []
+        for block in blocks:
+            record = records.find_block(txn, block)
+            urls = [reachable[node] for node in record.nodes if node in reachable] if record else []
+            shards = stripes.shards_of(txn, record)
+            found.append(messages.CopiesOfBlock(block, urls, shards and shards.located(reachable)))
+        return found
 
     async def layouts(self, signed: SignedRequest) -> web.Response:
         """Return the layouts of the files in a batch read."""
@@ -250,6 +250,14 @@ class LocationRoutes:
         if record is None:
             raise NotFound("no file uses this block", text)
         urls = self._status.urls(record.nodes)
+        if shards := self._engine.read(lambda txn: stripes.shards_of(txn, records.find_block(txn, block))):
+            now_s = self._monotonic()
+            reachable = {node.id: node.url for node in self._registry.readable(now_s)}
+            if shards.is_readable_from(reachable):
+                return answer_json(messages.LocateBody(urls, shards.located(reachable)))
+            expected = self._registry.not_dead((node for one in shards.records for node in one.nodes), now_s)
+            if not urls and shards.is_readable_from(expected):
+                raise NotEnoughDatanodes(f"too many shards of the stripe of block {text} are on unreachable datanodes")
         if not urls and record.live and (away := self._registry.not_dead(record.nodes, self._monotonic())):
             names = ", ".join(node[:8] for node in away)
             raise NotEnoughDatanodes(f"every replica of block {text} is on an unreachable datanode: {names}")

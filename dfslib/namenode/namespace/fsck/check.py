@@ -21,6 +21,7 @@ from dfslib.namenode.namespace.exports import scan_exports
 from dfslib.namenode.namespace.fsck.index_check import check_indexes
 from dfslib.namenode.namespace.fsck.problem import Problem
 from dfslib.namenode.namespace.fsck.project_check import check_projects
+from dfslib.namenode.namespace.fsck.stripe_check import check_shard, check_stripes
 from dfslib.namenode.namespace.holders import find_index
 from dfslib.namenode.namespace.records import BlockRecord, Totals
 from dfslib.version import FORMAT_VERSION
@@ -348,13 +349,17 @@ def _check_blocks(txn: ReadTxn) -> Iterator[Problem]:
         if live != record.live:
             yield Problem(f"block records {record.live} live bytes, but {live} are in use", None, block)
         yield from _check_block_lists(txn, block, record)
+        if record.stripe:
+            yield from check_shard(txn, block, record)
+    yield from check_stripes(txn)
     yield from _check_unknown_blocks(txn)
 
 
 def _check_block_lists(txn: ReadTxn, block: BlockId, record: BlockRecord) -> Iterator[Problem]:
+    is_kept = record.stripe != 0 and txn.get(keys.garbage(block)) is None  # for the other shards of its stripe
     notes = (
-        ("garbage", keys.garbage(block), record.live == 0),
-        ("sparse", keys.sparse(block), extents.is_sparse(record)),
+        ("garbage", keys.garbage(block), record.live == 0 and not is_kept),
+        ("sparse", keys.sparse(block), record.is_sparse),
         ("deferred", keys.deferred(block), record.deferred),
     )
     for what, key, wanted in notes:

@@ -5,19 +5,25 @@ Pending blocks are kept only in memory, because datanodes report them again afte
 
 from __future__ import annotations
 
+import asyncio
 import logging
 from collections.abc import Callable, Iterable, Sequence
 from functools import partial
 from typing import Final
+
+from msgspec.structs import replace
 
 from dfslib.errors import InputOutput
 from dfslib.model import BlockId, BlockRef, NodeId, format_block
 from dfslib.namenode.history.engine import change_tree
 from dfslib.namenode.metadata.engine import MetadataEngine, Txn
 from dfslib.namenode.namespace.fsck.lost_found import FoundBlock, adopt
+from dfslib.namenode.recovery.restore import lost_shards
+from dfslib.namenode.recovery.restore.lost_shards import GATHER_S, FoundStripe
 from dfslib.runtime.logs import event
 from dfslib.transfer.block_source import describe_block
 from dfslib.transfer.peer_session import PeerSession
+from dfslib.wire.stripes import Stripe
 
 log = logging.getLogger("dfs.checkpoint")
 
@@ -31,8 +37,16 @@ class Finder:
         engine: MetadataEngine,
         urls: Callable[[Sequence[NodeId]], list[str]],
         wall_ns: Callable[[], int],
+        monotonic: Callable[[], float] = float,
+        is_held: Callable[[], bool] = bool,
     ) -> None:
-        """Recover unreferenced blocks into /lost+found. `urls` maps datanode IDs to the URLs of the reachable ones."""
+        """Recover unreferenced blocks into /lost+found. `urls` maps datanode IDs to the URLs of the reachable ones.
+
+        `is_held` returns whether unknown blocks are still kept on the datanodes.
+        """
+        self._monotonic = monotonic
+        self._is_held = is_held
+        self._stripes: dict[Stripe, FoundStripe] = {}
         self._session = session
         self._engine = engine
         self._urls = urls
@@ -56,15 +70,42 @@ class Finder:
                 for block, nodes in batch:
                     later.setdefault(block, set()).update(nodes)
                 described = [found for one in batch if (found := await self._describe(*one)) is not None]
-                adopt_all = partial(_adopt_all, described, self._wall_ns())
+                plain = [found for found in described if not self._set_aside_shard(found)]
+                adopt_all = partial(_adopt_all, plain, self._wall_ns())
                 total += await self._engine.transact(partial(change_tree, adopt_all))
                 for found in described:
                     del later[found.ref.block]
         finally:  # also if a transaction fails: they would not be reported again before they could be deleted
             for block, nodes in later.items():
                 self._waiting.setdefault(block, set()).update(nodes)
+        total += await self._recover_stripes()
         if total:
             log.warning(event("blocks that the restored metadata lacks are in /lost+found", blocks=total))
+        return total
+
+    def _set_aside_shard(self, found: FoundBlock) -> bool:
+        """Add a found block to its stripe. Return False if it is not a shard."""
+        if (stripe := lost_shards.stripe_of(found)) is None:
+            return False
+        shards = self._stripes.setdefault(stripe, FoundStripe(stripe, {}, self._monotonic())).shards
+        index = stripe.shards.index(found.ref.block)
+        nodes = tuple(sorted({*found.ref.nodes, *shards.get(index, found).ref.nodes}))
+        shards[index] = found._replace(ref=replace(found.ref, nodes=nodes))
+        return True
+
+    async def _recover_stripes(self) -> int:
+        """Record the found shards that are needed. The others wait, because their source may turn out to be lost."""
+        total = 0
+        for stripe, found in list(self._stripes.items()):
+            if not self._is_held():  # the datanodes may have deleted the shards
+                self._stripes.clear()
+                break
+            is_due = found.is_decodable or self._monotonic() - found.since_s >= GATHER_S
+            is_readable = partial(lost_shards.is_source_readable, stripe=stripe, urls=self._urls)
+            if is_due and not self._engine.read(is_readable):
+                total += await self._engine.transact(partial(lost_shards.recover, found=found, now_ns=self._wall_ns()))
+                self._stripes.pop(stripe)
+            await asyncio.sleep(0)
         return total
 
     async def _describe(self, block: BlockId, nodes: set[NodeId]) -> FoundBlock | None:

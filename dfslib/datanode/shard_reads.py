@@ -1,0 +1,168 @@
+"""Reads shards from other datanodes, and computes those that are missing or slow from the rest of their stripe."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections import deque
+from collections.abc import AsyncGenerator, Callable, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import aclosing
+from typing import Final
+
+from dfslib.errors import DfsError, InputOutput, NotEnoughDatanodes
+from dfslib.model import BlockId, Origin, format_block
+from dfslib.runtime.logs import event
+from dfslib.transfer import erasure_code
+from dfslib.transfer.block_source import describe_block, read_block
+from dfslib.transfer.peer_session import PeerSession
+from dfslib.wire.stripes import LocatedStripe
+
+log = logging.getLogger("dfs.erasure")
+
+_WINDOW_BYTES: Final = 2 << 20
+"""Bytes computed at once. A read holds this much of each shard that it uses."""
+_SLOW_S: Final = 1.0
+"""After this long without data, other shards are read instead or as well."""
+_AVOID_S: Final = 10.0
+"""A datanode that was slow or unreachable is tried last for this long."""
+
+
+class ShardReader:
+    """Reads ranges of shards. Event loop only. `on_computed` is called with the size of each range that is decoded."""
+
+    def __init__(
+        self, peers: PeerSession, pool: ThreadPoolExecutor, monotonic: Callable[[], float],
+        on_computed: Callable[[int], None],
+    ) -> None:  # fmt: skip
+        self._peers = peers
+        self._pool = pool
+        self._monotonic = monotonic
+        self._on_computed = on_computed
+        self._avoid_until_s: dict[str, float] = {}
+
+    async def read(self, located: LocatedStripe, block: BlockId, start: int, end: int) -> AsyncGenerator[bytes, None]:
+        """Yield bytes [start, end) of a shard, from its holder as long as that responds promptly.
+
+        Raises NotEnoughDatanodes if too many datanodes are unreachable, and InputOutput if too many shards are lost.
+        """
+        index = located.stripe.shards.index(block)
+        if end > located.stripe.size_of(index):
+            raise InputOutput(f"shard {format_block(block)} has fewer than {end} bytes")
+        if not self._is_avoided(urls := located.urls[index]):
+            async with aclosing(
+                read_block(self._peers, urls, block, start, end, unreached=NotEnoughDatanodes)
+            ) as parts:
+                while start < end:
+                    try:
+                        async with asyncio.timeout(_SLOW_S):
+                            part = await anext(parts)
+                    except (DfsError, TimeoutError) as error:
+                        log.info(event("decoding a shard", block=format_block(block), reason=str(error) or "slow"))
+                        if not isinstance(error, InputOutput):
+                            self._avoid(urls)
+                        break
+                    start += len(part)
+                    yield part
+                else:
+                    await anext(parts, None)  # ends the response, so that its connection is reused
+        for at in range(start, end, _WINDOW_BYTES):
+            yield await self._compute(located, index, at, min(end, at + _WINDOW_BYTES))
+
+    async def find_intact(self, located: LocatedStripe) -> tuple[LocatedStripe, list[Origin]]:
+        """Return the stripe with only the holders that report the right checksum, and the origins that its shards have.
+
+        Slow holders are left out if enough others have responded. Raises InputOutput if too few shards remain.
+        """
+        stripe = located.stripe
+        asked = {
+            asyncio.create_task(describe_block(self._peers, [url], stripe.shards[index], stripe.sums[index])): (
+                index,
+                url,
+            )
+            for index, urls in enumerate(located.urls)
+            for url in urls
+        }
+        intact: list[list[str]] = [[] for _ in stripe.shards]
+        origins: list[Origin] = []
+        try:
+            while asked and sum(map(bool, intact)) < stripe.data:
+                for task in (await asyncio.wait(asked, timeout=_SLOW_S))[0]:
+                    index, url = asked.pop(task)
+                    try:
+                        origins = task.result().origins
+                    except InputOutput as error:
+                        log.info(event("shard is unusable", reason=error))
+                    else:
+                        intact[index].append(url)
+        finally:
+            for task in asked:
+                task.cancel()
+            await asyncio.gather(*asked, return_exceptions=True)
+        if (count := sum(map(bool, intact))) < stripe.data:
+            raise InputOutput(f"stripe {format_block(stripe.id)} has {count} intact shards and needs {stripe.data}")
+        return LocatedStripe(stripe, intact), origins
+
+    async def _compute(self, located: LocatedStripe, index: int, start: int, end: int) -> bytes:
+        found = await self._gather(located, index, start, end)
+        if index in found:
+            return found[index]
+        (data,) = await asyncio.get_running_loop().run_in_executor(
+            self._pool, erasure_code.compute, located.stripe.scheme, found, [index], end - start
+        )
+        self._on_computed(len(data))
+        return bytes(data)
+
+    async def _gather(self, located: LocatedStripe, index: int, start: int, end: int) -> dict[int, bytes]:
+        """Return a range of enough shards to compute the one at `index`, or of that shard itself as a last resort."""
+        stripe, urls = located.stripe, located.urls
+        held = [one for one in range(len(urls)) if urls[one]]
+        untried = deque(sorted(held, key=lambda one: (one == index, self._is_avoided(urls[one]))))
+        running: dict[asyncio.Task[bytes], int] = {}
+        found: dict[int, bytes] = {}
+        failures: list[DfsError] = []
+        wanted = stripe.data
+        try:
+            while len(found) < stripe.data and index not in found:
+                while untried and len(found) + len(running) < wanted:
+                    one = untried.popleft()
+                    running[asyncio.create_task(self._fetch(located, one, start, end))] = one
+                if not running:
+                    kind = NotEnoughDatanodes if NotEnoughDatanodes in map(type, failures) else InputOutput
+                    name, reasons = format_block(stripe.shards[index]), "".join(f"; {one}" for one in failures)
+                    raise kind(
+                        f"cannot decode shard {name}: {len(found)} of {stripe.data} shards are readable{reasons}"
+                    )
+                timeout_s = _SLOW_S if untried else None
+                done, _ = await asyncio.wait(running, timeout=timeout_s, return_when=asyncio.FIRST_COMPLETED)
+                if not done:
+                    wanted = len(urls)
+                    self._avoid([url for one in running.values() for url in urls[one]])
+                for task in done:
+                    one = running.pop(task)
+                    try:
+                        found[one] = task.result()
+                    except DfsError as error:
+                        failures.append(error)
+                        self._avoid(urls[one])
+        finally:
+            for task in running:
+                task.cancel()
+            await asyncio.gather(*running, return_exceptions=True)
+        return found
+
+    async def _fetch(self, located: LocatedStripe, index: int, start: int, end: int) -> bytes:
+        block, end = located.stripe.shards[index], min(end, located.stripe.size_of(index))
+        parts = read_block(self._peers, located.urls[index], block, start, end, unreached=NotEnoughDatanodes)
+        async with aclosing(parts):
+            return b"".join([part async for part in parts])
+
+    def _is_avoided(self, urls: Sequence[str]) -> bool:
+        """Return whether none of `urls` is worth trying first."""
+        now_s = self._monotonic()
+        return all(self._avoid_until_s.get(url, now_s) > now_s for url in urls)
+
+    def _avoid(self, urls: Sequence[str]) -> None:
+        now_s = self._monotonic()
+        self._avoid_until_s = {url: until_s for url, until_s in self._avoid_until_s.items() if until_s > now_s}
+        self._avoid_until_s.update(dict.fromkeys(urls, now_s + _AVOID_S))

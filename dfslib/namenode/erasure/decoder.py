@@ -1,0 +1,94 @@
+"""Returns stripes to replicas. No bytes are decoded: repair replicates the data shards, and then the parity is dropped.
+
+The stripe protects the data until then, so a crash at any point costs nothing. The survey finds unfinished stripes.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Callable, Collection
+from functools import partial
+from typing import Final
+
+from dfslib.model import REPLICATION_ALL, BlockId, NodeId, format_block
+from dfslib.namenode.erasure.survey import ErasureSurvey, must_decode
+from dfslib.namenode.metadata.engine import MetadataEngine, ReadTxn, Txn
+from dfslib.namenode.namespace import stripes
+from dfslib.namenode.namespace.copies import wanted_copies
+from dfslib.namenode.namespace.erasure_policy import Demands
+from dfslib.namenode.namespace.stripes import Shards
+from dfslib.namenode.repair.worker import Repair
+from dfslib.runtime.logs import event
+from dfslib.runtime.pacing import Pace
+
+log = logging.getLogger("dfs.erasure")
+
+_ACTIVE_MAX: Final = 16
+"""Stripes that are decoded at once. Each takes the space of its replicas and of its parity."""
+_STALLED_S: Final = 120.0
+"""After this long, a stripe that cannot get its replicas lets another one start."""
+
+
+class Decoder:
+    def __init__(
+        self, engine: MetadataEngine, found: ErasureSurvey, repair: Repair, pace: Pace, replication: int,
+        monotonic: Callable[[], float],
+    ) -> None:  # fmt: skip
+        self._engine = engine
+        self._survey = found
+        self._repair = repair
+        self._pace = pace
+        self._replication = replication
+        self._monotonic = monotonic
+        self._active: dict[BlockId, float] = {}
+        """The stripes that wait for repair, and since when."""
+
+    async def run_once(self) -> None:
+        """Dissolve the stripes whose data has its replicas, and start on the next ones."""
+        for stripe_id, since_s in list(self._active.items()):
+            members = self._repair.members()
+            safe = {node for node, member in members.items() if member.is_safe}
+            count = sum(member.counts for member in members.values())
+            has_ended = await self._engine.transact(partial(self._finish, stripe_id, safe, count))
+            if has_ended:
+                log.info(event("stripe decoded", stripe=format_block(stripe_id)))
+            if has_ended or self._monotonic() - since_s > _STALLED_S:
+                self._active.pop(stripe_id)
+        while len(self._active) < _ACTIVE_MAX and (waiting := self._survey.last.to_decode):
+            stripe_id = waiting.popleft()
+            if stripe_id not in self._active and (size := await self._engine.transact(partial(self._begin, stripe_id))):
+                self._active[stripe_id] = self._monotonic()
+                self._repair.changed()
+                await asyncio.sleep(self._pace.delay_s(size))
+
+    def _begin(self, stripe_id: BlockId, txn: Txn) -> int:
+        """Start decoding a stripe if that is still wanted. Return its size, or 0."""
+        if (shards := _find(txn, stripe_id)) is None or not shards.live:
+            return 0
+        if not shards.is_decoding:
+            if not must_decode(txn, shards, Demands(txn, self._replication).of(shards.stripe.shards)):
+                return 0
+            stripes.begin_decoding(txn, shards)
+        return shards.stripe.size
+
+    def _finish(self, stripe_id: BlockId, safe: Collection[NodeId], datanodes: int, txn: Txn) -> bool:
+        """Dissolve a stripe if each shard in use has its replicas on `safe` datanodes. Return whether it is gone.
+
+        If there are too few `datanodes` for that, the replicas must at least survive as many failures as the stripe.
+        """
+        if (shards := _find(txn, stripe_id)) is None:
+            return True
+        possible = max(datanodes, shards.stripe.scheme.parity + 1)
+        for shard, record in shards.items():
+            if record.live:
+                wanted = wanted_copies(txn, shard, self._replication)
+                needed = possible if wanted == REPLICATION_ALL else min(wanted, possible)
+                if sum(node in safe for node in record.nodes) < needed:
+                    return False
+        stripes.dissolve(txn, shards)
+        return True
+
+
+def _find(txn: ReadTxn, stripe_id: BlockId) -> Shards | None:
+    return None if stripes.find_stripe(txn, stripe_id) is None else stripes.get_shards(txn, stripe_id)

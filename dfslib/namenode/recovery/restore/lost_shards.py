@@ -1,0 +1,85 @@
+"""Recovers shards that datanodes report and the restored metadata lacks.
+
+Metadata from before a block was encoded still refers to that block, whose replicas have been deleted since. Each
+shard's footer describes its whole stripe, so the stripe is recorded again and the files are pointed at it. A block
+that the metadata does not know goes to /lost+found first.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Sequence
+from typing import Final, NamedTuple
+
+from dfslib.model import BlockRef, NodeId
+from dfslib.namenode.blocks.moving import move_to_shards
+from dfslib.namenode.history.engine import change_tree
+from dfslib.namenode.metadata.engine import ReadTxn, Txn
+from dfslib.namenode.namespace import extents, records, stripes
+from dfslib.namenode.namespace.fsck.lost_found import FoundBlock, adopt
+from dfslib.wire.stripes import Stripe, find_label, own_origins
+
+GATHER_S: Final = 30.0
+"""How long too few shards of a stripe wait for the other datanodes' reports, before each is recovered by itself."""
+
+
+class FoundStripe(NamedTuple):
+    """The shards of a stripe that have been found, by index, and the monotonic time when the first was."""
+
+    stripe: Stripe
+    shards: dict[int, FoundBlock]
+    since_s: float
+
+    @property
+    def is_decodable(self) -> bool:
+        return len(self.shards) >= self.stripe.data
+
+
+def stripe_of(found: FoundBlock) -> Stripe | None:
+    """Return the stripe of a found block, or None if it is not an intact shard."""
+    ref = found.ref
+    if (stripe := find_label(ref.block, found.origins)) is None:
+        return None
+    index = stripe.shards.index(ref.block)
+    return stripe if (ref.size, ref.crc32c) == (stripe.size_of(index), stripe.sums[index]) else None
+
+
+def is_source_readable(txn: ReadTxn, stripe: Stripe, urls: Callable[[Sequence[NodeId]], list[str]]) -> bool:
+    """Return whether the encoded block seems to have a replica. Its shards may then be left from a failed attempt."""
+    source = records.find_block(txn, stripe.source)
+    return source is not None and source.live > 0 and bool(urls(source.nodes))
+
+
+def recover(txn: Txn, found: FoundStripe, now_ns: int) -> int:
+    """Record the shards of a stripe whose source cannot be read, and return how many blocks went to /lost+found."""
+    stripe, source = found.stripe, records.find_block(txn, found.stripe.source)
+    if stripes.find_stripe(txn, stripe.id) is not None:
+        return sum(adopt(txn, one, now_ns) for one in found.shards.values())  # only adds holders
+    if source is not None and (source.size, source.crc32c) != (stripe.size, stripe.crc32c):
+        return _adopt_data(txn, stripe, found.shards, now_ns)
+    if found.is_decodable and all(records.find_block(txn, shard) is None for shard in stripe.shards):
+        whole = BlockRef(stripe.source, stripe.size, stripe.crc32c, ())
+        origins = next(iter(found.shards.values())).origins
+        count = _adopt(txn, [FoundBlock(whole, origins)], now_ns)
+        holders = [found.shards[at].ref.nodes if at in found.shards else () for at in range(len(stripe.shards))]
+        stripes.add_stripe(txn, stripe, holders)
+        move_to_shards(txn, stripe, range(stripe.data))
+        return count
+    if source is None:
+        return _adopt_data(txn, stripe, found.shards, now_ns)
+    data = [index for index in found.shards if index < stripe.data]
+    for index in data:
+        extents.add_block(txn, found.shards[index].ref)
+        adopt(txn, found.shards[index], now_ns)  # only adds holders
+    move_to_shards(txn, stripe, data)
+    return 0
+
+
+def _adopt_data(txn: Txn, stripe: Stripe, shards: Mapping[int, FoundBlock], now_ns: int) -> int:
+    """Put the data shards into /lost+found as ordinary blocks."""
+    data = [one for index, one in shards.items() if index < stripe.data]
+    return _adopt(txn, [one._replace(origins=own_origins(one.ref.block, one.origins)) for one in data], now_ns)
+
+
+def _adopt(txn: Txn, found: Sequence[FoundBlock], now_ns: int) -> int:
+    """Create the blocks' files. Unlike moving bytes to shards, that is a change which snapshots must not see."""
+    return change_tree(lambda tree: sum(adopt(tree, one, now_ns) for one in found), txn)
