@@ -20,6 +20,7 @@ from dfslib.gateway.s3.metadata import require_supported
 from dfslib.gateway.s3.request import Request, check_key
 from dfslib.runtime.logs import event, traceback_of
 from dfslib.runtime.ports import Ports
+from dfslib.transfer.body import send_continue
 from dfslib.transfer.http_errors import close_if_body_is_unread
 from dfslib.wire import routes
 
@@ -86,6 +87,8 @@ class S3App:
     async def handle(self, http: web.Request) -> web.StreamResponse:
         request = Request(http, self._domains, self._timeout_s)
         request.extra_headers[_REQUEST_ID] = f"{next(self._request_ids):016X}"
+        if not http.body_exists:
+            send_continue(http)  # without it, botocore applies this response's status to its next upload, and hangs
         try:
             response = await self._answer(request)
         except Exception as error:  # noqa: BLE001 - `_failure` logs it
