@@ -85,6 +85,12 @@ class AccessDenied(DfsError):
     code, errno, http_status = "EACCES", _errno.EACCES, 403
 
 
+class UnknownKey(AccessDenied):
+    """A gateway's client has an unknown, revoked or expired S3 key. Unlike NoToken, this does not end the session."""
+
+    code = "ENOACCESSKEY"
+
+
 class NoToken(DfsError):
     """The request has no token, or an expired or revoked one."""
 

@@ -7,7 +7,7 @@ from typing import Final, TypeVar
 
 from msgspec.structs import replace
 
-from dfslib.errors import NoToken, TokenRefused, Unavailable
+from dfslib.errors import TokenRefused, Unavailable, UnknownKey
 from dfslib.gateway.admission import Admission
 from dfslib.mount.shortcircuit.reads import LocalBlocks
 from dfslib.runtime.ports import Ports
@@ -84,7 +84,7 @@ class Namenode:
             raise Unavailable("the gateway has not been admitted to the cluster: see its log")
         try:
             answer = await self.session.ask(ForClient(caller, call))
-        except TokenRefused as error:  # here it concerns the client, not the session
-            raise NoToken(error.message) from None
+        except TokenRefused as error:  # the key was revoked while its change waited
+            raise UnknownKey(error.message) from None
         assert isinstance(answer, result)
         return answer

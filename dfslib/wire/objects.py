@@ -16,7 +16,7 @@ from typing import Annotated, Final
 
 import msgspec
 
-from dfslib.model import FILE_SIZE_MAX, Attr, BlockId, BlockRef, Extent, InodeId, NodeId
+from dfslib.model import FILE_SIZE_MAX, NAME_MAX, Attr, BlockId, BlockRef, Extent, InodeId, NodeId
 
 PARTS_MAX: Final = 10_000
 PART_BYTES_MAX: Final = 5 << 30
@@ -209,6 +209,12 @@ class ListKeys(msgspec.Struct, frozen=True, array_like=True, tag=13):
     delimiter: bytes
     start: bytes
     limit: Annotated[int, msgspec.Meta(ge=1)]
+
+
+def key_after_prefix(prefix: bytes) -> bytes:
+    """Return a key that sorts after all keys with this prefix, and not after any later one."""
+    stem = prefix.rstrip(b"\xff")
+    return stem[:-1] + bytes([stem[-1] + 1]) if stem else b"\xff" * (NAME_MAX + 1)
 
 
 class Prepare(msgspec.Struct, frozen=True, array_like=True, tag=14):

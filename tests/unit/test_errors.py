@@ -20,6 +20,7 @@ OS_ERRORS = {
     errors.NotFound: FileNotFoundError,
     errors.NoSuchBucket: FileNotFoundError,
     errors.NoSuchUpload: FileNotFoundError,
+    errors.UnknownKey: PermissionError,
     errors.Exists: FileExistsError,
     errors.ConditionFailed: FileExistsError,
     errors.IsADirectory: IsADirectoryError,

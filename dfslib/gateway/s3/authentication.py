@@ -54,7 +54,7 @@ class Authenticator:
         return self._wall_ns() / 1e9
 
     async def authenticate(self, request: Request) -> None:
-        """Set `request.caller`, unless the request is not signed. Raises S3Error, NoToken, Unavailable."""
+        """Set `request.caller`, unless the request is not signed. Raises S3Error, UnknownKey, Unavailable."""
         header, query = request.http.headers.get("Authorization"), request.query
         is_v4, is_v2 = "X-Amz-Algorithm" in query or "X-Amz-Signature" in query, "AWSAccessKeyId" in query
         if (header is not None) + is_v4 + is_v2 > 1:

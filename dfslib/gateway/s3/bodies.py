@@ -62,6 +62,8 @@ class Body:
             raise not_implemented(payload)
         elif payload != UNSIGNED and not _SHA256.fullmatch(payload):
             raise S3Error("InvalidArgument", f"{PAYLOAD_HEADER} must be {UNSIGNED} or a SHA-256 digest")
+        elif headers.get("x-amz-decoded-content-length", str(size)) != str(size):  # its framing would be stored
+            raise S3Error("InvalidRequest", f"an aws-chunked body needs a {PAYLOAD_HEADER} that begins with STREAMING-")
         elif size is None and not request.http.body_exists:
             size = 0
         digests = headers if with_checksum else {"content-md5": md5} if (md5 := headers.get("content-md5")) else {}

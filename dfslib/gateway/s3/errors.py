@@ -41,15 +41,15 @@ _CODES: Final[dict[type[DfsError], str]] = {
     errors.NoSuchUpload: "NoSuchUpload",
     errors.NotADirectory: "KeyConflict",
     errors.NotEmpty: "BucketNotEmpty",
-    errors.NotEnoughDatanodes: "ServiceUnavailable",
     errors.NotFound: "NoSuchKey",
-    errors.NoToken: "InvalidAccessKeyId",
     errors.NotPermitted: "AccessDenied",
     errors.QuotaExceeded: "QuotaExceeded",
     errors.RangeNotSatisfiable: "InvalidRange",
     errors.ReadOnly: "AccessDenied",
+    errors.ShortWrite: "ServiceUnavailable",
     errors.Stale: "ServiceUnavailable",
     errors.Unavailable: "ServiceUnavailable",
+    errors.UnknownKey: "InvalidAccessKeyId",
 }
 
 

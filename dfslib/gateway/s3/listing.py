@@ -13,7 +13,7 @@ from dfslib.gateway.s3 import checksums
 from dfslib.gateway.s3.documents import OWNER, Xml, document, element, fields, joined, timestamp
 from dfslib.gateway.s3.errors import S3Error
 from dfslib.gateway.s3.multipart import parse_upload_id
-from dfslib.gateway.s3.request import Request, check_key, to_bytes, to_text
+from dfslib.gateway.s3.request import Request, check_key, is_utf8, to_bytes, to_text
 from dfslib.wire import objects as wire
 from dfslib.wire.objects import Listed, Name
 
@@ -71,21 +71,17 @@ class _Page(NamedTuple):
     last: bytes | None
 
 
-def _past(prefix: bytes) -> bytes:
-    """Return a key that sorts after all keys with this prefix, and before all later ones."""
-    stem = prefix.rstrip(b"\xff")
-    return stem[:-1] + bytes([stem[-1] + 1]) if stem else b"\xff" * 8192
-
-
 async def _list(cluster: Cluster, request: Request, query: _Query, after: bytes) -> _Page:
     common = query.common_prefix(after)
-    start: bytes | None = _past(common) if common is not None else after and after + b"\0"
+    start: bytes | None = wire.key_after_prefix(common) if common is not None else after and after + b"\0"
     found: list[Listed] = []
     while start is not None and len(found) <= query.limit:  # one more shows whether the page is the last
         call = wire.ListKeys(query.name, query.delimiter, start, query.limit + 1 - len(found))
         listing = await cluster.namenode.call(request.caller, call, wire.Listing)
         found, start = found + listing.keys, listing.resume
     page = found[: query.limit]
+    if len(found) > len(page):  # clients send the last key back as text, which would move one that is not UTF-8
+        del page[next((end for end in range(len(page), 0, -1) if is_utf8(to_text(page[end - 1].key))), len(page)) :]
     last = page[-1].key if page and len(found) > len(page) else None
     return _Page([one for one in page if one.etag], [one.key for one in page if not one.etag], last)
 

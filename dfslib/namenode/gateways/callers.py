@@ -10,7 +10,7 @@ from collections.abc import Callable
 from datetime import UTC, datetime
 from typing import Final
 
-from dfslib.errors import AccessDenied, NoToken
+from dfslib.errors import AccessDenied, UnknownKey
 from dfslib.model import Rights, User
 from dfslib.namenode.metadata.engine import MetadataEngine, ReadTxn
 from dfslib.namenode.namespace import buckets
@@ -34,7 +34,7 @@ class Callers:
         self._wall_ns = wall_ns
 
     def principal(self, caller: wire.Caller, call: wire.Call) -> Principal:
-        """Return the rights with which a call runs. Raises NoToken, AccessDenied."""
+        """Return the rights with which a call runs. Raises UnknownKey, AccessDenied."""
         if caller.key:
             key = self._key(caller)
             return Principal(key.id, key.rights, key.path, key.user)
@@ -43,7 +43,7 @@ class Callers:
         raise AccessDenied("the request is not signed: create a key with `dfs s3 key create`")
 
     def check(self, caller: wire.Caller, call: wire.Check) -> Value | wire.Verdict:
-        """Answer a call that a gateway makes before it has authenticated its client. Raises NoToken, AccessDenied."""
+        """Answer a call that a gateway makes before it knows its client. Raises UnknownKey, AccessDenied."""
         if isinstance(call, wire.GetCors):
             return Value(self._settings(call.bucket).cors)
         secret = self._key(caller).s3_secret
@@ -60,9 +60,9 @@ class Callers:
         is_possible = 0 < len(caller.key) <= _KEY_ID_MAX
         key = self._engine.read(lambda txn: find_token(txn, caller.key)) if is_possible else None
         if key is None or not key.s3_secret:
-            raise NoToken("the access key is not known, or was revoked")
+            raise UnknownKey("the access key is not known, or was revoked")
         if key.expires_s is not None and self._wall_ns() >= key.expires_s * 10**9:
-            raise NoToken("the access key has expired")
+            raise UnknownKey("the access key has expired")
         return key
 
     def _settings(self, name: str) -> buckets.BucketSettings:

@@ -90,6 +90,10 @@ def delete_link(txn: Txn, name: str) -> None:
         _reset_unless_bucket(txn, directory)
 
 
+def is_linked(txn: ReadTxn, directory: InodeId) -> bool:
+    return any(ino == directory for _, ino in _scan_links(txn))
+
+
 def get_settings(txn: ReadTxn, ino: InodeId) -> BucketSettings:
     data = txn.get(keys.bucket_settings(ino))
     return _DEFAULTS if data is None else _decode_settings(data)
@@ -112,7 +116,7 @@ def put_settings(txn: Txn, ino: InodeId, settings: BucketSettings) -> None:
 
 
 def _reset_unless_bucket(txn: Txn, directory: InodeId) -> None:
-    if txn.get(keys.bucket_settings(directory)) is None or any(ino == directory for _, ino in _scan_links(txn)):
+    if txn.get(keys.bucket_settings(directory)) is None or is_linked(txn, directory):
         return
     place = next(records.scan_names(txn, directory), None)
     found = None if place is None else find_bucket(txn, place[1].decode("latin-1"))

@@ -11,6 +11,7 @@ from msgspec.structs import replace
 
 from dfslib.errors import AccessDenied, Exists, InvalidArgument, NotEmpty, NotPermitted
 from dfslib.model import ROOT, Attr, FileType, InodeId, User
+from dfslib.namenode.history import table
 from dfslib.namenode.metadata.engine import ReadTxn, Txn
 from dfslib.namenode.namespace import buckets, content, extents, keys, records
 from dfslib.namenode.namespace.create import DEFAULT_DIRECTORY, create
@@ -172,8 +173,9 @@ def _make_parents(txn: Txn, place: Place, now_ns: int) -> InodeId:
     existing = place.found[: len(place.names)]
     parent = existing[-1].ino
     for name in place.names[len(existing) - 1 : -1]:
-        parent = create(txn, parent, name, DEFAULT_DIRECTORY, now_ns).ino
-        txn.put(keys.xattr(parent, IMPLICIT), b"")
+        made = create(txn, parent, name, DEFAULT_DIRECTORY, now_ns)
+        txn.put(keys.xattr(made.ino, IMPLICIT), _permissions(made))
+        parent = made.ino
     return parent
 
 
@@ -198,19 +200,34 @@ class Delete(ObjectOperation, frozen=True):
             rmdir(txn, attr.parent, place.names[-1], now_ns)
         elif is_marker(txn, attr.ino):
             remove_xattr(txn, attr.ino, OBJECT, now_ns)
-            txn.put(keys.xattr(attr.ino, IMPLICIT), b"")
+            txn.put(keys.xattr(attr.ino, IMPLICIT), _permissions(attr))
         with suppress(AccessDenied, NotPermitted):  # raised before any write, for a directory of another user
             for depth in range(len(place.names) - 1, kept, -1):
-                if not _is_unused(txn, place.found[depth]):
+                if not _is_unused(txn, place.found[depth], place.found[depth - 1]):
                     break
                 rmdir(txn, place.found[depth].parent, place.names[depth - 1], now_ns)
         return Done(None)
 
 
-def _is_unused(txn: ReadTxn, directory: Attr) -> bool:
-    ino = directory.ino
-    is_implicit = txn.get(keys.xattr(ino, IMPLICIT)) is not None and not is_marker(txn, ino)
-    return is_implicit and directory.project != ino and records.is_empty(txn, ino)
+def _permissions(directory: Attr) -> bytes:
+    return records.encode((directory.mode & 0o777, directory.acl, directory.default_acl))
+
+
+def _is_unused(txn: ReadTxn, directory: Attr, parent: Attr) -> bool:
+    """Return whether an empty directory existed only for objects, and has no setting that would be lost with it.
+
+    Permissions that equal its parent's are not a setting of its own: they come from `chmod -R`.
+    """
+    ino, marked = directory.ino, txn.get(keys.xattr(directory.ino, IMPLICIT))
+    if marked is None or is_marker(txn, ino) or not records.is_empty(txn, ino):
+        return False
+    return not (
+        _permissions(directory) not in (marked, _permissions(parent))
+        or directory.project == ino
+        or any(txn.get(key) is not None for key in (keys.schedule(ino), keys.erasure_policy(ino)))
+        or buckets.is_linked(txn, ino)
+        or any(snapshot.root == ino for snapshot in table.read_all(txn))
+    )
 
 
 class SetTags(ObjectOperation, frozen=True):

@@ -16,6 +16,7 @@ from dfslib.errors import ConditionFailed, NotFound
 from dfslib.model import Attr, FileType, InodeId
 from dfslib.namenode.metadata.engine import ReadTxn, Txn
 from dfslib.namenode.namespace import keys, records
+from dfslib.namenode.namespace.exports import find_export
 from dfslib.wire.objects import UNCONDITIONAL, Condition, Description, PartList
 from dfslib.wire.undecodable import UNDECODABLE
 
@@ -23,7 +24,8 @@ OBJECT: Final = b"user.dfs.object"
 """The description, as JSON. A directory that has one was created as a key that ends in a slash."""
 PARTS: Final = b"user.dfs.parts"
 IMPLICIT: Final = b"user.dfs.implicit"
-"""Marks a directory that exists only to hold objects, and is removed with the last of them."""
+"""Marks a directory that exists only to hold objects, and is removed with the last of them. It holds the
+permissions that the directory had when it was marked."""
 EMPTY_ETAG: Final = md5(usedforsecurity=False).hexdigest()
 _VALUE_MAX: Final = 64 << 10
 
@@ -41,9 +43,12 @@ _decode_parts: Final = msgspec.msgpack.Decoder(PartList).decode
 
 
 def is_object(txn: ReadTxn, attr: Attr) -> bool:
-    """Return whether an inode is an object. A directory is one if a PUT created it by name, or if it is empty."""
+    """Return whether an inode is an object. A directory is one if a PUT created it by name, or if it is empty.
+
+    An export only looks empty.
+    """
     if attr.is_dir:
-        return is_marker(txn, attr.ino) or records.is_empty(txn, attr.ino)
+        return is_marker(txn, attr.ino) or (records.is_empty(txn, attr.ino) and find_export(txn, attr.ino) is None)
     return attr.type is FileType.FILE
 
 

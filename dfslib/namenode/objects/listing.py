@@ -19,7 +19,7 @@ from dfslib.namenode.namespace.records import Dentry
 from dfslib.namenode.objects.descriptions import derived_etag, describe, is_object
 from dfslib.namenode.objects.places import directory_of, locate
 from dfslib.security.modes import LIST, READ, may, require
-from dfslib.wire.objects import Listed, Listing, ListKeys
+from dfslib.wire.objects import Listed, Listing, ListKeys, key_after_prefix
 
 _EXAMINED_MAX: Final = 256
 """Entries per call: about 3 ms of the event loop, and at most 1 MiB of keys."""
@@ -62,7 +62,7 @@ def list_keys(txn: ReadTxn, call: ListKeys, user: User | None) -> Listing:
                 found.append(listed)
             else:
                 found.append(Listed(key[: cut + len(delimiter)]))
-                start, budget = prefix_end(found[-1].key), budget - _RESTART_COST - key.count(b"/")
+                start, budget = key_after_prefix(found[-1].key), budget - _RESTART_COST - key.count(b"/")
                 break
         else:
             break

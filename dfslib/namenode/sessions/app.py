@@ -41,6 +41,7 @@ from dfslib.transfer.answers import answer_json
 from dfslib.wire import routes
 from dfslib.wire.answers import attrs_in
 from dfslib.wire.api import allowed
+from dfslib.wire.objects import Found, Listing, Parts, Uploads
 from dfslib.wire.params import Params
 from dfslib.wire.session import (
     FRAME_MAX,
@@ -294,7 +295,8 @@ class SessionRoutes:
             with nullcontext() if waits else session.changing():
                 result = await self._requests.change(session, seq, request.operation)
             # A layout or listing is read again on a retry. Keeping it could evict answers that cannot be reproduced.
-            (session.send if isinstance(result, Layout | Entries) else session.answer)(Answer(seq, result))
+            is_read = isinstance(result, Layout | Entries | Found | Listing | Parts | Uploads)
+            (session.send if is_read else session.answer)(Answer(seq, result))
         except Undecided:  # with no answer, the mount retries under the same number, so it is applied once
             if session.connection is not None:
                 session.connection.abort(b"this namenode can no longer commit")

@@ -45,6 +45,7 @@ from dfslib.vfs.session.outbox import Outbox, Pending
 from dfslib.wire.open_modes import Probe
 from dfslib.wire.quotas import QuotasChanged
 from dfslib.wire.session import (
+    FRAME_MAX,
     Answer,
     Failure,
     FromNamenode,
@@ -325,6 +326,8 @@ class SessionClient:
     def _new(self, operation: Operation, *, first: bool) -> tuple[int, Pending]:
         self._seq = seq = self._seq + 1
         frame = encode(Request(seq, operation, next(iter(self._pending), seq), self._time_to_report_ms()))
+        if len(frame) >= FRAME_MAX:  # the namenode would close the connection each time that it is resent
+            raise InvalidArgument(f"a request to the namenode must be shorter than {FRAME_MAX} bytes")
         self._pending[seq] = pending = Pending(frame, first=first)
         return seq, pending
 

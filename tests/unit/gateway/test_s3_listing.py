@@ -1,0 +1,115 @@
+"""Listings of a bucket, page by page, against a sorted list of its keys."""
+
+from __future__ import annotations
+
+from types import SimpleNamespace
+from typing import Any
+from urllib.parse import unquote_to_bytes, urlencode
+from xml.etree.ElementTree import Element
+
+import pytest
+from aiohttp.test_utils import make_mocked_request
+from defusedxml.ElementTree import fromstring
+from hypothesis import example, given, settings
+from hypothesis import strategies as st
+
+from dfslib.errors import Exists, NotADirectory
+from dfslib.gateway.s3.listing import list_objects, list_versions
+from dfslib.gateway.s3.request import Request
+from dfslib.namenode.metadata.engine import Txn
+from dfslib.namenode.namespace.create import make_root
+from dfslib.namenode.objects import changes, listing
+from dfslib.namenode.objects.contents import Content
+from dfslib.namenode.objects.descriptions import EMPTY_ETAG
+from dfslib.namenode.store.write_buffer import WriteBuffer
+from dfslib.wire.objects import UNCONDITIONAL, Description, ListKeys, Name
+from tests.interleaving import memory_engine
+
+LETTERS = [b"a", b"b", b"-", b"0", b"!", b"\xff"]
+"""Bytes on both sides of the slash, and the last one."""
+SEGMENTS = st.lists(st.sampled_from(LETTERS), min_size=1, max_size=2).map(b"".join)
+KEYS = st.builds(
+    bytes.__add__, st.lists(SEGMENTS, min_size=1, max_size=3).map(b"/".join), st.sampled_from([b"", b"", b"/"])
+)
+TEXTS = st.lists(st.sampled_from([*LETTERS, b"/", b"/"]), max_size=3).map(b"".join)
+VERSIONS = {
+    "v1": (list_objects, {}, "marker", "marker", "NextMarker"),
+    "v2": (list_objects, {"list-type": "2"}, "start-after", "continuation-token", "NextContinuationToken"),
+    "versions": (list_versions, {"versions": ""}, "key-marker", "key-marker", "NextKeyMarker"),
+}
+HTTP = make_mocked_request("GET", "/")
+
+
+def bucket_with(keys: list[bytes], deleted: list[bytes]) -> tuple[Txn, list[bytes]]:
+    """Put the keys that do not conflict, delete some, and return the store and the keys that are left."""
+    txn, stored = memory_engine().read(WriteBuffer), set()
+    make_root(txn, 0)
+    changes.CreateBucket(Name("bucket"), None, is_public=False).run(txn, 0)
+    for key in keys:
+        try:
+            changes.Put(Name("bucket", key), None, Content(0, []), Description(EMPTY_ETAG), UNCONDITIONAL).run(txn, 0)
+            stored.add(key)
+        except (Exists, NotADirectory):
+            assert any(key.startswith(other + b"/") or other.startswith(key + b"/") for other in stored)
+    for key in deleted:
+        changes.Delete(Name("bucket", key), None, UNCONDITIONAL, ()).run(txn, 0)
+    return txn, sorted(stored.difference(deleted))
+
+
+def page_of(txn: Txn, operation: Any, query: dict[str, Any]) -> Element:
+    async def call(_: object, asked: ListKeys, __: object) -> object:
+        return listing.list_keys(txn, asked, None)
+
+    request = Request(HTTP.clone(rel_url=f"/bucket?{urlencode(query)}"), [], 1.0)
+    with pytest.raises(StopIteration) as done:  # it never has to wait
+        operation(SimpleNamespace(namenode=SimpleNamespace(call=call)), request).send(None)
+    return fromstring(done.value.value.body)
+
+
+def keys_in(page: Element) -> list[bytes]:
+    found = [*page.iterfind("*/{*}Key"), *page.iterfind("*/{*}Prefix")]
+    return sorted(unquote_to_bytes(one.text or "") for one in found)
+
+
+@settings(max_examples=200)
+@given(
+    st.lists(KEYS, max_size=25),
+    st.integers(0, 6),
+    st.just(b"") | TEXTS,
+    st.sampled_from([b"", b"/"]) | TEXTS,
+    st.just(b"") | TEXTS | KEYS,
+    st.integers(1, 8),
+    st.sampled_from([1, 3, 256]),
+    st.sampled_from(list(VERSIONS)),
+)
+@example([b"a/x", b"a-", b"a-b/c", b"a0"], 0, b"", b"", b"", 1, 256, "v1")
+@example([b"\xff", b"\xff\xff/a", b"a"], 0, b"", b"\xff", b"", 5, 256, "v2")
+def test_pages_add_up_to_the_sorted_keys(
+    keys: list[bytes], deletes: int, prefix: bytes, delimiter: bytes, after: bytes, size: int, step: int, version: str
+) -> None:
+    txn, stored = bucket_with(keys, keys[:deletes])
+    expected = set()
+    for key in stored:
+        if key.startswith(prefix):
+            head, cut, _ = key[len(prefix) :].partition(delimiter) if delimiter else (key[len(prefix) :], b"", b"")
+            expected.add(prefix + head + cut)
+    operation, query, first, resume, following = VERSIONS[version]
+    query = query | {"prefix": prefix, "delimiter": delimiter, "max-keys": size, "encoding-type": "url", first: after}
+    found: list[bytes] = []
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(listing, "_EXAMINED_MAX", step)
+        for _ in range(len(keys) + 1):
+            page = page_of(txn, operation, query)
+            assert len(keys_in(page)) <= size
+            found += keys_in(page)
+            if page.findtext("{*}IsTruncated") == "false":
+                break
+            query[resume] = unquote_to_bytes(page.findtext(f"{{*}}{following}", ""))
+    assert found == sorted(key for key in expected if key > after)
+
+
+def test_a_page_does_not_end_with_a_name_that_clients_cannot_send_back() -> None:
+    txn, _ = bucket_with([b"a", b"b\xc0", "bé".encode(), b"c"], [])
+    first = page_of(txn, list_objects, {"max-keys": 2})
+    rest = page_of(txn, list_objects, {"marker": first.findtext("{*}NextMarker")})
+    assert sorted(key.decode() for key in keys_in(first) + keys_in(rest)) == ["a", "bé", "b\ufffd", "c"]
