@@ -88,7 +88,7 @@ class S3App:
         request = Request(http, self._domains, self._timeout_s)
         request.extra_headers[_REQUEST_ID] = f"{next(self._request_ids):016X}"
         if not http.body_exists:
-            send_continue(http)  # without it, botocore applies this response's status to its next upload, and hangs
+            send_continue(http)  # without it, older botocore applies this status to its next upload, and hangs
         try:
             response = await self._answer(request)
         except Exception as error:  # noqa: BLE001 - `_failure` logs it

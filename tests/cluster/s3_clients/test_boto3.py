@@ -5,9 +5,12 @@ from __future__ import annotations
 import hashlib
 import io
 import random
+import socket
+import ssl
 from collections.abc import Iterator
 from contextlib import closing
 from typing import Any
+from urllib.parse import urlsplit
 
 import pytest
 import requests
@@ -77,12 +80,16 @@ def test_the_connection_is_usable_after_a_refused_upload(endpoint: Endpoint, s3:
         assert s3.get_object(**name)["Body"].read() == b"first"
 
 
-def test_the_connection_is_usable_after_an_empty_upload(endpoint: Endpoint, s3: Any) -> None:
-    """botocore expects `100 Continue` even for an empty body. Otherwise it reuses the status for the next upload."""
-    name = {"Bucket": endpoint.bucket, "Key": "once", "IfNoneMatch": "*"}
-    s3.put_object(**name, Body=b"")
-    assert error_of(s3.put_object, **name, Body=b"") == (412, "PreconditionFailed")
-    assert "ETag" in s3.put_object(Bucket=endpoint.bucket, Key="next", Body=b"content")
+def test_an_empty_upload_gets_100_continue(endpoint: Endpoint, s3: Any) -> None:
+    """Otherwise botocore 1.43 and older hang at their next upload. The locked one does not, so this uses a socket."""
+    url = urlsplit(s3.generate_presigned_url("put_object", {"Bucket": endpoint.bucket, "Key": "empty"}))
+    head = f"PUT {url.path}?{url.query} HTTP/1.1\r\nHost: {url.netloc}\r\nContent-Length: 0\r\nExpect: 100-continue"
+    connection = socket.create_connection((url.hostname, url.port), DEADLINE_S)
+    if endpoint.ca:
+        connection = ssl.create_default_context(cafile=endpoint.ca).wrap_socket(connection, server_hostname="localhost")
+    with connection, connection.makefile("rb") as answer:
+        connection.sendall(f"{head}\r\n\r\n".encode())
+        assert [answer.readline().strip() for _ in range(3)] == [b"HTTP/1.1 100 Continue", b"", b"HTTP/1.1 200 OK"]
 
 
 @pytest.mark.parametrize(("version", "parameter"), [(None, "AWSAccessKeyId="), ("s3v4", "X-Amz-Credential=")])
