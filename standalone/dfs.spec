@@ -1,4 +1,6 @@
 # The PyInstaller specification that build.py uses. It describes the directory that the executable unpacks.
+from importlib.metadata import files
+
 from PyInstaller.utils.hooks import collect_data_files, collect_submodules
 
 from standalone.build import LICENSES, MODULES, ROOT, SOURCES
@@ -7,6 +9,7 @@ from standalone.licenses import write_licenses
 analysis = Analysis(
     [str(ROOT / "standalone" / "entry.py")],
     pathex=[str(SOURCES)],
+    binaries=[(str(file.locate()), "pyeclib.libs") for file in files("pyeclib") if file.name.startswith("libisal")],
     hiddenimports=[name for module in MODULES for name in (module, *collect_submodules(module, on_error="raise"))],
     datas=collect_data_files("dfslib") + collect_data_files("swagger_ui_bundle", excludes=["**/*.map"]),
     excludes=[

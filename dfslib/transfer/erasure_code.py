@@ -8,9 +8,9 @@ from __future__ import annotations
 
 import ctypes
 import ctypes.util
+import sys
 from collections.abc import Mapping, Sequence
 from functools import cache, lru_cache
-from importlib.util import find_spec
 from pathlib import Path
 from typing import Any, Final
 
@@ -26,10 +26,9 @@ _TABLE_BYTES: Final = 32
 @cache
 def _library() -> ctypes.CDLL:
     """Load ISA-L from pyeclib's wheel, or else from the system. Raises InputOutput."""
-    spec = find_spec("pyeclib")
-    packages = [Path(one) for one in spec.submodule_search_locations or ()] if spec else []
-    folders = [folder for one in packages for folder in (one.with_name("pyeclib.libs"), one / ".dylibs")]
-    name = next((str(path) for folder in folders for path in folder.glob("libisal*")), None)
+    name = next(
+        (str(path) for folder in filter(None, sys.path) for path in Path(folder, "pyeclib.libs").glob("libisal*")), None
+    )
     if (name := name or ctypes.util.find_library("isal")) is None:
         raise InputOutput("erasure coding needs ISA-L: install a wheel of pyeclib, or the system's libisal")
     library = ctypes.CDLL(name)

@@ -45,7 +45,7 @@ async def begin(scene: Scene, domains: str) -> None:
 
 
 def add_datanode(scene: Scene, domain: str) -> Server:
-    number = len(scene.datanodes)
+    number = max((int(one.name.removeprefix("datanode")) + 1 for one in scene.datanodes), default=0)
     datanode = scene.cluster.new_datanode(f"datanode{number}", f"10.0.2.{number + 1}")
     datanode.set("DFS_FAILURE_DOMAIN", domain)
     scene.datanodes.append(datanode)
@@ -108,6 +108,7 @@ class _Trial:
         self._client = HttpFiles(scene.world, 0)
         self._files: dict[str, bytes] = {}
         self._written = 0
+        self._snapshots: dict[str, bytes] = {}
         self._is_enabled = False
         self._kills = 0
         """How many of the next steps of encoding and decoding are followed by a kill."""
@@ -127,6 +128,7 @@ class _Trial:
             patch.object(Decoder, "_finish", self._killing(Decoder._finish)),
         ):
             events = [self._write, self._switch, self._change, self._change, self._lose_shards, self._hang]
+            events += [self._replace, self._snapshot]
             for event in [self._switch, *self._chance.choices(events, k=_EVENTS)]:
                 await self._scene.until(self._scene.all_back, "all servers are back")
                 self._kills = self._chance.randrange(3)
@@ -137,6 +139,9 @@ class _Trial:
             await self._settle()
         await self._read(self._client)
         await self._read(self._mounted)
+        for name, data in self._snapshots.items():
+            if await self._client.get(name) != data:
+                raise Broken(f"wrong bytes in {name}")
         if not self._is_enabled and (await status(self._scene)).stripes:
             raise Broken("stripes are left although no directory has a policy")
 
@@ -207,6 +212,24 @@ class _Trial:
                     blocks(shards[index][0])[f"{stripe.shards[index]:016x}"].unlink()
         await self._read(self._chance.choice([self._client, self._mounted]))
         await self._settle()
+
+    async def _replace(self) -> None:
+        """Lose a datanode for good, and add one in a new failure domain."""
+        await self._settle()
+        lost = self._chance.choice(self._scene.datanodes)
+        self._written += 1
+        add_datanode(self._scene, f"new{self._written}")
+        self._scene.kill(lost, silently=True)
+        self._scene.datanodes.remove(lost)
+        await self._read(self._mounted)
+        await asyncio.sleep(8)
+        await self._settle()
+
+    async def _snapshot(self) -> None:
+        self._written += 1
+        with suppress(Unknown):
+            if (await self._client.ask("POST", "snapshots/", f"name=s{self._written}", top=""))[0] == 201:
+                self._snapshots |= {f".snapshots/s{self._written}/{name}": data for name, data in self._files.items()}
 
     async def _hang(self) -> None:
         await self._settle()

@@ -117,6 +117,7 @@ async def lose_every_combination(scene: Scene, data: int, parity: int) -> None:
         assert all(b"damaged" not in path.read_bytes() for one in scene.datanodes for path in blocks(one).values())
 
 
+@pytest.mark.slow
 @scenario(0, **SETTINGS)
 async def test_any_shard_of_2_1_may_be_lost(scene: Scene) -> None:
     await lose_every_combination(scene, 2, 1)
@@ -267,6 +268,7 @@ async def test_the_strongest_demand_wins(scene: Scene) -> None:
     assert (await status(scene)).stripes == 0
 
 
+@pytest.mark.slow
 @scenario(0, **SETTINGS)
 async def test_a_mostly_unused_stripe_is_compacted(scene: Scene) -> None:
     await encoded(scene, "abc")
@@ -346,7 +348,8 @@ async def test_kills_at_each_step_lose_and_leak_nothing(scene: Scene) -> None:
                 await settle(scene)
                 assert bool((await status(scene)).stripes) != bool(number % 2)
                 assert await scene.read("/cold/file") == _DATA
-                await scene.write("/cold/file", _DATA) if number % 2 else None
+                if number % 2:
+                    await scene.write("/cold/file", _DATA)  # one block again
 
 
 @pytest.mark.slow
@@ -389,3 +392,32 @@ async def test_stripes_and_policies_are_restored_from_the_archive(scene: Scene) 
     scene.kill(holders(scene)[0])
     await sleep(3)
     assert await scene.read("/cold/file") == _DATA
+
+
+@scenario(0, **_SLOW_DEATH)
+async def test_a_file_is_written_and_synced_while_a_shard_is_missing(scene: Scene) -> None:
+    await encoded(scene, "abc")
+    scene.kill(holders(scene)[0])
+    await sleep(4)
+    files, began_s = await mounted(scene), scene.world.loop.time()
+
+    await files.append("cold/file", b"new")
+    assert scene.world.loop.time() - began_s < 10  # simulated
+    assert await scene.read("/cold/file") == _DATA + b"new"
+
+
+@pytest.mark.slow
+@scenario(0, **SETTINGS)
+async def test_the_rest_of_a_broken_stripe_is_replicated(scene: Scene) -> None:
+    await encoded(scene, "abcd", "scheme=3+1")
+    for datanode in holders(scene)[2:]:
+        for path in blocks(datanode).values():
+            path.unlink()
+        datanode.terminate()
+    await sleep(20)
+    assert (await scene.call("GET", "/fs/cold/file", Range="bytes=299000-")).status >= 400
+    assert "blocks_lost" in await findings(scene)
+    assert (await scene.copies())[0] == 2 * 3
+    assert (await scene.call("POST", "/fs/cold/file?op=truncate&size=200000")).status == 200
+    await settle(scene)
+    assert await scene.read("/cold/file") == _DATA[:200_000]

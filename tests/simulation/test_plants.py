@@ -19,7 +19,7 @@ _STARTS = {
     "dropped-push": ("views", 15),
     "dropped-shadow": ("snapshots", 1),
     "early-answer": ("failed_syncs", 1),
-    "early-drop": ("erasure", 1),
+    "early-drop": ("erasure", 3),
     "early-fence": ("orders", 18),
     "early-grant": ("grants", 1),
     "early-opening": ("restores", 16),

@@ -334,7 +334,7 @@ def _short_of(blocks: Mapping[BlockId, int], synced: Collection[NodeId], txn: Re
     lost: BlockId | None = None
     for block, copies in blocks.items():
         record = records.find_block(txn, block)
-        if record is None or record.live == 0 or record.deferred:
+        if record is None or record.live == 0 or record.deferred or record.stripe:  # shards are written durably
             continue
         if sum(node in synced for node in record.nodes) < copies:
             short[block] = copies

@@ -14,7 +14,7 @@ from typing import Final
 from dfslib.model import REPLICATION_ALL, BlockId, NodeId, format_block
 from dfslib.namenode.erasure.survey import ErasureSurvey, must_decode
 from dfslib.namenode.metadata.engine import MetadataEngine, ReadTxn, Txn
-from dfslib.namenode.namespace import stripes
+from dfslib.namenode.namespace import records, stripes
 from dfslib.namenode.namespace.copies import wanted_copies
 from dfslib.namenode.namespace.erasure_policy import Demands
 from dfslib.namenode.namespace.stripes import Shards
@@ -67,7 +67,8 @@ class Decoder:
         if (shards := _find(txn, stripe_id)) is None or not shards.live:
             return 0
         if not shards.is_decoding:
-            if not must_decode(txn, shards, Demands(txn, self._replication).of(shards.stripe.shards)):
+            demand = Demands(txn, self._replication).of(shards.stripe.shards)
+            if not must_decode(txn, shards, demand, {node.node_id for node in records.scan_nodes(txn)}):
                 return 0
             stripes.begin_decoding(txn, shards)
         return shards.stripe.size

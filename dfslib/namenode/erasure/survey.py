@@ -74,9 +74,13 @@ class Pass:
         return {"encoded": encoded, "waiting": waiting, "decoding": self.decoding_bytes, "saved": self.saved_bytes}
 
 
-def must_decode(txn: ReadTxn, shards: Shards, demand: Demand) -> bool:
-    """Return whether a stripe in use should return to replicas: for its files' sake, or so that it can be compacted."""
-    if demand.needs_replicas or 2 * shards.live < shards.stripe.size:
+def must_decode(txn: ReadTxn, shards: Shards, demand: Demand, known: Collection[NodeId]) -> bool:
+    """Return whether a stripe in use should return to replicas.
+
+    It should if its files demand that, if it is worth compacting, or if the `known` datanodes have too few of its
+    shards to protect the remaining ones.
+    """
+    if demand.needs_replicas or 2 * shards.live < shards.stripe.size or not shards.is_readable_from(known):
         return True
     if demand.policy is None:
         return next(scan_policies(txn), None) is None
@@ -168,9 +172,10 @@ class ErasureSurvey:
         found.stored_bytes += sum(one.size for one in shards.records)
         found.replicated_bytes += stripe.size * (self._registry.count if replicas == REPLICATION_ALL else replicas)
         count = shards.count_on(readable)
+        known = readable if count >= stripe.data else {node.id for node in self._registry.all()}
         found.unreadable_stripes += count < stripe.data
         found.degraded_stripes += stripe.data <= count < len(stripe.shards)
-        if shards.is_decoding or must_decode(txn, shards, demand):
+        if shards.is_decoding or must_decode(txn, shards, demand, known):
             found.decoding_bytes += size
             _offer(found.to_decode, stripe.id)
 

@@ -247,10 +247,11 @@ def _surplus(state: BlockState, excess: int, members: Mapping[NodeId, Member]) -
     spare = min(excess, len(live) - state.wanted)
     if spare <= 0:
         return []
-    if state.lone_shard:
-        home = _shard_home(
-            state.lone_shard, sorted((one.node for one in live), key=lambda node: node == state.source), members
-        )
+    if shard := state.lone_shard:
+        others = [*shard.holders[: shard.position], *shard.holders[shard.position + 1 :]]
+        if sum(any(node in members and members[node].is_safe for node in nodes) for nodes in others) < shard.needed:
+            return []  # the stripe could not replace the last replica
+        home = _shard_home(shard, sorted((one.node for one in live), key=lambda node: node == state.source), members)
         return [Drop(state.block, one.node) for one in live if one.node != home][:spare]
     others = [candidate for candidate in live if candidate.node != state.source]
     can_move = keeps_domains([one.domain for one in live], [one.domain for one in others], state.wanted)
