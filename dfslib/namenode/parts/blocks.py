@@ -194,9 +194,11 @@ class Blocks:
         )
         encoder = Encoder(engine, stripe_survey, ports, pace, default, obstacle)
         decoder = Decoder(engine, stripe_survey, self.repair, pace, default, monotonic_s)
-        self.erasure: Final = ErasureState(
-            stripe_survey, encoder, lambda: len(set(self.repair.domains().values())), default, rate
-        )
+
+        def count_domains() -> int:
+            return len({member.domain for member in self.repair.members().values() if member.counts})
+
+        self.erasure: Final = ErasureState(stripe_survey, encoder, count_domains, default, rate)
         self.periodic_tasks: Final = (
             PeriodicTask(stripe_survey.run_once, _ERASURE_EVERY_S, "erasure survey"),
             PeriodicTask(encoder.run_once, _ERASURE_EVERY_S, "encoding"),

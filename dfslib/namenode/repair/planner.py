@@ -248,8 +248,8 @@ def _surplus(state: BlockState, excess: int, members: Mapping[NodeId, Member]) -
     if spare <= 0:
         return []
     if shard := state.lone_shard:
-        others = [*shard.holders[: shard.position], *shard.holders[shard.position + 1 :]]
-        if sum(any(node in members and members[node].is_safe for node in nodes) for nodes in others) < shard.needed:
+        rest = [*shard.holders[: shard.position], *shard.holders[shard.position + 1 :]]
+        if sum(any(node in members and members[node].is_safe for node in nodes) for nodes in rest) < shard.needed:
             return []  # the stripe could not replace the last replica
         home = _shard_home(shard, sorted((one.node for one in live), key=lambda node: node == state.source), members)
         return [Drop(state.block, one.node) for one in live if one.node != home][:spare]
