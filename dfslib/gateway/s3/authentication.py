@@ -153,6 +153,8 @@ class Authenticator:
             raise S3Error("AccessDenied", "a presigned URL needs the parameters AWSAccessKeyId, Expires and Signature")
         if int(expires) <= self.now_s():
             raise S3Error("AccessDenied", "Request has expired")
+        if any(":" in name or "\n" in name + value for name, value in request.pairs if name[:6].lower() == "x-amz-"):
+            raise mismatch()  # one parameter could pose as several signed headers, which would then have no effect
         path = f"/{request.hosted_bucket}{request.raw_path}" if request.hosted_bucket else request.raw_path
         paths = [path] if request.name.key else [path.rstrip("/"), path.rstrip("/") + "/"]
         texts = [

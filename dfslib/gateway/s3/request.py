@@ -11,7 +11,7 @@ from multidict import CIMultiDict, MultiMapping
 
 from dfslib.gateway.s3.errors import S3Error
 from dfslib.gateway.s3.signatures import ChunkSigner
-from dfslib.model import PATH_MAX
+from dfslib.model import NAME_MAX, PATH_MAX
 from dfslib.wire.objects import ANONYMOUS, Name
 
 _KEY_BYTES_MAX: Final = 1024
@@ -43,7 +43,7 @@ class Request:
         path = unquote_to_bytes(to_bytes(self.raw_path))[1:]
         self.hosted_bucket: Final = _bucket_in_host(http.headers.get("Host", ""), domains)
         bucket, _, key = (to_bytes(self.hosted_bucket), b"", path) if self.hosted_bucket else path.partition(b"/")
-        self.name: Final = Name(bucket.decode("ascii", "replace"), key)
+        self.name: Final = Name(bucket[:NAME_MAX].decode("ascii", "replace"), key)
         self.caller = ANONYMOUS
         self.chunk_signer: ChunkSigner | None = None
         self.extra_headers: dict[str, str] = {}

@@ -92,6 +92,14 @@ def test_a_signature_covers_its_request_and_no_other(
     assert verdict("PUT", target, headers, 1000) == ("RequestTimeTooSkewed" if signer == "header" else "AccessDenied")
 
 
+def test_a_version_2_url_cannot_hide_a_signed_header_in_another() -> None:
+    target, _ = signed("v2", "key", {}, {"x-amz-a": "1", "x-amz-copy-source": "a/b"})
+    host, bare = {"Host": "localhost"}, re.sub(r"&x-amz-[^&]*", "", target)
+    assert verdict("PUT", target, host) == "0123abcd"
+    for merged in ("x-amz-a=1%0Ax-amz-copy-source:a/b", "x-amz-a:1%0Ax-amz-copy-source=a/b"):
+        assert verdict("PUT", f"{bare}&{merged}", host) == "SignatureDoesNotMatch"
+
+
 def decoded(body: bytes, cuts: list[int], signer: ChunkSigner | None) -> tuple[bytes, dict[str, str]]:
     decoder, ends = ChunkDecoder(signer), sorted({0, len(body), *(cut % (len(body) + 1) for cut in cuts)})
     return b"".join([decoder.feed(body[start:end]) for start, end in pairwise(ends)]), decoder.finish()
