@@ -55,6 +55,8 @@ class GatewayNode:
 
     protocol: ClassVar[str]
     event_loop: ClassVar[str] = "uvloop"
+    read_buffer_bytes: ClassVar[int] = 256 << 10
+    """Each upload holds about five times this much outside the shared budget, and clients open dozens."""
 
     def __init__(self, env: Mapping[str, str], ports: Ports = SYSTEM) -> None:
         self.settings: Final[Mapping[str, Any]] = load_for("gateway", env)

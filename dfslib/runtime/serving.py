@@ -71,6 +71,8 @@ class Node(Protocol):
     """The role that its responses announce (wire/servers.py)."""
     event_loop: ClassVar[str]
     """`uvloop`, or `asyncio` (the default), which has a native `sendfile`."""
+    read_buffer_bytes: ClassVar[int]
+    """How much of each request body is buffered; by default READ_BUFFER_BYTES."""
     extra_ports: Sequence[tuple[str | None, int]]
     """Further hosts and ports on which the same application is served. A port with a host accepts connections only on
     that host's network interfaces; None stands for the server's own host, without that limit."""
@@ -226,7 +228,7 @@ async def serve_in_loop(
             stop_timeout_s,
             **({} if own else {"keepalive_timeout": _IDLE_TIMEOUT_S}),
             access_log=None,
-            read_bufsize=READ_BUFFER_BYTES,
+            read_bufsize=getattr(node, "read_buffer_bytes", READ_BUFFER_BYTES),
             auto_decompress=False,
             lingering_time=_DISCARD_S,
             max_line_size=routes.MAX_LINE_BYTES,
