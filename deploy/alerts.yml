@@ -39,10 +39,21 @@ groups:
           summary: DFS will be full within two days at the current rate
           description: Delete files or add a datanode.
 
+      - alert: DfsErasureCodingStalled
+        expr: >-
+          max by (cluster) (dfs_erasure_bytes{state="waiting"}) > 0
+          and delta(max by (cluster) (dfs_erasure_bytes{state="encoded"})[15m:1m]) <= 0
+        for: 6h
+        labels:
+          severity: warning
+        annotations:
+          summary: Cold data is waiting, but DFS has encoded nothing for six hours
+          description: Run `dfs ec status` to see why encoding is paused.
+
       - alert: DfsDatanodeBadBlocks
         expr: increase(dfs_datanode_bad_blocks_total[1h]) > 0 or increase(dfs_datanode_scrub_bad_total[1h]) > 0
         labels:
           severity: warning
         annotations:
           summary: "The datanode {{ $labels.instance }} has found damaged blocks"
-          description: They are replaced from other replicas. Check this datanode's disk.
+          description: They are replaced from other replicas or shards. Check this datanode's disk.

@@ -58,6 +58,8 @@ def summary(balance: Balance) -> str:
         return "balanced: all disks are within 10 points of each other" if balance.disks else "no datanode is alive"
     if balance.state == "limited":
         return f"not balanced: {balance.reason}"
+    if balance.reason and not balance.to_move:
+        return f"{balance.state}: {balance.reason}"
     if balance.reason:
         return f"{balance.state}: {human(balance.to_move)} to move, but {balance.reason}"
     minutes = max(1, math.ceil(balance.to_move / max(1, balance.rate) / 60))

@@ -97,6 +97,7 @@ COMMANDS: Final = (
     Listed("chattr", "set or clear the immutable flag of files"),
     Listed("lsattr", "show which files are immutable"),
     Listed("setrep", "set the number of replicas of files"),
+    Listed("ec", "erasure-code cold data to save space, and show the progress"),
     Listed("completion", "print a shell completion script"),
     Listed("profile", "manage named namenode addresses for --profile"),
     Listed("balance", "show the progress of disk rebalancing"),

@@ -32,7 +32,7 @@ def _limited(usage: DiskUsage, project: ProjectInfo) -> DiskUsage:
     return replace(
         usage, capacity=capacity, used=project.bytes, free=free, available=min(free, usage.available),
         bytes=project.bytes - project.unnamed_bytes, files=project.files - project.directories,
-        directories=project.directories,
+        directories=project.directories, erasure_saved_bytes=0,
     )  # fmt: skip
 
 
@@ -55,7 +55,10 @@ def _run(args: argparse.Namespace, invocation: Invocation) -> None:
     ]
     header += ["Content", "Files", "Directories", "Snapshots"]
     row += [size(usage.bytes), str(usage.files), str(usage.directories), size(usage.snapshot_bytes)]
-    for line in align([header, row], "lrrrrrrrrr"):
+    if usage.erasure_saved_bytes > 0:
+        header.append("Saved")
+        row.append(size(usage.erasure_saved_bytes))
+    for line in align([header, row], "l".ljust(len(row), "r")):
         invocation.line(line)
 
 
@@ -67,6 +70,7 @@ COMMAND = Command(
 Size, Used and Free add up the disks of the live datanodes; a shared disk counts once. Available is how much new data
 fits, allowing for replicas, before writes are refused. Content is the total size of all files, without replicas.
 Snapshots is the data that only snapshots hold. What only automatic snapshots hold counts as free.
+Saved, if shown, is the disk space that erasure coding saves.
 For a PATH in a project, Size is its quota, and no figure counts replicas.""",
     configure=_configure,
     run=_run,

@@ -98,7 +98,7 @@ def _follow(invocation: Invocation, node: DatanodeInfo, *, to_the_end: bool) -> 
             return None
         node = present
         if to_the_end:
-            progress.show(node, busy=bool(status.repair.waiting or status.repair.running))
+            progress.show(node, status)
     return node
 
 
@@ -111,21 +111,25 @@ class _Progress:
         self._idle_since: float | None = None
         self._warned = False
 
-    def show(self, node: DatanodeInfo, *, busy: bool) -> None:
-        """Print the progress of `node`. `busy` means that block copies are running or queued."""
+    def show(self, node: DatanodeInfo, status: ClusterStatus) -> None:
+        """Print the progress of `node`."""
         now = time.monotonic()
         if node.to_move and node.to_move != self._shown:
             self._shown = node.to_move
             self._invocation.line(f"{node.id[:8]} ({node.url}): {blocks(node.to_move)} to move")
             self._invocation.flush()
             self._idle_since = None
-        elif busy or node.to_move is None:
+        elif status.repair.waiting or status.repair.running or node.to_move is None:
             self._idle_since = None
         elif self._idle_since is None:
             self._idle_since = now
         elif not self._warned and now - self._idle_since > _IDLE_S:
             self._warned = True
             self._invocation.write_error("dfs: nothing is being copied: the other datanodes are too few or too full")
+            if status.erasure_saved_bytes:
+                self._invocation.write_error(
+                    "dfs: each shard of a stripe needs its own datanode: add a datanode, or run `dfs ec disable DIR`"
+                )
 
 
 COMMAND = Command(

@@ -45,7 +45,7 @@ def parse_moment(text: str, now_s: float) -> float:
     elif re.match(r"\d{4}-?\d\d-?\d\d[t ]", words):
         at_s = _with_zone(words)
     else:
-        at_s = now_s - _age_s(words)
+        at_s = now_s - age_s(words)
     if at_s > now_s:
         raise ValueError("is in the future")
     if at_s < 0:
@@ -53,7 +53,8 @@ def parse_moment(text: str, now_s: float) -> float:
     return at_s
 
 
-def _age_s(words: str) -> float:
+def age_s(words: str) -> float:
+    """Parse a lowercase duration with a unit, such as `7d` or `2 hours`. Raises ValueError."""
     compact = _UNIT_WORD.sub(lambda unit: _UNITS[unit[1]], re.sub(r"^an? ", "1", words.removesuffix(" ago")))
     compact = re.sub(r"(?<=[a-z]) | (?=[a-z])", "", compact)
     with contextlib.suppress(ValueError):

@@ -7,6 +7,7 @@ import time
 from typing import TYPE_CHECKING
 
 from dfslib.cli.command import Command, add_json
+from dfslib.cli.ec import applies_to, describe_policy
 from dfslib.cli.invocation import Invocation
 from dfslib.cli.listing import as_json, group_name, mode_text, user_name
 from dfslib.cli.paths import expand_for_read, remote_path
@@ -27,6 +28,21 @@ def _time(time_ns: int) -> str:
     return f"{time.strftime('%Y-%m-%d %H:%M:%S', local)}.{fraction:09d} {time.strftime('%z', local)}"
 
 
+def _erasure_policy(invocation: Invocation, path: str, info: FileInfo) -> list[str]:
+    """Return a line for each erasure coding policy that applies, if the user may see them."""
+    if not (info.is_file or info.is_dir):
+        return []
+    try:
+        policies = invocation.namenode.erasure_status(path).policies
+    except (PermissionError, FileNotFoundError):  # a scoped token, or a path that is not in the stored tree
+        return []
+    return [
+        f"Erasure: {describe_policy(one)}, set on {invocation.name(one.path)}"
+        for one in policies
+        if info.is_file or applies_to(one, path)
+    ]
+
+
 def _lines(invocation: Invocation, path: str, info: FileInfo) -> list[str]:
     arrow = f" -> {invocation.name(info.target)}" if info.is_symlink else ""
     lines = [
@@ -37,6 +53,7 @@ def _lines(invocation: Invocation, path: str, info: FileInfo) -> list[str]:
         f"   Gid: ({info.gid:5}/{group_name(info.gid):>8})",
         f"Replicas: {info.replication:<13}" + (f" ETag: {info.etag}" if info.etag else ""),
     ]
+    lines += _erasure_policy(invocation, path, info)
     times = (("Access", info.atime_ns), ("Modify", info.mtime_ns), ("Change", info.ctime_ns))
     return [line.rstrip() for line in lines] + [f"{name}: {_time(value)}" for name, value in times]
 

@@ -143,6 +143,8 @@ def describe_cluster(status: ClusterStatus) -> list[str]:
         ]
     if status.snapshot_bytes:
         found.append(f"snapshots: {human(status.snapshot_bytes)} of deleted or overwritten data; see `dfs snapshot ls`")
+    if status.erasure_saved_bytes > 0:
+        found.append(f"erasure coding: saves {human(status.erasure_saved_bytes)}; see `dfs ec status`")
     if status.auth == "open":
         found.append("access: anyone who reaches the namenode has full access; to close it: `dfs token create --admin`")
     return found

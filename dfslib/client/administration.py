@@ -33,6 +33,7 @@ from dfslib.wire import messages, routes
 if TYPE_CHECKING:
     from dfslib.client.balance import Balance
     from dfslib.client.buckets import BucketInfo
+    from dfslib.client.erasure import ErasurePolicy, ErasureStatus
     from dfslib.client.members import MemberInfo
     from dfslib.client.mounts import MountInfo
     from dfslib.client.projects import Limit, ProjectInfo
@@ -126,6 +127,31 @@ class Administration:
         from dfslib.client import balance  # imported on demand, for a fast start
 
         return balance.balance(self.transport)
+
+    def erasure_status(self, path: RemotePath = "/") -> ErasureStatus:
+        """Return the erasure coding policies that apply at or below `path`, and the whole cluster's progress."""
+        from dfslib.client import erasure  # imported on demand, for a fast start
+
+        return erasure.status(self.transport, path)
+
+    def enable_erasure_coding(
+        self, path: RemotePath, scheme: str | None = None, *, after_s: int | None = None, force: bool = False
+    ) -> ErasurePolicy:
+        """Erasure-code the data below a directory once it has been unchanged for `after_s`. Needs an admin token.
+
+        `scheme` is a text such as `"4+2"`. None keeps the present value or takes the default: the widest scheme that
+        fits, and 7 days. Raises OSError(EINVAL) if the failure domains are too few, or if the scheme survives fewer
+        failures than the replicas do and `force` is not set.
+        """
+        from dfslib.client import erasure
+
+        return erasure.enable(self.transport, path, scheme, after_s, force)
+
+    def disable_erasure_coding(self, path: RemotePath) -> None:
+        """Remove a directory's policy. Its data returns to replicas in the background. Needs an admin token."""
+        from dfslib.client import erasure
+
+        erasure.disable(self.transport, path)
 
     def fsck(self) -> Health:
         """Verify the metadata and count the replicas of every block."""

@@ -148,6 +148,7 @@ class DiskUsage(Result, frozen=True):
     `capacity`, `used` and `free` are sums over the live datanodes' volumes. `available` is how much more file data
     fits, given the cluster's replication. `bytes` is the total size of all files, not counting replicas, and
     `snapshot_bytes` the data that only snapshots hold. Space that only automatic snapshots hold counts as free.
+    `erasure_saved_bytes` is how much less disk space erasure-coded data takes than its replicas would.
     """
 
     capacity: int
@@ -159,6 +160,7 @@ class DiskUsage(Result, frozen=True):
     directories: int
     nodes: int
     snapshot_bytes: int = 0
+    erasure_saved_bytes: int = 0
 
 
 class DatanodeInfo(Result, frozen=True):
@@ -339,6 +341,7 @@ class ClusterStatus(Result, frozen=True):
     group: GroupState = GroupState()
     health: ClusterHealth = ClusterHealth()
     snapshot_bytes: int = 0
+    erasure_saved_bytes: int = 0
 
 
 class DatanodeUpgrade(Result, frozen=True):

@@ -243,6 +243,7 @@ class ClusterBody(msgspec.Struct, frozen=True):
     group: GroupBody = GroupBody()
     health: ClusterHealthBody = ClusterHealthBody()
     snapshot_bytes: int = 0
+    erasure_saved_bytes: int = 0
 
 
 class DfBody(msgspec.Struct, frozen=True):

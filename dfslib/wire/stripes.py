@@ -50,7 +50,8 @@ class Scheme(NamedTuple):
 
 def parse_scheme(text: str) -> Scheme:
     """Parse a scheme such as `4+2`. A space may replace the plus sign, as it does in URLs. Raises InvalidArgument."""
-    numbers = text.replace(" ", "+").split("+")
+    numbers = text.split("+") if "+" in text else text.split()
+    numbers = [one.strip() for one in numbers]
     is_pair = len(numbers) == 2 and all(one.isascii() and one.isdigit() and len(one) < 3 for one in numbers)
     if not is_pair or not (scheme := Scheme(*map(int, numbers))).is_valid:
         raise InvalidArgument(

@@ -184,9 +184,13 @@ def _rebuild_outlook(facts: Facts) -> str:
     repair, nodes = facts.cluster.repair, facts.cluster.nodes
     if repair.waiting or repair.running:
         return "Wait: repair is running."
+    width = max(width for _, width in facts.blocks.missing_shards)
+    lacks_targets = width > sum(node.writable for node in nodes)
     if any(node.state == "suspect" for node in nodes):
+        if lacks_targets:
+            return f"Start the unreachable datanodes, or add new ones: the shards need {width}."
         return "Start the unreachable datanodes. Otherwise repair begins when they count as dead (DFS_DEAD_AFTER)."
-    if (width := max(width for _, width in facts.blocks.missing_shards)) > sum(node.writable for node in nodes):
+    if lacks_targets:
         return f"The shards need {width} datanodes with free space: add one, free space, or run `dfs ec disable`."
     return "Repair starts automatically. If the number does not fall, see the namenode's log."
 

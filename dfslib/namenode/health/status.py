@@ -128,6 +128,7 @@ class ClusterStatus:
             exports=self._engine.read(self._exports) if self._is_readable else [],
             group=self._group(),
             snapshot_bytes=self._held.snapshot_bytes,
+            erasure_saved_bytes=self._erasure_saved_bytes(),
         )
 
     def _exports(self, txn: ReadTxn) -> list[ExportBody]:

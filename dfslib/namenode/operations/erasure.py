@@ -38,9 +38,14 @@ class EnableErasure(Operation, frozen=True):
         scheme = self.scheme or (old.scheme if old else default_scheme(self.domains)) or Scheme(2, 1)
         is_same = old is not None and old.scheme == scheme
         if scheme.width > self.domains and not is_same:
+            advice = (
+                f"choose a narrower scheme such as {fitting}, or add datanodes on other machines"
+                if (fitting := default_scheme(self.domains))
+                else "datanodes on one machine count as one. Add datanodes on other machines or, if separate disks "
+                "are enough protection, start each datanode with its own DFS_FAILURE_DOMAIN"
+            )
             raise InvalidArgument(
-                f"{scheme} needs {scheme.width} failure domains, but the cluster has {self.domains}: "
-                "add datanodes on other machines, or set DFS_FAILURE_DOMAIN"
+                f"{scheme} needs {scheme.width} failure domains, but the cluster has {self.domains}: {advice}"
             )
         replicas, replaces = Demands(txn, self.replication).replicas(top), scheme.parity + 1
         if old is not None and is_same and old.covers(replicas):

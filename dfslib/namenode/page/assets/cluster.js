@@ -4,6 +4,7 @@ import { showAccount } from "./account.js";
 import { waitingServers } from "./approvals.js";
 import { sentence } from "./dialogs.js";
 import { $, element } from "./elements.js";
+import { erasure } from "./erasure.js";
 import { CHECKING, healthAfter, healthOf, showHealth } from "./health.js";
 import { login, restarting } from "./login-state.js";
 import { size, when } from "./names.js";
@@ -21,7 +22,7 @@ const PROJECTS_EVERY_MS = 30_000; // listing thousands of projects is too slow f
 const MOUNTS_SHOWN = 100;
 
 const view = $("cluster");
-const parts = Object.fromEntries(["approvals", "figures", "plots", "nodes", "balance", "namenodes", "mounts"].map((id) => [id, element("div", { id })]));
+const parts = Object.fromEntries(["approvals", "figures", "plots", "nodes", "balance", "erasure", "namenodes", "mounts"].map((id) => [id, element("div", { id })]));
 const projectsCard = element("section", { id: "projects", className: "card" });
 view.append(...Object.values(parts), projectsCard, tokensCard);
 tokensCard.hidden = true;
@@ -97,6 +98,10 @@ function showView(cluster) {
   fill("figures", async () => (isOpen ? figures(cluster, await get("cluster/df")) : []));
   fill("plots", async () => (hasDetails ? plots(await get("cluster/activity")) : []));
   fill("balance", async () => (hasDetails && cluster.nodes.length > 1 ? [card("Disk balance", balance(await get("cluster/balance")))] : []));
+  fill("erasure", async () => {
+    const content = hasDetails && erasure(await get("erasure/"));
+    return content ? [card("Erasure coding", content)] : [];
+  });
   fill("mounts", async () => (hasDetails ? [card("Mounts", mounts(await get(`cluster/mounts?limit=${MOUNTS_SHOWN}`)))] : []));
 }
 
