@@ -11,7 +11,7 @@ RUN /opt/dfs/bin/python -m pip install --no-cache-dir --disable-pip-version-chec
     && /opt/dfs/bin/python -m pip uninstall -y --quiet cryptography cffi pycparser pygments setuptools pip \
     && find /opt/dfs -name '*.map' -path '*/swagger_ui_bundle/*' -delete \
     && find /opt/dfs -depth -name __pycache__ -type d -exec rm -r {} +
-COPY server.py dfs.py name_node.py data_node.py export_node.py s3_node.py http_client.py /opt/dfs/app/
+COPY server.py dfs.py name_node.py data_node.py export_node.py s3_node.py webdav_node.py http_client.py /opt/dfs/app/
 COPY dfs /opt/dfs/app/dfs
 COPY dfslib /opt/dfs/app/dfslib
 RUN ln -s ../app/dfs.py /opt/dfs/bin/dfs \

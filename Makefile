@@ -95,7 +95,7 @@ lint: $(DEV) ## ruff on all code, and mypy --strict on the source
 	$(BIN)/ruff check .
 	$(BIN)/ruff format --check -q .
 	@mkdir -p $(VENV)/sources # isolates mypy from stray files in the checkout, which it would import
-	@ln -sfn $(patsubst %,../../%,pyproject.toml dfslib dfs standalone server.py dfs.py name_node.py data_node.py export_node.py s3_node.py http_client.py) $(VENV)/sources
+	@ln -sfn $(patsubst %,../../%,pyproject.toml dfslib dfs standalone server.py dfs.py name_node.py data_node.py export_node.py s3_node.py webdav_node.py http_client.py) $(VENV)/sources
 	cd $(VENV)/sources && ../bin/mypy
 
 bench: $(DEV) ## run the benchmarks and compare them with the machine's raw speed

@@ -335,7 +335,7 @@ SETTINGS: Final[tuple[Setting, ...]] = (
         "seconds that running requests get to finish on SIGTERM or before a leadership transfer",
     ),
     Setting(
-        "DFS_ALLOWED_HOSTS", _hosts, None, ("namenode", "datanode", "exporter"),
+        "DFS_ALLOWED_HOSTS", _hosts, None, ("namenode", "datanode", "exporter", "gateway"),
         "additional host names by which browsers reach the server, such as a proxy's; comma-separated",
     ),
     Setting(

@@ -112,6 +112,7 @@ COMMANDS: Final = (
     Listed("release", "resume the deletion of unused blocks after a restore"),
     Listed("token", "create, list and revoke access tokens", "tokens"),
     Listed("s3", "run an S3 gateway, until Ctrl-C, or manage its keys and buckets"),
+    Listed("webdav", "run a WebDAV gateway, until Ctrl-C"),
     Listed("ca", "create a private CA and issue server certificates", extra="ca"),
     Listed("upgrade", "show the version of the namenode, each datanode and each mount"),
     Listed("volume-plugin", "serve Docker volumes backed by DFS directories, until Ctrl-C", "volume_plugin", "mount"),

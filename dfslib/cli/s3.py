@@ -3,20 +3,18 @@
 from __future__ import annotations
 
 import argparse
-import os
 from collections.abc import Callable
 from typing import Final, NamedTuple
 
 from dfslib.cli import tokens
 from dfslib.cli.arguments import local_path, nonempty, whole_number
 from dfslib.cli.command import Command, add_json
-from dfslib.cli.commands import require_extra
 from dfslib.cli.invocation import Invocation
 from dfslib.cli.key_options import add_key_options
 from dfslib.cli.paths import remote_path
 from dfslib.cli.project import usage_error
 from dfslib.cli.quoting import on_one_line
-from dfslib.cli.servers import LOOPBACK, S3_PORT_OFFSET, serve
+from dfslib.cli.servers import CLASSES, LOOPBACK, S3_PORT_OFFSET, serve_gateway
 from dfslib.cli.tables import align
 from dfslib.security.s3_keys import access_key_of
 from dfslib.server_urls import DEFAULT_PORT
@@ -25,14 +23,7 @@ _PORT: Final = DEFAULT_PORT + S3_PORT_OFFSET
 
 
 def _serve(args: argparse.Namespace, invocation: Invocation) -> None:
-    require_extra("s3 serve", "server")
-    chosen = invocation.url if args.url or args.profile or not os.environ.get("DFS_NAMENODE_URL") else None
-    options = {
-        "DFS_GATEWAY_STATE": ("--data-dir", None if args.data_dir is None else str(args.data_dir)),
-        "DFS_NAMENODE_URL": ("--namenode", args.namenode or chosen),
-        "DFS_SECRET_FILE": ("--secret-file", args.secret_file),
-    }
-    serve("gateway", args, options, invocation, DFS_PORT=str(_PORT))
+    serve_gateway("s3 serve", CLASSES["gateway"], _PORT, args, invocation)
 
 
 def _create_key(args: argparse.Namespace, invocation: Invocation) -> None:

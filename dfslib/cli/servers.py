@@ -1,4 +1,4 @@
-"""Run one server in the foreground, for `dfs namenode`, `dfs datanode`, `dfs export` and `dfs s3 serve`.
+"""Run one server in the foreground, for `dfs namenode`, `dfs datanode`, `dfs export` and the gateways.
 
 Each command-line option overrides one of the DFS_* variables that server.py reads.
 """
@@ -94,7 +94,7 @@ def serve(
         **defaults,
         **{name: value for name, value in os.environ.items() if value},
         **{name: value for name, (_, value) in options.items() if value is not None},
-        "DFS_NODE_CLASS": CLASSES[role],
+        "DFS_NODE_CLASS": defaults.get("DFS_NODE_CLASS", CLASSES[role]),
     }
     try:
         load_for("server", env)
@@ -114,6 +114,18 @@ def serve(
     status = run(env, "dfs", announce)
     if status:
         raise SystemExit(status)
+
+
+def serve_gateway(command: str, node_class: str, port: int, args: argparse.Namespace, invocation: Invocation) -> None:
+    """Run a gateway, by default on `port`."""
+    require_extra(command, "server")
+    chosen = invocation.url if args.url or args.profile or not os.environ.get("DFS_NAMENODE_URL") else None
+    options = {
+        "DFS_GATEWAY_STATE": ("--data-dir", None if args.data_dir is None else str(args.data_dir)),
+        "DFS_NAMENODE_URL": ("--namenode", args.namenode or chosen),
+        "DFS_SECRET_FILE": ("--secret-file", args.secret_file),
+    }
+    serve("gateway", args, options, invocation, DFS_PORT=str(port), DFS_NODE_CLASS=node_class)
 
 
 def _as_typed(message: str, options: Mapping[str, tuple[str, str | None]]) -> str:

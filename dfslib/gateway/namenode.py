@@ -18,6 +18,7 @@ from dfslib.vfs.session.client import SessionClient
 from dfslib.wire.objects import Call, Caller
 from dfslib.wire.open_modes import Probe
 from dfslib.wire.session import RENEW, ForClient, Node, Recall
+from dfslib.wire.webdav import DavCall
 
 T = TypeVar("T")
 
@@ -78,7 +79,7 @@ class Namenode:
     async def close(self) -> None:
         await self.session.close()
 
-    async def call(self, caller: Caller, call: Call, result: type[T]) -> T:
+    async def call(self, caller: Caller, call: Call | DavCall, result: type[T]) -> T:
         """Make a call with the rights of `caller`, and return its result. Raises the namenode's errors, Unavailable."""
         if not self.opened.is_set() or (self.session.refusal is not None and self._admission.problem):
             raise Unavailable("the gateway has not been admitted to the cluster: see its log")

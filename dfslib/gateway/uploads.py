@@ -22,6 +22,7 @@ from dfslib.vfs.data.grants import BlockGrants
 from dfslib.wire import objects as wire
 from dfslib.wire.objects import Caller, Written
 from dfslib.wire.session import INLINE_MAX, NOTHING, Allocate
+from dfslib.wire.webdav import PrepareStore, Store
 
 _BLOCK_BYTES: Final = 16 << 20
 _BUDGET_BYTES: Final = 96 << 20
@@ -32,7 +33,8 @@ _ATTEMPTS: Final = 6
 _RETRY_S: Final = 0.1
 """The first delay before a block is sent again. It doubles, so that all attempts span a failover."""
 
-Commit = Callable[[wire.Source], wire.Put | wire.PutPart | wire.Stage]
+Commit = Callable[[wire.Source], wire.Put | wire.PutPart | wire.Stage | Store]
+Target = wire.Prepare | PrepareStore
 
 
 class _Budget:
@@ -68,7 +70,7 @@ class Uploads:
         return self._blocks.chance.randbytes(wire.NONCE_BYTES)
 
     async def store(
-        self, caller: Caller, target: wire.Prepare, body: AsyncIterator[bytes], commit: Commit, *, is_sized: bool
+        self, caller: Caller, target: Target, body: AsyncIterator[bytes], commit: Commit, *, is_sized: bool
     ) -> Written:
         """Store a body, and make the call that `commit` returns once all of it has arrived.
 

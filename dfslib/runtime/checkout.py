@@ -27,6 +27,7 @@ OURS = frozenset(
         "data_node",
         "export_node",
         "s3_node",
+        "webdav_node",
         "http_client",
         "tests",
         "bench",

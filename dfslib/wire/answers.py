@@ -8,6 +8,7 @@ from dfslib.model import Attr, BlockId, Entry, Extent, InodeId, NodeId
 from dfslib.wire.leases import Grant
 from dfslib.wire.objects import ObjectResult
 from dfslib.wire.quotas import QuotaGrant
+from dfslib.wire.webdav import Described
 
 
 class Done(msgspec.Struct, frozen=True, array_like=True, tag=1):
@@ -189,7 +190,7 @@ class Followed(msgspec.Struct, frozen=True, array_like=True, tag=13):
 
 Result = (
     Done | Attributes | Entries | Layout | BlockGrants | Value | Names | LockAnswer | SpaceAnswer | Exporter | Grant
-    | Numbers | Followed | QuotaGrant | ObjectResult
+    | Numbers | Followed | QuotaGrant | ObjectResult | Described
 )  # fmt: skip
 
 

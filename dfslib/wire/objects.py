@@ -12,6 +12,7 @@ A body reaches the namenode in one of these ways:
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import Annotated, Final
 
 import msgspec
@@ -33,19 +34,37 @@ Algorithm = Annotated[str, msgspec.Meta(pattern=r"\A(|CRC32|CRC32C|CRC64NVME|SHA
 
 
 class Caller(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """The gateway's client. `key` is the id of the S3 key whose signature the gateway has verified, or empty."""
+    """The gateway's client. `key` is the id of the S3 key whose signature the gateway has verified, or empty.
+
+    A WebDAV client has a `token` instead, which the namenode verifies. It is empty if the client has sent none.
+    `is_exposed` says that the gateway listens on more than loopback.
+    """
 
     key: str = ""
+    token: str | None = None
+    is_exposed: bool = False
+
+    def __repr__(self) -> str:
+        return f"<caller {self.key}>"  # keeps the token out of logs and tracebacks
 
 
 ANONYMOUS: Final = Caller()
 
 
 class Name(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """An object. A key that ends in a slash is a directory, and the empty key is the bucket itself."""
+    """An object. A key that ends in a slash is a directory, and the empty key is the bucket itself.
+
+    With `is_from_root` there is no bucket, and the key is a path in the whole tree.
+    """
 
     bucket: str
     key: bytes = b""
+    is_from_root: bool = False
+
+
+def tree_name(names: Sequence[bytes], *, is_dir: bool = False) -> Name:
+    """Return the name of the path with these components."""
+    return Name("", b"/".join((*names, b"") if is_dir else names), True)
 
 
 class Description(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -431,6 +450,7 @@ class Written(msgspec.Struct, frozen=True, array_like=True, tag=38, gc=False):
     ino: InodeId = InodeId(0)
     mtime_ns: int = 0
     created: bool = False
+    version: int = 0
 
 
 ObjectResult = Verdict | FoundBucket | Buckets | Found | FoundMany | Listing | Prepared | Parts | Uploads | Written

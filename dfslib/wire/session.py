@@ -70,6 +70,7 @@ from dfslib.wire.open_modes import OpenMode, OpenModes, Probe, Probed
 from dfslib.wire.pushes import Node, Nodes, Waiting
 from dfslib.wire.quotas import ClaimQuota, QuotasChanged
 from dfslib.wire.versions import Version
+from dfslib.wire.webdav import DavCall
 
 __all__ = [
     "ALL_OF_THEM",
@@ -647,7 +648,7 @@ class ForClient(msgspec.Struct, frozen=True, array_like=True, tag=70):
     """Gateway to namenode: a call on behalf of a client (objects.py)."""
 
     caller: Caller
-    call: Call
+    call: Call | DavCall
 
 
 Operation = (

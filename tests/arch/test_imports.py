@@ -9,7 +9,16 @@ from pathlib import Path
 import pytest
 
 ROOT = Path(__file__).parents[2]
-FACES = ["server.py", "dfs.py", "name_node.py", "data_node.py", "export_node.py", "s3_node.py", "http_client.py"]
+FACES = [
+    "server.py",
+    "dfs.py",
+    "name_node.py",
+    "data_node.py",
+    "export_node.py",
+    "s3_node.py",
+    "webdav_node.py",
+    "http_client.py",
+]
 PACKAGE = sorted((ROOT / "dfslib").rglob("*.py"))
 SOURCES = [*PACKAGE, *(ROOT / face for face in FACES)]
 

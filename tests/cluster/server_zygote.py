@@ -33,6 +33,7 @@ import data_node  # noqa: E402, F401
 import export_node  # noqa: E402, F401
 import name_node  # noqa: E402, F401
 import s3_node  # noqa: E402, F401
+import webdav_node  # noqa: E402, F401
 from dfslib.runtime import server  # noqa: E402
 from dfslib.runtime.parent_death import die_with_parent  # noqa: E402
 from tests.children import pidfd_open  # noqa: E402

@@ -112,7 +112,8 @@ class _Recorded(Operation, frozen=True):
             case ObjectOperation():
                 target, *sources = (_text(b"/" + b"/".join(one)) for one in operation.paths(self.unrestricted))
                 if sources:
-                    return {"action": "copy", "path": sources[0], "to": target}
+                    action = "copy" if operation.action == "put" else operation.action
+                    return {"action": action, "path": sources[0], "to": target}
                 return {"action": operation.action, "path": target}
             case names.Create(place, new):
                 link = {"target": _text(new.target)} if new.type is FileType.SYMLINK else {}

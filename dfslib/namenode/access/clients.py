@@ -81,6 +81,16 @@ class Clients:
             return ANYBODY
         return THE_CLUSTER if self.has_root(shown) else self._engine.read(lambda txn: self._find(txn, shown))
 
+    def behind_gateway(self, shown: str, *, is_exposed: bool) -> Principal:
+        """Return the principal for the token that a gateway's client has sent, which may be empty. Raises NoToken.
+
+        A cluster that is open only because it listens on loopback is not opened to the network by a gateway.
+        """
+        who = self.who(shown)
+        if who is ANYBODY and (self.needs_token() or (is_exposed and self._demanded is None)):
+            raise NoToken("the password must be a valid token: create one with `dfs token create`")
+        return who
+
     def gateway(self, shown: str) -> Principal | None:
         """Return the principal for a gateway's token, or None for any other kind of token. Raises NoToken."""
         node = gateway_of(self._root, shown, self._wall_ns() / 1e9)

@@ -10,8 +10,9 @@ from collections.abc import Callable
 from datetime import UTC, datetime
 from typing import Final
 
-from dfslib.errors import AccessDenied, UnknownKey
+from dfslib.errors import AccessDenied, NoToken, UnknownKey
 from dfslib.model import Rights, User
+from dfslib.namenode.access.clients import Clients
 from dfslib.namenode.metadata.engine import MetadataEngine, ReadTxn
 from dfslib.namenode.namespace import buckets
 from dfslib.namenode.namespace.tokens import TokenRecord, find_token
@@ -19,6 +20,7 @@ from dfslib.namenode.operations.principal import Principal
 from dfslib.security.s3_keys import signature_v2, signing_key
 from dfslib.wire import objects as wire
 from dfslib.wire.answers import Value
+from dfslib.wire.webdav import DavCall
 
 _PUBLIC: Final = Principal(rights=Rights.READ, user=User(65534, 65534), is_trusted=True)
 """A reader of a public bucket is the user `nobody`, so that a file which others may not read stays private."""
@@ -29,12 +31,23 @@ _KEY_ID_MAX: Final = 64
 
 
 class Callers:
-    def __init__(self, engine: MetadataEngine, wall_ns: Callable[[], int]) -> None:
+    def __init__(self, engine: MetadataEngine, clients: Clients, wall_ns: Callable[[], int]) -> None:
+        self._clients = clients
         self._engine = engine
         self._wall_ns = wall_ns
 
-    def principal(self, caller: wire.Caller, call: wire.Call) -> Principal:
+    def payer(self, caller: wire.Caller) -> str:
+        """Return the id of the valid token or the key whose limits a call counts against, or nothing."""
+        known = self._clients.record_of(caller.token) if caller.token else None
+        return caller.key if known is None else known.id
+
+    def principal(self, caller: wire.Caller, call: wire.Call | DavCall) -> Principal:
         """Return the rights with which a call runs. Raises UnknownKey, AccessDenied."""
+        if caller.token is not None:
+            try:
+                return self._clients.behind_gateway(caller.token, is_exposed=caller.is_exposed)
+            except NoToken as error:  # it would concern the gateway's own session
+                raise UnknownKey(error.message) from None
         if caller.key:
             key = self._key(caller)
             return Principal(key.id, key.rights, key.path, key.user)

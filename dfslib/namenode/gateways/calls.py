@@ -6,87 +6,35 @@ unflushed changes along its path.
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator
-from contextlib import AbstractContextManager, nullcontext, suppress
+from contextlib import suppress
 from functools import partial
 from typing import Final, cast
 
-from dfslib.errors import BlockGone, DfsError, FileTooLarge, NotFound
-from dfslib.model import Extent, InodeId, Origin
+from dfslib.errors import DfsError, NotFound
 from dfslib.namenode.access.clients import require_writing
 from dfslib.namenode.access.limits import Limits
-from dfslib.namenode.blocks.write import BlockWriter
-from dfslib.namenode.content.receive import ReceivedBody
-from dfslib.namenode.content.storing import BodyStore
-from dfslib.namenode.content.uploads import Uploads
 from dfslib.namenode.gateways.callers import Callers
-from dfslib.namenode.metadata.engine import MetadataEngine, ReadTxn
+from dfslib.namenode.gateways.contents import Contents, change_context
+from dfslib.namenode.gateways.webdav.calls import WebDavCalls
+from dfslib.namenode.metadata.engine import MetadataEngine
 from dfslib.namenode.namespace.buckets import BUCKETS
 from dfslib.namenode.namespace.lookup import TreePath
 from dfslib.namenode.objects import changes, queries
-from dfslib.namenode.objects.contents import Content, Source
+from dfslib.namenode.objects.contents import Source
 from dfslib.namenode.objects.places import directory_of, path_of
 from dfslib.namenode.operations.by_path.paths import Paths
 from dfslib.namenode.operations.context import Context
-from dfslib.namenode.operations.fingerprints import Identity
-from dfslib.namenode.operations.once import Remembered
 from dfslib.namenode.operations.operation import Done, Operation, Query
 from dfslib.namenode.operations.principal import Principal
 from dfslib.namenode.operations.service import Service
 from dfslib.namenode.projects.room import Room
-from dfslib.namenode.sessions.contexts import request_id
 from dfslib.namenode.sessions.session import Session
-from dfslib.namenode.sessions.writing import Writing
 from dfslib.wire import objects as wire
-from dfslib.wire.session import INLINE_MAX, NOTHING, Commit, ForClient, Result, Sync, encode
+from dfslib.wire.session import ForClient, Result, encode
+from dfslib.wire.webdav import DavCall, Describe
 
 _FOUND_BYTES: Final = 2 << 20
 """The limit on a `FoundMany`, well below that of a frame."""
-
-
-class Contents:
-    """Runs the changes that bring content, after it has been stored in the way that its source needs."""
-
-    def __init__(
-        self, service: Service, writer: BlockWriter, bodies: BodyStore, writing: Writing, uploads: Uploads
-    ) -> None:
-        self._service = service
-        self._writer = writer
-        self._bodies = bodies
-        self._writing = writing
-        self._uploads = uploads
-
-    async def write(self, session: Session, call: wire.Put | wire.PutPart | wire.Stage, context: Context) -> Done:
-        source, operation = call.source, partial(_write, call, context.who)
-        if isinstance(source, wire.Inline):
-            return await self._write_inline(call, source.data, context)
-        if isinstance(source, wire.Uploaded):
-            pieces = [Extent(0, source.block.size, source.block.block)]
-            commit, content = (
-                Commit(NOTHING, pieces, [source.block]),
-                Content(source.block.size, pieces, [source.block]),
-            )
-            with self._uploads.using(call.upload.ino) if isinstance(call, wire.Stage) else nullcontext():
-                return await self._writing.run_commits(session, operation(content), context, [commit])
-        if isinstance(source, wire.Copied):
-            await self._writing.sync(Sync(source.ino))  # a mount may have written the source without fsync
-        return (await self._service.run(operation(source), context)).done
-
-    async def _write_inline(self, call: wire.Put | wire.PutPart | wire.Stage, data: bytes, context: Context) -> Done:
-        if len(data) > INLINE_MAX:
-            raise FileTooLarge(f"an inline body must be at most {INLINE_MAX} bytes")
-        upload = None if isinstance(call, wire.Put) else call.upload
-        query = queries.Prepare(wire.Prepare(call.name, len(data), upload=upload), context.who.user)
-        found = self._service.unless_done(context, lambda: self._service.look(query, context))
-        if isinstance(found, Remembered):
-            await self._service.until_replicated()
-            return found.done
-
-        def operation(new: ReceivedBody) -> Operation:
-            return _write(call, context.who, Content(new.size, new.pieces, new.blocks, new.deferred))
-
-        origin, copies = Origin(found.path, InodeId(0), 0, 0), self._writer.copies(found.replication)
-        return (await self._bodies.store(_once(data), len(data), origin, copies, context, operation)).done
 
 
 class GatewayCalls:
@@ -99,7 +47,9 @@ class GatewayCalls:
         contents: Contents,
         room: Room,
         limits: Limits,
+        webdav: WebDavCalls,
     ) -> None:
+        self._webdav = webdav
         self._engine = engine
         self._service = service
         self._callers = callers
@@ -115,8 +65,10 @@ class GatewayCalls:
             return self._callers.check(caller, call)
         if isinstance(call, wire.FindMany):
             return self._find_many(session, caller, call)
-        self._limits.ask(caller.key or session.name)
-        if isinstance(call, wire.Change | wire.Prepare) or self._paths.has_delegations:
+        self._limits.ask(self._callers.payer(caller) or session.name)
+        if isinstance(call, Describe) and not self._paths.has_delegations:
+            return self._webdav.describe(call, self._callers.principal(caller, call))
+        if isinstance(call, DavCall | wire.Change | wire.Prepare) or self._paths.has_delegations:
             return None
         return self._read(call, self._callers.principal(caller, call))
 
@@ -125,6 +77,8 @@ class GatewayCalls:
         call = request.call
         assert not isinstance(call, wire.Check | wire.FindMany)
         who = self._callers.principal(request.caller, call)
+        if isinstance(call, DavCall):
+            return await self._webdav.answer(session, seq, call, who)
         if isinstance(call, wire.Change | wire.Prepare):
             require_writing(who)
         if self._paths.has_delegations:
@@ -137,7 +91,8 @@ class GatewayCalls:
             return wire.Prepared(found.replication)
         if not isinstance(call, wire.Change):
             return self._read(call, who)
-        attr, created = await self._apply(session, call, _context(session, seq, call, who))
+        source = call.source if isinstance(call, wire.Put | wire.PutPart | wire.Stage) else None
+        attr, created = await self._apply(session, call, change_context(session, seq, source, who))
         return wire.Written() if attr is None else wire.Written(attr.ino, attr.mtime_ns, created)
 
     def _find_many(self, session: Session, caller: wire.Caller, many: wire.FindMany) -> wire.FoundMany:
@@ -146,7 +101,7 @@ class GatewayCalls:
         size_bytes, context = 0, None
         with suppress(DfsError):
             for call in () if self._paths.has_delegations else many.calls:
-                self._limits.ask(caller.key or session.name)
+                self._limits.ask(self._callers.payer(caller) or session.name)
                 if context is None or not caller.key:  # anonymous access depends on the bucket
                     context = Context(who=self._callers.principal(caller, call))
                 try:
@@ -180,7 +135,7 @@ class GatewayCalls:
 
     async def _apply(self, session: Session, call: wire.Change, context: Context) -> Done:
         if isinstance(call, wire.Put | wire.PutPart | wire.Stage):
-            return await self._contents.write(session, call, context)
+            return await self._contents.write(session, call, partial(_write, call, context.who), context)
         return (await self._service.run(_operation(call, context.who), context)).done
 
     async def _recall(self, call: wire.Read | wire.Change) -> None:
@@ -193,19 +148,6 @@ class GatewayCalls:
         is_deep = isinstance(call, wire.DeleteBucket) or (isinstance(call, wire.ListKeys) and call.delimiter != b"/")
         paths = self._engine.read(lambda txn: [TreePath(path_of(txn, name)) for name in names])
         await self._paths.recall(paths, is_deep=is_deep)
-
-
-def _context(session: Session, seq: int, call: wire.Change, who: Principal) -> Context:
-    """Return the context of a change. It names no session, because the gateway is granted nothing by the change."""
-    source = call.source if isinstance(call, wire.Put | wire.PutPart | wire.Stage) else None
-
-    def holding(_: ReadTxn) -> AbstractContextManager[None]:
-        if isinstance(source, wire.Uploaded) and source.block.block not in session.blocks:
-            raise BlockGone
-        return nullcontext()
-
-    identity = Identity(request_id(session, seq))
-    return Context(who=who, identity=identity, holding=holding, address=session.address, mount=session.name)
 
 
 def _write(call: wire.Put | wire.PutPart | wire.Stage, who: Principal, source: Source) -> Operation:
@@ -234,7 +176,3 @@ def _operation(call: wire.Change, who: Principal) -> Operation:
             return changes.DeleteBucket(wire.Name(name.bucket), who.user, who.path)
     assert isinstance(call, wire.CreateBucket)
     return changes.CreateBucket(wire.Name(call.name.bucket), who.user, call.is_public)
-
-
-async def _once(data: bytes) -> AsyncIterator[bytes]:
-    yield data

@@ -38,6 +38,7 @@ have entries.
 | `sq` stamp id       | 0               | when that request ran (runtime/stamps.py); one for each `q` |
 | `ss` id             | name            | a mount session that has not ended |
 | `sl` ino            | session id      | that session holds the directory's exclusive lease, or has just returned it |
+| `sw` ino token      | TreeLock        | a WebDAV lock; it may have expired, or its inode be gone (tree_locks.py) |
 | `o` ino             | ExportRecord    | an empty directory whose files are on another machine (exports.py) |
 | `j`                 | int             | the number of projects; absent if there is none (projects.py) |
 | `jp` ino            | ProjectRecord   | a project's usage and quota; present exactly if the directory has its own id |
@@ -143,6 +144,7 @@ REQUESTS: Final = b"q"
 REQUEST_TIMES: Final = b"sq"
 SESSIONS: Final = b"ss"
 LEASES: Final = b"sl"
+TREE_LOCKS: Final = b"sw"
 TOKENS: Final = b"t"
 BUCKET_LINKS: Final = b"Bl"
 BUCKET_SETTINGS: Final = b"Bc"
@@ -335,6 +337,10 @@ def session_of(session_key: bytes) -> str:
 
 def lease(directory: InodeId) -> bytes:
     return _STATE.pack(LEASES, directory)
+
+
+def tree_locks(ino: InodeId) -> bytes:
+    return _STATE.pack(TREE_LOCKS, ino)
 
 
 def token(token_id: str) -> bytes:

@@ -1,4 +1,4 @@
-"""Resolves a bucket and key to a place in the tree.
+"""Resolves a bucket and key to a place in the tree. For a path from the root, the root stands in for the bucket.
 
 No symbolic link is followed and `.snapshots` is never entered. So an object's path is that of its bucket followed by
 the segments of its key, and a scope can be checked by comparing paths.
@@ -70,8 +70,10 @@ def directory_of(prefix: Name) -> Name:
 
 def path_of(txn: ReadTxn, name: Name) -> Path:
     """Return the path that an object has or would have, even if the key is invalid or the bucket is missing."""
-    bucket = find_bucket(txn, name.bucket)
-    top = (BUCKETS, name.bucket.encode()) if bucket is None else bucket.path
+    top: Path = ()
+    if not name.is_from_root:
+        bucket = find_bucket(txn, name.bucket)
+        top = (BUCKETS, name.bucket.encode()) if bucket is None else bucket.path
     return (*top, *name.key.removesuffix(b"/").split(b"/")) if name.key else top
 
 
@@ -87,7 +89,8 @@ def get_bucket(txn: ReadTxn, name: str) -> Bucket:
 
 def locate(txn: ReadTxn, name: Name) -> Place:
     """Resolve a key as far as it exists. Raises NoSuchBucket, Exported, and the errors of `split_key`."""
-    bucket, names = get_bucket(txn, name.bucket), split_key(name.key)
+    bucket = Bucket("", records.get_attr(txn, ROOT), (), False) if name.is_from_root else get_bucket(txn, name.bucket)
+    names = split_key(name.key)
     return Place(bucket, names, name.key[-1:] in (b"", b"/"), _descend(txn, bucket.attr, names))
 
 

@@ -22,7 +22,10 @@ from dfslib.namenode.content.uploads import Uploads
 from dfslib.namenode.exports.client import ExportedFiles
 from dfslib.namenode.exports.relaying import RelayRoutes
 from dfslib.namenode.gateways.callers import Callers
-from dfslib.namenode.gateways.calls import Contents, GatewayCalls
+from dfslib.namenode.gateways.calls import GatewayCalls
+from dfslib.namenode.gateways.contents import Contents
+from dfslib.namenode.gateways.webdav.calls import Spaces, WebDavCalls
+from dfslib.namenode.gateways.webdav.locks import Locker
 from dfslib.namenode.history.engine import TreeEngine
 from dfslib.namenode.history.freeing import free_all
 from dfslib.namenode.http.buckets import BucketRoutes
@@ -66,6 +69,7 @@ _FREE_HISTORY_EVERY_S: Final = 0.5
 _SNAPSHOTS_EVERY_S: Final = 2
 _SESSIONS_EVERY_S: Final = 0.5
 _UPLOADS_EVERY_S: Final = 60
+_LOCKS_EVERY_S: Final = 1
 _MARK_EVERY_S: Final = 0.5
 
 
@@ -139,6 +143,12 @@ class Files:
         paths = Paths(engine, service, self.sessions.leases, exported, entries)
         bodies = BodyStore(service, writer, receiver, deferral, is_log_enough)
         gateway_contents = Contents(service, writer, bodies, writing, uploads)
+        own_disk = OwnDisk(store.engine, partial(context.ports.disk.space, context.folder), context.follower_space)
+        undo = Undo(
+            store.engine, wall_ns, monotonic_s, lambda: own_disk.has_space, default=settings["DFS_AUTO_SNAPSHOTS"]
+        )
+        callers, locker = Callers(engine, clients, wall_ns), Locker(engine, service, self.sessions)
+        webdav = WebDavCalls(service, paths, gateway_contents, locker, Spaces(engine, room, status.df), undo)
         session_routes = SessionRoutes(
             self.sessions,
             Requests(
@@ -150,7 +160,7 @@ class Files:
                 ReclaimTokens(peers.root),
                 Delegated(engine, service, self.sessions, contexts, deferral, writing),
                 QuotaGrants(engine, service, room),
-                GatewayCalls(engine, service, Callers(engine, wall_ns), paths, gateway_contents, room, limits),
+                GatewayCalls(engine, service, callers, paths, gateway_contents, room, limits, webdav),
             ),
             cluster,
             context.tasks,
@@ -158,10 +168,6 @@ class Files:
             context.may_answer,
             context.ports.clock,
             count=self.traffic.count_mount,
-        )
-        own_disk = OwnDisk(store.engine, partial(context.ports.disk.space, context.folder), context.follower_space)
-        undo = Undo(
-            store.engine, wall_ns, monotonic_s, lambda: own_disk.has_space, default=settings["DFS_AUTO_SNAPSHOTS"]
         )
         self.scheduler: Final = Scheduler(store.engine, paths, context.tasks, wall_ns, monotonic_s)
         changes = ChangeRoutes(
@@ -207,6 +213,7 @@ class Files:
             PeriodicTask(undo.expire, _SNAPSHOTS_EVERY_S, "snapshot expiry"),
             PeriodicTask(self.scheduler.run_once, _SNAPSHOTS_EVERY_S, "schedules"),
             PeriodicTask(self.sessions.tick, _SESSIONS_EVERY_S, "sessions"),
+            PeriodicTask(locker.run_once, _LOCKS_EVERY_S, "WebDAV locks"),
             PeriodicTask(uploads.expire, _UPLOADS_EVERY_S, "uploads"),
             PeriodicTask(marker.run_once, _MARK_EVERY_S, "projects"),
         )

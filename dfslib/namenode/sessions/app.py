@@ -67,6 +67,7 @@ from dfslib.wire.session import (
 )
 from dfslib.wire.undecodable import UNDECODABLE
 from dfslib.wire.versions import Role, require_protocol
+from dfslib.wire.webdav import Described
 
 log = logging.getLogger("dfs.sessions")
 
@@ -295,7 +296,7 @@ class SessionRoutes:
             with nullcontext() if waits else session.changing():
                 result = await self._requests.change(session, seq, request.operation)
             # A layout or listing is read again on a retry. Keeping it could evict answers that cannot be reproduced.
-            is_read = isinstance(result, Layout | Entries | Found | Listing | Parts | Uploads)
+            is_read = isinstance(result, Layout | Entries | Described | Found | Listing | Parts | Uploads)
             (session.send if is_read else session.answer)(Answer(seq, result))
         except Undecided:  # with no answer, the mount retries under the same number, so it is applied once
             if session.connection is not None:

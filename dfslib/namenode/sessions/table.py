@@ -31,6 +31,7 @@ from dfslib.namenode.sessions.evictions import Evictions
 from dfslib.namenode.sessions.lease_table import LeaseTable
 from dfslib.namenode.sessions.leases import Leases, read_grants, written_by
 from dfslib.namenode.sessions.locking.generations import new_session_id
+from dfslib.namenode.sessions.locking.stored import StoredLocks
 from dfslib.namenode.sessions.locking.waits import LockWaits
 from dfslib.namenode.sessions.probes import Probes
 from dfslib.namenode.sessions.session import NameFilter, Session
@@ -90,7 +91,8 @@ class Sessions:
         """Committed transactions whose invalidations have not been sent yet."""
         self._loop: asyncio.AbstractEventLoop | None = None
         self._waiting_for_old = False
-        self.locks = LockWaits(stamp)
+        self.stored_locks = StoredLocks(engine)
+        self.locks = LockWaits(stamp, self.stored_locks.conflict)
         self.probes = Probes(self._sessions, stamp)
         self.sharing = Sharing(self.probes, monotonic)
         self.unreported_opens = UnreportedOpens(monotonic)

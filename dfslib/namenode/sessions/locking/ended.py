@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from typing import Final
 
+from dfslib.model import InodeId
 from dfslib.namenode.sessions.locking.ranges import Held
 from dfslib.namenode.sessions.locking.table import LockDomain
 
@@ -34,6 +35,9 @@ class EndedLocks:
         for generation in list(self._places.get(place, ())):
             if any(at == place and lock.conflicts_with(by) for at, lock in self._locks[generation]):
                 self._drop(generation)
+
+    def inodes(self) -> set[InodeId]:
+        return {place.ino for place in self._places}
 
     def may_claim(self, generation: int, place: LockDomain, wanted: Held) -> bool:
         """Return whether the same owner held this lock in an ended session, with no conflicting grant since.

@@ -78,6 +78,21 @@ class LockTable:
         owned = self._owned.get(session, {})
         return any(LockDomain(ino, flock) in owned for flock in (False, True))
 
+    def locked(self, ino: InodeId | None, write: bool) -> list[InodeId]:
+        """Return the inodes, or only `ino`, with a lock that conflicts with a whole-file lock of either kind.
+
+        Safe to call from any thread.
+        """
+        modes = (True, False) if write else (True,)
+        if ino is None:
+            return [place.ino for place, mode in self._kinds.copy() if mode in modes]
+        is_locked = any((LockDomain(ino, flock), mode) in self._kinds for flock in (False, True) for mode in modes)
+        return [ino] if is_locked else []
+
+    def holders(self, ino: InodeId) -> list[str]:
+        """Return the sessions that have a lock on an inode."""
+        return [session for session in self._owned if self.has_any(session, ino)]
+
     def of_session(self, session: str) -> Iterator[tuple[LockDomain, Held]]:
         for place, owners in self._owned.get(session, {}).items():
             for locks in owners.values():

@@ -36,11 +36,16 @@ class _Waiter:
 class LockWaits:
     """The lock manager: grants file locks, queues requests that must wait, and handles reclaims after a restart.
 
-    `next_generation` must return increasing numbers, also across namenode restarts.
+    `next_generation` must return increasing numbers, also across namenode restarts. `stored` is `StoredLocks.conflict`.
     """
 
-    def __init__(self, next_generation: Callable[[], int]) -> None:
+    def __init__(
+        self, next_generation: Callable[[], int], stored: Callable[[InodeId, bool], bool | None] = lambda *_: None
+    ) -> None:
         self._table = LockTable()
+        self._stored = stored
+        self.locked: Final = self._table.locked
+        self.holders: Final = self._table.holders
         self._stamp = next_generation
         self._generations = LockGenerations(next_generation)
         self._proven: dict[str, dict[LockDomain, set[LockGrant]]] = {}
@@ -64,6 +69,23 @@ class LockWaits:
         for woken in self._early.values():
             woken.set()
 
+    async def until_reclaims_end(self) -> None:
+        await self._reclaimed.wait()
+
+    def reclaimable(self) -> set[InodeId]:
+        """Return the inodes whose locks the mounts of ended sessions may still reclaim."""
+        return self._ended.inodes()
+
+    def granted_elsewhere(self, ino: InodeId, *, write: bool) -> None:
+        """Record the grant of a stored lock that covers an inode."""
+        for flock in (False, True):
+            self._ended.invalidate(LockDomain(ino, flock), Held(Owner("", 0), write, 0, LOCK_END, 0))
+
+    def serve_all(self) -> None:
+        """Grant the waiting requests that a stored lock no longer blocks."""
+        for place in list(self._waiters):
+            self._serve(place)
+
     def count(self, session: str) -> int:
         return self._table.count(session)
 
@@ -85,6 +107,8 @@ class LockWaits:
         await self._reclaimed.wait()
         for held in self._table.conflicts(place, wanted):
             return LockAnswer(True, held.write, held.start, held.end, held.pid)
+        if (write := self._stored(place.ino, wanted.write)) is not None:
+            return LockAnswer(True, write, 0, LOCK_END, 0)
         return LockAnswer(False)
 
     def check(self, session: str, ino: InodeId, generation: int) -> None:
@@ -133,7 +157,7 @@ class LockWaits:
         await self._until_reclaimed(session, seq)
         if self._table.count(session) >= LOCKS_MAX:
             raise TooManyLocks
-        if not any(self._table.conflicts(place, lock)):
+        if self._is_free(place, lock):
             self._grant(place, lock)
             self._serve(place)  # a write lock may have become a read lock
             return
@@ -159,7 +183,7 @@ class LockWaits:
         """
         session, ino = lock.owner.session, place.ino
         if not self._table.has(place, lock):  # otherwise this is a retry
-            free = not any(self._table.conflicts(place, lock))
+            free = not any(self._table.conflicts(place, lock)) if recovering else self._is_free(place, lock)
             if not free or not (recovering or self._ended.may_claim(generation, place, lock)):
                 self._generations.lost(session, ino, generation)
                 raise LockLost
@@ -196,6 +220,13 @@ class LockWaits:
             ),
             default=0,
         )
+
+    def _is_free(self, place: LockDomain, lock: Held) -> bool:
+        """Return whether nothing conflicts with a lock. An owner can always keep or downgrade what it has."""
+        if any(self._table.conflicts(place, lock)):
+            return False
+        is_held = self._table.has(place, lock) or self._table.has(place, lock._replace(write=True))
+        return is_held or self._stored(place.ino, lock.write) is None
 
     def _grant(self, place: LockDomain, lock: Held) -> None:
         self._table.grant(place, lock)
@@ -253,7 +284,7 @@ class LockWaits:
     def _serve(self, place: LockDomain) -> None:
         """Grant every waiting request that no longer conflicts, in arrival order."""
         for waiter in list(self._waiters.get(place, ())):
-            if not waiter.granted.done() and not any(self._table.conflicts(place, waiter.lock)):
+            if not waiter.granted.done() and self._is_free(place, waiter.lock):
                 self._grant(place, waiter.lock)
                 waiter.granted.set_result(None)
         self._drop_done(place)

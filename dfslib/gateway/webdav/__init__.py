@@ -1,0 +1,1 @@
+"""The WebDAV gateway (RFC 4918, classes 1 and 2)."""

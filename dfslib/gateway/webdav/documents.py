@@ -1,0 +1,103 @@
+"""Parses and builds WebDAV's XML documents. The prefix `D` stands for the namespace `DAV:` in every answer."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from http import HTTPStatus
+from typing import Any, Final
+from xml.etree.ElementTree import Element, ParseError, TreeBuilder, tostring
+from xml.sax.saxutils import escape, quoteattr
+
+from defusedxml.ElementTree import DefusedXMLParser
+
+from dfslib.errors import InvalidArgument
+from dfslib.wire.paths import encode_path
+
+DAV: Final = "{DAV:}"
+BYTES_MAX: Final = 128 << 10
+HEADERS: Final = {"Content-Type": "application/xml; charset=utf-8"}
+PROLOG: Final = '<?xml version="1.0" encoding="utf-8"?>\n'
+MULTISTATUS_START: Final = f'{PROLOG}<D:multistatus xmlns:D="DAV:">'
+MULTISTATUS_END: Final = "</D:multistatus>"
+_DEPTH_MAX: Final = 64
+_MARKS_MAX: Final = 2000
+"""The most `<` and `=`. The parser repeats a namespace in every name, so their number bounds its memory."""
+_NAMESPACE_MAX: Final = 1024
+_LANGUAGE: Final = "{http://www.w3.org/XML/1998/namespace}lang"
+
+
+class _BoundedBuilder(TreeBuilder):
+    _depth = 0
+
+    def start_ns(self, prefix: str, uri: str) -> None:
+        if len(uri) > _NAMESPACE_MAX:
+            raise ValueError(f"a namespace has more than {_NAMESPACE_MAX} characters")
+
+    def start(self, tag: Any, attrs: dict[Any, Any]) -> Element:
+        self._depth += 1
+        if self._depth > _DEPTH_MAX:
+            raise ValueError(f"it has more than {_DEPTH_MAX} levels")
+        return super().start(tag, attrs)
+
+    def end(self, tag: Any) -> Element:
+        self._depth -= 1
+        return super().end(tag)
+
+
+def parse(data: bytes, root: str) -> Element:
+    """Parse a document whose root must be `root`, as `{namespace}name`. Raises InvalidArgument, also for a DTD."""
+    if data.count(b"<") + data.count(b"=") > _MARKS_MAX:
+        raise malformed("it has too many elements and attributes")
+    parser = DefusedXMLParser(target=_BoundedBuilder(), forbid_dtd=True)
+    try:
+        parser.feed(data)
+        top: Element = parser.close()
+    except (ParseError, ValueError, LookupError) as error:  # LookupError: an unknown encoding
+        raise malformed(str(error)) from None
+    if top.tag != root:
+        raise malformed(f"its root must be {root}")
+    return top
+
+
+def malformed(reason: str) -> InvalidArgument:
+    return InvalidArgument(f"the XML document is not valid: {reason}")
+
+
+def serialize(element: Element, *ancestors: Element) -> str:
+    """Return an element as markup that declares its own namespaces, with the language that it inherits."""
+    for above in reversed(ancestors):
+        if _LANGUAGE in above.attrib:
+            element.attrib.setdefault(_LANGUAGE, above.attrib[_LANGUAGE])
+    element.tail = None
+    return tostring(element, encoding="unicode").replace("\r", "&#13;")
+
+
+def stored_element(data: bytes, tag: str) -> str | None:
+    """Return the markup of a stored element, or None if it is not one. A mount can write anything to an xattr."""
+    try:
+        return serialize(parse(data, tag))
+    except InvalidArgument:
+        return None
+
+
+def empty_element(tag: str) -> str:
+    """Return an empty element for a `{namespace}name` that a parser has accepted."""
+    namespace, _, name = tag.rpartition("}")
+    if tag.startswith(DAV):
+        return f"<D:{name}/>"
+    return f"<{name} xmlns={quoteattr(namespace[1:])}/>" if namespace else f"<{name}/>"
+
+
+def href(names: Sequence[bytes], *, is_dir: bool) -> str:
+    """Return the `href` element of a path."""
+    return f"<D:href>{escape(encode_path(b'/'.join((b'', *names, *[b''] * is_dir))))}</D:href>"
+
+
+def status(code: int) -> str:
+    return f"<D:status>HTTP/1.1 {code} {HTTPStatus(code).phrase}</D:status>"
+
+
+def response(location: str, properties: Mapping[int, str]) -> str:
+    """Return the `response` element for an `href` element, with the markup of its properties by status."""
+    groups = [f"<D:propstat><D:prop>{text}</D:prop>{status(code)}</D:propstat>" for code, text in properties.items()]
+    return f"<D:response>{location}{''.join(groups)}</D:response>"

@@ -1,0 +1,151 @@
+"""A WebDAV request: its path, credentials and headers, and the streaming of its response."""
+
+from __future__ import annotations
+
+import asyncio
+import re
+from base64 import b64decode
+from collections.abc import AsyncGenerator, Mapping
+from contextlib import aclosing
+from typing import Final
+from urllib.parse import urlsplit
+
+from aiohttp import web
+
+from dfslib import errors
+from dfslib.errors import DfsError, IncompleteBody, InvalidArgument
+from dfslib.gateway.downloads import Data
+from dfslib.gateway.webdav import documents
+from dfslib.transfer.body import pieces
+from dfslib.transfer.browsers import hostname
+from dfslib.wire.conditions import parse_conditions
+from dfslib.wire.objects import Caller, Name, tree_name
+from dfslib.wire.paths import split_path
+from dfslib.wire.webdav import Clause, Guard, Term
+
+INFINITY: Final = "infinity"
+_TERM: Final = re.compile(r'\s*(not\b\s*)?(?:<([^<>\s]+)>|\[\s*((?:W/)?"[^"]*")\s*\])', re.IGNORECASE)
+_LIST: Final = re.compile(rf"\s*(?:<(?P<tag>[^<>\s]+)>\s*)?\((?P<terms>(?:{_TERM.pattern})+)\s*\)\s*", re.IGNORECASE)
+_CLAUSES_MAX: Final = 64
+_STATUSES: Final = {
+    errors.UnknownKey: 401,
+    errors.Exported: 403,
+    errors.IsADirectory: 405,
+    errors.WouldBlock: 423,
+    errors.InUse: 423,
+    errors.CrossesProjects: 502,  # RFC 4918, 9.9.4: another sub-section of the same server
+    errors.SourceChanged: 503,
+    errors.TooManyLocks: 507,
+}
+
+
+class Refusal(Exception):
+    """An answer with an error status. `condition` names the precondition of RFC 4918 that has failed."""
+
+    def __init__(self, status: int, message: str, condition: str = "") -> None:
+        super().__init__(message)
+        self.status = status
+        self.condition = condition
+
+
+class Request:
+    """`names` holds the components of the path, and `is_dir` says that it ends in a slash."""
+
+    def __init__(self, http: web.Request, timeout_s: float, *, is_exposed: bool) -> None:
+        """Raises InvalidArgument or NameTooLong for a malformed path or header."""
+        self.http: Final = http
+        self.headers: Final = http.headers
+        self.timeout_s: Final = timeout_s
+        for header in ("If", "If-Match", "If-None-Match", "If-Modified-Since", "If-Unmodified-Since", "Lock-Token"):
+            if not all(value.isascii() for value in self.headers.getall(header, ())):
+                raise InvalidArgument(f"the {header} header must be ASCII")
+        self.names, self.is_dir = _split(http.raw_path)
+        self.name: Final = tree_name(self.names, is_dir=self.is_dir)
+        self.caller: Final = Caller(token=_token(self.headers.get("Authorization", "")), is_exposed=is_exposed)
+        self.guard: Final = self._guard()
+        self.is_answered = False
+
+    def depth(self, *allowed: str) -> str:
+        depth = self.headers.get("Depth", INFINITY).strip().lower()
+        if depth not in allowed:
+            raise InvalidArgument(f"the Depth of this {self.http.method} must be {' or '.join(allowed)}")
+        return depth
+
+    def local_path(self, url: str) -> list[bytes] | None:
+        """Return the components of a URL in a header, or None if it names another host. Proxies change the port."""
+        names, _ = _split(url)
+        host = "" if url.startswith("/") else urlsplit(url).netloc
+        return names if not host or hostname(host) == hostname(self.headers.get("Host", "")) else None
+
+    async def document(self) -> bytes:
+        """Read an XML body, which may be empty."""
+        if not self.http.body_exists:
+            return b""
+        data = bytearray()
+        try:
+            async with asyncio.timeout(self.timeout_s):
+                async for piece in pieces(self.http, self.timeout_s):
+                    data += piece
+                    if len(data) > documents.BYTES_MAX:
+                        raise Refusal(413, f"an XML body must not exceed {documents.BYTES_MAX} bytes")
+        except TimeoutError:
+            raise IncompleteBody(f"the request body did not arrive within {self.timeout_s:g} s") from None
+        return bytes(data)
+
+    async def stream(
+        self, status: int, headers: Mapping[str, str], body: AsyncGenerator[Data, None]
+    ) -> web.StreamResponse:
+        """Send a response. Its first piece is awaited before the headers, so that an error can still be reported."""
+        async with aclosing(body):
+            piece = await anext(body, None)
+            response = web.StreamResponse(status=status, headers=headers)
+            self.is_answered = True
+            await response.prepare(self.http)
+            while piece is not None:
+                async with asyncio.timeout(self.timeout_s):
+                    await response.write(piece)
+                piece = await anext(body, None)
+        return response
+
+    def _guard(self) -> Guard:
+        """Parse the conditional headers, and the `If` header (RFC 4918, 10.4.2)."""
+        text, at = " ".join(self.headers.getall("If", ())), 0
+        name: Name | None = self.name
+        clauses: list[Clause] = []
+        while at < len(text):
+            if (match := _LIST.match(text, at)) is None or len(clauses) == _CLAUSES_MAX:
+                raise InvalidArgument(f"the If header is malformed, or has more than {_CLAUSES_MAX} lists")
+            if match["tag"]:
+                name = None if (names := self.local_path(match["tag"])) is None else tree_name(names)
+            found = _TERM.findall(match["terms"])
+            clauses.append(Clause(name, tuple(Term(token or etag, bool(etag), bool(no)) for no, token, etag in found)))
+            at = match.end()
+        tokens = frozenset(term.value for clause in clauses for term in clause.terms if not term.is_etag)
+        return Guard(tuple(clauses), tokens, parse_conditions(self.headers))
+
+
+def status_of(error: DfsError) -> int:
+    """Return the status that WebDAV has for an error."""
+    return _STATUSES.get(type(error), error.http_status)
+
+
+def _split(url: str) -> tuple[list[bytes], bool]:
+    """Return the components of a URL's path, and whether it ends in a slash. Raises InvalidArgument, NameTooLong."""
+    try:
+        path = url.partition("?")[0] if url.startswith("/") else urlsplit(url).path or "/"
+    except ValueError:
+        path = ""
+    names, is_dir = split_path(path)
+    if not url or not path.startswith("/") or "#" in url or b".." in names:
+        raise InvalidArgument("a URL must have an absolute path, without '..' or a fragment")
+    return names, is_dir
+
+
+def _token(authorization: str) -> str:
+    """Return the bearer token or the password in an Authorization header, or nothing. The user name is ignored."""
+    kind, _, value = authorization.partition(" ")
+    try:
+        token = value.strip() if kind.lower() == "bearer" else b64decode(value).partition(b":")[2].decode()
+    except ValueError:
+        return ""
+    return token if token.isascii() and kind.lower() in ("basic", "bearer") else ""

@@ -1,0 +1,1 @@
+"""Answers the calls of WebDAV gateways (wire/webdav.py)."""

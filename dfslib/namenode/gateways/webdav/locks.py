@@ -1,0 +1,174 @@
+"""Takes, refreshes, releases and expires WebDAV locks. sessions/locking/stored.py says how they exclude mounts."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Sequence
+from typing import Final
+
+from msgspec.structs import replace
+
+from dfslib.errors import AccessDenied, ConditionFailed, LockLost, SourceChanged, TooManyLocks, Unavailable, WouldBlock
+from dfslib.model import InodeId, Rights
+from dfslib.namenode.gateways.webdav.changes import Change
+from dfslib.namenode.gateways.webdav.guards import Checks, get_resource
+from dfslib.namenode.metadata.engine import MetadataEngine, ReadTxn, Txn
+from dfslib.namenode.namespace.tree_locks import TreeLock, below, delete_lock, put_lock, scan_locks
+from dfslib.namenode.objects.places import Confined, Path, path_of
+from dfslib.namenode.operations.context import Context
+from dfslib.namenode.operations.once import Remembered
+from dfslib.namenode.operations.operation import Done, Query
+from dfslib.namenode.operations.service import Service
+from dfslib.namenode.sessions.table import Sessions
+from dfslib.security.modes import WRITE, require
+from dfslib.wire import webdav as wire
+
+_LOCKS_MAX: Final = 10_000
+"""All locks are read for each new one and once a second, which takes about 10 ms at this limit."""
+_OF_HOLDER_MAX: Final = 2000
+_OF_RESOURCE_MAX: Final = 64
+_RECLAIMS_S: Final = 10.0
+"""How long a request waits for mounts to reclaim their locks from a namenode that has just started."""
+
+
+class _Grantable(Query[TreeLock], Confined, frozen=True):
+    """Returns the lock that a call would get. Raises WouldBlock, TooManyLocks."""
+
+    call: wire.Lock
+    checks: Checks
+
+    def paths(self, txn: ReadTxn) -> Sequence[Path]:
+        return [path_of(txn, self.call.name)]
+
+    def read(self, txn: ReadTxn) -> TreeLock:
+        call, checks, who = self.call, self.checks, self.checks.who
+        place = checks.open(txn, call.name)
+        attr = get_resource(place)
+        require(who.user, attr, WRITE)
+        others = checks.covering(txn, place) + (checks.locks_below(txn, attr) if call.is_deep else [])
+        if any(call.is_exclusive or other.is_exclusive for other in others):
+            raise WouldBlock("the resource has a conflicting lock")
+        checks.require_free_on_mounts(txn, attr, is_deep=call.is_deep, write=call.is_exclusive)
+        present = list(scan_locks(txn))
+        for what, count, most in (
+            ("the cluster", len(present), _LOCKS_MAX),
+            ("this token", sum(one.holder == who.token for one in present), _OF_HOLDER_MAX),
+            ("this resource", sum(one.ino == attr.ino for one in present), _OF_RESOURCE_MAX),
+        ):
+            if count >= most:
+                raise TooManyLocks(f"{what} already has {most} WebDAV locks")
+        expires_ns = checks.now_ns() + call.timeout_s * 10**9
+        return TreeLock(attr.ino, call.token, call.is_exclusive, call.is_deep, who.token, call.owner, expires_ns)
+
+
+class _Take(Change, frozen=True):
+    call: wire.Lock
+    announced: InodeId
+
+    def run(self, txn: Txn, now_ns: int) -> Done:
+        lock = _Grantable(self.call, self.checks).read(txn)
+        if lock.ino != self.announced:
+            raise SourceChanged("the resource has just been replaced")
+        put_lock(txn, lock)
+        return Done(None)
+
+
+class Refresh(Change, frozen=True):
+    timeout_s: int
+
+    def run(self, txn: Txn, now_ns: int) -> Done:
+        covering = self.checks.covering(txn, self.checks.open(txn, self.name))
+        if not (locks := list(filter(self.checks.is_submitted, covering))):
+            raise ConditionFailed("the If header names no lock that this client has on the resource")
+        for lock in locks:
+            put_lock(txn, replace(lock, expires_ns=now_ns + self.timeout_s * 10**9))
+        return Done(None)
+
+
+class Unlock(Change, frozen=True):
+    """An administrator may also release the locks of others."""
+
+    token: str
+
+    def run(self, txn: Txn, now_ns: int) -> Done:
+        who, covering = self.checks.who, self.checks.covering(txn, self.checks.open(txn, self.name))
+        if (lock := next((one for one in covering if one.token == self.token), None)) is None:
+            raise LockLost("the resource has no lock with this token")
+        if lock.holder != who.token and (who.rights is not Rights.ADMIN or who.is_bound):
+            raise AccessDenied("the lock was taken with another access token")
+        delete_lock(txn, lock)
+        return Done(None)
+
+
+class Locker:
+    """Keeps the stored locks and the mounts' lock manager consistent."""
+
+    def __init__(self, engine: MetadataEngine, service: Service, sessions: Sessions) -> None:
+        self._engine = engine
+        self._service = service
+        self._sessions = sessions
+        self._waits = sessions.locks
+        self._pending = sessions.stored_locks.pending
+        self._unsettled: list[TreeLock] = []
+        """Pending locks whose requests were cancelled. Their transactions may still commit."""
+
+    def on_mounts(self, ino: InodeId | None, write: bool) -> list[InodeId]:
+        """See `LockWaits.locked`."""
+        return self._waits.locked(ino, write)
+
+    async def probe(self, ino: InodeId) -> None:
+        """Ask mounts to release their locks on a file whose descriptors are already closed."""
+        await asyncio.gather(*(self._sessions.probes.ask(one, ino) for one in self._waits.holders(ino)))
+
+    async def take(self, call: wire.Lock, checks: Checks, context: Context) -> Done:
+        try:
+            async with asyncio.timeout(_RECLAIMS_S):
+                await self._waits.until_reclaims_end()
+        except TimeoutError:
+            raise Unavailable("the namenode has just started, and mounts are reclaiming their locks") from None
+        lock = self._service.unless_done(context, lambda: self._service.look(_Grantable(call, checks), context))
+        if isinstance(lock, Remembered):
+            await self._service.until_replicated()
+            return lock.done
+        self._pending.append(lock)
+        try:
+            outcome = await self._service.run(_Take(call.name, checks.who.user, checks, call, lock.ino), context)
+        except asyncio.CancelledError:
+            self._unsettled.append(lock)
+            raise
+        except Exception:
+            self._pending.remove(lock)
+            raise
+        self._settle(lock)
+        return outcome.done
+
+    def released(self) -> None:
+        """Grant the requests of mounts that no longer conflict."""
+        self._waits.serve_all()
+
+    async def run_once(self) -> None:
+        """Delete expired locks, and serve the mounts that waited for them or for a file that has been moved away."""
+        if self._unsettled:
+            count = len(self._unsettled)
+            await self._service.until_replicated()
+            for _ in range(count):
+                self._settle(self._unsettled.pop(0))
+        if self._engine.read(self._expired):
+            await self._engine.transact(self._expire)
+        self.released()
+
+    def _settle(self, lock: TreeLock) -> None:
+        """End a lock's pending state. Evicted mounts can no longer reclaim the locks that conflict with it."""
+        self._pending.remove(lock)
+        ended = self._waits.reclaimable()
+        inside = self._engine.read(lambda txn: below(txn, lock.ino, ended)) if lock.is_deep and ended else ()
+        for ino in (lock.ino, *inside):
+            self._waits.granted_elsewhere(ino, write=lock.is_exclusive)
+
+    def _expired(self, txn: ReadTxn) -> list[TreeLock]:
+        now_ns = self._service.now_ns()
+        return [lock for lock in scan_locks(txn) if lock.expires_ns <= now_ns]
+
+    def _expire(self, txn: Txn) -> None:
+        for lock in self._expired(txn):
+            delete_lock(txn, lock)

@@ -1,0 +1,187 @@
+"""The calls that a WebDAV gateway makes for its clients, inside `session.ForClient`, and their results.
+
+Names are paths from the root (`objects.tree_name`). Bytes are read with `objects.Find`, and long bodies are staged as
+objects are. Every change checks its preconditions and the locks in the transaction that does the work.
+"""
+
+from __future__ import annotations
+
+from typing import Annotated, Final
+
+import msgspec
+
+from dfslib.model import FileType, InodeId
+from dfslib.wire.objects import Inline, Name, Offset, Staged, Uploaded
+
+LOCK_S_MAX: Final = 3600
+"""The longest lock without a refresh. It is how long a client that has died can block others."""
+OWNER_BYTES_MAX: Final = 2048
+PROPERTY_XATTR: Final = b"user.dav."
+"""The prefix of the extended attributes that hold dead properties. `{namespace}name` follows it."""
+
+LockToken = Annotated[str, msgspec.Meta(pattern=r"\Aopaquelocktoken:[0-9a-f-]{36}\Z")]
+LockSeconds = Annotated[int, msgspec.Meta(ge=1, le=LOCK_S_MAX)]
+
+
+class Term(msgspec.Struct, frozen=True, array_like=True, gc=False):
+    """A condition of an `If` header: that a resource has an ETag, or is covered by the lock with a token."""
+
+    value: str
+    is_etag: bool
+    is_negated: bool
+
+
+class Clause(msgspec.Struct, frozen=True, array_like=True):
+    """Conditions that must all hold for the resource `name`, which is None if it is on another server."""
+
+    name: Name | None
+    terms: tuple[Term, ...]
+
+
+class Guard(msgspec.Struct, frozen=True, array_like=True):
+    """A request's preconditions and the lock tokens that it submits.
+
+    One of the `clauses` must hold, if there are any. `headers` holds the fields of `conditions.Conditions`.
+    """
+
+    clauses: tuple[Clause, ...] = ()
+    tokens: frozenset[str] = frozenset()
+    headers: tuple[str | None, str | None, str | None, str | None] = (None, None, None, None)
+
+
+class Describe(msgspec.Struct, frozen=True, array_like=True, tag=80):
+    """Describe a resource and, unless `after` is None, some of its members after that name. Returns `Described`."""
+
+    name: Name
+    guard: Guard = Guard()
+    after: bytes | None = None
+    with_properties: bool = False
+    with_space: bool = False
+
+
+class PrepareStore(msgspec.Struct, frozen=True, array_like=True, tag=81):
+    """Raise the errors that a `Store` of `size` bytes would. Returns `objects.Prepared`."""
+
+    name: Name
+    guard: Guard
+    size: Offset
+
+
+# Changes. Each returns `objects.Written`, and raises WouldBlock if a lock is in its way.
+
+
+class Store(msgspec.Struct, frozen=True, array_like=True, tag=82):
+    """Create a file in an existing directory, or replace its content."""
+
+    name: Name
+    guard: Guard
+    source: Inline | Uploaded | Staged
+
+
+class MakeCollection(msgspec.Struct, frozen=True, array_like=True, tag=83):
+    name: Name
+    guard: Guard
+
+
+class Remove(msgspec.Struct, frozen=True, array_like=True, tag=84):
+    """Remove a file or a whole tree."""
+
+    name: Name
+    guard: Guard
+
+
+class Copy(msgspec.Struct, frozen=True, array_like=True, tag=85):
+    """Copy a file, a symbolic link, or a directory without its members, together with its dead properties."""
+
+    name: Name
+    guard: Guard
+    target: Name
+    may_overwrite: bool
+
+
+class Move(msgspec.Struct, frozen=True, array_like=True, tag=86):
+    name: Name
+    guard: Guard
+    target: Name
+    may_overwrite: bool
+
+
+class Patch(msgspec.Struct, frozen=True, array_like=True, tag=87):
+    """Set dead properties, or remove those with the value None. Also set the modification time, unless it is None."""
+
+    name: Name
+    guard: Guard
+    properties: dict[bytes, bytes | None]
+    mtime_ns: int | None
+
+
+class Lock(msgspec.Struct, frozen=True, array_like=True, tag=88):
+    """Lock an existing resource. `owner` is the client's description of itself."""
+
+    name: Name
+    guard: Guard
+    token: LockToken
+    is_exclusive: bool
+    is_deep: bool
+    owner: Annotated[bytes, msgspec.Meta(max_length=OWNER_BYTES_MAX)]
+    timeout_s: LockSeconds
+
+
+class Refresh(msgspec.Struct, frozen=True, array_like=True, tag=89):
+    """Restart the timeouts of the submitted locks that cover a resource."""
+
+    name: Name
+    guard: Guard
+    timeout_s: LockSeconds
+
+
+class Unlock(msgspec.Struct, frozen=True, array_like=True, tag=90):
+    """Release a lock that covers a resource. Raises LockLost if there is none with this token."""
+
+    name: Name
+    guard: Guard
+    token: str
+
+
+Change = Store | MakeCollection | Remove | Copy | Move | Patch | Lock | Refresh | Unlock
+DavCall = Describe | PrepareStore | Change
+
+
+class ActiveLock(msgspec.Struct, frozen=True, array_like=True, gc=False):
+    """A lock on the resource whose path has the first `root_depth` components of the described one."""
+
+    token: str
+    is_exclusive: bool
+    is_deep: bool
+    owner: bytes
+    left_s: int
+    root_depth: int
+
+
+class Resource(msgspec.Struct, frozen=True, array_like=True):
+    """A directory entry, with its own locks. Only a file has an `etag`."""
+
+    name: bytes
+    type: FileType
+    size: int
+    mtime_ns: int
+    created_ns: int
+    etag: str
+    project: InodeId
+    properties: dict[bytes, bytes]
+    locks: list[ActiveLock]
+
+
+class Space(msgspec.Struct, frozen=True, array_like=True, gc=False):
+    used_bytes: int
+    available_bytes: int
+
+
+class Described(msgspec.Struct, frozen=True, array_like=True, tag=80):
+    """A resource, the deep locks of its ancestors, and some members. `space` is by project, with 0 for none."""
+
+    resource: Resource
+    inherited: list[ActiveLock]
+    members: list[Resource]
+    more: bool
+    space: dict[InodeId, Space]
