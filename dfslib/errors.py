@@ -86,7 +86,7 @@ class AccessDenied(DfsError):
 
 
 class UnknownKey(AccessDenied):
-    """A gateway's client has an unknown, revoked or expired S3 key. Unlike NoToken, this does not end the session."""
+    """A gateway's client has an unknown, revoked or expired key or token. Unlike NoToken, it ends no session."""
 
     code = "ENOACCESSKEY"
 

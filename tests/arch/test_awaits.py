@@ -20,6 +20,7 @@ EXCEPTIONS = {
     ("dfslib/mount/volumes/driver.py", "Driver.mount"): "whoever changes a volume has the driver's lock",
     ("dfslib/namenode/log/database/postgres.py", "_Connection.query"): "it has the connection's turn",
     ("dfslib/mount/volumes/driver.py", "Driver.remove"): "the catalog removes only the definition that was seen",
+    ("dfslib/namenode/gateways/webdav/locks.py", "Locker.run_once"): "others only append, and one task calls it",
     ("dfslib/namenode/log/raft/store.py", "Store._apply"): "its caller has the store's lock",
     ("dfslib/namenode/content/receive.py", "_Upload.write"): "only its request's task uses an upload",
     ("dfslib/namenode/erasure/decoder.py", "Decoder.run_once"): "only one periodic task calls it",

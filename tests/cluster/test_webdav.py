@@ -12,7 +12,7 @@ import pytest
 import requests
 
 from dfs import HttpNameNode
-from tests.cluster.real_cluster import Cluster, wait_until
+from tests.cluster.real_cluster import Cluster, MakeCluster, wait_until
 from tests.cluster.s3_gateway import S3Gateway
 from tests.cluster.webdav_gateway import D, Dav, lock_info, properties_in, running_webdav, update
 
@@ -92,7 +92,7 @@ def test_a_lock_that_is_taken_during_an_upload_refuses_it(dav: Dav, gateway: S3G
     assert dav.get("file") == b"old"
 
 
-def test_a_tree_is_copied_with_shared_blocks_modes_links_and_properties(dav: Dav, dfs: HttpNameNode) -> None:
+def test_a_tree_is_copied_with_modes_links_and_properties(dav: Dav, dfs: HttpNameNode) -> None:
     data, top = os.urandom(1 << 20), dav.top
     dfs.mkdir(f"{top}/a/private/deep", parents=True)
     dfs.chmod(f"{top}/a/private", 0o700)
@@ -104,8 +104,6 @@ def test_a_tree_is_copied_with_shared_blocks_modes_links_and_properties(dav: Dav
     assert dav.transfer("COPY", "a", "b") == 201
     assert dav.members("b") == dav.members("a") == sorted([*map(str, range(520)), "private/"])
     assert dav.get("b/private/deep/file") == data
-    blocks = [[one["block"] for one in dfs.locate(f"{top}/{name}/private/deep/file")["extents"]] for name in "ab"]
-    assert blocks[0] == blocks[1] != []
     assert (dfs.stat(f"{top}/b/private").mode & 0o777, dfs.readlink(f"{top}/b/link")) == (0o700, "private/deep")
     assert b">red<" in dfs.getxattr(f"{top}/b/private", "user.dav.{urn:test}color")
 
@@ -117,7 +115,9 @@ def test_a_transfer_never_destroys_its_source(dav: Dav, dfs: HttpNameNode, metho
     for source, target in (("a", "a"), ("a", "a/b"), ("a/b", "a"), ("a/b/file", "a"), ("a", "a/new")):
         assert dav.transfer(method, source, target) == 403
     assert dav.status(method, "a", Destination="http://elsewhere.example/x") == 502
-    assert dav.status(method, "a") == dav.transfer(method, "a", "../x") == dav.transfer(method, "a", "x", Depth="1") == 400
+    assert (
+        dav.status(method, "a") == dav.transfer(method, "a", "../x") == dav.transfer(method, "a", "x", Depth="1") == 400
+    )
     assert (dav.members(), dav.get("a/b/file")) == (["a/"], b"data")
 
 
@@ -253,7 +253,10 @@ def test_the_sequence_of_finder(dav: Dav) -> None:
 
 
 def test_the_sequence_of_explorer(dav: Dav, dfs: HttpNameNode) -> None:
-    agent, date = {"User_Agent": "Microsoft-WebDAV-MiniRedir/10.0.19045", "translate": "f"}, "Tue, 02 Jan 2024 03:04:05 GMT"
+    agent, date = (
+        {"User_Agent": "Microsoft-WebDAV-MiniRedir/10.0.19045", "translate": "f"},
+        "Tue, 02 Jan 2024 03:04:05 GMT",
+    )
     values = {"CreationTime": date, "LastAccessTime": date, "LastModifiedTime": date, "FileAttributes": "00000020"}
     times = "".join(f'<Win32{k} xmlns="urn:schemas-microsoft-com:">{v}</Win32{k}>' for k, v in values.items())
     assert Dav(dav.url).send("OPTIONS", "", **agent).headers["ms-author-via"] == "DAV"
@@ -270,3 +273,17 @@ def test_the_sequence_of_explorer(dav: Dav, dfs: HttpNameNode) -> None:
     assert dav.find("a.docx")[f"{dav.top}/a.docx"][f"{D}getlastmodified"].text == date
     assert dfs.stat(f"{dav.top}/a.docx").mtime_ns == 1704164645 * 10**9
     assert dav.get("a.docx") == b"content"
+
+
+def test_a_copy_needs_no_datanode_and_outlives_its_source(make_cluster: MakeCluster) -> None:
+    cluster, data = make_cluster(1), os.urandom(1 << 20)
+    with running_webdav(cluster) as running:
+        dav = Dav(running.url)
+        assert dav.status("MKCOL", "a") == 201
+        dav.put("a/file", data)
+        cluster.datanodes[0].pause()
+        try:
+            assert (dav.transfer("COPY", "a", "b"), dav.status("DELETE", "a")) == (201, 204)
+        finally:
+            cluster.datanodes[0].resume()
+        assert dav.get("b/file") == data

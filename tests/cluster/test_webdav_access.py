@@ -7,10 +7,14 @@ import sys
 from collections.abc import Iterator
 from dataclasses import replace
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
 from dfs import HttpNameNode
+from dfslib.errors import NoToken
+from dfslib.namenode.access.clients import Clients
+from dfslib.security.keys import root_of
 from tests.cluster.group import Group
 from tests.cluster.real_cluster import Cluster, MakeCluster, free_ports, wait_until
 from tests.cluster.s3_gateway import S3Gateway
@@ -142,6 +146,19 @@ def test_a_lock_outlasts_its_gateway_and_a_failover(tmp_path: Path) -> None:
             other.put("file")
     finally:
         group.stop()
+
+
+def test_a_gateway_does_not_open_a_loopback_cluster_to_the_network() -> None:
+    engine = SimpleNamespace(read=lambda query: query(SimpleNamespace(get=lambda key: None)))  # no token exists
+
+    def clients(demanded: bool | None) -> Clients:
+        return Clients(engine, root_of(b"k" * 32), lambda: 0, demanded=demanded)
+
+    assert clients(None).behind_gateway("", is_exposed=False).may_write
+    assert clients(False).behind_gateway("", is_exposed=True).may_write
+    for password in ("", "anything"):
+        with pytest.raises(NoToken):
+            clients(None).behind_gateway(password, is_exposed=True)
 
 
 def test_the_command_serves_until_it_is_stopped(make_cluster: MakeCluster, tmp_path: Path) -> None:

@@ -3,14 +3,13 @@
 from __future__ import annotations
 
 import os
-from hashlib import sha256
-from pathlib import Path
 from base64 import b64encode
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
-from http.client import HTTPConnection
-from tests.deadline import DEADLINE_S
 from dataclasses import dataclass
+from hashlib import sha256
+from http.client import HTTPConnection
+from pathlib import Path
 from xml.etree.ElementTree import Element
 
 from defusedxml.ElementTree import fromstring
@@ -19,6 +18,7 @@ from tests.cluster.group import Group
 from tests.cluster.plain_http import Answer, call
 from tests.cluster.real_cluster import Cluster
 from tests.cluster.s3_gateway import S3Gateway, running_gateway
+from tests.deadline import DEADLINE_S
 
 D = "{DAV:}"
 
@@ -122,4 +122,6 @@ def make_tree(top: Path) -> None:
 
 
 def contents_of(top: Path) -> dict[Path, str | None]:
-    return {one.relative_to(top): None if one.is_dir() else sha256(one.read_bytes()).hexdigest() for one in top.rglob("*")}
+    return {
+        one.relative_to(top): None if one.is_dir() else sha256(one.read_bytes()).hexdigest() for one in top.rglob("*")
+    }

@@ -15,8 +15,8 @@ from typing import IO
 import pytest
 
 from tests.cluster.real_cluster import MakeCluster, wait_until
-from tests.cluster.test_webdav import gateway
 from tests.cluster.s3_gateway import S3Gateway
+from tests.cluster.test_webdav import gateway
 from tests.cluster.webdav_gateway import Dav, contents_of, lock_info, make_tree, running_webdav
 from tests.deadline import DEADLINE_S
 from tests.mount.real_mount import MakeMount, Mount
@@ -84,7 +84,8 @@ def test_a_race_for_a_lock_has_at_most_one_winner(dav: Dav, mount: Mount) -> Non
                 dav.status("OPTIONS", "")  # about as long as the other request needs to arrive
                 fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
                 is_held = True
-            assert (answer := racing.result()).status == (423 if is_held else 200)
+            answer = racing.result()
+            assert answer.status == (423 if is_held else 200)
             if is_held:
                 fcntl.flock(file, fcntl.LOCK_UN)
             else:
@@ -118,8 +119,11 @@ def test_unflushed_changes_of_a_mount_are_seen(dav: Dav, mount: Mount) -> None:
 def davfs(dav: Dav, folder: Path) -> Iterator[Path]:
     """Mount a directory with davfs2. Unmounting waits until its cache has been uploaded."""
     (point := folder / "point").mkdir(parents=True)
-    (config := folder / "davfs2.conf").write_text("ask_auth 0\nuse_proxy 0\ndelay_upload 0\n")
-    subprocess.run(["mount.davfs", dav.url + dav.top, point, "-o", f"conf={config}"], check=True, timeout=DEADLINE_S)
+    (config := folder / "davfs2.conf").write_text("ask_auth 0\ndelay_upload 0\nbuf_size 64\n")
+    env = {"PATH": os.environ["PATH"]}  # without proxies
+    subprocess.run(
+        ["mount.davfs", dav.url + dav.top, point, "-o", f"conf={config}"], check=True, timeout=DEADLINE_S, env=env
+    )
     try:
         yield point
     finally:

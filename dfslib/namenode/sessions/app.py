@@ -37,11 +37,12 @@ from dfslib.runtime.audit import ANONYMOUS, audit
 from dfslib.runtime.clocks import Clock
 from dfslib.runtime.logs import event
 from dfslib.runtime.tasks import Tasks
+from dfslib.security.tokens import read_token
 from dfslib.transfer.answers import answer_json
 from dfslib.wire import routes
 from dfslib.wire.answers import attrs_in
 from dfslib.wire.api import allowed
-from dfslib.wire.objects import Found, Listing, Parts, Uploads
+from dfslib.wire.objects import Caller, Found, Listing, Parts, Uploads
 from dfslib.wire.params import Params
 from dfslib.wire.session import (
     FRAME_MAX,
@@ -337,13 +338,19 @@ def _is_reclaim(request: Request) -> bool:
     return isinstance(operation, Open) or (isinstance(operation, SetLock) and operation.reclaim)
 
 
+def _claimed_id(caller: Caller) -> str:
+    """Return the id of the key or token that a gateway's client has presented, which may be invalid."""
+    token = read_token(caller.token) if caller.token else None
+    return caller.key if token is None else token.id
+
+
 def _audit_refusal(session: Session, request: Request, error: DfsError) -> None:
     """Write a refused request to the audit log. Files are identified by inode number, as in the request."""
     if isinstance(error, AccessDenied | NoToken | NotPermitted):
         operation = request.operation
         line = event(
             "refused",
-            who=(operation.caller.key if isinstance(operation, ForClient) else session.who.token) or ANONYMOUS,
+            who=(_claimed_id(operation.caller) if isinstance(operation, ForClient) else session.who.token) or ANONYMOUS,
             operation=type(operation.call if isinstance(operation, ForClient) else operation).__name__,
             inode=getattr(operation, "parent", getattr(operation, "ino", "")),
             name=repr(getattr(operation, "name", b"")[:NAME_MAX])[2:-1],

@@ -124,6 +124,7 @@ class Copy(Transfer, frozen=True):
         elif old is not None:
             self.end_locks(txn, target, old)
             detach(txn, parent, name, now_ns)
+            txn.end_step()  # a separate event
             old = None
         properties = read_properties(txn, attr.ino)
         if attr.type is FileType.FILE:
@@ -176,6 +177,7 @@ class Move(Transfer, frozen=True):
             self.end_locks(txn, target, target.attr)
             if attr.is_dir or target.attr.is_dir:
                 detach(txn, *entry, now_ns)
+                txn.end_step()
         moved = rename(txn, Entry(get_parent(source).ino, source.names[-1]), entry, now_ns)
         return Done(moved, created=target.attr is None)
 
