@@ -12,6 +12,7 @@ import pytest
 import requests
 
 from dfs import HttpNameNode
+from tests.cluster.exporter import Exporter
 from tests.cluster.real_cluster import Cluster, MakeCluster, wait_until
 from tests.cluster.s3_gateway import S3Gateway
 from tests.cluster.webdav_gateway import D, Dav, lock_info, properties_in, running_webdav, update
@@ -134,6 +135,18 @@ def test_a_removed_tree_is_in_a_snapshot_that_webdav_cannot_reach(dav: Dav, dfs:
     assert dav.status("MKCOL", ".snapshots") == dav.status("PUT", ".snapshots", b"x") == 403
     assert dav.transfer("MOVE", "other", ".snapshots") == 403
     assert dav.members() == ["other"]
+
+
+def test_an_export_is_refused_and_never_removed(dav: Dav, cluster: Cluster, dfs: HttpNameNode) -> None:
+    exporter = Exporter(cluster, f"{dav.top}/export:rw")
+    exporter.start()
+    try:
+        dfs.write_bytes(f"{dav.top}/export/file", b"data")
+        assert dav.status("PROPFIND", "export", Depth="1") == dav.status("GET", "export/file") == 403
+        assert dav.status("PUT", "export/file", b"x") == dav.status("DELETE", "export") == 403
+        assert dfs.read_bytes(f"{dav.top}/export/file") == b"data"
+    finally:
+        exporter.stop()
 
 
 def test_quotas_hold_and_are_shown(dav: Dav, dfs: HttpNameNode) -> None:

@@ -15,6 +15,7 @@ from dfslib.namenode.namespace import keys, records
 from dfslib.namenode.namespace.attrs import AttrChange, set_attrs
 from dfslib.namenode.namespace.copy import copy
 from dfslib.namenode.namespace.create import DEFAULT_DIRECTORY, NewInode, create
+from dfslib.namenode.namespace.exports import require_entries
 from dfslib.namenode.namespace.lookup import Location
 from dfslib.namenode.namespace.rename import Name as Entry
 from dfslib.namenode.namespace.rename import rename
@@ -40,6 +41,7 @@ class Change(ObjectOperation, frozen=True):
         """Check that the caller may take a resource from its name, and end the locks on and below it."""
         if len(place.names) <= len(self.checks.who.path):
             raise AccessDenied("the root, or the directory that the token is limited to, cannot be removed or replaced")
+        require_entries(txn, attr.ino)  # an export only looks empty
         for lock in self.checks.require_removable(txn, place, attr):
             delete_lock(txn, lock)
 
