@@ -110,6 +110,7 @@ COMMANDS: Final = (
     Listed("namenode", "run a namenode, until Ctrl-C, or manage a group of namenodes"),
     Listed("server", "run the node that DFS_NODE_CLASS names, until Ctrl-C", "run_server", "server"),
     Listed("release", "resume the deletion of unused blocks after a restore"),
+    Listed("share", "create, list and remove links to files, directories and drop boxes"),
     Listed("token", "create, list and revoke access tokens", "tokens"),
     Listed("s3", "run an S3 gateway, until Ctrl-C, or manage its keys and buckets"),
     Listed("webdav", "run a WebDAV gateway, until Ctrl-C"),

@@ -38,6 +38,7 @@ if TYPE_CHECKING:
     from dfslib.client.mounts import MountInfo
     from dfslib.client.projects import Limit, ProjectInfo
     from dfslib.client.remote_paths import RemotePath
+    from dfslib.client.shares import NewShare, ShareInfo
     from dfslib.client.tokens import NewS3Key, NewToken, TokenInfo
     from dfslib.client.traffic import Traffic
 
@@ -372,6 +373,29 @@ class Administration:
         if (token_id is None) == (path is None):
             raise ValueError("pass exactly one of token_id and path")
         return tokens.revoke(self.transport, token_id, path)
+
+    def share(
+        self, path: RemotePath, *, ttl_s: int | None = None, upload: bool = False, max_bytes: int | None = None
+    ) -> NewShare:
+        """Create a link that lets anyone read a file or directory, for `ttl_s` seconds or by default 7 days.
+
+        With `upload`, it is a drop box: it accepts new files of `max_bytes` in all (by default 1 GiB), and shows none.
+        """
+        from dfslib.client import shares
+
+        return shares.create(self.transport, path, ttl_s, upload, max_bytes)
+
+    def shares(self) -> list[ShareInfo]:
+        """List this token's share links, or all links for an admin, oldest first."""
+        from dfslib.client import shares
+
+        return shares.existing(self.transport)
+
+    def remove_share(self, link: str) -> None:
+        """Remove a share link by its id or URL. Raises FileNotFoundError if there is none."""
+        from dfslib.client import shares
+
+        shares.remove(self.transport, link)
 
     def buckets(self) -> list[BucketInfo]:
         """List the S3 buckets in name order."""

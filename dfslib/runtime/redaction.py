@@ -19,6 +19,8 @@ _SECRETS: Final = re.compile(
     # by its capitals, and fewer than 20 characters leave 144 bits unknown.
     rf"({_or_encoded('dfs_')}{_CHARACTER}{{8}}{_or_encoded('_')})"
     rf"(?:{_CHARACTER}{{43,}}|(?={_CHARACTER}{{0,42}}(?-i:[A-Z])){_CHARACTER}{{20,}})"
+    # A share link, which has the format of a token. In its URL, a damaged one is recognized too.
+    r"""|(/s/dfs_(?:[0-9a-f]{8}_)?)[^/\s'"\\]{20,}"""
     # A token made from the root key.
     rf"|({_or_encoded('root_')}[0-9a-f]{{1,12}}{_or_encoded('.')}){_CHARACTER}{{12,}}"
     r"""|([?&](?:access_token|token|code|password)=)[^&\s'"\\]+"""

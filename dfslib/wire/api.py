@@ -21,6 +21,7 @@ from dfslib.wire.group import GroupBody
 from dfslib.wire.members import MembersBody
 from dfslib.wire.mounts import MountsBody
 from dfslib.wire.projects import ProjectBody, ProjectsBody
+from dfslib.wire.shares import NewShareBody, ReceivedFileBody, SharesBody
 from dfslib.wire.tokens import LoginBody, NewS3KeyBody, NewTokenBody, TokensBody
 from dfslib.wire.traffic import TrafficBody
 from dfslib.wire.versions import Role
@@ -41,6 +42,7 @@ class Who(enum.Enum):
     WHOLE = "clients that may read the whole tree"
     TOKEN_ADMIN = "administrators, or anyone on a loopback namenode that never had an admin token"
     ADMIN = "administrators"
+    LINK = "anyone with the share link that is in the URL"
     NODE = "datanodes, with a signed request"
     PASS = "callers with an access token from the namenode for this request"
     NAMENODE = "the namenode, with a signed request"
@@ -81,6 +83,7 @@ PARAMETERS: Final = {
     "create": Parameter("flag", "fail if the attribute exists"),
     "daily": Parameter("number", "the number of daily snapshots to keep; 0 stops them"),
     "download": Parameter("flag", "make browsers save the file instead of displaying it"),
+    "drop": Parameter("flag", "make a drop box, which accepts new files and shows none"),
     "flush": Parameter("flag", "first apply recursive deletes, and the changes that mounts have queued"),
     "follow": Parameter("flag", "`false`: act on a symbolic link itself instead of its target"),
     "force": Parameter(
@@ -93,10 +96,10 @@ PARAMETERS: Final = {
     "groups": Parameter("text", "supplementary group ids, separated by commas"),
     "holes": Parameter("number", "the number of bytes that were not sent and read as zeros"),
     "hourly": Parameter("number", "the number of hourly snapshots to keep; 0 stops them"),
-    "id": Parameter("text", "a token's id, or the access key of an S3 key"),
+    "id": Parameter("text", "the id of a token or share link, or the access key of an S3 key"),
     "only": Parameter("path", "look up only these relative paths, separated by //"),
     "limit": Parameter("number", "the maximum number of entries, up to 10000"),
-    "max_bytes": Parameter("text", "the quota in bytes; in `/quotas`, `none` removes this limit"),
+    "max_bytes": Parameter("text", "a quota or a drop box's limit, in bytes; in `/quotas`, `none` removes it"),
     "max_files": Parameter("text", "the quota in inodes of all types; in `/quotas`, `none` removes this limit"),
     "mode": Parameter("mode", "permissions, in octal"),
     "umask": Parameter("mode", "bits to remove from `mode`; a default ACL of the directory limits it instead"),
@@ -110,7 +113,7 @@ PARAMETERS: Final = {
     "offset": Parameter("number", "where the part starts in the upload, in bytes"),
     "older": Parameter("flag", "restore even if the datanodes have changes that the backup lacks"),
     "op": Parameter("text", "the operation"),
-    "path": Parameter("path", "a directory, including everything below it; the default is `/`"),
+    "path": Parameter("path", "a directory with everything below it, by default `/`; or what a link shares"),
     "page": Parameter("text", "the page's path in the browser when behind a proxy, ending in a slash"),
     "parents": Parameter("flag", "create missing parent directories"),
     "public": Parameter("flag", "let anyone read the bucket's world-readable files without a key"),
@@ -127,7 +130,7 @@ PARAMETERS: Final = {
     "sizes": Parameter("flag", "include the space that deleting each snapshot would free"),
     "snapshot": Parameter("text", "the name of a snapshot"),
     "to": Parameter("path", "the destination path, the target of a symbolic link, or the second snapshot to compare"),
-    "ttl": Parameter("number", "the lifetime in seconds; by default it never expires"),
+    "ttl": Parameter("number", "the lifetime in seconds; by default 7 days for a share link, otherwise unlimited"),
     "uid": Parameter("number", "the user id"),
     "upload": Parameter("text", "the id that `op=upload` returned"),
 }
@@ -139,6 +142,7 @@ _HISTORY: Final = f"{routes.HISTORY}/{{path}}"
 _PROJECT: Final = f"{routes.PROJECTS}/{{path}}"
 _ERASURE: Final = f"{routes.ERASURE}/{{path}}"
 _QUOTA: Final = f"{routes.QUOTAS}/{{path}}"
+_SHARED: Final = f"{routes.SHARED}/{{link}}/{{path}}"
 _GET: Final = ("redirect", "follow", "limit", "after", "op", "download", "archive")
 _ATTR: Final = messages.AttrBody
 _MADE: Final = (201, 200)
@@ -472,6 +476,27 @@ ENDPOINTS: Final = (
         ("path", "rights", "ttl", "name", "uid", "gid", "groups"),
         statuses=(201,),
     ),
+    Endpoint(Who.CLIENT, "GET", routes.SHARES, "List your share links, or all of them for an admin", SharesBody),
+    Endpoint(
+        Who.CLIENT,
+        "POST",
+        routes.SHARES,
+        "Create a share link. Its URL is returned only once",
+        NewShareBody,
+        ("path", "ttl", "drop", "max_bytes"),
+        statuses=(201,),
+    ),
+    Endpoint(Who.CLIENT, "DELETE", routes.SHARES, "Remove a share link", None, ("id",), statuses=(204,)),
+    Endpoint(
+        Who.LINK,
+        "GET",
+        _SHARED,
+        "Download a shared file, list a shared directory, or show the form of a drop box",
+        messages.ListingBody,
+        ("download", "archive"),
+        statuses=(200, 307),
+    ),
+    Endpoint(Who.LINK, "PUT", _SHARED, "Add a file to a drop box", ReceivedFileBody, body="the file", statuses=(201,)),
     Endpoint(Who.WHOLE, "GET", routes.S3_BUCKETS, "List the S3 buckets", BucketsBody, ("after", "limit")),
     Endpoint(
         Who.ADMIN,

@@ -60,14 +60,19 @@ def _operation(same: Sequence[Endpoint]) -> dict[str, Any]:
         about = "the path from the root, such as `folder/my file.txt`; in a URL, each name is percent-encoded"
         schema = {"type": "string", "examples": ["folder/file.txt"]}
         parameters.insert(0, {"name": "path", "in": "path", "required": True, "description": about, "schema": schema})
+    if "{link}" in first.path:
+        about = "the secret in a share link's URL; `path` is relative to what it shares"
+        parameters.insert(
+            0, {"name": "link", "in": "path", "required": True, "description": about, "schema": _SCHEMAS["text"]}
+        )
     operation = {
         "summary": first.about if not first.op else "Run the operation that `op` selects",
-        "operationId": f"{first.method.lower()}{first.path.replace('/{path}', '').replace('/', '_')}",
+        "operationId": f"{first.method.lower()}{first.path.partition('/{')[0].replace('/', '_')}",
         "tags": ["cluster" if first.path.startswith("/cluster") else "files" if "{path}" in first.path else "server"],
         "parameters": parameters,
         "responses": _answers(same),
     }
-    if first.who is not Who.OPEN:
+    if first.who not in (Who.OPEN, Who.LINK):
         operation["security"] = [{"token": []}, {}]  # {}: an open cluster needs none
     if first.op:
         operation["description"] = "\n".join(f"- `{endpoint.op}`: {endpoint.about}" for endpoint in same)

@@ -13,7 +13,7 @@ from aiohttp import web
 
 from dfslib.namenode.node import NameNode
 from dfslib.wire import routes
-from dfslib.wire.api import ENDPOINTS, GROUP, INTERNAL_ENDPOINTS, PAGE_ENDPOINTS, Endpoint
+from dfslib.wire.api import ENDPOINTS, GROUP, INTERNAL_ENDPOINTS, PAGE_ENDPOINTS, Endpoint, Who
 from dfslib.wire.messages import BatchBody
 from tests.cluster.plain_http import call
 from tests.cluster.real_cluster import Cluster
@@ -47,13 +47,15 @@ def path_of(resource: web.AbstractResource | None) -> str:
     """With plain names for what is a pattern."""
     assert resource is not None
     return re.sub(
-        r"^(/fs|/browse|/tree|/ranges|/snapshots|/schedules|/history|/projects|/quotas)\{path\}$",
+        r"^(/fs|/browse|/tree|/ranges|/snapshots|/schedules|/history|/projects|/quotas|/s/\{link\})\{path\}$",
         r"\1/{path}",
         resource.canonical,
     )
 
 
-@pytest.mark.parametrize("endpoint", [e for e in ENDPOINTS if e.method == "GET"], ids=lambda e: e.path)
+@pytest.mark.parametrize(
+    "endpoint", [e for e in ENDPOINTS if e.method == "GET" and e.who is not Who.LINK], ids=lambda e: e.path
+)
 def test_answers_are_as_declared(cluster: Cluster, endpoint: Endpoint) -> None:
     name = "declared" if endpoint.path.startswith(routes.RANGES) else ""  # it needs a file
     if name:
@@ -76,7 +78,10 @@ def test_answers_are_as_declared(cluster: Cluster, endpoint: Endpoint) -> None:
 def test_parameters_are_as_declared(cluster: Cluster, endpoint: Endpoint) -> None:
     """One that is not is refused, and the refusal names those that are."""
     op = f"&op={endpoint.op}" if endpoint.op else ""
-    answer = call(cluster.url, endpoint.method, f"{endpoint.path.replace('{path}', '')}?unheard={op}")
+    path = endpoint.path.replace("{path}", "")
+    if endpoint.who is Who.LINK:
+        path = "/" + call(cluster.url, "POST", f"{routes.SHARES}?path=/").json()["link"]
+    answer = call(cluster.url, endpoint.method, f"{path}?unheard={op}")
     assert answer.status == 400
     known = set(answer.json()["message"].partition("allowed: ")[2].split(", "))
     assert known == {*endpoint.parameters, *(["op"] if endpoint.op else [])}

@@ -52,6 +52,11 @@ class Authenticator:
         Raises NoToken, AccessDenied, LimitReached, and Unavailable while tokens cannot be checked.
         """
         clients, cluster = self.clients, self._cluster
+        if what is Who.LINK:  # other credentials are ignored
+            request[_WHO] = who = clients.of_link(request.match_info["link"])
+            if _is_change(request, path) and not who.may_write:
+                raise AccessDenied("this link is read-only")
+            return
         if cluster.state is State.CHECKING:  # only status routes are served, and the tokens are unreadable
             request[_WHO] = THE_CLUSTER if clients.has_root(shown_token(request)) else ANYBODY
             if (what in _ADMINISTRATIVE or self._policy.needs_token) and not principal_of(request).is_trusted:
@@ -73,7 +78,7 @@ class Authenticator:
             raise AccessDenied("this needs an admin token")
         if what is Who.WHOLE and who.is_bound:
             raise AccessDenied("this needs a token for the whole tree, not for one directory or user")
-        if _is_change(request, path):
+        if _is_change(request, path) and path != routes.SHARES:  # a reader may share what it can read
             require_writing(who)
 
     def require_open(self, request: web.Request) -> None:
@@ -179,6 +184,8 @@ def reauthenticate(clients: Clients, request: web.Request) -> Principal:
 def name_of(request: web.Request) -> str:
     """Return the sender's name for the audit log."""
     who, shown = principal_of(request), read_token(shown_token(request))
+    if who.link:
+        return f"link:{who.link}"
     return "key" if who.is_trusted else shown.id if shown is not None else ANONYMOUS
 
 
@@ -196,9 +203,12 @@ def client_of(request: web.Request) -> Principal | None:
 def payer_of(request: web.Request) -> str:
     """Return the key under which a request is rate-limited: its token's id, or else its address (limits.py).
 
-    The key is empty for admins, who have no limits, and for gateways, whose clients are limited one by one.
+    The key is empty for admins, who have no limits, and for gateways, whose clients are limited one by one. All
+    links of a token share a key of their own: more links give no more requests, and recipients cannot lock it out.
     """
     who = principal_of(request)
+    if who.link:
+        return f"links:{who.token or ANONYMOUS}"
     return "" if _is_admin(who) or who.gateway else who.token or rate_limit_key(request.remote or "")
 
 

@@ -19,7 +19,7 @@ from dfslib.namenode.operations import attributes, contents, erasure, names, pro
 from dfslib.namenode.operations.context import Context
 from dfslib.namenode.operations.mount_requests import Follow
 from dfslib.namenode.operations.operation import Done, Operation, Query
-from dfslib.namenode.operations.places import ByNumber, ByPath, Inode, Named, Place
+from dfslib.namenode.operations.places import ByNumber, ByPath, Inode, Named, Place, UnusedName
 from dfslib.namenode.operations.queries import GetAttr, Page, ReadDirectory
 from dfslib.namenode.operations.trees import ApplyBatch
 from dfslib.namenode.schedules import schedule
@@ -189,6 +189,8 @@ class _Recorded(Operation, frozen=True):
         return {"action": type(operation).__name__}
 
     def _path(self, where: Place | Inode) -> str:
+        if isinstance(where, UnusedName):
+            return _text(where.chosen(self.unrestricted).raw)
         if isinstance(where, ByPath):
             return _text(where.target.raw)
         if isinstance(where, Named):
@@ -222,6 +224,7 @@ def _actor(txn: ReadTxn, context: Context) -> _Fields:
     token = find_token(txn, who.token) if who.token else None
     optional = {
         "token_name": None if token is None else token.name,
+        "link": who.link,
         "mount": context.mount,
         "address": context.address,
     }

@@ -16,6 +16,7 @@ from dfslib.namenode.access.views import ReadView, WriteView
 from dfslib.namenode.metadata.engine import MetadataReader, ReadTxn, Txn
 from dfslib.namenode.namespace import keys, records
 from dfslib.namenode.namespace.immutable import clears_immutable
+from dfslib.namenode.namespace.shares import ShareRecord, find_share, is_in_place
 from dfslib.namenode.namespace.tokens import TokenRecord, are_required, find_token, had_admin
 from dfslib.namenode.operations.attributes import NoteAccess
 from dfslib.namenode.operations.contents import Copy, CopyRange
@@ -27,12 +28,14 @@ from dfslib.namenode.operations.queries import FindWritable
 from dfslib.runtime.logs import event
 from dfslib.security.keys import Root
 from dfslib.security.tokens import gateway_of, is_of_operator, read_token
+from dfslib.wire.shares import ShareKind
 
 log = logging.getLogger("dfs.access")
 T = TypeVar("T")
 
 HOW: Final = "run `dfs login HOST`; over plain HTTP, send `Authorization: Bearer TOKEN`"
 _READ_ONLY: Final = "the token is read-only"
+_NO_LINK: Final = "this link is wrong or has ended: ask its sender for a new one"
 
 
 class Clients:
@@ -96,6 +99,42 @@ class Clients:
         node = gateway_of(self._root, shown, self._wall_ns() / 1e9)
         return None if node is None else Principal(rights=Rights.WRITE, gateway=NodeId(node))
 
+    def of_link(self, shown: str) -> Principal:
+        """Return the principal for the secret of a share link. Raises AccessDenied.
+
+        It has the scope and user of the link's maker. http/shares/ confines it further, to what the link shares.
+        """
+
+        def find(txn: ReadTxn) -> Principal:
+            key = read_token(shown)
+            share = None if key is None else find_share(txn, key.id)
+            if key is None or share is None or not hmac.compare_digest(share.digest, key.digest):
+                raise AccessDenied(_NO_LINK)
+            rights = Rights.WRITE if share.kind is ShareKind.UPLOAD else Rights.READ
+            maker = find_token(txn, share.token) if share.token else None
+            scope = ANYBODY if maker is None else maker
+            who = Principal(share.token, rights, scope.path, scope.user, link=share.id)
+            self.share_of(txn, who)
+            return who
+
+        return self._engine.read(find)
+
+    def share_of(self, txn: ReadTxn, who: Principal) -> ShareRecord:
+        """Return the link that `who` has used. Raises AccessDenied if it no longer works."""
+        share = find_share(txn, who.link)
+        if share is None or not self.is_live(txn, share) or not is_in_place(txn, share):
+            raise AccessDenied(_NO_LINK)
+        return share
+
+    def is_live(self, txn: ReadTxn, share: ShareRecord) -> bool:
+        """Return whether a link has not expired and its maker still has access."""
+        if self._wall_ns() >= share.expires_s * 10**9:
+            return False
+        if not share.token:
+            return not self._needs_token(txn)
+        maker = find_token(txn, share.token)
+        return maker is not None and maker.digest == share.token_digest and not self._has_expired(maker)
+
     def has_root(self, shown: str) -> bool:
         """Return whether `shown` proves possession of the cluster's root key."""
         return is_of_operator(self._root, shown, self._wall_ns() / 1e9)
@@ -124,8 +163,14 @@ class Clients:
         return token.expires_s is not None and self._wall_ns() >= token.expires_s * 10**9
 
     def require_valid(self, txn: ReadTxn, who: Principal) -> None:
-        """Raise NoToken if `who` lacks a required token, or has one that is revoked or expired."""
+        """Raise NoToken if `who` lacks a required token, or has one that is revoked or expired.
+
+        Raises AccessDenied for a share link that no longer works.
+        """
         if who.is_trusted:
+            return
+        if who.link:
+            self.share_of(txn, who)
             return
         if who.gateway:
             if txn.get(keys.admitted(who.gateway)) is None:

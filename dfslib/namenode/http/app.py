@@ -13,6 +13,7 @@ from prometheus_client import CONTENT_TYPE_LATEST
 from dfslib.namenode.access.cookies import redirect_to_cookie
 from dfslib.namenode.cluster import Cluster, State
 from dfslib.namenode.http.metrics import Metrics
+from dfslib.namenode.http.shares.serving import keep_links_private
 from dfslib.namenode.metadata.engine import Undecided
 from dfslib.transfer.answers import answer_json
 from dfslib.transfer.browsers import HostNames, guard
@@ -92,6 +93,7 @@ def make_app(
     )
     app.on_response_prepare.append(origins.add_headers)
     app.on_response_prepare.append(_keep_out_of_history)
+    app.on_response_prepare.append(keep_links_private)
     served = [*chain(*route_tables), web.get(routes.HEALTHZ, healthz), web.get(routes.METRICS, scrape)]
     aliases = routes.BROWSER_ALIASES
     served += [web.route(one.method, aliases[one.path], one.handler) for one in served if one.path in aliases]

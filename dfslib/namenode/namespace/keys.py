@@ -50,6 +50,7 @@ have entries.
 | `sj` ino directory  | name            | the directory's entries after this name may still have the wrong project id |
 | `t` id              | TokenRecord     | a client token or an S3 key |
 | `t`                 | (empty), `admin` | present once a bearer token was created; `admin` once an admin token was |
+| `L` id              | ShareRecord     | a share link; its token and its inode may be gone (shares.py) |
 | `Bl` name           | inode number    | the directory that a bucket name is linked to; it may be gone (buckets.py) |
 | `Bc` ino            | BucketSettings  | a bucket's settings, unless they are the defaults; the directory may be gone |
 | `Sr` slot           | Snapshot        | a snapshot (history/table.py); its slot follows from its generation |
@@ -146,6 +147,7 @@ SESSIONS: Final = b"ss"
 LEASES: Final = b"sl"
 TREE_LOCKS: Final = b"sw"
 TOKENS: Final = b"t"
+SHARES: Final = b"L"
 BUCKET_LINKS: Final = b"Bl"
 BUCKET_SETTINGS: Final = b"Bc"
 EXPORTS: Final = b"o"
@@ -345,6 +347,10 @@ def tree_locks(ino: InodeId) -> bytes:
 
 def token(token_id: str) -> bytes:
     return TOKENS + token_id.encode()
+
+
+def share(share_id: str) -> bytes:
+    return SHARES + share_id.encode()
 
 
 def bucket_link(bucket: str) -> bytes:

@@ -11,7 +11,7 @@ from typing import Protocol
 
 import msgspec
 
-from dfslib.errors import IsADirectory, NotADirectory, NotFound
+from dfslib.errors import Exists, IsADirectory, NotADirectory, NotFound
 from dfslib.model import Attr, InodeId
 from dfslib.namenode.metadata.engine import ReadTxn
 from dfslib.namenode.namespace import records
@@ -115,6 +115,21 @@ class ByPath(msgspec.Struct, frozen=True):
         if attr is None:
             raise NotFound
         return attr
+
+
+class UnusedName(ByPath, frozen=True):
+    """A `Place` for a new entry: `target`, or `fallback` if that exists. It never resolves to an existing entry."""
+
+    fallback: RequestPath
+
+    def chosen(self, txn: ReadTxn) -> RequestPath:
+        return self.target if self.look(txn, self.target).attr is None else self.fallback
+
+    def entry(self, txn: ReadTxn) -> Location:
+        location = self.look(txn, self.chosen(txn))
+        if location.attr is not None:
+            raise Exists
+        return location
 
 
 def followed(txn: ReadTxn, target: RequestPath) -> Location:

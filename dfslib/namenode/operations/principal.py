@@ -16,6 +16,7 @@ class Principal(msgspec.Struct, frozen=True):
     `token` is its token's id, or empty without one. `path` holds the components of the directory it is scoped to, and
     is empty for the whole tree. `user` is None for root. If `is_trusted`, the client has the root key or is a server of
     the cluster, and needs no token. `gateway` is the node id of a gateway, which may use files only for its clients.
+    `link` is the id of the share link that the client has used; the other fields then derive from the link's maker.
     """
 
     token: str = ""
@@ -24,6 +25,7 @@ class Principal(msgspec.Struct, frozen=True):
     user: User | None = None
     is_trusted: bool = False
     gateway: NodeId = NodeId("")
+    link: str = ""
 
     @property
     def is_bound(self) -> bool:

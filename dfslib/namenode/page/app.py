@@ -83,6 +83,14 @@ async def _start(request: web.Request) -> web.Response:
     return answer_json(messages.WelcomeBody("DFS", VERSION, _LINKS), headers={"Vary": "Accept"})
 
 
+def answer_drop_box(request: web.Request, max_bytes: int) -> web.Response:
+    """Serve the form of a drop box, at a URL that ends in the link and a slash."""
+    page = _assets()["drop.html"].replace(b"{max_bytes}", b"%d" % max_bytes)
+    policy = _POLICY.replace("connect-src *", "connect-src 'self'")
+    headers = {"Content-Security-Policy": policy, "X-Content-Type-Options": "nosniff"}
+    return compressed(request, web.Response(body=page, content_type="text/html", charset="utf-8", headers=headers))
+
+
 async def _docs(request: web.Request) -> web.Response:
     policy = _POLICY.replace("style-src 'self'", "style-src 'self' 'unsafe-inline'")  # Swagger UI needs inline styles
     return _answer(request, "docs.html", {"Content-Security-Policy": policy})

@@ -20,8 +20,9 @@ _HEAD: Final = """<!doctype html>
 <meta name="viewport" content="width=device-width">
 <title>{title}</title>
 <h1>{title}</h1>
-<pre>
+{archive}<pre>
 """
+_ARCHIVE: Final = '<p><a id="archive" href="./?archive=tar">Download all as a tar archive</a></p>\n'
 _DIRECTION_CONTROLS: Final = dict.fromkeys((*range(0x202A, 0x202F), *range(0x2066, 0x206A)), "\ufffd")
 """Invisible characters that reorder the text after them, so that "txt.exe" can read "exe.txt"."""
 
@@ -32,11 +33,12 @@ def wants_html(request: web.Request) -> bool:
 
 
 async def answer_listing(
-    request: web.Request, names: Sequence[bytes], pages: AsyncIterator[list[Entry]]
+    request: web.Request, names: Sequence[bytes], pages: AsyncIterator[list[Entry]], *, shared_as: bytes | None = None
 ) -> web.StreamResponse:
     """Stream an HTML listing, with sizes and times, of the directory whose path components are `names`.
 
-    The links are relative, so the request's URL must end in a slash.
+    The links are relative, so the request's URL must end in a slash. For a share link, `names` are relative to the
+    shared directory, and `shared_as` is that directory's name.
     """
     headers = {
         "Content-Type": "text/html; charset=utf-8",
@@ -49,9 +51,10 @@ async def answer_listing(
         return response
     first: list[Entry] = await anext(pages, [])  # before the headers, so that a failure gets an error status
     await response.prepare(request)
-    title = escape("/" + "/".join(map(_shown, names)))
+    title = escape(_shown(shared_as or b"") + "/" + "/".join(map(_shown, names)))
+    archive = "" if shared_as is None else _ARCHIVE
     parent = '<a href="../">../</a>\n' if names else ""
-    await response.write((_HEAD.format(title=title) + parent).encode())
+    await response.write((_HEAD.format(title=title, archive=archive) + parent).encode())
     await response.write("".join(map(_line, first)).encode())
     async for page in pages:
         await response.write("".join(map(_line, page)).encode())

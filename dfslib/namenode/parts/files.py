@@ -40,6 +40,9 @@ from dfslib.namenode.http.history.reading import HistoryReadRoutes
 from dfslib.namenode.http.history.schedules import ScheduleRoutes
 from dfslib.namenode.http.history.snapshots import SnapshotRoutes
 from dfslib.namenode.http.projects import ProjectRoutes
+from dfslib.namenode.http.shares.drop_boxes import DropBoxes
+from dfslib.namenode.http.shares.managing import ShareRoutes
+from dfslib.namenode.http.shares.serving import LinkRoutes
 from dfslib.namenode.http.traffic import Traffic
 from dfslib.namenode.operations.by_path.paths import Paths
 from dfslib.namenode.operations.service import Service
@@ -186,6 +189,7 @@ class Files:
         file_routes = FileRoutes(
             engine, paths, changes, deferred, registry, monotonic_s, chance, readers, trust, limits, exported
         )
+        drop_boxes = DropBoxes(paths, bodies, writer, room, changes.body_of, lambda: chance.randbytes(4).hex())
         locations = LocationRoutes(engine, paths, trust, registry, status, deferral, monotonic_s)
         marker = Marker(engine, service, self.sessions.quotas_changed)
         self.routes: Final = [
@@ -196,6 +200,8 @@ class Files:
             *ErasureRoutes(engine, paths, service, blocks.erasure).routes(),
             *HistoryReadRoutes(engine, paths).routes(),
             *HistoryChangeRoutes(engine, paths, service, undo, monotonic_s).routes(),
+            *ShareRoutes(engine, paths, clients, wall_ns, chance).routes(),
+            *LinkRoutes(engine, paths, clients, file_routes, drop_boxes).routes(),
             *BucketRoutes(store.engine, paths).routes(),
             *ProjectRoutes(
                 engine, service, paths, self.sessions.leases, marker, room, self.sessions.quotas_changed

@@ -28,6 +28,7 @@ from dfslib.namenode.metadata.engine import MetadataEngine
 from dfslib.namenode.namespace.resolved_file import ResolvedFile
 from dfslib.namenode.operations.by_path.exported import ExportPath
 from dfslib.namenode.operations.by_path.paths import ClientPath, Paths
+from dfslib.namenode.operations.principal import Principal
 from dfslib.namenode.operations.targets import RequestPath, naming
 from dfslib.namenode.page.listing import answer_listing, wants_html
 from dfslib.transfer.answers import answer_json
@@ -93,7 +94,7 @@ class FileRoutes:
         if params and not _REPRESENTATION.isdisjoint(params.values):
             return await self._get(request, path, params)
         attr, _ = await path.find(follow=params.flag("follow", True) if params else True)
-        if (known := _not_modified(request, target, attr)) is not None:
+        if (known := not_modified(request, target, attr)) is not None:
             return known
         kind = content_type(_name(target)) if attr.type is FileType.FILE else _JSON
         return web.Response(headers=attr_headers(attr) | {"Content-Type": kind})
@@ -111,10 +112,10 @@ class FileRoutes:
         attr, elsewhere = await path.find(follow=params.flag("follow", True))
         if params.raw("op") is not None:
             return await self._get_xattrs(request, path, attr, elsewhere, params)
-        if (known := _not_modified(request, target, attr)) is not None:
+        if (known := not_modified(request, target, attr)) is not None:
             return known
         if attr.is_dir and params.raw("archive") is not None:
-            return self._redirect_to_archive(request, target, elsewhere, params)
+            return self.send_archive(request, principal_of(request), target, elsewhere, params)
         if attr.is_dir and not params.values and wants_html(request):
             return await self._browse_directory(request, path, attr, elsewhere)
         if attr.is_dir:
@@ -123,7 +124,7 @@ class FileRoutes:
             raise NotADirectory(path=target.text)
         if attr.type is not FileType.FILE:
             return answer_json(attr_body(attr, path=target.raw))
-        return await self._redirect(request, target, attr, elsewhere, params)
+        return await self.send_file(request, target, attr, elsewhere, params)
 
     async def browse(self, request: web.Request) -> web.StreamResponse:
         """Handle `/browse/PATH`: list a directory as plain HTML for any client, and serve a file as `/fs/PATH` does."""
@@ -133,11 +134,11 @@ class FileRoutes:
         attr, elsewhere = await path.find()
         if attr.is_dir:
             return await self._browse_directory(request, path, attr, elsewhere)
-        if (known := _not_modified(request, target, attr)) is not None:
+        if (known := not_modified(request, target, attr)) is not None:
             return known
         if attr.type is not FileType.FILE:
             return answer_json(attr_body(attr, path=target.raw))
-        return await self._redirect(request, target, attr, elsewhere, params)
+        return await self.send_file(request, target, attr, elsewhere, params)
 
     async def _browse_directory(
         self, request: web.Request, path: ClientPath, attr: Attr, elsewhere: ExportPath | None
@@ -147,15 +148,16 @@ class FileRoutes:
         with naming(path.target.text):
             return await answer_listing(request, path.target.path.names, path.entries(attr, elsewhere))
 
-    def _redirect_to_archive(
-        self, request: web.Request, target: RequestPath, elsewhere: ExportPath | None, params: Params
+    def send_archive(
+        self, request: web.Request, who: Principal, target: RequestPath, elsewhere: ExportPath | None, params: Params
     ) -> web.Response:
+        """Redirect to a directory's archive, which is read with the scope and user of `who`."""
         if params.raw("archive") != b"tar":
             raise InvalidArgument("the only supported archive format is archive=tar", target.text)
         if elsewhere is not None:
-            location = self._exported.archive(elsewhere, principal_of(request))
+            location = self._exported.archive(elsewhere, who)
             return answer_json(_located(request, location), 307, {"Location": _relative(request, location)})
-        return self._redirect_to_any(request, self._trust.tree(target.raw, principal_of(request).bounds))
+        return self._redirect_to_any(request, self._trust.tree(target.raw, who.bounds))
 
     async def batch(self, request: web.Request) -> web.Response:
         """Redirect a request to read many files to a datanode."""
@@ -168,9 +170,10 @@ class FileRoutes:
         location = self._chance.choice(alive).public_url.rstrip("/") + address + _client(request)
         return answer_json(LocationBody(location), 307, {"Location": location})
 
-    async def _redirect(
+    async def send_file(
         self, request: web.Request, target: RequestPath, attr: Attr, elsewhere: ExportPath | None, params: Params
     ) -> web.Response:
+        """Answer with the content of a file that the client may reach, usually by a redirect."""
         with naming(target.text):
             require(principal_of(request).user, attr, READ)
         await self._limits.send(payer_of(request), attr.size, request.headers.get("Range"))
@@ -241,7 +244,7 @@ def _name(target: RequestPath) -> bytes:
     return target.path.names[-1] if target.path.names else b"file"
 
 
-def _not_modified(request: web.Request, target: RequestPath, attr: Attr) -> web.Response | None:
+def not_modified(request: web.Request, target: RequestPath, attr: Attr) -> web.Response | None:
     """Return a 304 response if the client has the current content, or else None. Raises ConditionFailed."""
     conditions = parse_conditions(request.headers)
     if conditions == NO_CONDITIONS:

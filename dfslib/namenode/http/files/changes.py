@@ -392,9 +392,13 @@ class ChangeRoutes:
     async def _refuse_in_export(self, request: web.Request, path: ClientPath, _: Params, entry: ExportedEntry) -> Done:
         await entry.refuse(path.who, parse_conditions(request.headers))
 
+    def body_of(self, request: web.Request) -> AsyncIterator[bytes]:
+        """Return the request's body, throttled to its client's limit."""
+        return self._limits.receive(payer_of(request), pieces(request, self._body_timeout_s))
+
     def _body(self, request: web.Request, identified: IdentifiedRequest | None) -> AsyncIterator[bytes]:
         request[_BODY_TAKEN] = True
-        body = self._limits.receive(payer_of(request), pieces(request, self._body_timeout_s))
+        body = self.body_of(request)
         return identified.passing(body) if identified else body
 
 

@@ -15,6 +15,7 @@ from aiohttp import web
 
 from dfslib.errors import Stale
 from dfslib.model import Attr, FileType, InodeId
+from dfslib.namenode.access.admission import principal_of
 from dfslib.namenode.blocks.deferral import Deferral
 from dfslib.namenode.metadata.engine import MetadataEngine, ReadTxn
 from dfslib.namenode.namespace import content
@@ -22,7 +23,7 @@ from dfslib.namenode.namespace.deferred import find_deferred
 from dfslib.namenode.namespace.resolved_file import ResolvedFile
 from dfslib.transfer.content_answer import plan
 from dfslib.wire.conditions import validators
-from dfslib.wire.content_types import sent_headers
+from dfslib.wire.content_types import sent_headers, stored_headers
 from dfslib.wire.ranges import ByteRange
 from dfslib.wire.session import DEFERRED_MAX
 
@@ -46,6 +47,11 @@ class DeferredFiles:
         is_metadata_only = self._deferral.is_metadata_only
         if request.headers.get("User-Agent") == _FOLLOWS_ONLY or not (is_metadata_only or self._deferral.has_any):
             return None
+        if principal_of(request).link and "Content-Security-Policy" in stored_headers(name):
+            # A document that is shown at the link's own URL could override the referrer policy and leak the link.
+            if not is_metadata_only:
+                return None
+            to_be_saved = True
         find = partial(_find, ino=ino, seen=seen, extents=range(sys.maxsize) if is_metadata_only else _EXTENTS)
         found = await asyncio.to_thread(self._engine.read, find) if is_metadata_only else self._engine.read(find)
         if found is None:

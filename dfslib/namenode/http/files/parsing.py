@@ -17,12 +17,12 @@ from dfslib.wire.params import Params
 from dfslib.wire.paths import encode_path, parse_query
 
 
-def split_url(request: web.Request) -> tuple[RequestPath, str]:
+def split_url(request: web.Request, prefix_names: int = 1) -> tuple[RequestPath, str]:
     """Return the path below the route's prefix, such as `/fs`, and the raw query string."""
     raw, _, query = request.raw_path.partition("?")
     if not raw.startswith("/"):  # absolute form, which proxies may send (RFC 9112, 3.2.2)
         raw = "/" + raw.partition("://")[2].partition("/")[2]
-    return parse_target(raw[1:].partition("/")[2]), query
+    return parse_target("".join(raw.split("/", prefix_names + 1)[prefix_names + 1 :])), query
 
 
 async def open_path(paths: Paths, request: web.Request, *, is_deep: bool = False) -> tuple[ClientPath, str]:

@@ -8,7 +8,8 @@ import { icon, kindOf } from "./icons.js";
 import { address, shown, size, viewOf, when } from "./names.js";
 import { move, remove, rename } from "./operations.js";
 import { ask, send } from "./requests.js";
-import { seesEverything } from "./session.js";
+import { mayReach, seesEverything } from "./session.js";
+import { share } from "./shares.js";
 
 const CHECKSUM_MAX_BYTES = 256 << 20; // browsers hash only what is in memory
 const CHECKSUM_TIMEOUT_MS = 600_000;
@@ -55,6 +56,7 @@ export function showDetails(view, entry) {
       // crypto.subtle exists only on HTTPS and localhost.
       isFile && crypto.subtle && entry.size <= CHECKSUM_MAX_BYTES
         && button({ id: "checksum", onclick: () => loadFact("SHA-256", () => checksum(path, closed)) }, "Checksum"),
+      !view.isPreview && !view.past && mayReach(path) && button({ id: "share", onclick: () => share(path, { signal: closed }) }, "Share"),
       button({ id: "copy-link", onclick: () => copyLink(entry.type === "directory" ? viewOf(path) : address(path), setFact) }, "Copy link"),
       entry.type !== "directory" && element("a", { id: "open", className: "button", href: address(path), target: "_blank", rel: "noreferrer" }, "Open"),
       button({ id: "download", className: "primary", onclick: () => download(view.path, [entry]) }, icon("download"), "Download"),

@@ -1,4 +1,5 @@
-// Navigation. The URL's fragment selects the view: #/folder, #deleted/folder, #snapshots/folder or #cluster.
+// Navigation. The URL's fragment selects the view: #/folder, #deleted/folder, #snapshots/folder,
+// #shares/folder or #cluster.
 //
 // Each navigation aborts the signal of the previous view. That ends its requests, listeners and dialogs, so a late
 // answer cannot reach the next view.
@@ -11,6 +12,7 @@ import { showFolder } from "./files.js";
 import { login, restarting } from "./login-state.js";
 import { split } from "./names.js";
 import { showPlace } from "./place.js";
+import { showShares } from "./shares.js";
 import { showSnapshots } from "./snapshots.js";
 
 let view = new AbortController();
@@ -19,21 +21,21 @@ function navigate() {
   view.abort();
   view = new AbortController();
   const place = location.hash.slice(1);
-  const current = place.match(/^cluster$|^(deleted|snapshots)(?=\/)/)?.[0] ?? "files";
+  const current = place.match(/^cluster$|^(deleted|snapshots|shares)(?=\/)/)?.[0] ?? "files";
   const isCluster = current === "cluster";
-  for (const name of ["files", "deleted", "snapshots", "cluster"]) $(name).hidden = name !== current;
+  for (const name of ["files", "deleted", "snapshots", "shares", "cluster"]) $(name).hidden = name !== current;
   $("place").hidden = isCluster;
   $("to-files").ariaCurrent = isCluster ? null : "page";
   $("to-cluster").ariaCurrent = isCluster ? "page" : null;
   if (isCluster) document.title = "Cluster – DFS";
   else if (current === "files") showFolder(split(place), currentVisit(), view.signal);
-  else showHistory(current, split(place.slice(current.length)), view.signal);
+  else showSection(current, split(place.slice(current.length)), view.signal);
   beginCluster();
 }
 
-function showHistory(section, path, signal) {
+function showSection(section, path, signal) {
   showPlace(path, section);
-  (section === "deleted" ? showDeleted : showSnapshots)(path, signal);
+  ({ deleted: showDeleted, snapshots: showSnapshots, shares: showShares })[section](path, signal);
   signal.addEventListener("abort", () => $(section).replaceChildren());
   if (!document.querySelector("dialog[open]")) $(section).focus({ preventScroll: true });
 }

@@ -51,7 +51,7 @@ export const urlOf = (route, path, query = "") => [route, ...path].join("/") + (
 /** Returns the URL of a file or directory. */
 export const address = (path, query) => urlOf("fs", path, query);
 
-/** Returns the URL of a directory's view: "files", "deleted" or "snapshots". */
+/** Returns the URL of a directory's view: "files", "deleted", "snapshots" or "shares". */
 export const viewOf = (path, section = "files") => `#${section === "files" ? "" : section}/${path.join("/")}`;
 
 function decodeOr(encoded, fallback) {

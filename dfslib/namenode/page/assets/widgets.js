@@ -69,6 +69,12 @@ export function showNewS3Key(key) {
     labelled("Secret key", field));
 }
 
+/** Shows a new share link in the same way. */
+export function showNewLink(url, expiry) {
+  const [field, copy] = copyable("new-token-text", url);
+  return showUntilSaved("Save this link", copy, element("p", {}, element("label", { htmlFor: field.id }, `It works until ${expiry}, and will not be shown again.`)), field);
+}
+
 async function showUntilSaved(title, copy, ...content) {
   const form = element("form", { method: "dialog" },
     ...content,

@@ -1,0 +1,1 @@
+"""Share links: `/cluster/shares` manages them, and `/s/LINK/` serves them."""

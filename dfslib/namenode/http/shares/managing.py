@@ -1,0 +1,206 @@
+"""`/cluster/shares` creates, lists and removes share links. A client manages its own links, and an admin all."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Sequence
+from functools import partial
+from random import Random
+from typing import Final
+
+from aiohttp import web
+from msgspec.structs import asdict, replace
+
+from dfslib.errors import AccessDenied, Exported, InvalidArgument, NotADirectory, NotFound
+from dfslib.model import FILE_SIZE_MAX, Attr, FileType, Rights, is_in_snapshot
+from dfslib.namenode.access.admission import name_of, principal_of
+from dfslib.namenode.access.clients import Clients, require_writing
+from dfslib.namenode.access.permissions import LIST, READ, SEARCH, WRITE, require
+from dfslib.namenode.metadata.engine import MetadataEngine, ReadTxn, Txn
+from dfslib.namenode.namespace import shares
+from dfslib.namenode.namespace.exports import require_entries
+from dfslib.namenode.namespace.lookup import path_of
+from dfslib.namenode.namespace.shares import ShareRecord
+from dfslib.namenode.namespace.tokens import find_token
+from dfslib.namenode.operations.by_path.paths import Paths
+from dfslib.namenode.operations.context import Context
+from dfslib.namenode.operations.places import ByPath, followed
+from dfslib.namenode.operations.principal import Principal
+from dfslib.namenode.operations.queries import FindUsable
+from dfslib.namenode.operations.targets import RequestPath, naming, parse_target
+from dfslib.runtime.audit import audit
+from dfslib.runtime.logs import event
+from dfslib.security.tokens import TOKEN_BYTES, new_token, read_token
+from dfslib.transfer.answers import answer_json
+from dfslib.wire import routes
+from dfslib.wire.api import allowed
+from dfslib.wire.attributes import exact_text
+from dfslib.wire.params import Params
+from dfslib.wire.paths import encode_name, encode_path
+from dfslib.wire.shares import DEFAULT_MAX_BYTES, DEFAULT_TTL_S, NewShareBody, ShareBody, ShareKind, SharesBody
+
+_TTL_MAX_S: Final = 100 * 366 * 86400
+LINKS_MAX: Final = 10_000
+LINKS_PER_TOKEN_MAX: Final = 1000
+"""Keeps one client from using up the cluster's links."""
+
+
+class ShareRoutes:
+    def __init__(
+        self, engine: MetadataEngine, paths: Paths, clients: Clients, wall_ns: Callable[[], int], chance: Random
+    ) -> None:
+        self._engine = engine
+        self._paths = paths
+        self._clients = clients
+        self._wall_ns = wall_ns
+        self._chance = chance
+        self._creating = asyncio.Lock()
+        """Held from counting the links until the new one is stored. Counting in the transaction would delay others."""
+
+    def routes(self) -> list[web.RouteDef]:
+        return [
+            web.get(routes.SHARES, self.list),
+            web.post(routes.SHARES, self.create),
+            web.delete(routes.SHARES, self.remove),
+        ]
+
+    async def list(self, request: web.Request) -> web.Response:
+        Params(request.rel_url.raw_query_string, allowed("GET", routes.SHARES))
+        who = principal_of(request)
+
+        def read(txn: ReadTxn) -> SharesBody:
+            own = (share for share in shares.scan_shares(txn) if _may_manage(who, share))
+            found = [_body(txn, share) for share in own if self._clients.is_live(txn, share)]
+            return SharesBody(sorted(found, key=lambda body: body.created_s))
+
+        return answer_json(await asyncio.to_thread(self._engine.read, read))
+
+    async def create(self, request: web.Request) -> web.Response:
+        params, who = Params(request.rel_url.raw_query_string, allowed("POST", routes.SHARES)), principal_of(request)
+        if not (raw := params.required("path")).startswith(b"/"):
+            raise InvalidArgument("parameter 'path' must be an absolute path")
+        ttl_s = params.number("ttl", 1, _TTL_MAX_S) or DEFAULT_TTL_S
+        max_bytes = params.number("max_bytes", 1, FILE_SIZE_MAX) or 0
+        if params.flag("drop"):
+            require_writing(who)
+            max_bytes = max_bytes or DEFAULT_MAX_BYTES
+        elif max_bytes:
+            raise InvalidArgument("parameter 'max_bytes' applies only to a drop box (drop=true)")
+        if who.is_trusted:
+            raise AccessDenied("the cluster's key cannot create links, because a link ends with its token: use a token")
+        target = parse_target(encode_path(raw))
+        await self._paths.open(who, target)
+        async with self._creating:
+            ended = await asyncio.to_thread(self._engine.read, partial(self._count, who))
+
+            def insert(txn: Txn) -> NewShareBody:
+                for share_id in ended:
+                    shares.delete_share(txn, share_id)
+                return self._insert(who, target, ttl_s, max_bytes, txn)
+
+            with naming(target.text):
+                body = await self._engine.transact(insert)
+        audit.info(event("share link created", link=body.id, kind=body.kind, path=body.path, who=name_of(request)))
+        return answer_json(body, 201, {"Cache-Control": "no-store"})
+
+    def _insert(self, who: Principal, target: RequestPath, ttl_s: int, max_bytes: int, txn: Txn) -> NewShareBody:
+        """Store a new link, which is a drop box unless `max_bytes` is 0."""
+        attr, path = self._locate(txn, who, target)
+        kind = _kind(who, attr, is_drop_box=max_bytes > 0)
+        while True:
+            secret = new_token(self._chance.randbytes(TOKEN_BYTES))
+            key = read_token(secret)
+            assert key is not None
+            if shares.find_share(txn, key.id) is None:
+                break
+        maker, now_s = find_token(txn, who.token) if who.token else None, self._wall_ns() // 10**9
+        share = ShareRecord(key.id, key.digest, kind, path, attr.ino, "", b"", now_s, now_s + ttl_s, max_bytes)
+        if maker is not None:
+            expires_s = min(share.expires_s, maker.expires_s or share.expires_s)
+            share = replace(share, token=maker.id, token_digest=maker.digest, expires_s=expires_s)
+        shares.put_share(txn, share)
+        name = encode_name(path[-1]) if kind is ShareKind.FILE else ""  # `curl -O` saves it under this name
+        return NewShareBody(link=f"{routes.SHARED[1:]}/{secret}/{name}", **asdict(_body(txn, share)))
+
+    def _locate(self, txn: ReadTxn, who: Principal, target: RequestPath) -> tuple[Attr, tuple[bytes, ...]]:
+        """Return the attributes of `target` and its path without symbolic links, if the client may use it."""
+        place, context = ByPath(target, followed), Context(who=who)
+        try:
+            self._clients.authorise(txn, FindUsable(place), context)
+            attr = self._clients.read(txn, FindUsable(place), context)
+            require_entries(txn, attr.ino)
+        except Exported:
+            raise InvalidArgument("cannot share from an exported directory: copy the files into the tree") from None
+        if is_in_snapshot(attr.ino):
+            raise InvalidArgument("cannot share from a snapshot: restore or copy the files first")
+        location = place.entry(txn)
+        directory = path_of(txn, attr.ino if attr.is_dir else location.parent)
+        if directory is None:
+            raise NotFound
+        return attr, (*directory.split(b"/")[1:], *([] if attr.is_dir else [location.name]))
+
+    def _count(self, who: Principal, txn: ReadTxn) -> Sequence[str]:
+        """Return the ids of the links that have ended. Raises InvalidArgument if no further link is allowed."""
+        ended: list[str] = []
+        total = own = 0
+        for share in shares.scan_shares(txn):
+            if self._clients.is_live(txn, share):
+                total += 1
+                own += share.token == who.token
+            else:
+                ended.append(share.id)
+        if total >= LINKS_MAX or own >= LINKS_PER_TOKEN_MAX:
+            raise InvalidArgument(
+                f"there can be at most {LINKS_PER_TOKEN_MAX} links per token and {LINKS_MAX} in all: "
+                "remove some with `dfs share rm`"
+            )
+        return ended
+
+    async def remove(self, request: web.Request) -> web.Response:
+        params, who = Params(request.rel_url.raw_query_string, allowed("DELETE", routes.SHARES)), principal_of(request)
+        share_id = params.required("id").decode("ascii", "replace")[:64]
+
+        def delete(txn: Txn) -> None:
+            self._clients.require_valid(txn, who)
+            share = shares.find_share(txn, share_id)
+            if share is None or not _may_manage(who, share):
+                raise NotFound("there is no such link: `dfs share ls` lists them")
+            shares.delete_share(txn, share_id)
+
+        await self._engine.transact(delete)
+        audit.info(event("share link removed", link=share_id, who=name_of(request)))
+        return web.Response(status=204)
+
+
+def _kind(who: Principal, attr: Attr, *, is_drop_box: bool) -> ShareKind:
+    """Return the kind of a link to this inode. Raises DfsError if such a link could not work."""
+    if is_drop_box:
+        if not attr.is_dir:
+            raise NotADirectory("a drop box must be a directory")
+        require(who.user, attr, WRITE | SEARCH)
+        return ShareKind.UPLOAD
+    if not attr.is_dir and attr.type is not FileType.FILE:
+        raise InvalidArgument("only regular files and directories can be shared")
+    require(who.user, attr, LIST if attr.is_dir else READ)
+    return ShareKind.DIRECTORY if attr.is_dir else ShareKind.FILE
+
+
+def _may_manage(who: Principal, share: ShareRecord) -> bool:
+    return who.rights is Rights.ADMIN or share.token == who.token
+
+
+def _body(txn: ReadTxn, share: ShareRecord) -> ShareBody:
+    path, path_bytes = exact_text(b"/" + b"/".join(share.path))
+    return ShareBody(
+        id=share.id,
+        kind=share.kind,
+        path=path,
+        path_bytes=path_bytes,
+        token=share.token or None,
+        created_s=share.created_s,
+        expires_s=share.expires_s,
+        missing=not shares.is_in_place(txn, share),
+        max_bytes=share.max_bytes or None,
+        received_bytes=share.received_bytes,
+        received_files=share.received_files,
+    )
