@@ -42,7 +42,7 @@ if TYPE_CHECKING:
 
 _OWN_OPTIONS: Final = frozenset({
     "allow_other", "uid", "gid", "cache", "names", "timeout", "token_file", "tls_ca", "passthrough", "meta",
-    "nohandles",
+    "nohandles", "nfs",
 })  # fmt: skip
 _SYSLOG: Final = Path("/dev/log")
 _MIB: Final = 1 << 20
@@ -123,6 +123,8 @@ def parse_settings(args: argparse.Namespace) -> MountSettings:
             settings = settings._replace(unchanging=True)
         elif option == "nohandles":
             settings = settings._replace(handles=False)
+        elif option == "nfs":
+            settings = settings._replace(stable_cookies=True)
         elif option in _META:
             settings = settings._replace(completes=_META[option])
         elif name == "meta":

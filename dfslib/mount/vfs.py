@@ -190,7 +190,7 @@ class VFS:
         )
         self._reading_directories = DirectoryReader(
             self._open_directories, self._lookups, self._names, self._retries, lambda: self._changes,
-            self._leases,
+            self._leases, has_stable_cookies=options.stable_cookies,
         )  # fmt: skip
         self._recalls = Recalls(self._session, self._leases, self._files, self._writeback, self._kernel, self._tasks)
         self._sharing = Sharing(self._session, self._files, self._locks, self._kernel)

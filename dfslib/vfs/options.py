@@ -26,5 +26,7 @@ class Options(NamedTuple):
     """Enables metadata write-back in delegated directories (writeback/metadata.py)."""
     notes_accesses: bool = True
     """Reading a file updates its access time."""
+    stable_cookies: bool = False
+    """Directory offsets are valid on every handle, as NFS servers need (cache/stable_cookies.py)."""
     on_session: Callable[[str, str], None] = lambda session, token: None
     """Called with the session id and the token after each connect (mount/process/watchdog.py)."""

@@ -47,7 +47,7 @@ def path_of(resource: web.AbstractResource | None) -> str:
     """With plain names for what is a pattern."""
     assert resource is not None
     return re.sub(
-        r"^(/fs|/browse|/tree|/ranges|/snapshots|/schedules|/history|/projects|/quotas|/s/\{link\})\{path\}$",
+        r"^(/fs|/browse|/tree|/ranges|/snapshots|/schedules|/history|/projects|/quotas|/erasure|/s/\{link\})\{path\}$",
         r"\1/{path}",
         resource.canonical,
     )

@@ -30,7 +30,7 @@ def test_links_are_created_opened_and_removed(visit, admin, guarded, driver, sta
     url, top = guarded.url, f"team{is_behind_proxy:d}"
     if is_behind_proxy:
         location = (ROOT / "docs/web-page.md").read_text().split("```")[1]
-        url = start("nginx", f"server {{ listen 80; {location} location = /healthz {{ return 204; }} }}") + "dfs/"
+        url = start("nginx", f"server {{ listen 80; {location} location = /healthz {{ return 204; }} }}", url) + "dfs/"
     admin.put(f"/{top}/%3Cb%3E.txt", b"bold words")
     admin.put(f"/{top}/sub/deep.txt", b"deep words")
     use_phone(driver)

@@ -66,6 +66,7 @@ class MountSettings(NamedTuple):
     local_folders: tuple[Path, ...] = ()
     unchanging: bool = False
     completes: bool = True
+    stable_cookies: bool = False
     max_fuse_minor: int | None = None
     handles: bool = True
 
@@ -94,7 +95,7 @@ async def _run(settings: MountSettings, ready: Callable[[], None], watchdog: Wat
     options = Options(
         settings.cache_bytes, settings.timeout_s, settings.names, settings.token, settings.local_folders,
         settings.unchanging, settings.completes, notes_accesses=not flags_of(settings.kernel_options) & MS_NOATIME,
-        on_session=watchdog.watch,
+        stable_cookies=settings.stable_cookies, on_session=watchdog.watch,
     )  # fmt: skip
     vfs = VFS(settings.url, name, options, SYSTEM)
     await vfs.start()

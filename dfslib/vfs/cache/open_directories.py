@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from array import array
+from bisect import bisect_left
 from collections.abc import Awaitable, Callable
 from itertools import chain
 from typing import Final
@@ -17,7 +18,8 @@ _PAGE_FIRST: Final = 64
 _PAGE_MAX: Final = 2048
 _ANSWER: Final = 512
 """Entries offered to the kernel at a time. It uses as many as fit."""
-_DOTS: Final = 2
+DOTS: Final = 2
+"""The cookies up to this one follow `.` and `..`."""
 
 Fetch = Callable[[InodeId, bytes, int], Awaitable[tuple[list[Entry], bool]]]
 """(directory, name to start after, limit) -> entries sorted by name, and whether more follow"""
@@ -43,6 +45,11 @@ class _Names:
             return b""
         start = self._ends[count - 2] if count > 1 else 0
         return bytes(self._text[start : self._ends[count - 1]])
+
+    def count_through(self, name: bytes) -> int | None:
+        """Return the number of names up to and including `name`, or None if it is not among them."""
+        count = bisect_left(range(len(self) + 1), name, key=self.last_before)
+        return count if count <= len(self) and self.last_before(count) == name else None
 
     def cut(self, count: int) -> None:
         del self._ends[count:]
@@ -89,9 +96,21 @@ class OpenDirectory:
         Raises InvalidArgument for a cookie that was never issued.
         """
         async with self._lock:  # concurrent reads of one handle would mix up the indexes
-            index = self._seek(cookie)
-            entries = self._known(index)
-            return self._issue(cookie, own, await self._fetch_from(index) if entries is None else entries)
+            return await self._read(cookie, own)
+
+    async def read_after(self, name: bytes, own: Attr) -> list[DirectoryEntry]:
+        """Like `read`, after a name that need not exist. Unless this handle has returned it, its cookies start over."""
+        async with self._lock:
+            if (count := self._names.count_through(name)) is None:
+                self._names.cut(0)
+                self._names.append(name)
+                count, self._fetched_at = 1, -1
+            return await self._read(count + DOTS, own)
+
+    async def _read(self, cookie: int, own: Attr) -> list[DirectoryEntry]:
+        index = self._seek(cookie)
+        entries = self._known(index)
+        return self._issue(cookie, own, await self._fetch_from(index) if entries is None else entries)
 
     def find(self, cookie: int, own: Attr) -> list[DirectoryEntry] | None:
         """Like `read`, but return None if entries must be fetched."""
@@ -105,9 +124,9 @@ class OpenDirectory:
 
     def _seek(self, cookie: int) -> int:
         """Return the index of the first name after the cookie, and discard the names from that index on."""
-        if not 0 <= cookie <= len(self._names) + _DOTS:
+        if not 0 <= cookie <= len(self._names) + DOTS:
             raise InvalidArgument(f"invalid directory offset {cookie}")
-        index = max(0, cookie - _DOTS)
+        index = max(0, cookie - DOTS)
         if index != len(self._names):
             self._names.cut(index)
         if index == 0:
@@ -118,7 +137,7 @@ class OpenDirectory:
         found = [DirectoryEntry(name, attr, index) for name, attr, index in _dots(own) if index > cookie]
         for entry in entries[:_ANSWER]:
             self._names.append(entry.name)
-            found.append(DirectoryEntry(entry.name, entry.attr, len(self._names) + _DOTS))
+            found.append(DirectoryEntry(entry.name, entry.attr, len(self._names) + DOTS))
         return found
 
     def _known(self, index: int) -> list[Entry] | None:

@@ -11,6 +11,7 @@ from dfslib.model import Attr, FileType, InodeId
 from dfslib.vfs.cache.dentries import Dentries
 from dfslib.vfs.cache.leases import LeaseTable
 from dfslib.vfs.cache.open_directories import Fetch, OpenDirectories, OpenDirectory
+from dfslib.vfs.cache.stable_cookies import StableCookies
 from dfslib.vfs.filesystem import KERNEL_PID, Caller, DirectoryEntry, Handle, Opened
 from dfslib.vfs.ops.estale_retries import OPEN_S, Retries
 from dfslib.vfs.ops.lookup import Lookups
@@ -21,7 +22,7 @@ class DirectoryReader:
 
     def __init__(
         self, directories: OpenDirectories, lookups: Lookups, names: Dentries, retries: Retries,
-        changes: Callable[[], int], leases: LeaseTable,
+        changes: Callable[[], int], leases: LeaseTable, *, has_stable_cookies: bool,
     ) -> None:  # fmt: skip
         self._directories = directories
         self._lookups = lookups
@@ -29,6 +30,7 @@ class DirectoryReader:
         self._retries = retries
         self._changes = changes
         self._leases = leases
+        self._stable = StableCookies(lookups.entries) if has_stable_cookies else None
 
     async def open(self, caller: Caller, ino: InodeId) -> Opened:
         fetch: Fetch = self._lookups.entries
@@ -60,10 +62,14 @@ class DirectoryReader:
         if cookie < 2:
             with suppress(NotFound):
                 own = await self._lookups.getattr(caller, directory.ino)
-        return await directory.read(cookie, own)
+        return await (
+            directory.read(cookie, own) if self._stable is None else self._stable.read(directory, cookie, own)
+        )
 
     def find(self, handle: Handle, cookie: int) -> Sequence[DirectoryEntry] | None:
         """See FileSystem.find_entries."""
+        if self._stable is not None:
+            return None
         directory = self._directories.get(handle)
         if cookie >= 2:
             return directory.find(cookie, Attr(directory.ino, FileType.DIRECTORY, 0o755))
