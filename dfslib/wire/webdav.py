@@ -91,12 +91,17 @@ class Remove(msgspec.Struct, frozen=True, array_like=True, tag=84):
 
 
 class Copy(msgspec.Struct, frozen=True, array_like=True, tag=85):
-    """Copy a file, a symbolic link, or a directory without its members, together with its dead properties."""
+    """Copy a file, a symbolic link, or a directory without its members, together with its dead properties.
+
+    With `staging`, an existing target is only checked. The copy gets that name in the target's directory instead, and
+    `created` is false.
+    """
 
     name: Name
     guard: Guard
     target: Name
     may_overwrite: bool
+    staging: bytes = b""
 
 
 class Move(msgspec.Struct, frozen=True, array_like=True, tag=86):

@@ -122,6 +122,65 @@ def test_a_transfer_never_destroys_its_source(dav: Dav, dfs: HttpNameNode, metho
     assert (dav.members(), dav.get("a/b/file")) == (["a/"], b"data")
 
 
+def test_a_tree_replaces_its_destination_only_if_all_of_it_is_copied(dav: Dav, dfs: HttpNameNode) -> None:
+    dfs.mkdir_project(f"{dav.top}/p", max_bytes=150_000)
+    for name, size in (("large", 100_000), ("small", 10), ("old", 20)):
+        dfs.mkdir(f"{dav.top}/p/{name}/sub", parents=True)
+        dav.put(f"p/{name}/sub/{name}", bytes(size))
+    assert dav.transfer("COPY", "p/large", "p/old") == 507
+    token = dav.lock("p/old/sub/old")
+    assert dav.transfer("COPY", "p/small", "p/old") == 423
+    assert (dav.members("p"), dav.get("p/old/sub/old")) == (["large/", "old/", "small/"], bytes(20))
+    assert dav.transfer("COPY", "p/small", "p/old", If=f"<{dav.top}/p/old/sub/old> ({token})") == 204
+    assert (dav.members("p"), dav.members("p/old/sub")) == (["large/", "old/", "small/"], ["small"])
+
+
+def test_a_destination_is_never_shortened_to_another_name(dav: Dav) -> None:
+    dav.put("why", b"kept")
+    dav.put("file")
+    assert dav.transfer("MOVE", "file", "why?.txt") == dav.transfer("MOVE", "file", "w\thy") == 400
+    assert dav.transfer("MOVE", "why", "%77hy") == dav.transfer("COPY", "why", ".//why/") == 403
+    assert dav.get("why") == b"kept"
+
+
+def test_a_body_that_a_proxy_has_dropped_does_not_empty_the_file(dav: Dav) -> None:
+    dav.put("file")
+    assert dav.status("PUT", "file", b"", X_Expected_Entity_Length="3") == 400
+    assert dav.get("file") == b"data"
+    dav.put("file", b"new", X_Expected_Entity_Length="3")  # a proxy that buffers the body
+
+
+def test_the_number_of_properties_is_limited(dav: Dav) -> None:
+    def patch(numbers: range) -> list[str]:
+        answer = dav.send("PROPPATCH", "", update("".join(f"<p{number}/>" for number in numbers)))
+        return list(properties_in(answer, 507)[f"{dav.top}/"])
+
+    assert len(patch(range(257))) == 257
+    assert (patch(range(256)), patch(range(255, 256)), patch(range(256, 257))) == ([], [], ["p256"])
+
+
+def test_a_property_in_the_xml_namespace_keeps_listings_well_formed(dav: Dav) -> None:
+    tag = "{http://www.w3.org/XML/1998/namespace}note"
+    assert tag in properties_in(dav.send("PROPPATCH", "", update("<xml:note/>")))[f"{dav.top}/"]
+    names = dav.send("PROPFIND", "", b'<propfind xmlns="DAV:"><propname/></propfind>', Depth="0")
+    assert tag in properties_in(names)[f"{dav.top}/"]
+
+
+def test_a_file_under_two_exclusive_locks_needs_both(dav: Dav, dfs: HttpNameNode) -> None:
+    assert dav.status("MKCOL", "a") == 201
+    outer, inner = dav.lock("a"), dav.lock("file")
+    dfs.rename(f"{dav.top}/file", f"{dav.top}/a/file")
+    assert dav.status("PUT", "a/file", b"x", If=f"({outer})") == 423
+    dav.put("a/file", If=f"({outer}) ({inner})")
+
+
+def test_variants_of_windows_clients(dav: Dav) -> None:
+    token = dav.lock("file")
+    dav.put("file", Lock_Token=token)  # Office 2016
+    assert dav.status("DELETE", "file", If=f"({token})") == 204
+    dav.put("file")  # Explorer expects that the lock has ended
+
+
 def test_a_removed_tree_is_in_a_snapshot_that_webdav_cannot_reach(dav: Dav, dfs: HttpNameNode) -> None:
     assert dav.status("MKCOL", "tree") == 201
     dav.put("tree/file")
@@ -194,9 +253,15 @@ def test_a_proppatch_is_applied_whole_or_not_at_all(dav: Dav) -> None:
         (update(f'<a xmlns="{"u" * 2000}"/>'), 400),
         (b'<?xml version="1.0" encoding="unknown"?>' + update("<a/>"), 400),
         (update(f"<a>{'x' * 200_000}</a>"), 413),
+        (
+            update("".join(f"<p{n}/>" for n in range(200))).replace(
+                b"<D:set", b'<D:set xml:lang="%b"' % (b"x" * 60000)
+            ),
+            413,
+        ),
         (b"", 400),
     ],
-    ids=["entity", "deep", "wide", "namespace", "encoding", "long", "empty"],
+    ids=["entity", "deep", "wide", "namespace", "encoding", "long", "inherited", "empty"],
 )
 def test_bad_xml_is_refused(dav: Dav, body: bytes, status: int) -> None:
     assert dav.status("PROPPATCH", "", body) == status
@@ -210,6 +275,7 @@ def test_bad_requests_are_refused(dav: Dav) -> None:
         assert dav.status("PUT", path, b"x") == 400, path
     for header in ("(", "()", "<a>", "(<a> [x])", "(<a>)" * 65, "<http://[> (<a>)", "(<\xff>)"):
         assert dav.status("PUT", "file", b"x", If=header) == 400, header
+    assert dav.status("PUT", "file", b"x", If=f"({'<a>' * 20_000})") == 400
     assert dav.status("PUT", "file", b"x", Content_Range="bytes 0-0/4") == 400
     assert dav.status("PUT", "", b"x") == dav.status("POST", "file", b"x") == 405
     assert dav.status("PUT", "missing/x", b"x") == dav.status("PUT", "file/x", b"x") == 409

@@ -115,6 +115,13 @@ def test_a_token_with_a_uid_obeys_modes(dav: Dav, dfs: HttpNameNode) -> None:
     user.put("own/big", bytes(17 << 20))
     made = [dfs.stat(f"{dav.top}/own/{name}") for name in ("big", "copy/public")]
     assert [(one.uid, one.mode & 0o777) for one in made] == [(1234, 0o644), (1234, 0o444)]
+    assert user.transfer("COPY", "tree", "own/copy") == 207
+    assert user.status("MKCOL", "own/kept") == 201
+    user.put("own/kept/file")
+    assert f"{dav.top}/own/kept/secret<".encode() in user.send("COPY", "tree", Destination=f"{dav.top}/own/kept").body
+    assert (user.members("own"), user.members("own/kept")) == (["big", "copy/", "kept/"], ["file"])
+    dfs.chmod(f"{dav.top}/own", 0o1777)
+    assert user.status("LOCK", "own", lock_info()) == 403
     token = user.lock("own/big")
     assert user.status("DELETE", "own/big", If=f"({token})") == user.status("DELETE", "own/copy") == 204
 
@@ -127,6 +134,15 @@ def test_a_lock_token_is_of_no_use_to_another_client(dav: Dav, dfs: HttpNameNode
     assert bob.status("UNLOCK", "file", Lock_Token=token) == 403
     dav.unlock("file", token)
     bob.put("file")
+
+
+def test_revoking_a_token_ends_its_locks(dav: Dav, dfs: HttpNameNode) -> None:
+    made = dfs.create_token("/", "rw")
+    replace(dav, token=made.token).lock("file")
+    dav.lock("other")
+    dfs.revoke_token(made.id)
+    wait_until(lambda: dav.status("PUT", "file", b"x") == 204, "the lock has ended")
+    assert dav.status("PUT", "other", b"x") == 423
 
 
 def test_a_lock_outlasts_its_gateway_and_a_failover(tmp_path: Path) -> None:

@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import fcntl
 import os
+import selectors
 import shutil
+import socket
 import subprocess
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager, suppress
+from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 from typing import IO
 
@@ -113,6 +115,27 @@ def test_unflushed_changes_of_a_mount_are_seen(dav: Dav, mount: Mount) -> None:
     (top / "c").mkdir()
     (top / "c/new").write_bytes(b"new")
     assert (dav.members("c"), dav.get("c/new")) == (["new"], b"new")
+
+
+def test_only_some_requests_wait_for_a_hung_mount(make_cluster: MakeCluster, make_mount: MakeMount) -> None:
+    cluster, waiting, refused = make_cluster(1), 256, 20
+    mount = make_mount(cluster.url)
+    with running_webdav(cluster) as running, selectors.DefaultSelector() as answered, ExitStack() as stack:
+        other, address = Dav.in_new_directory(running.url), ("127.0.0.1", running.port)
+        clients = [stack.enter_context(socket.create_connection(address, DEADLINE_S)) for _ in range(waiting + refused)]
+        (mount.path / "own/today").mkdir(parents=True)
+        for number in range(5):
+            (mount.path / f"own/today/{number}").write_text("unflushed")
+        mount.pause()
+        try:
+            for client in clients:
+                client.sendall(b"PROPFIND /own/today HTTP/1.1\r\nHost: localhost\r\nDepth: 0\r\n\r\n")
+                answered.register(client, selectors.EVENT_READ)
+            wait_until(lambda: len(answered.select(0)) >= refused, "those beyond the limit are answered")
+            other.put("file")
+        finally:
+            mount.resume()
+        assert sorted(client.recv(12)[-3:] for client in clients) == [b"207"] * waiting + [b"503"] * refused
 
 
 @contextmanager

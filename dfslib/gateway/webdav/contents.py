@@ -117,9 +117,11 @@ async def put(cluster: Cluster, request: Request) -> web.Response:
 
 def _announced_size(request: Request) -> int | None:
     size = request.http.content_length
-    if size is None and (text := request.headers.get(_EXPECTED_LENGTH)) is not None:
+    if (text := request.headers.get(_EXPECTED_LENGTH)) is not None:
         if not (text.isascii() and text.isdigit() and len(text) <= 20):
             raise InvalidArgument(f"{_EXPECTED_LENGTH} must be a number")
+        if size not in (None, int(text)):  # some proxies drop a chunked body, which would empty the file
+            raise InvalidArgument(f"Content-Length differs from {_EXPECTED_LENGTH}: a proxy may have dropped the body")
         size = int(text)
     if size is not None and size > FILE_SIZE_MAX:
         raise FileTooLarge

@@ -23,7 +23,8 @@ _DEPTH_MAX: Final = 64
 _MARKS_MAX: Final = 2000
 """The most `<` and `=`. The parser repeats a namespace in every name, so their number bounds its memory."""
 _NAMESPACE_MAX: Final = 1024
-_LANGUAGE: Final = "{http://www.w3.org/XML/1998/namespace}lang"
+_XML: Final = "{http://www.w3.org/XML/1998/namespace}"
+_LANGUAGE: Final = f"{_XML}lang"
 
 
 class _BoundedBuilder(TreeBuilder):
@@ -85,6 +86,8 @@ def empty_element(tag: str) -> str:
     namespace, _, name = tag.rpartition("}")
     if tag.startswith(DAV):
         return f"<D:{name}/>"
+    if tag.startswith(_XML):  # this namespace must not be declared
+        return f"<xml:{name}/>"
     return f"<{name} xmlns={quoteattr(namespace[1:])}/>" if namespace else f"<{name}/>"
 
 

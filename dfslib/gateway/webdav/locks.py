@@ -96,7 +96,7 @@ async def _answer(cluster: Cluster, request: Request, tokens: Container[str]) ->
 
 
 async def unlock(cluster: Cluster, request: Request) -> web.Response:
-    if not (token := request.headers.get("Lock-Token", "").strip("<> ")):
+    if not (token := request.lock_token):
         raise InvalidArgument("an UNLOCK needs a Lock-Token header")
     await cluster.namenode.call(request.caller, wire.Unlock(request.name, request.guard, token), Written)
     return web.Response(status=204)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import logging
 from collections.abc import AsyncGenerator, Sequence
 from typing import Final
 
@@ -14,9 +15,14 @@ from dfslib.gateway.webdav import documents
 from dfslib.gateway.webdav.properties import pages
 from dfslib.gateway.webdav.request import INFINITY, Refusal, Request, status_of
 from dfslib.model import PATH_MAX, FileType
+from dfslib.runtime.logs import event
 from dfslib.wire import webdav as wire
 from dfslib.wire.objects import Written, tree_name
+from dfslib.wire.paths import encode_path
 
+log = logging.getLogger("dfs.webdav")
+
+_STAGING: Final = b".dfs-copy-"
 _COPYING_MAX: Final = 32
 """Concurrent copies of one request. They share a commit."""
 _FAILURES_MAX: Final = 100
@@ -47,22 +53,55 @@ async def move(cluster: Cluster, request: Request) -> web.Response:
 
 async def copy(cluster: Cluster, request: Request) -> web.Response:
     target, is_deep = _destination(request), request.depth("0", INFINITY) == INFINITY
-    call = wire.Copy(request.name, request.guard, tree_name(target), _may_overwrite(request))
+    may_overwrite = _may_overwrite(request)
     has_members = await _is_collection(cluster, request, is_listed=is_deep) and is_deep
+    staging = _STAGING + cluster.uploads.new_nonce().hex().encode() if has_members else b""
+    call = wire.Copy(request.name, request.guard, tree_name(target), may_overwrite, staging)
     written = await cluster.namenode.call(request.caller, call, Written)
-    if has_members and (failures := await _TreeCopy(cluster, request, target).run()):
+    failures = []
+    if has_members and written.created:
+        failures = await _TreeCopy(cluster, request, target, target).run()
+    elif has_members:
+        failures = await _replace_tree(cluster, request, target, (*target[:-1], staging))
+    if failures:
         text = documents.MULTISTATUS_START + "".join(failures) + documents.MULTISTATUS_END
         return web.Response(status=207, headers=documents.HEADERS, body=text.encode())
     return web.Response(status=201 if written.created else 204)
 
 
-class _TreeCopy:
-    """Copies the members of a collection. It holds one page of names for each level that it has descended."""
+async def _replace_tree(
+    cluster: Cluster, request: Request, target: Sequence[bytes], staged: Sequence[bytes]
+) -> list[str]:
+    """Fill the directory `staged`, and move it over `target` only if no member has failed. Return the failures."""
+    is_moved, tokens = False, request.guard.tokens
+    try:
+        if not (failures := await _TreeCopy(cluster, request, staged, target).run()):
+            call = wire.Move(tree_name(staged), wire.Guard(request.guard.clauses, tokens), tree_name(target), True)
+            await cluster.namenode.call(request.caller, call, Written)
+            is_moved = True
+        return failures
+    finally:
+        if not is_moved:
+            discard = wire.Remove(tree_name(staged), wire.Guard(tokens=tokens))
+            try:
+                await cluster.namenode.call(request.caller, discard, Written)
+            except DfsError as error:  # the client gets the error of the copy
+                log.warning(event("cannot remove an unfinished copy", path=encode_path(discard.name.key), reason=error))
 
-    def __init__(self, cluster: Cluster, request: Request, target: Sequence[bytes]) -> None:
+
+class _TreeCopy:
+    """Copies the members of a collection into `target`, and reports failures under the path `destination`.
+
+    It holds one page of names for each level that it has descended.
+    """
+
+    def __init__(
+        self, cluster: Cluster, request: Request, target: Sequence[bytes], destination: Sequence[bytes]
+    ) -> None:
         self._cluster = cluster
         self._request = request
         self._target = target
+        self._destination = destination
         self._guard = wire.Guard(tokens=request.guard.tokens)
         self._failures: list[str] = []
 
@@ -108,7 +147,7 @@ class _TreeCopy:
         self._failures.append(self._failure(path, status_of(error), is_dir=is_dir))
 
     def _failure(self, path: Sequence[bytes], code: int, *, is_dir: bool) -> str:
-        location = documents.href((*self._target, *path), is_dir=is_dir)
+        location = documents.href((*self._destination, *path), is_dir=is_dir)
         return f"<D:response>{location}{documents.status(code)}</D:response>"
 
 
@@ -127,6 +166,8 @@ async def _require_whole(cluster: Cluster, request: Request) -> None:
 def _destination(request: Request) -> list[bytes]:
     if not (url := request.headers.get("Destination")):
         raise InvalidArgument(f"a {request.http.method} needs a Destination header")
+    if "?" in url or "\t" in url:  # parsing would drop a part of the name
+        raise InvalidArgument("the Destination must have no query or tab: percent-encode the name")
     if (names := request.local_path(url)) is None:
         raise Refusal(502, "the Destination is on another server. A proxy must pass on the Host header")
     return names

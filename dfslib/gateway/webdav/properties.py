@@ -30,6 +30,8 @@ _NAMED_MAX: Final = 16 << 10
 _PIECE_CHARACTERS: Final = 64 << 10
 _NAME_BYTES_MAX: Final = 255 - len(wire.PROPERTY_XATTR)
 _VALUE_BYTES_MAX: Final = 64 << 10
+_PATCH_BYTES_MAX: Final = 512 << 10
+"""The limit on a request's properties as they are stored. Each repeats the namespaces and language that it inherits."""
 _MICROSOFT: Final = "urn:schemas-microsoft-com:"
 _WINDOWS_MTIME: Final = f"{{{_MICROSOFT}}}Win32LastModifiedTime"
 _EPOCH: Final = datetime.fromtimestamp(0, UTC)
@@ -190,11 +192,15 @@ async def proppatch(cluster: Cluster, request: Request) -> web.Response:
 def _instructions(top: Element) -> dict[str, bytes | None]:
     """Return the last value that a document gives each property, or None if it removes it."""
     values: dict[str, bytes | None] = {}
+    size_bytes = 0
     for action in top:
         for group in action.iterfind(f"{DAV}prop") if action.tag in (f"{DAV}set", f"{DAV}remove") else ():
             for one in group:
                 is_set = action.tag == f"{DAV}set"
                 values[one.tag] = documents.serialize(one, top, action, group).encode() if is_set else None
+                size_bytes += len(one.tag) + len(values[one.tag] or b"")
+                if size_bytes > _PATCH_BYTES_MAX:
+                    raise Refusal(413, f"the properties of one request must not exceed {_PATCH_BYTES_MAX} bytes")
     if not values:
         raise documents.malformed("it sets or removes no property")
     return values

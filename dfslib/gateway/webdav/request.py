@@ -27,6 +27,8 @@ INFINITY: Final = "infinity"
 _TERM: Final = re.compile(r'\s*(not\b\s*)?(?:<([^<>\s]+)>|\[\s*((?:W/)?"[^"]*")\s*\])', re.IGNORECASE)
 _LIST: Final = re.compile(rf"\s*(?:<(?P<tag>[^<>\s]+)>\s*)?\((?P<terms>(?:{_TERM.pattern})+)\s*\)\s*", re.IGNORECASE)
 _CLAUSES_MAX: Final = 64
+_CONDITION_BYTES_MAX: Final = 32 << 10
+"""The limit on a conditional header with its repetitions. It is passed on in the session that all clients share."""
 _STATUSES: Final = {
     errors.UnknownKey: 401,
     errors.Exported: 403,
@@ -57,8 +59,10 @@ class Request:
         self.headers: Final = http.headers
         self.timeout_s: Final = timeout_s
         for header in ("If", "If-Match", "If-None-Match", "If-Modified-Since", "If-Unmodified-Since", "Lock-Token"):
-            if not all(value.isascii() for value in self.headers.getall(header, ())):
-                raise InvalidArgument(f"the {header} header must be ASCII")
+            value = "".join(self.headers.getall(header, ()))
+            if not value.isascii() or len(value) > _CONDITION_BYTES_MAX:
+                raise InvalidArgument(f"the {header} header must be ASCII, and at most {_CONDITION_BYTES_MAX} bytes")
+        self.lock_token: Final = self.headers.get("Lock-Token", "").strip("<> ")
         self.names, self.is_dir = _split(http.raw_path)
         self.name: Final = tree_name(self.names, is_dir=self.is_dir)
         self.caller: Final = Caller(token=_token(self.headers.get("Authorization", "")), is_exposed=is_exposed)
@@ -121,6 +125,8 @@ class Request:
             clauses.append(Clause(name, tuple(Term(token or etag, bool(etag), bool(no)) for no, token, etag in found)))
             at = match.end()
         tokens = frozenset(term.value for clause in clauses for term in clause.terms if not term.is_etag)
+        if self.lock_token:  # Office 2016 submits its lock in this header
+            tokens |= {self.lock_token}
         return Guard(tuple(clauses), tokens, parse_conditions(self.headers))
 
 

@@ -1,7 +1,7 @@
 """Answers the calls that a gateway makes for its clients, each with that client's rights.
 
 A gateway caches no metadata and holds no leases. Like a request by path, a call waits for the mounts that have
-unflushed changes along its path.
+unflushed changes along its path. If too many of a gateway's calls are waiting already, it gets Unavailable instead.
 """
 
 from __future__ import annotations
@@ -82,7 +82,8 @@ class GatewayCalls:
         if isinstance(call, wire.Change | wire.Prepare):
             require_writing(who)
         if self._paths.has_delegations:
-            await self._recall(call)
+            with session.recalling() as may_wait:
+                await self._recall(call, may_wait)
             who = self._callers.principal(request.caller, call)  # the name may now lead to a bucket that is private
         if isinstance(call, wire.Prepare):
             found = self._service.look(queries.Prepare(call, who.user), Context(who=who))
@@ -138,16 +139,16 @@ class GatewayCalls:
             return await self._contents.write(session, call, partial(_write, call, context.who), context)
         return (await self._service.run(_operation(call, context.who), context)).done
 
-    async def _recall(self, call: wire.Read | wire.Change) -> None:
+    async def _recall(self, call: wire.Read | wire.Change, may_wait: bool) -> None:
         if isinstance(call, wire.ListBuckets):
-            await self._paths.recall([TreePath([BUCKETS])])
+            await self._paths.recall([TreePath([BUCKETS])], may_wait=may_wait)
             return
         names = [directory_of(call.name) if isinstance(call, wire.ListKeys) else call.name]
         if isinstance(call, wire.Put | wire.PutPart) and isinstance(call.source, wire.Copied):
             names.append(call.source.source)
         is_deep = isinstance(call, wire.DeleteBucket) or (isinstance(call, wire.ListKeys) and call.delimiter != b"/")
         paths = self._engine.read(lambda txn: [TreePath(path_of(txn, name)) for name in names])
-        await self._paths.recall(paths, is_deep=is_deep)
+        await self._paths.recall(paths, is_deep=is_deep, may_wait=may_wait)
 
 
 def _write(call: wire.Put | wire.PutPart | wire.Stage, who: Principal, source: Source) -> Operation:

@@ -31,6 +31,8 @@ _OVERHEAD_BYTES: Final = 200
 
 _CHANGES_MAX: Final = 1 << 10
 """At this many changes in progress, no further requests are read. Real workloads have a few dozen."""
+_RECALLING_MAX: Final = _CHANGES_MAX // 4
+"""The limit on a gateway's calls that wait for mounts. They count as changes, and must not pause its other clients."""
 _LOCKS_MAX: Final = 1 << 12
 """The limit on waiting lock requests, each of which blocks a program. Releasing a lock examines all of them."""
 _RESERVED_MAX: Final = 16
@@ -84,6 +86,7 @@ class Session:
         """Granted blocks that are neither committed nor abandoned, with their datanodes."""
         self.running: dict[int, asyncio.Task[None]] = {}
         self._changes = 0
+        self._recalling = 0
         self._has_capacity = asyncio.Event()
         self._has_capacity.set()
         self._throttled_until_s = 0.0
@@ -129,6 +132,15 @@ class Session:
             yield
         finally:
             self._count_changes(-1)
+
+    @contextmanager
+    def recalling(self) -> Iterator[bool]:
+        """Count a gateway's call as waiting for mounts during the block, and yield whether it may wait."""
+        self._recalling += 1
+        try:
+            yield self._recalling <= _RECALLING_MAX
+        finally:
+            self._recalling -= 1
 
     def _count_changes(self, more: int) -> None:
         self._changes += more

@@ -75,7 +75,8 @@ class WebDavCalls:
         if not isinstance(call, wire.Describe):
             require_writing(who)
         if self._paths.has_delegations:
-            await self._recall(call, who)
+            with session.recalling() as may_wait:
+                await self._recall(call, who, may_wait)
         if isinstance(call, wire.Describe):
             return self.describe(call, who)
         try:
@@ -84,13 +85,13 @@ class WebDavCalls:
             await self._locker.probe(error.ino)
             return await self._change(session, seq, call, who)
 
-    async def _recall(self, call: wire.DavCall, who: Principal) -> None:
+    async def _recall(self, call: wire.DavCall, who: Principal, may_wait: bool) -> None:
         names = [call.name, *(clause.name for clause in call.guard.clauses if clause.name is not None)]
         if isinstance(call, wire.Copy | wire.Move):
             names.append(call.target)
         paths = [path for name in names if is_within(path := split_key(name.key), who.path)]
         is_deep = isinstance(call, wire.Remove | wire.Copy | wire.Move | wire.Lock)
-        await self._paths.recall(map(TreePath, paths), is_deep=is_deep)
+        await self._paths.recall(map(TreePath, paths), is_deep=is_deep, may_wait=may_wait)
 
     async def _change(
         self, session: Session, seq: int, call: wire.PrepareStore | wire.Change, who: Principal
@@ -114,7 +115,8 @@ class WebDavCalls:
             return await self._locker.take(call, checks, context)
         if isinstance(call, wire.MakeCollection) and is_within(who.path[:-1], split_key(call.name.key)):
             raise Exists("the resource exists")  # clients create every ancestor, and give up after a 403
-        if isinstance(call, wire.Copy | wire.Move) and call.may_overwrite:
+        is_staged = isinstance(call, wire.Copy) and call.staging
+        if isinstance(call, wire.Copy | wire.Move) and call.may_overwrite and not is_staged:
             context = self._undoable(context, call.target)
         elif isinstance(call, wire.Remove):
             context = self._undoable(context, call.name)
@@ -142,7 +144,7 @@ def _operation(call: wire.Change, checks: Checks) -> Operation:
         case wire.Remove():
             return changes.Remove(*common)
         case wire.Copy():
-            return changes.Copy(*common, call.target, call.may_overwrite)
+            return changes.Copy(*common, call.target, call.may_overwrite, call.staging)
         case wire.Move():
             return changes.Move(*common, call.target, call.may_overwrite)
         case wire.Patch():

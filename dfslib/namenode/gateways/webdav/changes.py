@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from typing import Final
 
 from msgspec.structs import replace
 
-from dfslib.errors import AccessDenied, ConditionFailed, Exists, NotFound, NotPermitted, ReadOnly
+from dfslib.errors import AccessDenied, ConditionFailed, Exists, NoSpace, NotFound, NotPermitted, ReadOnly
 from dfslib.model import SNAPSHOTS, Attr, FileType
 from dfslib.namenode.gateways.webdav.guards import Checks, get_parent, get_resource, is_within
 from dfslib.namenode.gateways.webdav.queries import check_store, read_properties
@@ -19,7 +20,7 @@ from dfslib.namenode.namespace.exports import require_entries
 from dfslib.namenode.namespace.lookup import Location
 from dfslib.namenode.namespace.rename import Name as Entry
 from dfslib.namenode.namespace.rename import rename
-from dfslib.namenode.namespace.tree_locks import delete_lock
+from dfslib.namenode.namespace.tree_locks import TreeLock, delete_lock
 from dfslib.namenode.namespace.unlink import detach
 from dfslib.namenode.namespace.uploads import end_upload
 from dfslib.namenode.namespace.xattr import remove_xattr, set_xattr
@@ -33,16 +34,23 @@ from dfslib.security.modes import READ, WRITE, require
 from dfslib.wire.objects import Name
 from dfslib.wire.webdav import PROPERTY_XATTR
 
+_PROPERTIES_MAX: Final = 256
+"""Dead properties of a resource, and in one request. Setting each one reads all others, in the writer's thread."""
+
 
 class Change(ObjectOperation, frozen=True):
     checks: Checks
 
-    def end_locks(self, txn: Txn, place: Place, attr: Attr) -> None:
-        """Check that the caller may take a resource from its name, and end the locks on and below it."""
+    def require_removable(self, txn: Txn, place: Place, attr: Attr) -> list[TreeLock]:
+        """Check that the caller may take a resource from its name, and return the locks on and below it."""
         if len(place.names) <= len(self.checks.who.path):
             raise AccessDenied("the root, or the directory that the token is limited to, cannot be removed or replaced")
         require_entries(txn, attr.ino)  # an export only looks empty
-        for lock in self.checks.require_removable(txn, place, attr):
+        return self.checks.require_removable(txn, place, attr)
+
+    def end_locks(self, txn: Txn, place: Place, attr: Attr) -> None:
+        """Run `require_removable`, and end those locks."""
+        for lock in self.require_removable(txn, place, attr):
             delete_lock(txn, lock)
 
     def require_creatable(self, txn: Txn, place: Place) -> None:
@@ -114,6 +122,8 @@ class Copy(Transfer, frozen=True):
 
     action = "copy"
 
+    staging: bytes
+
     def run(self, txn: Txn, now_ns: int) -> Done:
         source = self.checks.open(txn, self.name)
         if (attr := source.attr) is None:
@@ -121,7 +131,10 @@ class Copy(Transfer, frozen=True):
         require(self.user, attr, READ)
         target = self.open_target(txn, source)
         parent, name, old = get_parent(target).ino, target.names[-1], target.attr
-        if old is not None and old.type is attr.type is FileType.FILE:
+        if old is not None and self.staging:
+            self.require_removable(txn, target, old)
+            name, old = self.staging, None
+        elif old is not None and old.type is attr.type is FileType.FILE:
             self.checks.require_writable(txn, target)
         elif old is not None:
             self.end_locks(txn, target, old)
@@ -197,6 +210,10 @@ class Patch(Change, frozen=True):
         attr = get_resource(place)
         require(self.user, attr, WRITE)
         self.checks.require_writable(txn, place)
+        added = {name for name, value in self.properties.items() if value is not None}
+        kept = read_properties(txn, attr.ino).keys() - self.properties.keys() if added else set()
+        if max(len(self.properties), len(kept) + len(added)) > _PROPERTIES_MAX:
+            raise NoSpace(f"a resource can have at most {_PROPERTIES_MAX} dead properties")
         for name, value in self.properties.items():
             if value is not None:
                 attr = set_xattr(txn, attr.ino, PROPERTY_XATTR + name, value, now_ns)

@@ -118,7 +118,9 @@ class Checks(NamedTuple):
             raise error
 
     def _require_one(self, locks: Sequence[TreeLock]) -> None:
-        if locks and not any(map(self.is_submitted, locks)):
+        """Require one of the locks, and each exclusive one. A rename on a mount can put a file under two of those."""
+        missing = [lock for lock in locks if not self.is_submitted(lock)]
+        if missing and (len(missing) == len(locks) or any(lock.is_exclusive for lock in missing)):
             raise WouldBlock("the resource is locked, and the request does not have the lock's token")
 
     def _holds(self, txn: ReadTxn, clause: wire.Clause) -> bool:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import stat
 from collections.abc import Sequence
 from typing import Final
 
@@ -13,6 +14,7 @@ from dfslib.model import InodeId, Rights
 from dfslib.namenode.gateways.webdav.changes import Change
 from dfslib.namenode.gateways.webdav.guards import Checks, get_resource
 from dfslib.namenode.metadata.engine import MetadataEngine, ReadTxn, Txn
+from dfslib.namenode.namespace.tokens import find_token
 from dfslib.namenode.namespace.tree_locks import TreeLock, below, delete_lock, put_lock, scan_locks
 from dfslib.namenode.objects.places import Confined, Path, path_of
 from dfslib.namenode.operations.context import Context
@@ -45,6 +47,8 @@ class _Grantable(Query[TreeLock], Confined, frozen=True):
         place = checks.open(txn, call.name)
         attr = get_resource(place)
         require(who.user, attr, WRITE)
+        if attr.is_dir and attr.mode & stat.S_ISVTX and who.user is not None and who.user.uid != attr.uid:
+            raise AccessDenied("only its owner can lock a sticky directory, because it holds the files of others")
         others = checks.covering(txn, place) + (checks.locks_below(txn, attr) if call.is_deep else [])
         if any(call.is_exclusive or other.is_exclusive for other in others):
             raise WouldBlock("the resource has a conflicting lock")
@@ -166,8 +170,10 @@ class Locker:
             self._waits.granted_elsewhere(ino, write=lock.is_exclusive)
 
     def _expired(self, txn: ReadTxn) -> list[TreeLock]:
-        now_ns = self._service.now_ns()
-        return [lock for lock in scan_locks(txn) if lock.expires_ns <= now_ns]
+        """Return the locks that have timed out, or whose access token was revoked."""
+        now_ns, locks = self._service.now_ns(), list(scan_locks(txn))
+        revoked = {one for one in {lock.holder for lock in locks} if one and find_token(txn, one) is None}
+        return [lock for lock in locks if lock.expires_ns <= now_ns or lock.holder in revoked]
 
     def _expire(self, txn: Txn) -> None:
         for lock in self._expired(txn):

@@ -58,15 +58,21 @@ class _RecordingTxn:
 
 
 async def recall_paths(
-    engine: MetadataEngine, leases: DirectoryLeases, paths: Iterable[TreePath], *, is_deep: bool = False
+    engine: MetadataEngine,
+    leases: DirectoryLeases,
+    paths: Iterable[TreePath],
+    *,
+    is_deep: bool = False,
+    may_wait: bool = True,
 ) -> None:
     """Wait until mounts have flushed their changes along these paths, and with `is_deep` anywhere below them.
 
-    Raises Unavailable, with the mount's name, if that takes too long.
+    Raises Unavailable, with the mount's name, if that takes too long. Without `may_wait` it raises that at once, but
+    still sends the recalls, so that a retry succeeds if the mounts are healthy.
     """
     if not leases.directories():
         return
-    paths, until_s = list(paths), leases.deadline_s()
+    paths, until_s = list(paths), leases.deadline_s() if may_wait else 0.0
     paths += [_collapsed(path) for path in paths if b".." in path.names]
     while held := engine.read(partial(_held, leases, paths, is_deep)):  # a flush may change how a path resolves
         await leases.recall_directories(held, until_s=until_s)

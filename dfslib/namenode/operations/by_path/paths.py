@@ -75,12 +75,12 @@ class Paths:
         """Whether `recall` may have to wait."""
         return bool(self._leases.directories())
 
-    async def recall(self, paths: Iterable[TreePath], *, is_deep: bool = False) -> None:
+    async def recall(self, paths: Iterable[TreePath], *, is_deep: bool = False, may_wait: bool = True) -> None:
         """Wait until mounts have flushed their changes along these paths, and with `is_deep` anywhere below them.
 
         Only requests that resolve many paths themselves call this directly. Raises Unavailable if a mount is late.
         """
-        await recall_paths(self._engine, self._leases, paths, is_deep=is_deep)
+        await recall_paths(self._engine, self._leases, paths, is_deep=is_deep, may_wait=may_wait)
 
     async def until_snapshots_expire(self) -> None:
         """Wait until mounts no longer show what has just been removed from snapshots. That takes about a second."""
