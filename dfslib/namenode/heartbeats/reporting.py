@@ -21,6 +21,7 @@ from dfslib.namenode.membership.registry import Datanode, Registry
 from dfslib.namenode.membership.signed_requests import SignedRequest
 from dfslib.namenode.membership.trust import Trust
 from dfslib.namenode.metadata.engine import MetadataEngine
+from dfslib.namenode.namespace import records
 from dfslib.namenode.recovery.restore.lost_blocks import Finder
 from dfslib.namenode.recovery.startup.lifecycle import Recovery
 from dfslib.namenode.repair.survey import Survey
@@ -92,6 +93,9 @@ class ReportHandler:
         self._require_current(node)
         if self._recovery.safe_mode.held:
             self._finder.found(unknown, node.id)
+            unknown = []
+        elif unknown and self._engine.read(records.get_restored) is not None:
+            self._finder.screen(unknown, node.id)
             unknown = []
         self._registry.report(node, self._monotonic(), first=message.after == 0, last=message.last)
         if message.last:

@@ -86,12 +86,20 @@ def shards_of(txn: ReadTxn, record: BlockRecord | None) -> Shards | None:
 
 
 def add_stripe(txn: Txn, stripe: Stripe, nodes: list[tuple[NodeId, ...]]) -> None:
-    """Record a new stripe, given each shard's holders. Its data shards count as garbage until extents refer to them."""
+    """Record a new stripe, given each shard's holders. Its data shards count as garbage until extents refer to them.
+
+    After a restore, some shards may be ordinary blocks already. They keep their holders and their files.
+    """
     txn.put(keys.stripe(stripe.id), records.encode(StripeRecord(stripe)))
     for index, shard in enumerate(stripe.shards):
         record = BlockRecord(stripe.size_of(index), stripe.sums[index], 0, nodes[index], stripe=stripe.id)
-        holders.change_block(txn, shard, None, record)
-        if index < stripe.data:
+        if (old := records.find_block(txn, shard)) is not None:
+            record = replace(record, live=old.live, nodes=tuple(dict.fromkeys((*old.nodes, *record.nodes))))
+            if old.is_sparse:
+                txn.delete(keys.sparse(shard))
+        holders.change_block(txn, shard, old, record)
+        holders.queue_for_repair(txn, shard, record)
+        if index < stripe.data and not record.live:
             records.put_state(txn, keys.garbage(shard))
 
 

@@ -65,7 +65,10 @@ class ControlPlane:
             if context.shared is not None:  # blocks from the previous leader may arrive after its first report
                 registry.schedule_report(node)
 
-        finder = Finder(peers.session, engine, status.urls, wall_ns, monotonic_s, lambda: recovery.safe_mode.held)
+        finder = Finder(
+            peers.session, engine, status.urls, wall_ns, monotonic_s, lambda: recovery.safe_mode.held,
+            blocks.orders.delete,
+        )  # fmt: skip
         acceptance = Acceptance(
             engine,
             trust,

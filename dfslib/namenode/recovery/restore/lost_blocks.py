@@ -1,6 +1,9 @@
 """Turns blocks that datanodes report and the restored metadata lacks into files in /lost+found.
 
 Pending blocks are kept only in memory, because datanodes report them again after a restart.
+
+Files that the metadata does have may need unknown shards (lost_shards.py), and a datanode may report those only after
+the hold has ended. So restored metadata never deletes an unknown block before its footer has been examined.
 """
 
 from __future__ import annotations
@@ -17,6 +20,7 @@ from dfslib.errors import InputOutput
 from dfslib.model import BlockId, BlockRef, NodeId, format_block
 from dfslib.namenode.history.engine import change_tree
 from dfslib.namenode.metadata.engine import MetadataEngine, Txn
+from dfslib.namenode.namespace import records, stripes
 from dfslib.namenode.namespace.fsck.lost_found import FoundBlock, adopt
 from dfslib.namenode.recovery.restore import lost_shards
 from dfslib.namenode.recovery.restore.lost_shards import GATHER_S, FoundStripe
@@ -39,14 +43,20 @@ class Finder:
         wall_ns: Callable[[], int],
         monotonic: Callable[[], float] = float,
         is_held: Callable[[], bool] = bool,
+        delete: Callable[[Sequence[BlockId], Sequence[NodeId]], None] = lambda blocks, nodes: None,
     ) -> None:
         """Recover unreferenced blocks into /lost+found. `urls` maps datanode IDs to the URLs of the reachable ones.
 
-        `is_held` returns whether unknown blocks are still kept on the datanodes.
+        `is_held` returns whether unknown blocks are still kept on the datanodes. `delete` orders their deletion.
         """
         self._monotonic = monotonic
         self._is_held = is_held
+        self._delete = delete
         self._stripes: dict[Stripe, FoundStripe] = {}
+        self._tried: dict[Stripe, int] = {}
+        """How many shards each incomplete stripe had at its last recovery. It is tried again when more are found."""
+        self._late: set[BlockId] = set()
+        """The waiting blocks that were reported after the hold. Only needed shards among them are kept."""
         self._session = session
         self._engine = engine
         self._urls = urls
@@ -56,6 +66,11 @@ class Finder:
     def found(self, blocks: Iterable[int], node: NodeId) -> None:
         for block in blocks:
             self._waiting.setdefault(BlockId(block), set()).add(node)
+
+    def screen(self, blocks: Sequence[int], node: NodeId) -> None:
+        """Have unknown blocks that are reported after the hold deleted, unless they are shards that files need."""
+        self.found(blocks, node)
+        self._late.update(map(BlockId, blocks))
 
     async def run_once(self) -> int:
         """Create files in /lost+found for the reported unreferenced blocks, and return how many were recovered.
@@ -71,10 +86,17 @@ class Finder:
                     later.setdefault(block, set()).update(nodes)
                 described = [found for one in batch if (found := await self._describe(*one)) is not None]
                 plain = [found for found in described if not self._set_aside_shard(found)]
+                self._discard(found for found in plain if found.ref.block in self._late)
+                plain = [found for found in plain if found.ref.block not in self._late]
                 adopt_all = partial(_adopt_all, plain, self._wall_ns())
                 total += await self._engine.transact(partial(change_tree, adopt_all))
                 for found in described:
                     del later[found.ref.block]
+                for block, nodes in batch:
+                    if block in self._late and self._urls(sorted(nodes)):
+                        later.pop(block, None)  # if its holder cannot describe it, the next block report lists it
+                    if block not in later and block not in self._waiting:
+                        self._late.discard(block)
         finally:  # also if a transaction fails: they would not be reported again before they could be deleted
             for block, nodes in later.items():
                 self._waiting.setdefault(block, set()).update(nodes)
@@ -97,16 +119,29 @@ class Finder:
         """Record the found shards that are needed. The others wait, because their source may turn out to be lost."""
         total = 0
         for stripe, found in list(self._stripes.items()):
-            if not self._is_held():  # the datanodes may have deleted the shards
-                self._stripes.clear()
-                break
+            is_readable = self._engine.read(partial(lost_shards.is_source_readable, stripe=stripe, urls=self._urls))
             is_due = found.is_decodable or self._monotonic() - found.since_s >= GATHER_S
-            is_readable = partial(lost_shards.is_source_readable, stripe=stripe, urls=self._urls)
-            if is_due and not self._engine.read(is_readable):
+            is_done = False
+            if not self._is_held() and (
+                is_readable or not self._engine.read(partial(lost_shards.is_needed, stripe=stripe))
+            ):
+                self._discard(found.shards.values())
+                is_done = True
+            elif is_due and not is_readable and self._tried.get(stripe) != len(found.shards):
                 total += await self._engine.transact(partial(lost_shards.recover, found=found, now_ns=self._wall_ns()))
-                self._stripes.pop(stripe)
+                self._tried[stripe] = len(found.shards)
+                is_done = self._engine.read(partial(stripes.find_stripe, stripe_id=stripe.id)) is not None
+            if is_done:
+                del self._stripes[stripe]
+                self._tried.pop(stripe, None)
             await asyncio.sleep(0)
         return total
+
+    def _discard(self, found: Iterable[FoundBlock]) -> None:
+        """Delete those of the found blocks that the metadata still lacks."""
+        for ref in (one.ref for one in found):
+            if self._engine.read(partial(records.find_block, block=ref.block)) is None:
+                self._delete([ref.block], ref.nodes)
 
     async def _describe(self, block: BlockId, nodes: set[NodeId]) -> FoundBlock | None:
         holders = tuple(sorted(nodes))

@@ -49,6 +49,24 @@ def is_source_readable(txn: ReadTxn, stripe: Stripe, urls: Callable[[Sequence[No
     return source is not None and source.live > 0 and bool(urls(source.nodes))
 
 
+def is_needed(txn: ReadTxn, stripe: Stripe) -> bool:
+    """Return whether the metadata has the stripe, or files that use its source."""
+    source = records.find_block(txn, stripe.source)
+    return stripes.find_stripe(txn, stripe.id) is not None or (source is not None and source.live > 0)
+
+
+def _is_complete(txn: ReadTxn, found: FoundStripe) -> bool:
+    """Return whether to record the whole stripe. Data shards that were recovered by themselves count too."""
+    stripe = found.stripe
+    known = {at: record for at, shard in enumerate(stripe.shards) if (record := records.find_block(txn, shard))}
+    if not known:
+        return found.is_decodable
+    if any((one.stripe, one.size, one.crc32c) != (0, stripe.size_of(at), stripe.sums[at]) for at, one in known.items()):
+        return False
+    stored = found.shards.keys() | {at for at, record in known.items() if record.nodes}
+    return len(stored) >= stripe.data and not stored.issuperset(range(stripe.data))
+
+
 def recover(txn: Txn, found: FoundStripe, now_ns: int) -> int:
     """Record the shards of a stripe whose source cannot be read, and return how many blocks went to /lost+found."""
     stripe, source = found.stripe, records.find_block(txn, found.stripe.source)
@@ -56,7 +74,7 @@ def recover(txn: Txn, found: FoundStripe, now_ns: int) -> int:
         return sum(adopt(txn, one, now_ns) for one in found.shards.values())  # only adds holders
     if source is not None and (source.size, source.crc32c) != (stripe.size, stripe.crc32c):
         return _adopt_data(txn, stripe, found.shards, now_ns)
-    if found.is_decodable and all(records.find_block(txn, shard) is None for shard in stripe.shards):
+    if _is_complete(txn, found):
         whole = BlockRef(stripe.source, stripe.size, stripe.crc32c, ())
         origins = next(iter(found.shards.values())).origins
         count = _adopt(txn, [FoundBlock(whole, origins)], now_ns)
