@@ -14,7 +14,8 @@ class ErasurePolicyBody(msgspec.Struct, frozen=True, kw_only=True):
     """A directory whose data is erasure-coded once it has been unchanged for `after_s` seconds.
 
     `scheme` is the number of data and parity shards, as in `4+2`, and `survives` the number of failure domains that
-    may fail at once. Files that ask for more replicas than `replaces`, a number or `all`, stay replicated. `problem`
+    may fail at once. Files that ask for more replicas than `replaces`, a number or `all`, stay replicated. So do,
+    under `all`, files whose own setting differs from the directory's and survives more than the scheme. `problem`
     says why nothing can be encoded now, or is empty. The byte counts are this directory's part of the cluster's.
     `path_bytes` is the percent-encoded path, or empty if the path is valid UTF-8.
     """

@@ -25,7 +25,7 @@ from dfslib.namenode.history import freeing, table
 from dfslib.namenode.history.measuring import Meter, Usage
 from dfslib.namenode.membership.registry import Datanode, Registry
 from dfslib.namenode.metadata.engine import MetadataEngine, ReadTxn, Txn
-from dfslib.namenode.namespace import keys, records
+from dfslib.namenode.namespace import keys, records, stripes
 from dfslib.runtime.logs import event
 
 log = logging.getLogger("dfs.snapshots")
@@ -271,6 +271,8 @@ def _unused(downloading: Collection[int], room: int, txn: ReadTxn) -> Counter[No
     for prefix, sizes in found.items():
         for number, _ in islice(records.scan_state(txn, prefix), _BLOCKS_COUNTED):
             if number not in downloading and (record := records.find_block(txn, BlockId(number))) is not None:
+                if (shards := stripes.shards_of(txn, record)) is not None and shards.live:
+                    continue  # the other shards need it
                 sizes.update(dict.fromkeys(record.nodes, max(0, record.size - record.live)))
                 can_compact |= 0 < record.live <= room
     return found[keys.GARBAGE] + found[keys.SPARSE] if can_compact else found[keys.GARBAGE]

@@ -1,6 +1,7 @@
 """Returns stripes to replicas. No bytes are decoded: repair replicates the data shards, and then the parity is dropped.
 
 The stripe protects the data until then, so a crash at any point costs nothing. The survey finds unfinished stripes.
+Decoding waits while the replicas would take the last free space, unless it frees space or saves a broken stripe.
 """
 
 from __future__ import annotations
@@ -9,10 +10,11 @@ import asyncio
 import logging
 from collections.abc import Callable, Collection
 from functools import partial
-from typing import Final
+from typing import Final, NamedTuple
 
 from dfslib.model import REPLICATION_ALL, BlockId, NodeId, format_block
-from dfslib.namenode.erasure.survey import ErasureSurvey, must_decode
+from dfslib.namenode.blocks.write import BlockWriter
+from dfslib.namenode.erasure.survey import Cursor, ErasureSurvey, is_urgent, must_decode
 from dfslib.namenode.metadata.engine import MetadataEngine, ReadTxn, Txn
 from dfslib.namenode.namespace import records, stripes
 from dfslib.namenode.namespace.copies import wanted_copies
@@ -30,23 +32,31 @@ _STALLED_S: Final = 120.0
 """After this long, a stripe that cannot get its replicas lets another one start."""
 
 
+class _Active(NamedTuple):
+    since_s: float
+    size: int
+
+
 class Decoder:
     def __init__(
-        self, engine: MetadataEngine, found: ErasureSurvey, repair: Repair, pace: Pace, replication: int,
-        monotonic: Callable[[], float],
+        self, engine: MetadataEngine, found: ErasureSurvey, repair: Repair, writer: BlockWriter, pace: Pace,
+        replication: int, monotonic: Callable[[], float],
     ) -> None:  # fmt: skip
         self._engine = engine
         self._survey = found
         self._repair = repair
+        self._writer = writer
         self._pace = pace
         self._replication = replication
         self._monotonic = monotonic
-        self._active: dict[BlockId, float] = {}
-        """The stripes that wait for repair, and since when."""
+        self._active: dict[BlockId, _Active] = {}
+        """The stripes that wait for repair."""
+        self._cursor = Cursor()
+        self._lacks_space = False
 
     async def run_once(self) -> None:
         """Dissolve the stripes whose data has its replicas, and start on the next ones."""
-        for stripe_id, since_s in list(self._active.items()):
+        for stripe_id, (since_s, _) in list(self._active.items()):
             members = self._repair.members()
             safe = {node for node, member in members.items() if member.is_safe}
             count = sum(member.counts for member in members.values())
@@ -56,11 +66,29 @@ class Decoder:
             if has_ended or self._monotonic() - since_s > _STALLED_S:
                 self._active.pop(stripe_id)
         while len(self._active) < _ACTIVE_MAX and (waiting := self._survey.last.to_decode):
-            stripe_id = waiting.popleft()
-            if stripe_id not in self._active and (size := await self._engine.transact(partial(self._begin, stripe_id))):
-                self._active[stripe_id] = self._monotonic()
+            stripe_id = self._cursor.take(waiting)
+            if stripe_id in self._active or not self._engine.read(partial(self._has_space, stripe_id)):
+                await asyncio.sleep(0)
+            elif size := await self._engine.transact(partial(self._begin, stripe_id)):
+                self._active[stripe_id] = _Active(self._monotonic(), size)
                 self._repair.changed()
                 await asyncio.sleep(self._pace.delay_s(size))
+
+    def _has_space(self, stripe_id: BlockId, txn: ReadTxn) -> bool:
+        """Return whether free space allows decoding a stripe, in addition to the active ones."""
+        shards, known = _find(txn, stripe_id), {node.node_id for node in records.scan_nodes(txn)}
+        if shards is None or shards.is_decoding or is_urgent(shards, known):
+            return True
+        demands = Demands(txn, self._replication)
+        replicas = demands.most_replicas(demands.of(shards.stripe.shards))
+        size = shards.stripe.size + sum(one.size for one in self._active.values())
+        nodes = [node for node, member in self._repair.members().items() if member.counts]
+        fits = self._writer.can_afford_move(replicas, size, [nodes])
+        if not self._active:
+            if not (fits or self._lacks_space):
+                log.warning(event("decoding postponed", reason="too few datanodes have free space for the replicas"))
+            self._lacks_space = not fits
+        return fits
 
     def _begin(self, stripe_id: BlockId, txn: Txn) -> int:
         """Start decoding a stripe if that is still wanted. Return its size, or 0."""

@@ -82,6 +82,7 @@ class Encoder:
         self._replication = replication
         self._obstacle = obstacle
         self._busy: set[BlockId] = set()
+        self._cursor = survey.Cursor()
 
     def problem(self, scheme: Scheme) -> str:
         """Return why blocks cannot be encoded with this scheme now, or an empty string."""
@@ -99,10 +100,10 @@ class Encoder:
         while not self._obstacle():
             found = self._survey.last
             try:
-                if found.to_encode:
-                    await self._encode(found.to_encode.popleft())
-                elif packs and (group := next((one for one, blocks in found.to_pack.items() if blocks), None)):
+                if packs and (group := next((one for one, blocks in found.to_pack.items() if blocks), None)):
                     await self._pack(group, found.to_pack[group])
+                elif found.to_encode:
+                    await self._encode(self._cursor.take(found.to_encode))
                 else:
                     return
             except DfsError as error:

@@ -7,6 +7,7 @@ result. A cluster without policies and stripes is not scanned.
 from __future__ import annotations
 
 import asyncio
+from bisect import bisect_right
 from collections import Counter, deque
 from collections.abc import Collection
 from dataclasses import dataclass, field
@@ -74,13 +75,27 @@ class Pass:
         return {"encoded": encoded, "waiting": waiting, "decoding": self.decoding_bytes, "saved": self.saved_bytes}
 
 
-def must_decode(txn: ReadTxn, shards: Shards, demand: Demand, known: Collection[NodeId]) -> bool:
-    """Return whether a stripe in use should return to replicas.
+class Cursor:
+    """Takes work from the sorted lists of successive passes in turn, so that failing blocks starve no others."""
 
-    It should if its files demand that, if it is worth compacting, or if the `known` datanodes have too few of its
-    shards to protect the remaining ones.
-    """
-    if demand.needs_replicas or 2 * shards.live < shards.stripe.size or not shards.is_readable_from(known):
+    def __init__(self) -> None:
+        self._last = -1
+
+    def take(self, waiting: deque[BlockId]) -> BlockId:
+        at = bisect_right(waiting, self._last) % len(waiting)
+        self._last = block = waiting[at]
+        del waiting[at]
+        return block
+
+
+def is_urgent(shards: Shards, known: Collection[NodeId]) -> bool:
+    """Return whether a stripe is worth compacting, or the `known` datanodes have too few shards to protect the rest."""
+    return 2 * shards.live < shards.stripe.size or not shards.is_readable_from(known)
+
+
+def must_decode(txn: ReadTxn, shards: Shards, demand: Demand, known: Collection[NodeId]) -> bool:
+    """Return whether a stripe in use should return to replicas: if its files demand that, or if it `is_urgent`."""
+    if demand.needs_replicas or is_urgent(shards, known):
         return True
     if demand.policy is None:
         return next(scan_policies(txn), None) is None
@@ -156,7 +171,7 @@ class ErasureSurvey:
         elif record.live * PIECES_MAX < BLOCK_BYTES_MIN * len(demand.files):  # a pack of such files stays too small
             found.small_bytes += size
         else:
-            group = PackGroup(policy, _most_replicas(demands, demand))
+            group = PackGroup(policy, demands.most_replicas(demand))
             found.packable[group] += size
             _offer(found.to_pack.setdefault(group, deque()), block)
 
@@ -166,7 +181,7 @@ class ErasureSurvey:
         if not shards.live:
             return
         stripe, demand = shards.stripe, demands.of(shards.stripe.shards)
-        size, replicas = sum(min(one.size, one.live) for one in shards.records), _most_replicas(demands, demand)
+        size, replicas = sum(min(one.size, one.live) for one in shards.records), demands.most_replicas(demand)
         found.stripes += 1
         found.encoded[demand.policy.directory if demand.policy else InodeId(0)] += size
         found.stored_bytes += sum(one.size for one in shards.records)
@@ -178,11 +193,6 @@ class ErasureSurvey:
         if shards.is_decoding or must_decode(txn, shards, demand, known):
             found.decoding_bytes += size
             _offer(found.to_decode, stripe.id)
-
-
-def _most_replicas(demands: Demands, demand: Demand) -> int:
-    counts = [demands.replicas(file) for file in demand.files]
-    return REPLICATION_ALL if REPLICATION_ALL in counts else max(counts, default=1)
 
 
 def _offer(queue: deque[BlockId], block: BlockId) -> None:

@@ -13,13 +13,13 @@ from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, field
 from functools import partial, reduce
 from operator import or_
-from typing import Final
+from typing import Final, NamedTuple
 
 from dfslib.model import FIRST_SNAPSHOT_INODE, BlockId, Extent, InodeId, NodeId
 from dfslib.namenode.history import rows, shadows, table
 from dfslib.namenode.history.rows import Group
 from dfslib.namenode.metadata.engine import MetadataEngine, ReadTxn, prefix_end
-from dfslib.namenode.namespace import keys, records
+from dfslib.namenode.namespace import keys, records, stripes
 
 _STEP: Final = 200
 """Pages and rows after which a step examines no further block: a few milliseconds."""
@@ -30,6 +30,18 @@ _FIRST_SHADOW: Final = InodeId(FIRST_SNAPSHOT_INODE)
 
 _Span = tuple[int, int, int]
 """The start and end of a range of a block, and its holders as bits: one for each snapshot, and one for live files."""
+
+
+class _Use(NamedTuple):
+    """A block's bytes by their holders, and what deleting the `automatic` snapshots among those would leave.
+
+    `kept` counts each remaining byte once, and `still_used` once for each live file that uses it.
+    """
+
+    by_holders: Counter[int]
+    automatic: int
+    kept: int
+    still_used: int
 
 
 @dataclass
@@ -90,29 +102,51 @@ class _Step:
         self.work = 0
 
     def examine(self, block: BlockId) -> None:
-        record, spans, live_bytes = records.used_block(self._txn, block), list[_Span](), 0
+        record = records.used_block(self._txn, block)
+        if (use := self._use(block, record.size)) is None:
+            return
+        self._bytes.update(use.by_holders)
+        if (shards := stripes.shards_of(self._txn, record)) is not None:
+            self._examine_stripe(block, shards)
+        elif 2 * use.still_used < record.size and use.automatic:  # a block that stays half used is not compacted
+            before = use.by_holders.total() if 2 * record.live < record.size else record.size
+            gain = dict.fromkeys(record.nodes, before - use.kept)
+            self._gains[use.automatic].update(gain)
+            self._moved_max_bytes = max(self._moved_max_bytes, use.still_used)
+            if not use.still_used:
+                self._whole_gains[use.automatic].update(gain)
+
+    def _examine_stripe(self, block: BlockId, shards: stripes.Shards) -> None:
+        """Count a stripe at its first shard in use, if all of it would be freed. Freeing a part takes space first."""
+        used = [(shard, record.size) for shard, record in shards.items() if record.live]
+        if block != used[0][0]:
+            return
+        automatic = 0
+        for shard, size in used:
+            if (use := self._use(shard, size)) is None or use.still_used:
+                return
+            automatic |= use.automatic
+        for record in shards.records if automatic else ():
+            for gains in (self._gains, self._whole_gains):
+                gains[automatic].update(dict.fromkeys(record.nodes, record.size))
+
+    def _use(self, block: BlockId, size: int) -> _Use | None:
+        """Return who holds a block's bytes, or None if one live file uses all of them."""
+        spans, live_bytes = list[_Span](), 0
         for ino, start in records.scan_references(self._txn, block):
             self.work += 1
             used = [extent for extent in records.get_page(self._txn, ino, start) if extent.block == block]
             if ino >= _FIRST_SHADOW:
                 spans += self._held_spans(ino, used)
-            elif any(extent.length == record.size for extent in used):
-                return
+            elif any(extent.length == size for extent in used):
+                return None
             else:
                 spans += _spans(used, self._live)
                 live_bytes += sum(extent.length for extent in used)
         by_holders = _bytes_by_holders(spans)
-        self._bytes.update(by_holders)
-        kept = {holders: size for holders, size in by_holders.items() if holders & ~self._automatic}
-        still_used = live_bytes + sum(size for holders, size in kept.items() if not holders & self._live)
-        # A block that stays half used is not compacted, so it frees nothing.
-        if 2 * still_used < record.size and (automatic := reduce(or_, by_holders.keys() - kept.keys(), 0)):
-            before = by_holders.total() if 2 * record.live < record.size else record.size
-            gain = dict.fromkeys(record.nodes, before - sum(kept.values()))
-            self._gains[automatic].update(gain)
-            self._moved_max_bytes = max(self._moved_max_bytes, still_used)
-            if not still_used:
-                self._whole_gains[automatic].update(gain)
+        kept = {holders: count for holders, count in by_holders.items() if holders & ~self._automatic}
+        still_used = live_bytes + sum(count for holders, count in kept.items() if not holders & self._live)
+        return _Use(by_holders, reduce(or_, by_holders.keys() - kept.keys(), 0), sum(kept.values()), still_used)
 
     def usage(self) -> Usage:
         found = Usage(moved_max_bytes=self._moved_max_bytes)

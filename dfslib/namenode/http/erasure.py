@@ -9,7 +9,7 @@ from typing import NamedTuple
 from aiohttp import web
 
 from dfslib.errors import NotFound
-from dfslib.model import InodeId
+from dfslib.model import REPLICATION_ALL, InodeId
 from dfslib.namenode.erasure.encoder import Encoder
 from dfslib.namenode.erasure.survey import ErasureSurvey
 from dfslib.namenode.http.files.parsing import open_path
@@ -138,7 +138,7 @@ class ErasureRoutes:
             scheme=str(policy.scheme),
             survives=policy.parity,
             after_s=policy.after_s,
-            replaces=format_replication(policy.replaces),
+            replaces=format_replication(policy.replaces or REPLICATION_ALL),
             problem=self._state.encoder.problem(policy.scheme),
             encoded_bytes=found.encoded[policy.directory],
             waiting_bytes=found.waiting[policy.directory],

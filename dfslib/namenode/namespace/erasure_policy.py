@@ -19,7 +19,8 @@ _DEFAULTS: Final = (*(Scheme(data, 2) for data in range(8, 1, -1)), Scheme(2, 1)
 class Policy(msgspec.Struct, frozen=True, array_like=True):
     """Encode the files below `directory` once they have been unchanged for `after_s` seconds.
 
-    `replaces` is the highest replication that the scheme may stand in for, or REPLICATION_ALL.
+    `replaces` is the highest number of replicas that the scheme may stand in for. If it was forced in place of replicas
+    on all datanodes, this is the directory's own setting instead: REPLICATION_ALL or REPLICATION_DEFAULT.
     """
 
     directory: InodeId
@@ -32,8 +33,11 @@ class Policy(msgspec.Struct, frozen=True, array_like=True):
     def scheme(self) -> Scheme:
         return Scheme(self.data, self.parity)
 
-    def covers(self, replicas: int) -> bool:
-        return self.replaces == REPLICATION_ALL or REPLICATION_ALL != replicas <= self.replaces
+    def covers(self, setting: int, default: int) -> bool:
+        """Return whether a file with this replication setting may be encoded. `default` is the cluster's."""
+        if self.replaces in (REPLICATION_ALL, REPLICATION_DEFAULT):
+            return setting in (REPLICATION_DEFAULT, self.replaces) or REPLICATION_ALL != setting <= self.parity + 1
+        return REPLICATION_ALL != (default if setting == REPLICATION_DEFAULT else setting) <= self.replaces
 
 
 _decode = msgspec.msgpack.Decoder(Policy).decode
@@ -84,7 +88,7 @@ class Demands:
                 policy, is_in_tree = self.nearest(parent)
                 if not is_in_tree:
                     continue
-                if policy is None or not policy.covers(self.replicas(file)):
+                if policy is None or not policy.covers(file.replication, self._replication):
                     return Demand(None, True, files)
                 policies.append(policy)
         strongest = max(policies, key=lambda one: (one.parity, one.after_s, -one.data), default=None)
@@ -97,10 +101,14 @@ class Demands:
         if policy is None:
             return None
         unnamed = (file for file in demand.files if not file.nlink)
-        return demand if all(policy.covers(self.replicas(file)) for file in unnamed) else None
+        return demand if all(policy.covers(file.replication, self._replication) for file in unnamed) else None
 
     def replicas(self, attr: Attr) -> int:
         return self._replication if attr.replication == REPLICATION_DEFAULT else attr.replication
+
+    def most_replicas(self, demand: Demand) -> int:
+        counts = [self.replicas(file) for file in demand.files]
+        return REPLICATION_ALL if REPLICATION_ALL in counts else max(counts, default=1)
 
     def nearest(self, directory: InodeId) -> tuple[Policy | None, bool]:
         """Return the policy that applies in a directory, and whether the directory is in the tree."""

@@ -48,7 +48,7 @@ class EnableErasure(Operation, frozen=True):
                 f"{scheme} needs {scheme.width} failure domains, but the cluster has {self.domains}: {advice}"
             )
         replicas, replaces = Demands(txn, self.replication).replicas(top), scheme.parity + 1
-        if old is not None and is_same and old.covers(replicas):
+        if old is not None and is_same and old.covers(top.replication, self.replication):
             replaces = old.replaces
         elif replicas == REPLICATION_ALL or replicas > replaces:
             if not self.force:
@@ -57,7 +57,7 @@ class EnableErasure(Operation, frozen=True):
                 raise InvalidArgument(
                     f"{scheme} survives {failures}, fewer than the present {present}: pass `--force` to accept that"
                 )
-            replaces = replicas
+            replaces = top.replication if replicas == REPLICATION_ALL else replicas
         if old is None:
             _make_room(txn)
         after_s = self.after_s if self.after_s is not None else old.after_s if old else AFTER_DEFAULT_S

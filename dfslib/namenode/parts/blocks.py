@@ -193,7 +193,7 @@ class Blocks:
             session, registry, self.in_flight, self.writer, compaction, new_id, trust.writing, monotonic_s, chance
         )
         encoder = Encoder(engine, stripe_survey, ports, pace, default, obstacle)
-        decoder = Decoder(engine, stripe_survey, self.repair, pace, default, monotonic_s)
+        decoder = Decoder(engine, stripe_survey, self.repair, self.writer, pace, default, monotonic_s)
 
         def count_domains() -> int:
             return len({member.domain for member in self.repair.members().values() if member.counts})
