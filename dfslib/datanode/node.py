@@ -244,7 +244,9 @@ class DataNode:
             block_client = BlockClient(self._tls)
             stack.push_async_callback(block_client.close)
             pace = Pace(settings.repair_bytes_per_s, clock.monotonic_s)
-            shards = ShardReader(peers, pool, clock.monotonic_s, metrics.decoded_bytes.inc)
+            shards = ShardReader(
+                peers, block_client, trust.reading_token, pool, clock.monotonic_s, metrics.decoded_bytes.inc
+            )
             replication = Replication(store, sync, pool, peers, pace, shards)
             await stack.enter_async_context(replication.running())
             namenode = NamenodeClient(peers, settings.namenode_urls, trust, settings.token, clock.wall_ns)

@@ -10,10 +10,11 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import aclosing
 from typing import Final
 
-from dfslib.errors import DfsError, InputOutput, NotEnoughDatanodes
+from dfslib.errors import DfsError, InputOutput, NotEnoughDatanodes, Unavailable
 from dfslib.model import BlockId, Origin, format_block
 from dfslib.runtime.logs import event
 from dfslib.transfer import erasure_code
+from dfslib.transfer.block_client import BlockClient
 from dfslib.transfer.block_source import describe_block, read_block
 from dfslib.transfer.peer_session import PeerSession
 from dfslib.wire.stripes import LocatedStripe
@@ -21,7 +22,7 @@ from dfslib.wire.stripes import LocatedStripe
 log = logging.getLogger("dfs.erasure")
 
 _WINDOW_BYTES: Final = 2 << 20
-"""Bytes computed at once. A read holds this much of each shard that it uses."""
+"""Bytes computed at once. A read holds twice this much of each shard that it uses."""
 _SLOW_S: Final = 1.0
 """After this long without data, other shards are read instead or as well."""
 _AVOID_S: Final = 10.0
@@ -32,10 +33,12 @@ class ShardReader:
     """Reads ranges of shards. Event loop only. `on_computed` is called with the size of each range that is decoded."""
 
     def __init__(
-        self, peers: PeerSession, pool: ThreadPoolExecutor, monotonic: Callable[[], float],
-        on_computed: Callable[[int], None],
+        self, peers: PeerSession, client: BlockClient, token: Callable[[], str], pool: ThreadPoolExecutor,
+        monotonic: Callable[[], float], on_computed: Callable[[int], None],
     ) -> None:  # fmt: skip
         self._peers = peers
+        self._client = client
+        self._token = token
         self._pool = pool
         self._monotonic = monotonic
         self._on_computed = on_computed
@@ -66,8 +69,18 @@ class ShardReader:
                     yield part
                 else:
                     await anext(parts, None)  # ends the response, so that its connection is reused
-        for at in range(start, end, _WINDOW_BYTES):
-            yield await self._compute(located, index, at, min(end, at + _WINDOW_BYTES))
+        windows: deque[asyncio.Task[bytes]] = deque()
+        try:
+            for at in range(start, end, _WINDOW_BYTES):
+                windows.append(asyncio.create_task(self._compute(located, index, at, min(end, at + _WINDOW_BYTES))))
+                if len(windows) > 1:  # the next window is fetched while this one is sent
+                    yield await windows.popleft()
+            while windows:
+                yield await windows.popleft()
+        finally:
+            for window in windows:
+                window.cancel()
+            await asyncio.gather(*windows, return_exceptions=True)
 
     async def find_intact(self, located: LocatedStripe) -> tuple[LocatedStripe, list[Origin]]:
         """Return the stripe with only the holders that report the right checksum, and the origins that its shards have.
@@ -106,20 +119,20 @@ class ShardReader:
     async def _compute(self, located: LocatedStripe, index: int, start: int, end: int) -> bytes:
         found = await self._gather(located, index, start, end)
         if index in found:
-            return found[index]
+            return bytes(found[index])
         (data,) = await asyncio.get_running_loop().run_in_executor(
             self._pool, erasure_code.compute, located.stripe.scheme, found, [index], end - start
         )
         self._on_computed(len(data))
         return bytes(data)
 
-    async def _gather(self, located: LocatedStripe, index: int, start: int, end: int) -> dict[int, bytes]:
+    async def _gather(self, located: LocatedStripe, index: int, start: int, end: int) -> dict[int, bytearray]:
         """Return a range of enough shards to compute the one at `index`, or of that shard itself as a last resort."""
         stripe, urls = located.stripe, located.urls
         held = [one for one in range(len(urls)) if urls[one]]
         untried = deque(sorted(held, key=lambda one: (one == index, self._is_avoided(urls[one]))))
-        running: dict[asyncio.Task[bytes], int] = {}
-        found: dict[int, bytes] = {}
+        running: dict[asyncio.Task[bytearray], int] = {}
+        found: dict[int, bytearray] = {}
         failures: list[DfsError] = []
         wanted = stripe.data
         try:
@@ -151,11 +164,21 @@ class ShardReader:
             await asyncio.gather(*running, return_exceptions=True)
         return found
 
-    async def _fetch(self, located: LocatedStripe, index: int, start: int, end: int) -> bytes:
+    async def _fetch(self, located: LocatedStripe, index: int, start: int, end: int) -> bytearray:
+        """Read a range of a shard straight into one buffer, from the first of its holders that has all of it."""
         block, end = located.stripe.shards[index], min(end, located.stripe.size_of(index))
-        parts = read_block(self._peers, located.urls[index], block, start, end, unreached=NotEnoughDatanodes)
-        async with aclosing(parts):
-            return b"".join([part async for part in parts])
+        if start >= end:
+            return bytearray()
+        kind: type[DfsError] = InputOutput
+        reason = ""
+        for url in located.urls[index]:
+            try:
+                if len(data := await self._client.read_local(url, block, start, end, self._token())) == end - start:
+                    return data
+                reason = f"{url} has a shorter block"
+            except DfsError as error:
+                kind, reason = NotEnoughDatanodes if isinstance(error, Unavailable) else kind, f"{url}: {error}"
+        raise kind(f"shard {format_block(block)} cannot be read: {reason}")
 
     def _is_avoided(self, urls: Sequence[str]) -> bool:
         """Return whether none of `urls` is worth trying first."""

@@ -297,7 +297,10 @@ class Trust:
         self, method: str, host: str | None, port: int | None, target: str, given: Mapping[str, str]
     ) -> dict[str, str]:
         """Return the authentication headers for a request to another datanode."""
+        is_read = method in ("GET", "HEAD") and target.startswith(routes.BLOCKS)
+        return {routes.HEADER_PASS: token} if is_read and (token := self.reading_token()) else {}
+
+    def reading_token(self) -> str:
+        """Return the access token for reading blocks from other datanodes, or "" before the first join."""
         key = self.readings.used
-        if key is None or method not in ("GET", "HEAD") or not target.startswith(routes.BLOCKS):
-            return {}
-        return {routes.HEADER_PASS: access_tokens.sign_access_token(key, access_tokens.BLOCKS, self.now_s)}
+        return "" if key is None else access_tokens.sign_access_token(key, access_tokens.BLOCKS, self.now_s)

@@ -83,6 +83,10 @@ class BlockClient:
         answer = await self._request(url, "GET", routes.block(block), head, (), end - start)
         return range_of(answer, url, start, end)
 
+    async def read_local(self, url: str, block: BlockId, start: int, end: int, access_token: str) -> bytearray:
+        """Like `read`, but raise NotFound unless the datanode itself has an intact replica."""
+        return await self.read_part(url, f"{routes.block(block)}?local=true", access_token, start, end)
+
     async def read_part(self, url: str, path: str, access_token: str, start: int, end: int) -> bytearray:
         """Read bytes [start, end) from the datanode at `url`, using the signed URL path of a block range.
 

@@ -19,6 +19,8 @@ from crc32c import crc32c
 from dfslib.errors import ChecksumMismatch, InputOutput
 from dfslib.wire.stripes import Scheme
 
+Shard = bytes | bytearray
+
 _TABLE_BYTES: Final = 32
 """ISA-L expands each coefficient into a table of this size."""
 
@@ -44,7 +46,7 @@ def _library() -> ctypes.CDLL:
     return library
 
 
-def _multiply(rows: Sequence[bytes], inputs: Sequence[bytes]) -> list[bytearray]:
+def _multiply(rows: Sequence[bytes], inputs: Sequence[Shard]) -> list[bytearray]:
     """Return one linear combination of the equally long `inputs` for each row of coefficients."""
     size, library = len(inputs[0]), _library()
     if any(len(one) != size for one in inputs) or any(len(row) != len(inputs) for row in rows):
@@ -52,10 +54,16 @@ def _multiply(rows: Sequence[bytes], inputs: Sequence[bytes]) -> list[bytearray]
     tables = ctypes.create_string_buffer(_TABLE_BYTES * len(inputs) * len(rows))
     library.ec_init_tables(len(inputs), len(rows), b"".join(rows), tables)
     outputs = [bytearray(size) for _ in rows]
-    sources = (ctypes.c_char_p * len(inputs))(*inputs)
-    targets = (ctypes.c_void_p * len(rows))(*(ctypes.addressof(ctypes.c_char.from_buffer(one)) for one in outputs))
-    library.ec_encode_data(size, len(inputs), len(rows), tables, sources, targets)
+    library.ec_encode_data(size, len(inputs), len(rows), tables, _pointers(inputs), _pointers(outputs))
     return outputs
+
+
+def _pointers(buffers: Sequence[Shard]) -> ctypes.Array[ctypes.c_char_p]:
+    """Return the addresses of non-empty buffers, which the caller must keep alive and not resize."""
+    addresses: list[Any] = [
+        one if isinstance(one, bytes) else ctypes.addressof(ctypes.c_char.from_buffer(one)) for one in buffers
+    ]
+    return (ctypes.c_char_p * len(buffers))(*addresses)
 
 
 def _rows(matrix: bytes, width: int) -> list[bytes]:
@@ -74,7 +82,7 @@ def _coefficients(scheme: Scheme, given: tuple[int, ...]) -> list[bytes]:
     return [bytes(row) for row in _multiply(rows, _rows(inverse.raw, scheme.data))]
 
 
-def compute(scheme: Scheme, given: Mapping[int, bytes], wanted: Sequence[int], size: int) -> list[bytearray]:
+def compute(scheme: Scheme, given: Mapping[int, Shard], wanted: Sequence[int], size: int) -> list[bytearray]:
     """Return `size` bytes of each `wanted` shard, from the same range of `scheme.data` shards, given by index.
 
     Shorter inputs are padded with zeros.
@@ -83,17 +91,18 @@ def compute(scheme: Scheme, given: Mapping[int, bytes], wanted: Sequence[int], s
     if len(indexes) < scheme.data:
         raise ValueError(f"{scheme} needs {scheme.data} shards, but only {len(indexes)} are given")
     rows = _coefficients(scheme, indexes)
-    return _multiply([rows[index] for index in wanted], [given[index].ljust(size, b"\0") for index in indexes])
+    padded = [shard if len(shard := given[index]) == size else shard.ljust(size, b"\0") for index in indexes]
+    return _multiply([rows[index] for index in wanted], padded)
 
 
-def encode(scheme: Scheme, data: Sequence[bytes], checksum: int) -> list[bytes]:
+def encode(scheme: Scheme, data: Sequence[bytes], checksum: int) -> list[Shard]:
     """Return all shards of a stripe, given its data shards and the CRC32C of the block that they were cut from.
 
     Raises ChecksumMismatch unless a decode that uses every parity shard yields a block with that checksum. That detects
     a wrong replica as well as wrong parity.
     """
     size, parity = len(data[0]), scheme.parity
-    shards = [*data, *map(bytes, compute(scheme, dict(enumerate(data)), range(scheme.data, scheme.width), size))]
+    shards: list[Shard] = [*data, *compute(scheme, dict(enumerate(data)), range(scheme.data, scheme.width), size)]
     decoded = compute(scheme, dict(enumerate(shards[parity:], parity)), range(parity), size)
     found = 0
     for index, shard in enumerate(data):

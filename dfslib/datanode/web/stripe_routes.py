@@ -18,11 +18,14 @@ from dfslib.transfer import erasure_code
 from dfslib.transfer.answers import answer_json
 from dfslib.transfer.block_file import BadBlock
 from dfslib.transfer.body import whole_body
+from dfslib.transfer.erasure_code import Shard
 from dfslib.wire import messages, routes
 from dfslib.wire.origins import encode_origins
 from dfslib.wire.stripes import CODE, EncodeAnswer, EncodeRequest, Scheme, ShardTarget, Stripe, label, own_origins
 
 _REQUEST_MAX: Final = 64 << 10
+_PIECE_BYTES: Final = 1 << 20
+"""The event loop copies whatever the socket does not take of a write at once."""
 _STORE_S: Final = 60.0
 """The time that a target has to store a shard of up to 32 MiB."""
 
@@ -47,7 +50,7 @@ async def encode_block(request: web.Request) -> web.Response:
     return answer_json(EncodeAnswer(stripe.sums, proofs))
 
 
-def _encode(store: BlockStore, asked: EncodeRequest) -> tuple[Stripe, list[bytes], list[Origin]]:
+def _encode(store: BlockStore, asked: EncodeRequest) -> tuple[Stripe, list[Shard], list[Origin]]:
     """Return the stripe, its shards and the block's origins. Raises NotFound or ChecksumMismatch for a bad replica."""
     scheme, name = Scheme(asked.data, len(asked.targets) - asked.data), format_block(asked.source)
     if not (scheme.is_valid and scheme.fits(asked.size)):
@@ -66,9 +69,10 @@ def _encode(store: BlockStore, asked: EncodeRequest) -> tuple[Stripe, list[bytes
     return Stripe(CODE, scheme.data, asked.source, asked.size, asked.crc32c, ids, sums), shards, origins
 
 
-async def _store(services: Services, target: ShardTarget, shard: bytes, checksum: int, origins: str) -> None:
+async def _store(services: Services, target: ShardTarget, shard: Shard, checksum: int, origins: str) -> None:
     headers = {routes.HEADER_PASS: target.token, routes.HEADER_CRC32C: f"{checksum:08x}", routes.HEADER_ORIGIN: origins}
+    pieces = [memoryview(shard)[at : at + _PIECE_BYTES] for at in range(0, len(shard), _PIECE_BYTES)]
     async with asyncio.timeout(_STORE_S):
-        stored = await services.block_client.put(target.url, target.block, [shard], headers)
+        stored = await services.block_client.put(target.url, target.block, pieces, headers)
     if (stored.size, stored.crc32c) != (len(shard), f"{checksum:08x}"):
         raise ChecksumMismatch(f"the datanode stored {stored.size} bytes with CRC32C {stored.crc32c}")
