@@ -229,12 +229,13 @@ def fs(path: bytes, route: str = FS) -> str:
     return f"{route}/{encode_path(path.lstrip(b'/'))}"
 
 
-def tree(path: bytes, within: bytes = b"") -> str:
+def tree(path: bytes, within: bytes = b"", name: bytes = b"") -> str:
     """Return a datanode's URL path for downloading a directory as a tar archive.
 
-    `within` encodes the directory and user that the client's token is restricted to, if any.
+    `within` encodes the directory and user that the client's token is restricted to, if any. `name` is the archive's,
+    by default the directory's.
     """
-    name = path.rpartition(b"/")[2] or b"files"
+    name = name or path.rpartition(b"/")[2] or b"files"
     bounds = f"&within={encode_path(within)}" if within else ""
     return f"{TREES}/{encode_name(name)}.tar?path={encode_path(path)}{bounds}"
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import base64
 import http.client
 import io
 import json
@@ -11,7 +12,7 @@ import re
 import subprocess
 import sys
 import tarfile
-from urllib.parse import urlsplit
+from urllib.parse import parse_qsl, urlsplit
 
 import pytest
 
@@ -153,6 +154,26 @@ def test_nothing_leads_out_of_a_directory_or_into_snapshots(dfs, top):
     whole = dfs.share("/").url
     assert curl(f"{whole}{top[1:]}/private") == b"private"
     assert ask(f"{whole}{top[1:]}/.snapshots/old/private").status == 404
+
+
+def test_datanode_urls_hide_the_path_and_end_with_the_link(dfs, top):
+    large = f"{top}/shared/sub/large"
+    file, directory = dfs.share(large), dfs.share(f"{top}/shared")
+    asked = (file.url, f"{directory.url}sub/large", f"{directory.url}?archive=tar", f"{directory.url}sub?archive=tar")
+    urls = [ask(url).headers["location"] for url in asked]
+    for url in urls:
+        found_at = base64.urlsafe_b64decode(dict(parse_qsl(urlsplit(url).query)).get(routes.FOUND_AT, "") + "==")
+        assert top[1:] not in url + found_at.decode()
+    dfs.tee(large, LARGE[::-1])  # between the redirect and the download
+    assert curl(urls[0]) == curl(urls[1]) == LARGE[::-1]
+    with tarfile.open(fileobj=io.BytesIO(curl(urls[3]))) as archive:
+        assert archive.extractfile("sub/large").read() == LARGE[::-1]
+    dfs.rename(f"{top}/shared/sub", f"{top}/moved")
+    gone = ask(urls[3])
+    assert gone.status == 404
+    assert top not in str(gone)
+    dfs.remove_share(directory.id)
+    assert ask(urls[2]).status == 403
 
 
 def test_a_link_is_no_token_and_a_token_no_link(closed, dfs, top):

@@ -119,6 +119,20 @@ class Clients:
 
         return self._engine.read(find)
 
+    def reader_of_link(self, share_id: str) -> Principal:
+        """Return the principal for a datanode that reads for a link. Its scope is the shared path.
+
+        Raises AccessDenied if the link no longer works.
+        """
+
+        def find(txn: ReadTxn) -> Principal:
+            share = self.share_of(txn, Principal(link=share_id))
+            maker = find_token(txn, share.token) if share.token else None
+            user = None if maker is None else maker.user
+            return Principal(share.token, Rights.READ, share.path, user, link=share.id)
+
+        return self._engine.read(find)
+
     def share_of(self, txn: ReadTxn, who: Principal) -> ShareRecord:
         """Return the link that `who` has used. Raises AccessDenied if it no longer works."""
         share = find_share(txn, who.link)

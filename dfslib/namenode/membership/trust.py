@@ -284,10 +284,10 @@ class Trust:
         shown = access_tokens.sign_access_token(self.readings.used.key, scope, now_s)
         return routes.with_pass(routes.file(attr.ino, attr.version, name, path, attr.mtime_ns, layout), shown)
 
-    def tree(self, path: bytes, within: bytes) -> str:
+    def tree(self, path: bytes, within: bytes, name: bytes = b"") -> str:
         """Return the signed URL path of a directory's tar archive. `within` encodes the client's scope and user."""
         shown = access_tokens.sign_access_token(self.readings.used.key, access_tokens.of_tree(path, within), self.now_s)
-        return routes.with_pass(routes.tree(path, within), shown)
+        return routes.with_pass(routes.tree(path, within, name), shown)
 
     def batch(self, within: bytes) -> str:
         """Return the signed URL path for reading many files at once. `within` encodes the client's scope and user."""

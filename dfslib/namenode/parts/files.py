@@ -190,7 +190,7 @@ class Files:
             engine, paths, changes, deferred, registry, monotonic_s, chance, readers, trust, limits, exported
         )
         drop_boxes = DropBoxes(paths, bodies, writer, room, changes.body_of, lambda: chance.randbytes(4).hex())
-        locations = LocationRoutes(engine, paths, trust, registry, status, deferral, monotonic_s)
+        locations = LocationRoutes(engine, paths, clients, trust, registry, status, deferral, monotonic_s)
         marker = Marker(engine, service, self.sessions.quotas_changed)
         self.routes: Final = [
             *file_routes.routes(),

@@ -19,6 +19,7 @@ from dfslib.namenode.content.redirect import Popularity, Readers, choose_source,
 from dfslib.namenode.exports.client import ExportedFiles
 from dfslib.namenode.http.files.changes import ChangeRoutes
 from dfslib.namenode.http.files.deferred import DeferredFiles
+from dfslib.namenode.http.files.link_paths import alias_of, relative_to
 from dfslib.namenode.http.files.listing import answer_entries, answer_page
 from dfslib.namenode.http.files.parsing import open_path
 from dfslib.namenode.http.traffic import SENT_BYTES
@@ -26,9 +27,9 @@ from dfslib.namenode.membership.registry import Registry
 from dfslib.namenode.membership.trust import Trust
 from dfslib.namenode.metadata.engine import MetadataEngine
 from dfslib.namenode.namespace.resolved_file import ResolvedFile
+from dfslib.namenode.namespace.shares import ShareRecord
 from dfslib.namenode.operations.by_path.exported import ExportPath
 from dfslib.namenode.operations.by_path.paths import ClientPath, Paths
-from dfslib.namenode.operations.principal import Principal
 from dfslib.namenode.operations.targets import RequestPath, naming
 from dfslib.namenode.page.listing import answer_listing, wants_html
 from dfslib.transfer.answers import answer_json
@@ -115,7 +116,7 @@ class FileRoutes:
         if (known := not_modified(request, target, attr)) is not None:
             return known
         if attr.is_dir and params.raw("archive") is not None:
-            return self.send_archive(request, principal_of(request), target, elsewhere, params)
+            return self.send_archive(request, target, elsewhere, params)
         if attr.is_dir and not params.values and wants_html(request):
             return await self._browse_directory(request, path, attr, elsewhere)
         if attr.is_dir:
@@ -149,15 +150,21 @@ class FileRoutes:
             return await answer_listing(request, path.target.path.names, path.entries(attr, elsewhere))
 
     def send_archive(
-        self, request: web.Request, who: Principal, target: RequestPath, elsewhere: ExportPath | None, params: Params
-    ) -> web.Response:
-        """Redirect to a directory's archive, which is read with the scope and user of `who`."""
+        self, request: web.Request, target: RequestPath, elsewhere: ExportPath | None, params: Params,
+        share: ShareRecord | None = None,
+    ) -> web.Response:  # fmt: skip
+        """Redirect to a directory's archive. `share` is the link that the client has used, if any."""
+        who = principal_of(request)
         if params.raw("archive") != b"tar":
             raise InvalidArgument("the only supported archive format is archive=tar", target.text)
         if elsewhere is not None:
             location = self._exported.archive(elsewhere, who)
             return answer_json(_located(request, location), 307, {"Location": _relative(request, location)})
-        return self._redirect_to_any(request, self._trust.tree(target.raw, who.bounds))
+        if share is None:
+            return self._redirect_to_any(request, self._trust.tree(target.raw, who.bounds))
+        name = target.raw.rpartition(b"/")[2]
+        address = self._trust.tree(relative_to(share, target) or b"/", alias_of(share), name)
+        return self._redirect_to_any(request, address)
 
     async def batch(self, request: web.Request) -> web.Response:
         """Redirect a request to read many files to a datanode."""
@@ -171,9 +178,13 @@ class FileRoutes:
         return answer_json(LocationBody(location), 307, {"Location": location})
 
     async def send_file(
-        self, request: web.Request, target: RequestPath, attr: Attr, elsewhere: ExportPath | None, params: Params
-    ) -> web.Response:
-        """Answer with the content of a file that the client may reach, usually by a redirect."""
+        self, request: web.Request, target: RequestPath, attr: Attr, elsewhere: ExportPath | None, params: Params,
+        share: ShareRecord | None = None,
+    ) -> web.Response:  # fmt: skip
+        """Answer with the content of a file that the client may reach, usually by a redirect.
+
+        `share` is the link that the client has used, if any.
+        """
         with naming(target.text):
             require(principal_of(request).user, attr, READ)
         await self._limits.send(payer_of(request), attr.size, request.headers.get("Range"))
@@ -187,7 +198,8 @@ class FileRoutes:
                 return deferred
         with naming(target.text):
             if elsewhere is None:
-                location = self._choose_location(request, target, attr, redirects=redirects)
+                path = target.raw if share is None else alias_of(share) + relative_to(share, target)
+                location = self._choose_location(request, _name(target), path, attr, redirects=redirects)
             else:
                 location = self._exported.location(elsewhere, principal_of(request))
         if to_be_saved:
@@ -197,18 +209,17 @@ class FileRoutes:
         headers = {"Location": _relative(request, location), "ETag": format_etag(attr)}
         return answer_json(_located(request, location), 307, headers)
 
-    def _choose_location(self, request: web.Request, target: RequestPath, attr: Attr, *, redirects: bool) -> str:
+    def _choose_location(self, request: web.Request, name: bytes, path: bytes, attr: Attr, *, redirects: bool) -> str:
         now = self._monotonic()
         alive = self._registry.prompt(now)
         popular = self._popularity.ask(attr.ino, now)
         start = self._engine.read(lambda txn: read_start(txn, attr))
         source = choose_source(start.blocks, alive, request.remote or "", popular, self._chance)
         self._readers.sent(attr.ino)
-        path = target.raw
         # An inline layout makes each URL unique and is soon outdated. That suits neither a browser's cache nor a client
         # that asks for a URL to keep.
         is_inline = redirects and len(path) <= inline_layouts.PATH_BYTES_MAX and not is_browser(request.headers)
-        address = self._trust.file(attr, _name(target), path, start.extents if is_inline else None)
+        address = self._trust.file(attr, name, path, start.extents if is_inline else None)
         return source.public_url.rstrip("/") + address + _client(request)
 
     async def _get_xattrs(

@@ -16,10 +16,12 @@ from aiohttp import web
 from dfslib.errors import InvalidArgument, IsADirectory, NotEnoughDatanodes, NotFound, Stale, Unavailable
 from dfslib.model import FILE_SIZE_MAX, Attr, BlockId, Entry, Extent, FileType, InodeId, parse_block
 from dfslib.namenode.access.bounds import require_within
+from dfslib.namenode.access.clients import Clients
 from dfslib.namenode.access.permissions import READ, require
 from dfslib.namenode.access.views import ReadView
 from dfslib.namenode.blocks.deferral import Deferral
 from dfslib.namenode.health.status import ClusterStatus
+from dfslib.namenode.http.files.link_paths import in_tree, link_in
 from dfslib.namenode.membership.registry import Registry
 from dfslib.namenode.membership.signed_requests import SignedRequest, signed_handler
 from dfslib.namenode.membership.trust import Trust
@@ -34,7 +36,7 @@ from dfslib.namenode.operations.places import ByPath, followed
 from dfslib.namenode.operations.principal import Principal, on_behalf
 from dfslib.namenode.operations.queries import GetAttr
 from dfslib.namenode.operations.steps import LIMITS, Steps
-from dfslib.namenode.operations.targets import naming, parse_target
+from dfslib.namenode.operations.targets import RequestPath, naming, parse_target
 from dfslib.transfer.answers import answer_json
 from dfslib.transfer.http_errors import Handler
 from dfslib.wire import messages, routes
@@ -80,6 +82,7 @@ class LocationRoutes:
         self,
         engine: MetadataEngine,
         paths: Paths,
+        clients: Clients,
         trust: Trust,
         registry: Registry,
         status: ClusterStatus,
@@ -88,6 +91,7 @@ class LocationRoutes:
     ) -> None:
         self._engine = engine
         self._paths = paths
+        self._clients = clients
         self._steps = Steps(engine)
         self._trust = trust
         self._registry = registry
@@ -116,10 +120,17 @@ class LocationRoutes:
 
         return signed_handler(self._trust, checked)
 
+    def _client(self, params: Params) -> Principal:
+        """Return the client on whose behalf a datanode sends a request."""
+        within = params.raw("within") or b""
+        link = link_in(within)
+        return on_behalf(within) if link is None else self._clients.reader_of_link(link)
+
     async def entries(self, signed: SignedRequest) -> web.Response:
         """List the entries of a directory that the datanode's client may see."""
         params = Params(signed.request.rel_url.raw_query_string, {"path", "after", "limit", "within"})
-        who, target = _bound(params), parse_target(encode_path(params.required("path")))
+        who = self._client(params)
+        target = _target(who, encode_path(params.required("path")))
         limit = params.number("limit", 1, _ENTRIES_MAX) or _ENTRIES_MAX
         path = await self._paths.open(who, target)
         found: list[Entry] = []
@@ -134,6 +145,8 @@ class LocationRoutes:
         params = Params(signed.request.rel_url.raw_query_string, {"path", "version", "start", "end"})
         path, version = params.raw("path"), params.number("version", 0, _VERSION_MAX)
         names = [name for name in (path or b"").split(b"/") if name]  # in an archive it may be longer than PATH_MAX
+        if (link := link_in((path or b"").partition(b"/")[0])) is not None:
+            names[:1] = self._clients.reader_of_link(link).path
         seen = ResolvedFile(TreePath(names), version) if names and version is not None else None
         ino, start = _ino(signed.request), params.number("start", 0, FILE_SIZE_MAX) or 0
         span = range(start, params.number("end", start + 1, FILE_SIZE_MAX) or FILE_SIZE_MAX)
@@ -164,8 +177,8 @@ class LocationRoutes:
     async def layouts(self, signed: SignedRequest) -> web.Response:
         """Return the layouts of the files in a batch read."""
         asked = messages.decode(signed.body, LayoutsRequest)
-        who = _bound(Params(signed.request.rel_url.raw_query_string, {"within"}))
-        await self._paths.recall(parse_target(part.path).path for part in asked.files)
+        who = self._client(Params(signed.request.rel_url.raw_query_string, {"within"}))
+        await self._paths.recall(_target(who, part.path).path for part in asked.files)
         found: list[bytes] = []
         budget = _LONG_BYTES if asked.is_bounded else math.inf
         while some := asked.files[len(found) : len(found) + _BATCH_STEP]:
@@ -274,7 +287,7 @@ def _blocks_of(extents: list[Extent]) -> list[BlockId]:
 
 
 def _find_part(txn: ReadTxn, resolver: CachingResolver, part: messages.BatchPart, who: Principal) -> _FoundPart:
-    target = parse_target(part.path)
+    target = _target(who, part.path)
     with naming(target.text):
         if who.path:
             require_within(txn, GetAttr(ByPath(target, followed)), who.path)
@@ -292,9 +305,10 @@ def _find_part(txn: ReadTxn, resolver: CachingResolver, part: messages.BatchPart
     return _FoundPart(attr.ino, ResolvedFile(target.path, attr.version), span, layout, rest is not None)
 
 
-def _bound(params: Params) -> Principal:
-    """Return the client on whose behalf a datanode sends a request."""
-    return on_behalf(params.raw("within") or b"")
+def _target(who: Principal, encoded: str) -> RequestPath:
+    """Parse a path that a datanode sends. For a share link, it is relative to the shared directory."""
+    target = parse_target(encoded)
+    return in_tree(who.path, target) if who.link else target
 
 
 def _ino(request: web.Request) -> InodeId:

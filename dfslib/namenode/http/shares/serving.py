@@ -12,7 +12,6 @@ from functools import partial
 from typing import Final
 
 from aiohttp import web
-from msgspec.structs import replace
 
 from dfslib.errors import (
     AccessDenied,
@@ -93,14 +92,14 @@ class LinkRoutes:
                 return known
             if request.method == "HEAD":
                 return _head(target, attr)
-            return await self._files.send_file(request, target, attr, None, params)
+            return await self._files.send_file(request, target, attr, None, params, share)
 
     async def _send_directory(
         self, request: web.Request, share: ShareRecord, path: ClientPath, attr: Attr, params: Params
     ) -> web.StreamResponse:
         require(path.who.user, attr, LIST)
         if "archive" in params.values:  # the datanode walks the tree with a scope of only the shared directory
-            return self._files.send_archive(request, replace(path.who, path=share.path), path.target, None, params)
+            return self._files.send_archive(request, path.target, None, params, share)
         pages = self._while_valid(path, path.entries(attr, None))
         if not wants_html(request):
             return await answer_entries(request, pages)
