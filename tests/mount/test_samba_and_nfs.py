@@ -52,11 +52,16 @@ def dfs(own):
 
 
 @pytest.fixture
-def served(own, dfs):
+def options():
+    return re.search(r"mount -t dfs -o (\S+)", MANUAL)[1]
+
+
+@pytest.fixture
+def served(own, dfs, options):
     """The recipes' mount, in a folder that the unprivileged user can reach."""
     with tempfile.TemporaryDirectory(prefix="dfs-served-") as folder:
         Path(folder).chmod(0o755)
-        mount = Mount(own.url, Path(folder) / "mnt", "-o", re.search(r"mount -t dfs -o (\S+)", MANUAL)[1])
+        mount = Mount(own.url, Path(folder) / "mnt", "-o", options)
         try:
             mount.start()
             yield mount
@@ -247,6 +252,17 @@ def test_ganesha_shows_the_changes_of_other_hosts(nfs, dfs):
     wait_until(lambda: nfs("nfs-cat", "/team/dir/file1") == "file2", "the replacement is read")
     wait_until(lambda: listed() == sorted(names - {"file2"}), "the listing follows")
     assert nfs("nfs-cat", "/team/.snapshots/v1/dir/file1") == "file1"
+
+
+@pytest.mark.parametrize("options", ["meta=sync"])
+def test_without_the_nfs_option_a_large_listing_fails_and_is_not_cut_short(nfs, served):
+    team = served.path / "team"
+    run(["touch", *(f"file{number}" for number in range(300))], team)
+    listed = nfs("nfs-ls", "/team")
+    assert "NFS4ERR_INVAL" in listed
+    assert "file" not in listed
+    with pytest.raises(OSError, match="Errno 22"):
+        read_part(team, read_part(team, 0)[-1][1])
 
 
 def read_part(path, offset):
