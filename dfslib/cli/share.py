@@ -80,7 +80,7 @@ def _list(args: argparse.Namespace, invocation: Invocation) -> None:
 
 def _row(link: ShareInfo) -> list[str]:
     received = f"{human(link.received_bytes)}/{human(link.max_bytes)}" if link.max_bytes else "-"
-    path = on_one_line(link.path) + (" (moved, replaced or deleted)" if link.missing else "")
+    path = on_one_line(link.path) + (" (moved or deleted)" if link.missing else "")
     return [link.id, link.kind, format_time(link.expires_s), received, link.token or "-", path]
 
 
@@ -111,7 +111,7 @@ COMMAND = Command(
   dfs share rm 3f2a77c1
 
 A link needs no login. It ends when it expires or is removed, when the token that created it ends, and when the file or
-directory is moved, replaced or deleted. To share a file named ls or rm, write /ls or /rm.""",
+directory is moved or deleted. To share a file named ls or rm, write /ls or /rm.""",
     configure=_configure,
     run=_run,
 )

@@ -22,7 +22,7 @@ class ShareInfo(Result, frozen=True):
     """A share link, without its secret.
 
     `kind` is `file`, `directory` or `upload`. `token` is the id of the token that created it, or None. Times are in
-    seconds since the epoch. If `missing`, what it shares was moved, replaced or deleted. A drop box accepts `max_bytes`
+    seconds since the epoch. If `missing`, what it shares was moved or deleted. A drop box accepts `max_bytes`
     in all, and has received `received_bytes` in `received_files`.
     """
 

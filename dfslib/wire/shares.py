@@ -22,7 +22,7 @@ class ShareBody(msgspec.Struct, frozen=True, kw_only=True):
     """A share link, without its secret.
 
     `token` is the id of the token that created it, or None. Times are seconds since the epoch; `expires_s` is never
-    later than that token's expiry. If `missing`, the link does not work because what it shares was moved, replaced or
+    later than that token's expiry. If `missing`, the link does not work because what it shares was moved or
     deleted. `max_bytes` is None unless it is a drop box. `path_bytes` is set if the path is not valid UTF-8.
     """
 

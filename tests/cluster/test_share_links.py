@@ -220,7 +220,7 @@ def test_a_link_expires(dfs, top):
     assert link.id not in [one.id for one in dfs.shares()]
 
 
-def test_a_link_gives_neither_a_moved_file_nor_its_successor(dfs, top):
+def test_a_link_gives_neither_a_moved_file_nor_a_deleted_files_successor(dfs, top):
     path = f"{top}/shared/small.txt"
     dfs.symlink("shared/small.txt", f"{top}/alias")
     file, directory = dfs.share(f"{top}/alias"), dfs.share(f"{top}/shared")
@@ -233,8 +233,33 @@ def test_a_link_gives_neither_a_moved_file_nor_its_successor(dfs, top):
     assert (ask(file.url).status, ask(directory.url).status) == (403, 403)
     dfs.rename(f"{top}/moved", f"{top}/shared")
     assert curl(file.url) == b"newer"
+    dfs.rm(path)
     dfs.rename(f"{top}/private", path)
+    assert curl(dfs.share(path).url) == b"private"
     assert ask(file.url).status == 403
+
+
+def test_a_file_link_follows_saves(closed, dfs, top, tmp_path):
+    path, token = f"{top}/shared/small.txt", dfs.create_token(top)
+    link, removed = dfs.share(path), dfs.share(path)
+    dfs.remove_share(removed.id)
+    with HttpNameNode(closed.url, token=token.token) as editor:
+        editor.tee(f"{path}.new", b"renamed over")
+        editor.rename(f"{path}.new", path)
+        assert curl(link.url) == b"renamed over"
+        editor.rename(path, f"{path}~")
+        editor.tee(path, b"after a backup")
+        editor.rm(f"{path}~")
+        assert curl(link.url) == b"after a backup"
+    for source, target in ((tmp_path / "small.txt", path), (tmp_path, f"{top}/shared")):
+        (tmp_path / "small.txt").write_text(target)
+        words = [f"{source}/.", target, "-r"] if source.is_dir() else [source, target]
+        command = [sys.executable, "-m", "dfs", "--url", closed.url, "put", *words]
+        subprocess.run(command, check=True, timeout=DEADLINE_S, env={**os.environ, "DFS_TOKEN": token.token})
+        assert curl(link.url) == target.encode()
+    dfs.symlink("../private", f"{path}.new")
+    dfs.rename(f"{path}.new", path)
+    assert ask(link.url).status == 403
 
 
 @pytest.mark.smoke

@@ -10,7 +10,7 @@ import msgspec
 from dfslib.errors import Exists, InvalidArgument, NameTooLong, NotADirectory
 from dfslib.model import PATH_MAX, ROOT, Attr, FileType, InodeId
 from dfslib.namenode.metadata.engine import Txn
-from dfslib.namenode.namespace import keys, projects, records
+from dfslib.namenode.namespace import keys, projects, records, shared_names
 from dfslib.namenode.namespace.acls import inherit
 from dfslib.namenode.namespace.attrs import touch_directory
 from dfslib.namenode.namespace.exports import require_entries
@@ -55,6 +55,7 @@ def create(txn: Txn, parent: InodeId, name: bytes, new: NewInode, now_ns: int) -
         raise Exists
     attr = _store_inode(txn, directory, new, now_ns, nlink=2 if new.type is FileType.DIRECTORY else 1)
     records.put_dentry(txn, parent, name, attr.ino, attr.type)
+    shared_names.after_naming(txn, parent, name, attr, now_ns)
     touch_directory(txn, directory, now_ns, subdirectories=int(attr.is_dir))
     return attr
 

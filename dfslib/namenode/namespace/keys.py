@@ -51,6 +51,7 @@ have entries.
 | `t` id              | TokenRecord     | a client token or an S3 key |
 | `t`                 | (empty), `admin` | present once a bearer token was created; `admin` once an admin token was |
 | `L` id              | ShareRecord     | a share link; its token and its inode may be gone (shares.py) |
+| `M` parent name     | SharedName      | the file that links to this name give; `parent` may be gone |
 | `Bl` name           | inode number    | the directory that a bucket name is linked to; it may be gone (buckets.py) |
 | `Bc` ino            | BucketSettings  | a bucket's settings, unless they are the defaults; the directory may be gone |
 | `Sr` slot           | Snapshot        | a snapshot (history/table.py); its slot follows from its generation |
@@ -148,6 +149,7 @@ LEASES: Final = b"sl"
 TREE_LOCKS: Final = b"sw"
 TOKENS: Final = b"t"
 SHARES: Final = b"L"
+SHARED_NAMES: Final = b"M"
 BUCKET_LINKS: Final = b"Bl"
 BUCKET_SETTINGS: Final = b"Bc"
 EXPORTS: Final = b"o"
@@ -351,6 +353,10 @@ def token(token_id: str) -> bytes:
 
 def share(share_id: str) -> bytes:
     return SHARES + share_id.encode()
+
+
+def shared_name(parent: InodeId, name: bytes) -> bytes:
+    return SHARED_NAMES + dentry(parent, name)[1:]
 
 
 def bucket_link(bucket: str) -> bytes:

@@ -7,7 +7,7 @@ from msgspec.structs import replace
 from dfslib.errors import Exists, NotFound, NotPermitted, TooManyLinks
 from dfslib.model import Attr, InodeId
 from dfslib.namenode.metadata.engine import Txn
-from dfslib.namenode.namespace import keys, projects, records
+from dfslib.namenode.namespace import keys, projects, records, shared_names
 from dfslib.namenode.namespace.attrs import touch_parent
 from dfslib.namenode.namespace.create import LINKABLE
 from dfslib.namenode.namespace.immutable import require_mutable
@@ -39,5 +39,6 @@ def link(txn: Txn, ino: InodeId, parent: InodeId, name: bytes, now_ns: int) -> A
     attr = replace(attr, nlink=attr.nlink + 1, ctime_ns=now_ns)
     records.put_attr(txn, attr)
     records.put_dentry(txn, parent, name, ino, attr.type)
+    shared_names.after_naming(txn, parent, name, attr, now_ns)
     touch_parent(txn, parent, now_ns)
     return projects.after_move(txn, attr, parent)

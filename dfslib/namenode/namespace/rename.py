@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from dfslib.errors import Exists, InvalidArgument, IsADirectory, NotADirectory, NotEmpty, NotFound
 from dfslib.model import Attr, FileType, InodeId
 from dfslib.namenode.metadata.engine import Txn
-from dfslib.namenode.namespace import keys, projects, records
+from dfslib.namenode.namespace import keys, projects, records, shared_names
 from dfslib.namenode.namespace.attrs import touch_parent
 from dfslib.namenode.namespace.create import NewInode, create
 from dfslib.namenode.namespace.immutable import require_mutable
@@ -115,6 +115,8 @@ def _move(txn: Txn, attr: Attr, source: Name, target: Name, now_ns: int) -> Attr
     """
     require_mutable(attr)
     records.put_dentry(txn, target.parent, target.name, attr.ino, attr.type)
+    shared_names.after_move_away(txn, *source, attr.ino, now_ns)
+    shared_names.after_naming(txn, *target, attr, now_ns)
     if source.parent == target.parent:
         touch_parent(txn, source.parent, now_ns)
         attr = replace(attr, ctime_ns=now_ns)

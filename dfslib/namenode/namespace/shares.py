@@ -9,15 +9,17 @@ import msgspec
 
 from dfslib.model import ROOT, InodeId
 from dfslib.namenode.metadata.engine import ReadTxn, Txn, prefix_end
-from dfslib.namenode.namespace import keys, records
+from dfslib.namenode.namespace import keys, records, shared_names
 from dfslib.wire.shares import ShareKind
 
 
 class ShareRecord(msgspec.Struct, frozen=True, array_like=True):
-    """A share link. It works only while `path`, which has no symbolic links, names the inode `ino`.
+    """A share link. It works only while `path`, which has no symbolic links, leads to the directory `ino`.
+
+    For a file, `ino` is its directory, and `series` identifies the file across saves (shared_names.py).
 
     `token` is the id of the token that created it, or empty on an open cluster. `token_digest` tells that token from a
-    later one with the same id. The last three fields are a drop box's limit, and all that it has ever received.
+    later one with the same id. `max_bytes` is a drop box's limit, and `received_*` all that it has ever received.
     """
 
     id: str
@@ -32,6 +34,7 @@ class ShareRecord(msgspec.Struct, frozen=True, array_like=True):
     max_bytes: int = 0
     received_bytes: int = 0
     received_files: int = 0
+    series: str = ""
 
 
 _encode: Final = msgspec.msgpack.Encoder().encode
@@ -52,14 +55,19 @@ def put_share(txn: Txn, share: ShareRecord) -> None:
 
 
 def delete_share(txn: Txn, share_id: str) -> None:
+    if (share := find_share(txn, share_id)) is not None and share.kind is ShareKind.FILE:
+        shared_names.remove_link(txn, share.ino, share.path[-1], share.series)
     txn.delete(keys.share(share_id))
 
 
 def is_in_place(txn: ReadTxn, share: ShareRecord) -> bool:
     """Return whether the link's path still names the file or directory that was shared."""
-    here = ROOT
+    here = parent = ROOT
     for name in share.path:
         if (dentry := records.get_dentry(txn, here, name)) is None:
             return False
-        here = dentry.ino
-    return here == share.ino
+        parent, here = here, dentry.ino
+    if share.kind is not ShareKind.FILE:
+        return here == share.ino
+    shared = shared_names.find(txn, parent, share.path[-1])
+    return parent == share.ino and shared is not None and (shared.series, shared.ino) == (share.series, here)

@@ -16,7 +16,7 @@ from msgspec.structs import replace
 from dfslib.errors import InvalidArgument, IsADirectory, NotADirectory, NotEmpty, NotFound
 from dfslib.model import Attr, FileType, InodeId
 from dfslib.namenode.metadata.engine import ReadTxn, Txn, prefix_end
-from dfslib.namenode.namespace import keys, projects, records
+from dfslib.namenode.namespace import keys, projects, records, shared_names
 from dfslib.namenode.namespace.attrs import touch_parent
 from dfslib.namenode.namespace.content import release_content
 from dfslib.namenode.namespace.immutable import require_mutable, require_none_below
@@ -34,6 +34,7 @@ def unlink(txn: Txn, parent: InodeId, name: bytes, now_ns: int) -> None:
         raise IsADirectory
     require_mutable(attr)
     records.delete_dentry(txn, parent, name)
+    shared_names.after_unlink(txn, parent, name, attr.ino, now_ns)
     touch_parent(txn, parent, now_ns)
     drop_link(txn, attr, now_ns)
 

@@ -368,6 +368,8 @@ class DelegatedKeys:
             return None
         if key[:2] in (keys.CHANGING, keys.SHARED):
             return None  # a changing project is not delegated, and the namenode updates shared files during the flush
+        if key[:1] == keys.SHARED_NAMES:
+            return None  # the namenode updates them during the flush
         if key[:2] in (keys.RECOPIED, keys.IMMUTABLES):
             return None  # they are only looked for to be removed with their inode
         raise NotDelegated

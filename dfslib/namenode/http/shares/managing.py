@@ -12,12 +12,12 @@ from aiohttp import web
 from msgspec.structs import asdict, replace
 
 from dfslib.errors import AccessDenied, Exported, InvalidArgument, NotADirectory, NotFound
-from dfslib.model import FILE_SIZE_MAX, Attr, FileType, Rights, is_in_snapshot
+from dfslib.model import FILE_SIZE_MAX, Attr, FileType, InodeId, Rights, is_in_snapshot
 from dfslib.namenode.access.admission import name_of, principal_of
 from dfslib.namenode.access.clients import Clients, require_writing
 from dfslib.namenode.access.permissions import LIST, READ, SEARCH, WRITE, require
 from dfslib.namenode.metadata.engine import MetadataEngine, ReadTxn, Txn
-from dfslib.namenode.namespace import shares
+from dfslib.namenode.namespace import shared_names, shares
 from dfslib.namenode.namespace.exports import require_entries
 from dfslib.namenode.namespace.lookup import path_of
 from dfslib.namenode.namespace.shares import ShareRecord
@@ -105,7 +105,7 @@ class ShareRoutes:
 
     def _insert(self, who: Principal, target: RequestPath, ttl_s: int, max_bytes: int, txn: Txn) -> NewShareBody:
         """Store a new link, which is a drop box unless `max_bytes` is 0."""
-        attr, path = self._locate(txn, who, target)
+        attr, parent, path = self._locate(txn, who, target)
         kind = _kind(who, attr, is_drop_box=max_bytes > 0)
         while True:
             secret = new_token(self._chance.randbytes(TOKEN_BYTES))
@@ -118,12 +118,14 @@ class ShareRoutes:
         if maker is not None:
             expires_s = min(share.expires_s, maker.expires_s or share.expires_s)
             share = replace(share, token=maker.id, token_digest=maker.digest, expires_s=expires_s)
+        if kind is ShareKind.FILE:
+            share = replace(share, ino=parent, series=shared_names.add_link(txn, parent, path[-1], attr.ino, key.id))
         shares.put_share(txn, share)
         name = encode_name(path[-1]) if kind is ShareKind.FILE else ""  # `curl -O` saves it under this name
         return NewShareBody(link=f"{routes.SHARED[1:]}/{secret}/{name}", **asdict(_body(txn, share)))
 
-    def _locate(self, txn: ReadTxn, who: Principal, target: RequestPath) -> tuple[Attr, tuple[bytes, ...]]:
-        """Return the attributes of `target` and its path without symbolic links, if the client may use it."""
+    def _locate(self, txn: ReadTxn, who: Principal, target: RequestPath) -> tuple[Attr, InodeId, tuple[bytes, ...]]:
+        """Return the attributes, directory and real path of `target`, if the client may use it."""
         place, context = ByPath(target, followed), Context(who=who)
         try:
             self._clients.authorise(txn, FindUsable(place), context)
@@ -137,7 +139,7 @@ class ShareRoutes:
         directory = path_of(txn, attr.ino if attr.is_dir else location.parent)
         if directory is None:
             raise NotFound
-        return attr, (*directory.split(b"/")[1:], *([] if attr.is_dir else [location.name]))
+        return attr, location.parent, (*directory.split(b"/")[1:], *([] if attr.is_dir else [location.name]))
 
     def _count(self, who: Principal, txn: ReadTxn) -> Sequence[str]:
         """Return the ids of the links that have ended. Raises InvalidArgument if no further link is allowed."""

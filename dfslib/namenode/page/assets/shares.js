@@ -41,7 +41,7 @@ export function showShares(path, signal) {
 
   const row = (link) => ({
     cells: [
-      element("span", {}, shownPath(pathOf(link)), " ", link.missing && badge("Moved, replaced or deleted", "warn")),
+      element("span", {}, shownPath(pathOf(link)), " ", link.missing && badge("Moved or deleted", "warn")),
       KINDS[link.kind],
       element("code", {}, link.id),
       link.max_bytes ? `${size(link.received_bytes)} of ${size(link.max_bytes)}` : "–",
