@@ -24,6 +24,7 @@ from dfslib.namenode.operations import places
 from dfslib.namenode.operations.attributes import NoteAccess, RemoveXattr, SetAcl, SetAttributes, SetXattr, Touch
 from dfslib.namenode.operations.contents import Copy, CopyRange, Deferred, Punch, Put, Write
 from dfslib.namenode.operations.context import Context
+from dfslib.namenode.operations.erasure import DisableErasure, EnableErasure
 from dfslib.namenode.operations.fingerprints import Identity
 from dfslib.namenode.operations.mount_requests import Follow, followed
 from dfslib.namenode.operations.names import Create, CreateUnnamed, Link, MakeDirectories, RemovalKind, Remove, Rename
@@ -64,6 +65,7 @@ PREPARED = [
     BeginUpload(UPLOADED, UPLOAD.digest, None, False),
     MakeProjectDirectory(PROJECT, 10, None),
     TakeSnapshot(TOP, b"first", 0, ANYBODY),
+    EnableErasure(PROJECT, None, None, False, 6, 3),
 ]
 EXAMPLES: dict[type[Operation], Operation] = {
     Create: Create(Named(ROOT, b"new"), FILE),
@@ -96,6 +98,8 @@ EXAMPLES: dict[type[Operation], Operation] = {
     AbortUpload: AbortUpload(UPLOADED, UPLOAD),
     SetProject: SetProject(PROJECT, list, max_files=Limit(5)),
     MakeProjectDirectory: MakeProjectDirectory(ByPath(parse_target("/made"), places.followed), 10, None),
+    EnableErasure: EnableErasure(TOP, None, 60, False, 6, 3),
+    DisableErasure: DisableErasure(PROJECT),
     RemoveQuota: RemoveQuota(PROJECT),
     RemoveProject: RemoveProject(PROJECT, list),
     TakeSnapshot: TakeSnapshot(TOP, b"second", 0, ANYBODY),
