@@ -38,7 +38,7 @@ class _Stored(NamedTuple):
 
 
 class _Read(NamedTuple):
-    """A piece that is on its way. `data` gets its bytes or the error."""
+    """A piece that is being read. `data` gets its bytes or the error."""
 
     size: int
     data: asyncio.Future[Data | Exception]
@@ -110,7 +110,7 @@ class Downloads:
         return max(_PIECE_MIN_BYTES, min(_PIECE_BYTES, self._ahead_bytes // 3))
 
     def _read_ahead(self, reads: deque[_Read], pieces: Iterator[_Stored | bytes], found: Found) -> bool:
-        """Start reading further pieces, and return whether any is on its way."""
+        """Start reading further pieces, and return whether any is pending."""
         while len(reads) < _READS_MAX and sum(one.size for one in reads) < self._ahead_bytes - self._piece_bytes:
             if (piece := next(pieces, None)) is None:
                 break

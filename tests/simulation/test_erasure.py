@@ -18,7 +18,7 @@ from dfslib.namenode.repair.worker import Repair
 from dfslib.transfer.block_file import Checksums, encode_footer
 from tests.simulation.clients import MountFiles
 from tests.simulation.cluster import Mount
-from tests.simulation.erasure import SETTINGS, add_datanode, begin, settle, status, stripes_on_disk
+from tests.simulation.erasure import BLOCK_BYTES_MIN, SETTINGS, add_datanode, begin, settle, status, stripes_on_disk
 from tests.simulation.scenario import scenario
 from tests.simulation.scene import Scene, blocks
 from tests.simulation.test_repair import drain
@@ -219,6 +219,19 @@ async def test_rebalancing_keeps_shards_in_different_domains(scene: Scene) -> No
 
 
 @pytest.mark.slow
+@scenario(0, **SETTINGS)
+async def test_copies_of_a_small_file_do_not_wait_for_a_pack(scene: Scene) -> None:
+    await begin(scene, "abc")
+    size = BLOCK_BYTES_MIN * 2 // 5
+    for name in ("one", "two"):  # together too small, unless their copies count as well
+        await scene.write(f"/cold/{name}", _DATA[: 2 * size])
+        assert (await scene.call("POST", f"/fs/cold/{name}?op=truncate&size={size}")).status == 200
+        assert (await scene.call("POST", f"/fs/cold/{name}?op=copy&to=/cold/{name}-copy")).status == 201
+    await enable(scene)
+    await settle(scene)
+    assert (await status(scene)).small_bytes == 2 * size
+
+
 @scenario(0, **SETTINGS)
 async def test_small_files_are_packed_and_snapshots_keep_their_bytes(scene: Scene) -> None:
     await begin(scene, "abc")

@@ -118,7 +118,7 @@ class Authenticator:
         scope = signature.credential.partition("/")[2]
         if scope[:8] != signature.moment[:8]:
             raise S3Error(signature.malformed, "the credential is for another day than the request")
-        # Otherwise whoever holds a presigned PUT could add x-amz-copy-source, and read any object.
+        # Otherwise anyone with a presigned PUT could add x-amz-copy-source, and read any object.
         needed = {"host", *(name for name in map(str.lower, http.headers) if name.startswith("x-amz-"))}
         if unsigned := needed.difference(signed, (PAYLOAD_HEADER, "x-amz-date")):
             raise S3Error("AccessDenied", f"these headers must be signed: {', '.join(sorted(unsigned))}")

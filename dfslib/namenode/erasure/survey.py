@@ -16,7 +16,7 @@ from itertools import islice
 from typing import Final, NamedTuple
 
 from dfslib.model import REPLICATION_ALL, BlockId, InodeId, NodeId
-from dfslib.namenode.blocks.moving import PIECES_MAX
+from dfslib.namenode.blocks.moving import PIECES_MAX, pieces_of
 from dfslib.namenode.membership.registry import Registry
 from dfslib.namenode.metadata.engine import MetadataEngine, ReadTxn
 from dfslib.namenode.namespace import records, stripes
@@ -151,12 +151,12 @@ class ErasureSurvey:
             if record.stripe == last:
                 self._examine_stripe(txn, found, stripes.get_shards(txn, last), demands, readable)
             elif record.wants_copies and not (record.stripe or record.is_sparse):
-                self._examine_block(found, last, record, demands)
+                self._examine_block(txn, found, last, record, demands)
             if self._clocks.monotonic_s() - now_s >= _STEP_S:
                 break
         return last
 
-    def _examine_block(self, found: Pass, block: BlockId, record: BlockRecord, demands: Demands) -> None:
+    def _examine_block(self, txn: ReadTxn, found: Pass, block: BlockId, record: BlockRecord, demands: Demands) -> None:
         demand = demands.to_encode(block)
         if demand is None or (policy := demand.policy) is None:
             return
@@ -172,7 +172,8 @@ class ErasureSurvey:
             found.small_bytes += size
         else:
             group = PackGroup(policy, demands.most_replicas(demand))
-            found.packable[group] += size
+            # Not `live`, which counts shared bytes once for each file: the pack would never reach that size.
+            found.packable[group] += sum(piece.size for piece in pieces_of(txn, [block])[block])
             _offer(found.to_pack.setdefault(group, deque()), block)
 
     def _examine_stripe(
