@@ -30,7 +30,7 @@ from dfslib.vfs.data import reclaim_tokens
 from dfslib.vfs.filesystem import LockKind
 from dfslib.vfs.options import Options
 from dfslib.vfs.writeback.lost_found import LostFound, look
-from dfslib.wire import local
+from dfslib.wire import local, objects
 from dfslib.wire import session as wire
 from dfslib.wire.routes import HEADER_PASS
 from tests.cluster.admin_token import make_admin
@@ -67,6 +67,8 @@ def operations(own: list[InodeId], others: list[InodeId], blocks: list[BlockId])
     made: dict[str, Callable[[], Any]] = {
         **dict.fromkeys(("ino", "parent", "new_parent", "source"), number),
         **dict.fromkeys(("name", "new_name", "after"), lambda: chance.choice([b"small", b"large", b"new", b"theirs"])),
+        "caller": lambda: objects.ANONYMOUS,
+        "call": lambda: objects.GetCors("bucket"),
         "inodes": lambda: others,
         "times": lambda: [(ino, 1) for ino in others],
         "blocks": list,
@@ -107,6 +109,8 @@ def is_wrong(operation: wire.Operation, found: Outcome, theirs: set[InodeId], ab
     `above` may be told."""
     if isinstance(found, str) or isinstance(operation, OF_THE_SESSION_ALONE):
         return False
+    if isinstance(operation, wire.ForClient):  # only gateways may send it
+        return True
     if isinstance(operation, wire.SetLock) and operation.kind == LockKind.UNLOCK:  # of the session's own locks
         return False
     if isinstance(found, wire.Entries):
