@@ -46,6 +46,8 @@ def of(kind: inspect.Type) -> st.SearchStrategy[Any]:
             return st.one_of([of(one) for one in kind.types])
         case inspect.ListType():
             return st.lists(of(kind.item_type), max_size=3)
+        case inspect.FrozenSetType():
+            return st.frozensets(of(kind.item_type), max_size=3)
         case inspect.DictType():
             return st.dictionaries(of(kind.key_type), of(kind.value_type), max_size=3)
         case inspect.VarTupleType():

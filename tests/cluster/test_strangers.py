@@ -230,7 +230,9 @@ JOIN: dict[str, Any] = {
     "used": 0, "free": 1 << 40, "blocks": 0,
 }  # fmt: skip
 FOR_NODES = [
-    one for one in INTERNAL_ENDPOINTS if one.who is Who.NODE and not one.path.startswith(routes.CLUSTER_EXPORT)
+    one
+    for one in INTERNAL_ENDPOINTS
+    if one.who is Who.NODE and not one.path.startswith((routes.CLUSTER_EXPORT, routes.CLUSTER_GATEWAY))
 ]
 """Exporters have keys of their own: test_export_access.py."""
 
