@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import asyncio
 from collections import deque
-from collections.abc import AsyncGenerator, Iterator
-from typing import Final, NamedTuple
+from collections.abc import AsyncGenerator, Awaitable, Callable, Iterator
+from typing import Final, NamedTuple, TypeVar
 
 from dfslib.errors import InputOutput, NotFound, SourceChanged
 from dfslib.gateway.namenode import Namenode
@@ -25,7 +25,9 @@ _READS_MAX: Final = 16
 """Concurrent reads of one download, for a file with many short extents."""
 _LOOKUPS_MAX: Final = 4
 """How often a layout is fetched again without any progress, because its blocks have moved."""
+_ATTEMPTS: Final = 4
 
+T = TypeVar("T")
 Data = bytes | bytearray | memoryview
 
 
@@ -157,3 +159,14 @@ async def _cancel(reads: deque[_Read]) -> None:
     while reads:
         if (reading := reads.pop().reading) is not None:
             await reading.cancel()
+
+
+async def retry_if_replaced(answer: Callable[[], Awaitable[T]], has_begun: Callable[[], bool]) -> T:
+    """Call `answer`, and again if its file is replaced before the response has begun. Raises SourceChanged."""
+    for _ in range(_ATTEMPTS - 1):
+        try:
+            return await answer()
+        except SourceChanged:
+            if has_begun():
+                raise
+    return await answer()

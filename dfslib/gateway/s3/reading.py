@@ -9,7 +9,7 @@ from typing import Final
 
 from aiohttp import web
 
-from dfslib.errors import SourceChanged
+from dfslib.gateway.downloads import retry_if_replaced
 from dfslib.gateway.node import Cluster
 from dfslib.gateway.s3 import checksums
 from dfslib.gateway.s3.documents import document, element, fields, joined
@@ -22,7 +22,6 @@ from dfslib.wire.content_types import content_type
 from dfslib.wire.objects import PARTS_MAX, Find, Found, PartList
 
 _RANGE: Final = re.compile(r"bytes=(\d{0,30})-(\d{0,30})", re.ASCII | re.IGNORECASE)
-_ATTEMPTS: Final = 4
 _PARTS_PER_PAGE: Final = 1000
 _SANDBOX: Final = "sandbox allow-scripts allow-forms allow-popups allow-downloads"
 """A stored page gets an origin of its own. Otherwise it would count as the same site as the cluster's web page."""
@@ -30,13 +29,7 @@ _SANDBOX: Final = "sandbox allow-scripts allow-forms allow-popups allow-download
 
 async def get_object(cluster: Cluster, request: Request) -> web.StreamResponse:
     """Answer a GET or HEAD. If the object is replaced before its first byte is sent, answer with the new one."""
-    for _ in range(_ATTEMPTS - 1):
-        try:
-            return await _get(cluster, request)
-        except SourceChanged:
-            if request.is_answered:
-                raise
-    return await _get(cluster, request)
+    return await retry_if_replaced(lambda: _get(cluster, request), lambda: request.is_answered)
 
 
 async def _get(cluster: Cluster, request: Request) -> web.StreamResponse:

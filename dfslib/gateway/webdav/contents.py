@@ -9,8 +9,8 @@ from typing import Final
 
 from aiohttp import web
 
-from dfslib.errors import AccessDenied, FileTooLarge, IncompleteBody, InvalidArgument, NotFound, SourceChanged
-from dfslib.gateway.downloads import Data
+from dfslib.errors import AccessDenied, FileTooLarge, IncompleteBody, InvalidArgument, NotFound
+from dfslib.gateway.downloads import Data, retry_if_replaced
 from dfslib.gateway.node import Cluster
 from dfslib.gateway.webdav.properties import VISIBLE, pages
 from dfslib.gateway.webdav.request import Request
@@ -25,7 +25,6 @@ from dfslib.wire.objects import Find, Found
 from dfslib.wire.paths import encode_path
 from dfslib.wire.ranges import ByteRange
 
-_ATTEMPTS: Final = 4
 _EXPECTED_LENGTH: Final = "X-Expected-Entity-Length"
 """Finder sends every body in chunks, and its length in this header."""
 _PAGE_HEADERS: Final = {
@@ -39,13 +38,7 @@ async def get(cluster: Cluster, request: Request) -> web.StreamResponse:
     if request.guard.clauses:
         call = wire.Describe(request.name, wire.Guard(request.guard.clauses))
         await cluster.namenode.call(request.caller, call, wire.Described)
-    for _ in range(_ATTEMPTS - 1):
-        try:
-            return await _get(cluster, request)
-        except SourceChanged:
-            if request.is_answered:
-                raise
-    return await _get(cluster, request)
+    return await retry_if_replaced(lambda: _get(cluster, request), lambda: request.is_answered)
 
 
 async def _get(cluster: Cluster, request: Request) -> web.StreamResponse:

@@ -22,7 +22,7 @@ SAVE_NS: Final = 60 * 10**9
 
 
 class SharedName(msgspec.Struct, frozen=True, array_like=True):
-    """A name that `links` share links give. `series` tells them from the links to an earlier, unrelated file.
+    """A shared name and its number of `links`. `series` distinguishes them from links to an earlier file.
 
     `ino` is their file, or 0 once it is deleted. While that file lacks the name, `vacancy_ns` holds the first and the
     last time at which another may take over.

@@ -18,8 +18,8 @@ class ShareRecord(msgspec.Struct, frozen=True, array_like=True):
 
     For a file, `ino` is its directory, and `series` identifies the file across saves (shared_names.py).
 
-    `token` is the id of the token that created it, or empty on an open cluster. `token_digest` tells that token from a
-    later one with the same id. `max_bytes` is a drop box's limit, and `received_*` all that it has ever received.
+    `token` is the id of the token that created it, or empty on an open cluster. `token_digest` distinguishes it from
+    a later one with the same id. `max_bytes` is a drop box's limit, and `received_*` all that it has ever received.
     """
 
     id: str

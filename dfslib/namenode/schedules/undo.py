@@ -84,7 +84,7 @@ class Undo:
 
 
 def _client(context: Context) -> str:
-    """Return what tells clients apart: the token, or the address if there is none."""
+    """Return what identifies a client: the token, or the address if there is none."""
     return context.who.token or context.address
 
 

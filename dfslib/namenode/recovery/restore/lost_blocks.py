@@ -85,7 +85,7 @@ class Finder:
                 for block, nodes in batch:
                     later.setdefault(block, set()).update(nodes)
                 described = [found for one in batch if (found := await self._describe(*one)) is not None]
-                plain = [found for found in described if not self._set_aside_shard(found)]
+                plain = [found for found in described if not self._collect_shard(found)]
                 self._discard(found for found in plain if found.ref.block in self._late)
                 plain = [found for found in plain if found.ref.block not in self._late]
                 adopt_all = partial(_adopt_all, plain, self._wall_ns())
@@ -105,7 +105,7 @@ class Finder:
             log.warning(event("blocks that the restored metadata lacks are in /lost+found", blocks=total))
         return total
 
-    def _set_aside_shard(self, found: FoundBlock) -> bool:
+    def _collect_shard(self, found: FoundBlock) -> bool:
         """Add a found block to its stripe. Return False if it is not a shard."""
         if (stripe := lost_shards.stripe_of(found)) is None:
             return False
