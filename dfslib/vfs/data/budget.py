@@ -13,7 +13,7 @@ class Budget:
     """A FIFO semaphore over buffered bytes.
 
     `pressure` is called when a writer has to wait, and should start sending buffers. `changed` receives the number of
-    bytes in use. `timeout_s` is how long a writer waits while the datanodes or the namenode are unreachable.
+    bytes in use. `timeout_s` is how long a writer waits while no bytes leave the buffer.
     """
 
     def __init__(
@@ -24,6 +24,8 @@ class Budget:
         self._pressure = pressure
         self._changed = changed
         self._used = 0
+        self._given_s = float("-inf")
+        """When bytes last left the buffer while a writer was waiting, which restarts its timeout."""
         self._waiting: deque[tuple[int, asyncio.Future[None]]] = deque()
 
     @property
@@ -39,25 +41,29 @@ class Budget:
         if at_once or (not self._waiting and self._fits(size)):
             self._add(size)
             return
-        turn: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+        loop = asyncio.get_running_loop()
+        turn: asyncio.Future[None] = loop.create_future()
+        began_s = loop.time()
         self._waiting.append((size, turn))
         self._pressure()
         try:
-            async with asyncio.timeout(self._timeout_s):
-                await turn
-        except BaseException as error:
-            if turn.done() and not turn.cancelled():
+            while not turn.done():
+                if (left_s := max(began_s, self._given_s) + self._timeout_s - loop.time()) <= 0:
+                    raise Unavailable(
+                        f"the write buffer is full: the datanodes accepted no data for {self._timeout_s:g} s"
+                    )
+                await asyncio.wait([turn], timeout=left_s)
+        except BaseException:
+            if turn.done():
                 self.give(size)  # it was granted at the same moment
             else:
                 self._waiting = deque(entry for entry in self._waiting if entry[1] is not turn)
                 self._serve()
-            if isinstance(error, TimeoutError):
-                raise Unavailable(
-                    f"the write buffer is full: the datanodes accepted no data for {self._timeout_s:g} s"
-                ) from None
             raise
 
     def give(self, size: int) -> None:
+        if size and self._waiting:
+            self._given_s = self._waiting[0][1].get_loop().time()
         self._add(-size)
         self._serve()
 
@@ -71,6 +77,5 @@ class Budget:
     def _serve(self) -> None:
         while self._waiting and self._fits(self._waiting[0][0]):
             size, turn = self._waiting.popleft()
-            if not turn.done():
-                self._add(size)
-                turn.set_result(None)
+            self._add(size)
+            turn.set_result(None)
