@@ -34,6 +34,7 @@ from typing import Annotated, Final
 import msgspec
 
 from dfslib.model import (
+    BLOCK_SIZE,
     REPLICATION_ALL,
     REPLICATION_DEFAULT,
     REPLICATION_MAX,
@@ -346,7 +347,8 @@ class Allocate(msgspec.Struct, frozen=True, array_like=True, tag=13):
 
     The session holds them until `Commit` or `Abandon`. `near` lists the datanodes on the mount's host, one of which
     should get the first replica. `full` lists datanodes to avoid because they have just run out of space, which the
-    namenode may not know yet. If `ino` is NOTHING, the blocks are for unflushed files with the setting `replication`.
+    namenode may not know yet. `size_bytes` is the size of the first block, which is ready to be sent. If `ino` is
+    NOTHING, the blocks are for unflushed files with the setting `replication`.
     """
 
     ino: Inode
@@ -354,6 +356,7 @@ class Allocate(msgspec.Struct, frozen=True, array_like=True, tag=13):
     near: Annotated[list[NodeId], msgspec.Meta(max_length=NEAR_MAX)] = []
     full: Annotated[list[NodeId], msgspec.Meta(max_length=FULL_MAX)] = []
     replication: Annotated[int, msgspec.Meta(ge=REPLICATION_ALL, le=REPLICATION_MAX)] = REPLICATION_DEFAULT
+    size_bytes: Annotated[int, msgspec.Meta(ge=1, le=BLOCK_SIZE)] = 1
 
 
 class Commit(msgspec.Struct, frozen=True, array_like=True, tag=14):

@@ -150,7 +150,7 @@ async def test_requests_for_blocks_that_fit_cost_no_history(scene):
     mount = Mount(scene.world, 4, completes=False)
     await mount.start()
     await sleep(10)
-    request = wire.Allocate(wire.NOTHING, full=[(await scene.node(scene.datanodes[0])).id])
+    request = wire.Allocate(wire.NOTHING, full=[(await scene.node(scene.datanodes[0])).id], size_bytes=32 * MIB)
 
     async def allocate():
         await gather(*(mount.vfs._session.ask(request) for _ in range(8)), return_exceptions=True)
@@ -162,7 +162,7 @@ async def test_requests_for_blocks_that_fit_cost_no_history(scene):
 
 @scenario(1)
 async def test_blocks_that_are_allocated_but_not_written_cost_no_history(scene):
-    await with_disks(scene, 50)
+    await with_disks(scene, 20)
     await delete_tree(scene, "old", 5)
     mount = Mount(scene.world, 4, completes=False)
     await mount.start()
@@ -197,9 +197,34 @@ async def test_stalled_uploads_cost_no_history(scene):
 
 
 @scenario(2, DFS_REPLICATION="1")
-async def test_stalled_uploads_do_not_add_up_if_each_needs_a_place(scene):
-    await with_disks(scene, 100, 100)
+async def test_stalled_uploads_cost_no_history_if_each_needs_a_place(scene):
+    await with_disks(scene, 20, 20)
     await stall_uploads(scene)
+
+
+@scenario(2, DFS_REPLICATION="1", DFS_GARBAGE_DELAY="3600")
+async def test_an_upload_gets_the_space_of_history_on_all_datanodes(scene):
+    await with_disks(scene, 12, 12)
+    for name in "abcdef":
+        await delete_tree(scene, name, 2)
+        await sleep(3)
+    await sleep(7)
+    await scene.write("/large", content(18))
+    assert await scene.read("/large") == content(18)
+
+
+@scenario(1, DFS_GARBAGE_DELAY="3600")
+async def test_a_block_that_a_datanode_refuses_costs_only_the_history_that_it_needs(scene):
+    await with_disks(scene, 24)
+    mount = Mount(scene.world, 4, completes=False)
+    await mount.start()
+    for name in ("old", "new"):
+        await delete_tree(scene, name, 10)
+        await sleep(3)
+    await sleep(7)
+    _, new = await snapshots(scene, "id")
+    await scene.world.run(mount.process, write(mount.vfs, "large", content(6)))
+    assert await snapshots(scene, "id") == [new]
 
 
 async def with_history_in_parts(scene):

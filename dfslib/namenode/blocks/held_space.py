@@ -12,13 +12,11 @@ from dfslib.model import NodeId
 class Demand(NamedTuple):
     """A write that waits for space for a block of `size` bytes. With size 0, it only waits for a measurement.
 
-    `is_announced` says that the namenode does not have all the bytes, which may never be sent. `among` are the only
-    datanodes that can take them, or None for any.
+    `among` are the only datanodes that can take it, or None for any.
     """
 
     copies: int
     size: int
-    is_announced: bool = False
     among: frozenset[NodeId] | None = None
 
 
@@ -32,6 +30,8 @@ class HeldSpace:
     """The space that deleting the automatic snapshots would free, or is about to free."""
     expected: Mapping[NodeId, int] = field(default_factory=dict)
     """The most that a write may wait for. It also has space that was just freed, and may not be reported yet."""
+    compaction_bytes: int = 0
+    """The free space that compaction needs to free all of that. A write that would take it waits instead."""
     may_exist: bool = False
     """Whether automatic snapshots may hold data, measured or not."""
     as_of_s: float = float("-inf")

@@ -55,10 +55,11 @@ _storable: Final = lru_cache(maxsize=8)(storable)
 
 
 class _Holdings(NamedTuple):
-    """The space that each set of the existing automatic snapshots holds, and the sum."""
+    """The space that each set of the existing automatic snapshots holds, the sum, and the space needed to free it."""
 
     gains: _Gains
     total: Counter[NodeId]
+    compaction_bytes: int = 0
 
 
 class _Summary(NamedTuple):
@@ -118,7 +119,7 @@ class SnapshotSpace:
         usage, as_of_s, automatic = self._meter.usage, self._meter.as_of_s, self._read_automatic()
         if self._is_suspended():
             automatic = frozenset()
-        gains, total = self._holdings(usage, automatic)
+        gains, total, compaction_bytes = self._holdings(usage, automatic)
         is_short = is_short and self._available(Counter()) < _FREE_SHARE * self._available(total)
         is_arriving = self._monotonic() - self._dropped_s < _ARRIVED_S
         low = self._low_disks(total) if gains else []
@@ -131,6 +132,7 @@ class SnapshotSpace:
         for node in (node for disk in low if disk.is_too_small for node in disk.nodes):
             reclaimable.pop(node, None)  # its history stays, so the cluster's health must report it as full
         held.expected = self._by_pool(total + lately)
+        held.compaction_bytes = max(compaction_bytes, held.compaction_bytes if is_arriving and coming else 0)
         if is_needed:
             self._registry.out_of_space_s = self._monotonic()  # garbage is then collected without the delay
             if not is_freeing:
@@ -143,7 +145,10 @@ class SnapshotSpace:
             found = _restricted(usage.gains, automatic), _restricted(usage.whole_gains, automatic)
             last = self._summary = _Summary(usage, usage.held_bytes, automatic, *found)
         room = self._writer.movable_bytes(self._by_pool(last.without_compaction.total))
-        return last.with_compaction if usage.moved_max_bytes <= room else last.without_compaction
+        if usage.moved_max_bytes > room:
+            return last.without_compaction
+        needs_it = last.with_compaction.total != last.without_compaction.total
+        return last.with_compaction._replace(compaction_bytes=usage.moved_max_bytes if needs_it else 0)
 
     def _read_automatic(self) -> frozenset[int]:
         if (head := self._engine.read(table.get_head)) != self._automatic[0]:
@@ -189,21 +194,13 @@ class SnapshotSpace:
         return self._writer.room(copies, self._by_pool(extra), among)
 
     def _awaited(self) -> Counter[tuple[int, frozenset[NodeId] | None]]:
-        """Return the bytes that waiting writes need, by their replication and datanodes.
-
-        Of the announced blocks only the largest counts. So requests that write nothing can never free more than one
-        block's space, however many there are.
-        """
-        received, announced = (Counter[tuple[int, frozenset[NodeId] | None]]() for _ in range(2))
-        for copies, size, is_announced, among in self._held.demands:
+        """Return the bytes that waiting writes need, by their replication and datanodes."""
+        awaited = Counter[tuple[int, frozenset[NodeId] | None]]()
+        for copies, size, among in self._held.demands:
             # One that fits waits only for heartbeats: its client called datanodes full, or streams just sent bytes.
-            if self._room(copies, among, Counter()) >= size:
-                continue
-            if is_announced:
-                announced[copies, among] = max(announced[copies, among], size)
-            else:
-                received[copies, among] += size
-        return received + announced
+            if self._room(copies, among, Counter()) < size:
+                awaited[copies, among] += size
+        return awaited
 
     def _alive(self) -> Sequence[Datanode]:
         return self._registry.alive(self._monotonic())

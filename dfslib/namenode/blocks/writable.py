@@ -30,6 +30,7 @@ The sum is below the timeouts of clients.
 _POLL_S: Final = 0.05
 _SLACK_BYTES: Final = 1 << 20
 """What a block may need beyond its size: its footer, and errors in the estimate of the free space."""
+_SHORT_BLOCK_BYTES: Final = 1 << 20
 _REPORTED_S: Final = 2.5
 """Heartbeats report the bytes that a stream has sent within this time."""
 
@@ -121,28 +122,26 @@ class WritableNodes:
         if (sizes := self._streams.pop(block, None)) is not None:
             self._streaming -= sizes
 
-    async def before_stream(self, copies: int, size: int | None) -> bool:
-        """Wait until a streamed block can begin. Return whether the datanodes may check its size in advance.
+    async def before_stream(self, copies: int, size: int | None) -> int | None:
+        """Wait until a streamed block can begin. Return the size at which it must end early, or None for no limit.
 
-        If it goes to every datanode, its space is freed only as its bytes arrive (`before_sending`). Otherwise
-        placement must know where the whole block fits.
+        A block that fits only in the space of automatic snapshots is kept short. So they are deleted only as bytes
+        arrive, and each block goes to the datanodes that have space by then.
         """
         if not self.must_wait(copies, size):
-            return True
-        if copies != REPLICATION_ALL and copies < len(self._registry.alive(self._monotonic())):
-            await self.wait_for_space(copies, size, is_announced=True)
-            return True
+            return None
         if (self.room(copies, self.held.expected) or 0) < _size_max(size) + _SLACK_BYTES:
             await self._wait_for_measurement(copies)
-        await self.wait_for_space(copies, _ANY_SIZE, is_announced=True)
-        return not (self.held.expected and self.must_wait(copies, size))
+        short = min(_size_max(size), _SHORT_BLOCK_BYTES)
+        await self.wait_for_space(copies, short)
+        return short if self.held.expected and self.must_wait(copies, size) else None
 
     async def before_sending(self, block: BlockId, copies: int, size: int) -> bool:
         """Wait while a stream's next `size` bytes lack space that automatic snapshots hold, then count them as sent.
 
         Concurrent streams may each fit, but not together. Returns False if the time ran out.
         """
-        demand = Demand(copies, size + _SLACK_BYTES, True, frozenset(self._streams.get(block, ())))
+        demand = Demand(copies, self._needed(size), frozenset(self._streams.get(block, ())))
         room = partial(self.room, copies, among=demand.among)
 
         def is_coming() -> bool:
@@ -181,15 +180,15 @@ class WritableNodes:
         if not (self.held.may_exist or self.held.expected):
             return False
         room = self.room(copies, {}, full)
-        return room is not None and room < _size_max(size) + _SLACK_BYTES
+        return room is not None and room < self._needed(size)
 
-    async def wait_for_space(
-        self, copies: int, size: int | None, full: Collection[NodeId] = (), *, is_announced: bool = False
-    ) -> bool:
+    def _needed(self, size: int | None) -> int:
+        return _size_max(size) + _SLACK_BYTES + self.held.compaction_bytes
+
+    async def wait_for_space(self, copies: int, size: int | None, full: Collection[NodeId] = ()) -> bool:
         """Wait while a block lacks space and deleting automatic snapshots helps. Return whether it waited for that.
 
-        `full` are datanodes that have just refused it. For `is_announced`, see `Demand`. If the time runs out, the
-        write fails or succeeds as usual.
+        `full` are datanodes that have just refused it. If the time runs out, the write fails or succeeds as usual.
         """
         if not self.must_wait(copies, size, full):
             return False
@@ -204,7 +203,7 @@ class WritableNodes:
             await self._wait_for_measurement(copies)
             if not is_coming():
                 return False
-        demand = Demand(copies, _size_max(size) + _SLACK_BYTES, is_announced)
+        demand = Demand(copies, self._needed(size))
         await self._wait_while(is_coming, demand, _HELD_WAIT_S)
         return True
 
@@ -218,7 +217,7 @@ class WritableNodes:
                 self.check_space(copies, size)
             except (NoSpace, NotEnoughDatanodes):
                 await self._wait_for_measurement(copies)
-        await self.wait_for_space(copies, _ANY_SIZE, is_announced=True)
+        await self.wait_for_space(copies, _ANY_SIZE)
 
     async def _wait_for_measurement(self, copies: int) -> None:
         began_s, demand = self._monotonic(), Demand(copies, 0)

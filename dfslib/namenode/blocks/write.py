@@ -131,11 +131,9 @@ class BlockWriter:
         """Return whether `wait_for_space` may wait."""
         return self._writable.must_wait(copies, size, full)
 
-    async def wait_for_space(
-        self, copies: int, size: int | None, full: Collection[NodeId] = (), *, is_announced: bool = False
-    ) -> bool:
+    async def wait_for_space(self, copies: int, size: int | None, full: Collection[NodeId] = ()) -> bool:
         """Wait for automatic snapshots to make space for a block. See `WritableNodes.wait_for_space`."""
-        return await self._writable.wait_for_space(copies, size, full, is_announced=is_announced)
+        return await self._writable.wait_for_space(copies, size, full)
 
     async def before_sending(self, block: BlockId, copies: int, size: int) -> bool:
         """Wait for space for a stream's next bytes. See `WritableNodes.before_sending`."""
@@ -227,12 +225,14 @@ class BlockWriter:
         `home` is the first holder of the file's first block, to which readers are redirected. If it gets this block
         too, it keeps it cached.
         """
-        announced = size if await self._writable.before_stream(copies, size) else None
-        block, targets = self._start(self._writable.for_stream(copies, size), copies, 1)
-        self._writable.stream_began(block, (target.node for target in targets), size)
+        short = await self._writable.before_stream(copies, size)
+        block, targets = self._start(self._writable.for_stream(copies, short or size), copies, 1)
+        self._writable.stream_began(block, (target.node for target in targets), short or size)
         targets.sort(key=lambda target: target.node != home)
         delivery = Delivery(block, targets, origins, self._timeouts(copies), home=targets[0].node)
-        return OutgoingBlock(self, FanOut(self._client, delivery, announced), delivery, targets, copies)
+        # Datanodes refuse an announced size that does not fit yet.
+        fan = FanOut(self._client, delivery, None if short else size)
+        return OutgoingBlock(self, fan, delivery, targets, copies, short or BLOCK_SIZE)
 
     async def complete_open(
         self, result: FanOutResult, delivery: Delivery, targets: list[Recipient], copies: int
@@ -431,12 +431,13 @@ class BlockWriter:
 
 
 class OutgoingBlock:
-    """A block that is being streamed to datanodes. End it with `finish` or `abort`."""
+    """A block that is being streamed to datanodes. End it with `finish`, at `size_max` at the latest, or `abort`."""
 
     def __init__(
-        self, writer: BlockWriter, fan: FanOut, delivery: Delivery, targets: list[Recipient], copies: int
+        self, writer: BlockWriter, fan: FanOut, delivery: Delivery, targets: list[Recipient], copies: int, size_max: int
     ) -> None:
         self.block = fan.block
+        self.size_max = size_max
         self._writer = writer
         self._fan = fan
         self._delivery = delivery

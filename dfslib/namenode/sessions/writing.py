@@ -34,8 +34,6 @@ from dfslib.wire.origins import origin_path
 
 _GRANTS_MAX = 64
 """The most blocks granted per request."""
-_REFUSED_BYTES = 32 << 20
-"""The space to wait for after datanodes have refused a block, whose size is not known: a mount's largest batch."""
 
 
 class Writing:
@@ -63,14 +61,14 @@ class Writing:
         Raises AccessDenied, NotEnoughDatanodes, NoSpace.
         """
         copies = self._copies_to_allocate(session, request)
-        if self._writer.must_wait(copies, _awaited_bytes(request), request.full):
+        if self._writer.must_wait(copies, request.size_bytes, request.full):
             return None
         return self._grant(session, request, copies)
 
     async def allocate_later(self, session: Session, seq: int, request: wire.Allocate) -> wire.BlockGrants:
         """Like `allocate`, after automatic snapshots have made space. Raises Stale if the session has ended by then."""
         copies = self._copies_to_allocate(session, request)
-        if await self._writer.wait_for_space(copies, _awaited_bytes(request), request.full, is_announced=True):
+        if await self._writer.wait_for_space(copies, request.size_bytes, request.full):
             request = replace(request, full=[])
         if session not in self._sessions.all():
             raise Stale("the session has ended")
@@ -214,11 +212,6 @@ class Writing:
 
     def _copies(self, session: Session, ino: InodeId) -> int:
         return self._writer.copies(self._service.look(FindUsable(ByNumber(ino)), session.looking).replication)
-
-
-def _awaited_bytes(request: wire.Allocate) -> int:
-    """Return the space that a grant needs. Its blocks may never be written, so any will do until one is refused."""
-    return _REFUSED_BYTES if request.full else 1
 
 
 def _answer(done: Done, append: bool, length: int) -> wire.Attributes:

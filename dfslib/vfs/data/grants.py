@@ -64,17 +64,17 @@ class BlockGrants:
                     raise
 
     async def _store_without(self, full: Collection[NodeId], pieces: Sequence[Buffer], sync: bool) -> BlockRef:
-        async with self._turn(full) as grant:
+        size_bytes = sum(map(len, pieces))
+        async with self._turn(full, size_bytes) as grant:
             done = await self._datanodes.put(grant, pieces, sync=sync)
             nodes = tuple(NodeId(node) for node in done.nodes)
             ref = BlockRef(parse_block(done.block), done.size, int(done.crc32c, 16), nodes)
-            size_bytes = sum(map(len, pieces))
             if ref.block != grant.block or ref.size != size_bytes:
                 raise InputOutput(f"a datanode stored {ref.size} bytes of {size_bytes}")
         return ref
 
     @contextlib.asynccontextmanager
-    async def _turn(self, full: Collection[NodeId]) -> AsyncIterator[wire.BlockGrant]:
+    async def _turn(self, full: Collection[NodeId], size_bytes: int) -> AsyncIterator[wire.BlockGrant]:
         """Wait for an upload slot, and yield a grant that avoids the `full` datanodes.
 
         The block is abandoned if the body raises; otherwise the caller must commit or `abandon` it. Raises the
@@ -84,7 +84,7 @@ class BlockGrants:
         await self._wait()
         try:
             has_waited = bool(self._ready) and not full
-            grant = self._ready.popleft() if has_waited else await self._allocate(full)
+            grant = self._ready.popleft() if has_waited else await self._allocate(full, size_bytes)
             try:
                 yield grant
             except BaseException as error:
@@ -106,11 +106,13 @@ class BlockGrants:
         finally:
             self._waiting -= 1
 
-    async def _allocate(self, full: Collection[NodeId]) -> wire.BlockGrant:
+    async def _allocate(self, full: Collection[NodeId], size_bytes: int) -> wire.BlockGrant:
         """Request grants. If the caller is cancelled, they are abandoned, since the session owns them until then."""
         # Other batches do not get blocks that avoid datanodes which only this one has found full.
         more = 0 if full else max(0, min(self._waiting, _AHEAD_MAX) - self._coming)
-        request = replace(self._request, count=1 + more, near=self._datanodes.near(), full=sorted(full))
+        request = replace(
+            self._request, count=1 + more, near=self._datanodes.near(), full=sorted(full), size_bytes=size_bytes
+        )
         allocation = asyncio.ensure_future(self._call(request))
         self._coming += more
         try:
