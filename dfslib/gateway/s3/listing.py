@@ -18,6 +18,8 @@ from dfslib.wire import objects as wire
 from dfslib.wire.objects import Listed, Name
 
 _PAGE: Final = 1000
+_ENCODED: Final = "/encoded:"
+"""Starts a marker in base64, for a name that is not UTF-8. No key starts with a slash."""
 _AFTER_ALL_INODES: Final = (1 << 63) - 1
 
 
@@ -39,6 +41,10 @@ class _Query(NamedTuple):
 
     def shown(self, key: bytes) -> str:
         return Xml(quote(key)) if self.is_encoded else to_text(key)
+
+    def marker(self, key: bytes) -> str:
+        """Return the marker that resumes after `key`. Clients send it back as text, which must not change it."""
+        return self.shown(key if is_utf8(to_text(key)) else _ENCODED.encode() + urlsafe_b64encode(key))
 
     def common_prefix(self, key: bytes) -> bytes | None:
         """Return the common prefix that stands for `key` in the listing, if any."""
@@ -63,6 +69,17 @@ def _key(request: Request, parameter: str) -> bytes:
     return key
 
 
+def _resumed(token: str) -> bytes:
+    if not (key := checksums.decoded(token.replace("-", "+").replace("_", "/"))):
+        raise S3Error("InvalidArgument", "the continuation token or marker is not one that a listing has returned")
+    return key
+
+
+def _marker(request: Request, parameter: str) -> bytes:
+    text = request.query.get(parameter, "")
+    return _resumed(text.removeprefix(_ENCODED)) if text.startswith(_ENCODED) else _key(request, parameter)
+
+
 class _Page(NamedTuple):
     """`last` is the last key or common prefix if more follow, and otherwise None."""
 
@@ -80,8 +97,6 @@ async def _list(cluster: Cluster, request: Request, query: _Query, after: bytes)
         listing = await cluster.namenode.call(request.caller, call, wire.Listing)
         found, start = found + listing.keys, listing.resume
     page = found[: query.limit]
-    if len(found) > len(page):  # clients send the last key back as text, which would move one that is not UTF-8
-        del page[next((end for end in range(len(page), 0, -1) if is_utf8(to_text(page[end - 1].key))), len(page)) :]
     last = page[-1].key if page and len(found) > len(page) else None
     return _Page([one for one in page if one.etag], [one.key for one in page if not one.etag], last)
 
@@ -99,23 +114,20 @@ def _objects(query: _Query, page: _Page, tag: str, more: Xml) -> Xml:
 async def list_objects(cluster: Cluster, request: Request) -> web.Response:
     if request.query.get("list-type") == "2":
         return await _list_objects_v2(cluster, request)
-    query, marker = _Query.of(request), _key(request, "marker")
+    query, marker = _Query.of(request), _marker(request, "marker")
     page = await _list(cluster, request, query, marker)
     return document(
         "ListBucketResult",
         fields(Name=query.name.bucket, Marker=query.shown(marker), MaxKeys=query.limit),
         query.described(is_prefix_encoded=False),  # the SDKs do not decode it in this version
-        fields(IsTruncated=page.last is not None, NextMarker=None if page.last is None else query.shown(page.last)),
+        fields(IsTruncated=page.last is not None, NextMarker=None if page.last is None else query.marker(page.last)),
         _objects(query, page, "Contents", fields(Owner=OWNER)),
     )
 
 
 async def _list_objects_v2(cluster: Cluster, request: Request) -> web.Response:
     query, after, token = _Query.of(request), _key(request, "start-after"), request.query.get("continuation-token")
-    resumed = checksums.decoded(token.replace("-", "+").replace("_", "/")) if token else after
-    if token and not resumed:
-        raise S3Error("InvalidArgument", "the continuation token is not one that a listing has returned")
-    page = await _list(cluster, request, query, resumed)
+    page = await _list(cluster, request, query, _resumed(token) if token else after)
     return document(
         "ListBucketResult",
         fields(Name=query.name.bucket, MaxKeys=query.limit, KeyCount=len(page.objects) + len(page.prefixes)),
@@ -131,13 +143,13 @@ async def _list_objects_v2(cluster: Cluster, request: Request) -> web.Response:
 
 
 async def list_versions(cluster: Cluster, request: Request) -> web.Response:
-    query, marker = _Query.of(request), _key(request, "key-marker")
+    query, marker = _Query.of(request), _marker(request, "key-marker")
     page = await _list(cluster, request, query, marker)
     return document(
         "ListVersionsResult",
         fields(Name=query.name.bucket, MaxKeys=query.limit, KeyMarker=query.shown(marker)),
         fields(VersionIdMarker=request.query.get("version-id-marker", ""), IsTruncated=page.last is not None),
-        None if page.last is None else fields(NextKeyMarker=query.shown(page.last), NextVersionIdMarker="null"),
+        None if page.last is None else fields(NextKeyMarker=query.marker(page.last), NextVersionIdMarker="null"),
         query.described(),
         _objects(query, page, "Version", fields(VersionId="null", IsLatest=True, Owner=OWNER)),
     )

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from types import SimpleNamespace
 from typing import Any
-from urllib.parse import unquote_to_bytes, urlencode
+from urllib.parse import unquote, unquote_to_bytes, urlencode
 from xml.etree.ElementTree import Element
 
 import pytest
@@ -104,12 +104,12 @@ def test_pages_add_up_to_the_sorted_keys(
             found += keys_in(page)
             if page.findtext("{*}IsTruncated") == "false":
                 break
-            query[resume] = unquote_to_bytes(page.findtext(f"{{*}}{following}", ""))
+            query[resume] = unquote(page.findtext(f"{{*}}{following}", ""))  # as text, like the SDKs
     assert found == sorted(key for key in expected if key > after)
 
 
-def test_a_page_does_not_end_with_a_name_that_clients_cannot_send_back() -> None:
-    txn, _ = bucket_with([b"a", b"b\xc0", "bé".encode(), b"c"], [])
+def test_a_page_may_end_with_a_name_that_is_not_text() -> None:
+    txn, _ = bucket_with([b"b\x80", b"b\xc0", "bé".encode(), b"c"], [])
     first = page_of(txn, list_objects, {"max-keys": 2})
     rest = page_of(txn, list_objects, {"marker": first.findtext("{*}NextMarker")})
-    assert sorted(key.decode() for key in keys_in(first) + keys_in(rest)) == ["a", "bé", "b\ufffd", "c"]
+    assert sorted(key.decode() for key in keys_in(first) + keys_in(rest)) == ["bé", "b\ufffd", "b\ufffd", "c"]
