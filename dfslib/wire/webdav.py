@@ -121,7 +121,7 @@ class Patch(msgspec.Struct, frozen=True, array_like=True, tag=87):
 
 
 class Lock(msgspec.Struct, frozen=True, array_like=True, tag=88):
-    """Lock an existing resource. `owner` is the client's description of itself."""
+    """Lock a resource, or create an empty file with the lock. `owner` is the client's description of itself."""
 
     name: Name
     guard: Guard

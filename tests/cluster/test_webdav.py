@@ -304,6 +304,7 @@ def test_locks_expire_and_protect_the_trees_around_them(dav: Dav) -> None:
     dav.put("b/file")  # the lock has not moved
     token = dav.lock("b", Timeout="Second-600")
     assert dav.status("PUT", "b/new", b"x") == dav.status("LOCK", "b/new", lock_info()) == 423
+    assert dav.status("LOCK", "b/new", lock_info(), If=f"({token})") == 423  # it may create the file, but not lock it
     assert dav.members("b") == ["file"]
     assert dav.status("LOCK", "b", If=f"({token})", Timeout="Second-1") == 200
     wait_until(lambda: dav.status("PUT", "b/new", b"x") == 201, "the lock has expired")
@@ -360,6 +361,7 @@ def test_a_copy_needs_no_datanode_and_outlives_its_source(make_cluster: MakeClus
         dav = Dav(running.url)
         assert dav.status("MKCOL", "a") == 201
         dav.put("a/file", data)
+        assert dav.transfer("COPY", "a/file", "first") == 201  # waits for the sync of the datanode that has just joined
         cluster.datanodes[0].pause()
         try:
             assert (dav.transfer("COPY", "a", "b"), dav.status("DELETE", "a")) == (201, 204)

@@ -4,21 +4,19 @@ from __future__ import annotations
 
 import re
 from collections.abc import Container, Iterable, Sequence
-from contextlib import suppress
 from typing import Final
 from uuid import UUID
 
 from aiohttp import web
-from msgspec.structs import replace
 
-from dfslib.errors import ConditionFailed, InvalidArgument, NotFound
+from dfslib.errors import ConditionFailed, InvalidArgument
 from dfslib.gateway.node import Cluster
 from dfslib.gateway.webdav import documents
 from dfslib.gateway.webdav.documents import DAV
 from dfslib.gateway.webdav.request import INFINITY, Refusal, Request
 from dfslib.model import FileType
 from dfslib.wire import webdav as wire
-from dfslib.wire.objects import Inline, Written
+from dfslib.wire.objects import Written
 
 SUPPORTED: Final = "".join(
     f"<D:lockentry><D:lockscope><D:{scope}/></D:lockscope><D:locktype><D:write/></D:locktype></D:lockentry>"
@@ -51,17 +49,8 @@ async def lock(cluster: Cluster, request: Request) -> web.Response:
             raise InvalidArgument("a LOCK needs a lockinfo body, or an If header with the lock to refresh")
         await call(caller, wire.Refresh(request.name, request.guard, _timeout_s(request)), Written)
         return await _answer(cluster, request, request.guard.tokens)
-    wanted, created = (
-        _parse(request, body, f"opaquelocktoken:{UUID(bytes=cluster.uploads.new_nonce(), version=4)}"),
-        False,
-    )
-    try:
-        await call(caller, wanted, Written)
-    except NotFound:
-        if_missing = replace(request.guard, headers=(None, "*", None, None))
-        with suppress(ConditionFailed):  # another client has just created it
-            created = (await call(caller, wire.Store(request.name, if_missing, Inline(b"")), Written)).created
-        await call(caller, replace(wanted, guard=wire.Guard()) if created else wanted, Written)
+    wanted = _parse(request, body, f"opaquelocktoken:{UUID(bytes=cluster.uploads.new_nonce(), version=4)}")
+    created = (await call(caller, wanted, Written)).created
     response = await _answer(cluster, request, {wanted.token})
     response.set_status(201 if created else 200)
     response.headers["Lock-Token"] = f"<{wanted.token}>"

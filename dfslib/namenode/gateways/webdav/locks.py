@@ -5,15 +5,28 @@ from __future__ import annotations
 import asyncio
 import stat
 from collections.abc import Sequence
+from contextlib import suppress
 from typing import Final
 
 from msgspec.structs import replace
 
-from dfslib.errors import AccessDenied, ConditionFailed, LockLost, SourceChanged, TooManyLocks, Unavailable, WouldBlock
+from dfslib.errors import (
+    AccessDenied,
+    ConditionFailed,
+    Exists,
+    LockLost,
+    NotFound,
+    SourceChanged,
+    TooManyLocks,
+    Unavailable,
+    WouldBlock,
+)
 from dfslib.model import InodeId, Rights
 from dfslib.namenode.gateways.webdav.changes import Change
-from dfslib.namenode.gateways.webdav.guards import Checks, get_resource
+from dfslib.namenode.gateways.webdav.guards import Checks, get_parent, get_resource
+from dfslib.namenode.gateways.webdav.queries import check_store
 from dfslib.namenode.metadata.engine import MetadataEngine, ReadTxn, Txn
+from dfslib.namenode.namespace.create import DEFAULT_FILE, create
 from dfslib.namenode.namespace.tokens import find_token
 from dfslib.namenode.namespace.tree_locks import TreeLock, below, delete_lock, put_lock, scan_locks
 from dfslib.namenode.objects.places import Confined, Path, path_of
@@ -77,6 +90,23 @@ class _Take(Change, frozen=True):
         return Done(None)
 
 
+class _CreateLocked(Change, frozen=True):
+    """Create an empty file with its lock (RFC 4918, 7.3). No mount can know it yet, so the lock is never pending."""
+
+    action = "put"
+
+    call: wire.Lock
+
+    def run(self, txn: Txn, now_ns: int) -> Done:
+        place, found = check_store(txn, self.name, self.checks)
+        if not found.is_new:
+            raise Exists
+        attr = create(txn, get_parent(place).ino, place.names[-1], DEFAULT_FILE, now_ns)
+        checks = self.checks._replace(guard=wire.Guard())  # its conditions applied to the missing file
+        put_lock(txn, _Grantable(self.call, checks).read(txn))
+        return Done(attr, created=True)
+
+
 class Refresh(Change, frozen=True):
     timeout_s: int
 
@@ -125,6 +155,14 @@ class Locker:
         await asyncio.gather(*(self._sessions.probes.ask(one, ino) for one in self._waits.holders(ino)))
 
     async def take(self, call: wire.Lock, checks: Checks, context: Context) -> Done:
+        """Lock a resource, which is created as an empty file if it is missing."""
+        with suppress(NotFound):
+            return await self._take_existing(call, checks, context)
+        with suppress(Exists):  # another client has just created it
+            return (await self._service.run(_CreateLocked(call.name, checks.who.user, checks, call), context)).done
+        return await self._take_existing(call, checks, context)
+
+    async def _take_existing(self, call: wire.Lock, checks: Checks, context: Context) -> Done:
         try:
             async with asyncio.timeout(_RECLAIMS_S):
                 await self._waits.until_reclaims_end()
