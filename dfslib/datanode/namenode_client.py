@@ -205,7 +205,7 @@ class NamenodeClient:
             except OSError as error:  # the next response repeats the key
                 log.warning(event("cannot store the new key", reason=error))
 
-    async def layout(self, ino: InodeId, version: int, path: bytes, span: range | None = None) -> LayoutBody:
+    async def layout(self, ino: InodeId, version: int | None, path: bytes, span: range | None = None) -> LayoutBody:
         """Fetch a file's current layout (its map from byte ranges to blocks) from the namenode.
 
         Without `path`, raises NotFound if the file was deleted. With `path`, raises Stale if the file was deleted, or
@@ -224,7 +224,7 @@ class NamenodeClient:
     async def list_directory(self, path: bytes, after: bytes, within: bytes) -> EntriesBody:
         """Return a page of directory entries following the name `after`.
 
-        `within` is the directory that the client is confined to, if any. Raises NotFound, NotADirectory or
+        `within` is the reader's alias. Raises NotFound, NotADirectory or
         AccessDenied.
         """
         query = f"limit={_ENTRIES_PER_PAGE}" + (f"&after={encode_name(after)}" if after else "")

@@ -32,13 +32,13 @@ EVERYTHING: Final[Scope] = b"everything"
 """The scope for full access to a datanode, used by local tools that can read its key."""
 
 
-def of_file(ino: int | str, version: int | str, layout: str = "") -> Scope:
+def of_file(ino: int | str, version: int | str, found_at: str = "", layout: str = "") -> Scope:
     """Return the access token scope for reading one version of a file. Strings must be exactly as in the URL.
 
-    `layout` is the URL's inline layout, if it has one. Unsigned, it would let the client read any block.
+    `found_at` names the reader, whose access to later versions is checked. `layout` is the URL's inline layout, if it
+    has one. Unsigned, it would let the client read any block. Neither can contain an ampersand.
     """
-    scope = f"inline/{ino}/{version}/{layout}" if layout else f"file/{ino}/{version}"
-    return scope.encode("utf-8", "surrogateescape")
+    return f"file/{ino}/{version}&{found_at}&{layout}".encode("utf-8", "surrogateescape")
 
 
 def of_part(part: str) -> Scope:
@@ -49,7 +49,7 @@ def of_part(part: str) -> Scope:
 def of_batch(within: bytes = b"") -> Scope:
     """Return the access token scope for reading many files in one request.
 
-    `within` encodes the client's access restrictions (`Principal.bounds`), and is empty if it has none.
+    `within` is the reader's alias (namenode/http/files/aliases.py).
     """
     return b"batch" + within
 
@@ -57,7 +57,7 @@ def of_batch(within: bytes = b"") -> Scope:
 def of_tree(path: bytes, within: bytes = b"") -> Scope:
     """Return the access token scope for reading the directory tree at the absolute `path`.
 
-    `within` encodes the client's access restrictions (`Principal.bounds`), and is empty if it has none.
+    `within` is the reader's alias (namenode/http/files/aliases.py).
     """
     return b"tree" + path + (b"\0" + within if within else b"")
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from base64 import urlsafe_b64encode
 from collections.abc import Mapping
 from typing import Final
@@ -105,9 +106,10 @@ FILES: Final = "/files"
 DOWNLOAD: Final = "download"
 """Parameter of FILES: make browsers save the file instead of displaying it."""
 FOUND_AT: Final = "at"
-"""Parameter of FILES: the path that was resolved to the file, in base64url without padding. Percent-encoded, the
-longest path would exceed the header limits of clients.
+"""Parameter of FILES: the reader's alias and the path that led it to the file, in base64url without padding.
+Percent-encoded, the longest path would exceed the header limits of clients. The access token covers it.
 """
+_FOUND_AT: Final = re.compile(rf"(?:^|&){FOUND_AT}=([^&]*)")
 MTIME_NS: Final = "mtime_ns"
 """Parameter of FILES: the file's mtime when its path was resolved. The mtime can change without a new version."""
 LAYOUT: Final = "layout"
@@ -232,7 +234,7 @@ def fs(path: bytes, route: str = FS) -> str:
 def tree(path: bytes, within: bytes = b"", name: bytes = b"") -> str:
     """Return a datanode's URL path for downloading a directory as a tar archive.
 
-    `within` encodes the directory and user that the client's token is restricted to, if any. `name` is the archive's,
+    `within` is the reader's alias. `name` is the archive's,
     by default the directory's.
     """
     name = name or path.rpartition(b"/")[2] or b"files"
@@ -243,7 +245,7 @@ def tree(path: bytes, within: bytes = b"", name: bytes = b"") -> str:
 def batch(within: bytes = b"") -> str:
     """Return a datanode's URL path for downloading several files as one archive.
 
-    `within` encodes the directory and user that the client's token is restricted to, if any.
+    `within` is the reader's alias.
     """
     return f"{BATCH}?within={encode_path(within)}" if within else BATCH
 
@@ -253,13 +255,23 @@ def file(
 ) -> str:
     """Return a datanode's URL path for downloading a whole file.
 
-    `name` is the file name under which clients save it. `path` is where the file was found in the tree; it lets the
-    datanode check that a file that has changed since is still at that path. `layout` is an encoded inline layout.
+    `name` is the file name under which clients save it. `path` is the reader's alias and where it found the file, for
+    checking its access if the file has changed since. `layout` is an encoded inline layout.
     """
-    query = [f"{FOUND_AT}={urlsafe_b64encode(path).decode().rstrip('=')}"] if path else []
+    query = [f"{FOUND_AT}={encode_found_at(path)}"] if path else []
     query += [] if mtime_ns is None else [f"{MTIME_NS}={mtime_ns}"]
     query += [f"{LAYOUT}={layout}"] if layout else []
     return f"{FILES}/{ino}/{version}/{encode_name(name)}{'?' if query else ''}{'&'.join(query)}"
+
+
+def encode_found_at(path: bytes) -> str:
+    return urlsafe_b64encode(path).decode().rstrip("=")
+
+
+def found_at_in(query: str) -> str:
+    """Return the encoded path in the raw query of a `file` URL, or ""."""
+    found = _FOUND_AT.search(query)
+    return found[1] if found else ""
 
 
 def export(ino: InodeId, user: bytes = b"", asked: bytes = b"", request: str = "") -> str:
@@ -303,7 +315,7 @@ def part(block_id: BlockId, start: int, end: int) -> str:
 def entries(path: bytes, within: bytes) -> str:
     """Return the namenode's URL path at which datanodes list a directory.
 
-    `within` encodes the directory and user that the client's token is restricted to, if any.
+    `within` is the reader's alias.
     """
     return f"{CLUSTER_ENTRIES}?path={encode_path(path)}" + (f"&within={encode_path(within)}" if within else "")
 
@@ -311,18 +323,19 @@ def entries(path: bytes, within: bytes) -> str:
 def layouts(within: bytes) -> str:
     """Return the namenode's URL path at which datanodes fetch the layouts of several files.
 
-    `within` encodes the directory and user that the client's token is restricted to, if any.
+    `within` is the reader's alias.
     """
     return f"{CLUSTER_LAYOUTS}?within={encode_path(within)}" if within else CLUSTER_LAYOUTS
 
 
-def layout(ino: InodeId, version: int = 0, path: bytes = b"", span: range | None = None) -> str:
+def layout(ino: InodeId, version: int | None = None, path: bytes = b"", span: range | None = None) -> str:
     """Return the namenode's URL path for a file's layout (its map from byte ranges to blocks).
 
-    `path` is where the file was found, with `version`. If it is given and the file has changed since, the namenode
-    checks that the file is still at that path. With `span`, a long layout is limited to that byte range.
+    `path` is the reader's alias and where it found the file. If that is given, the namenode checks the reader's access
+    to any other version than `version`. With `span`, a long layout is limited to that byte range.
     """
-    query = [f"version={version}&path={encode_path(path)}"] if path else []
+    query = [f"path={encode_path(path)}"] if path else []
+    query += [f"version={version}"] if path and version is not None else []
     query += [] if span is None else [f"start={span.start}&end={span.stop}"]
     return f"{CLUSTER_LAYOUT}/{ino}" + ("?" if query else "") + "&".join(query)
 

@@ -140,13 +140,10 @@ def test_a_revoked_datanode_is_none_any_more(make_cluster: MakeCluster) -> None:
     old = reading_key(cluster)
     location = address_of(cluster.url, "/fs/f1")
     ino, version = location.split("/")[4:6]
-    access_tokens.require_access_token(
-        old, access_tokens.of_file(ino, version), shown.partition("pass=")[2], time.time()
-    )
+    scope = access_tokens.of_file(ino, version, routes.found_at_in(location.partition("?")[2]))
+    access_tokens.require_access_token(old, scope, shown.partition("pass=")[2], time.time())
     with pytest.raises(AccessDenied):
-        access_tokens.require_access_token(
-            old, access_tokens.of_file(ino, version), location.partition("pass=")[2], time.time()
-        )
+        access_tokens.require_access_token(old, scope, location.partition("pass=")[2], time.time())
 
     wait_copied(cluster)
     cluster.namenode.stop()

@@ -174,6 +174,8 @@ def test_datanode_urls_hide_the_path_and_end_with_the_link(dfs, top):
     assert top not in str(gone)
     dfs.remove_share(directory.id)
     assert ask(urls[2]).status == 403
+    dfs.rename(f"{top}/moved", f"{top}/shared/sub")
+    assert ask(urls[1]).status == ask(re.sub("at=[^&]*", "", urls[1])).status == 403
 
 
 def test_a_link_is_no_token_and_a_token_no_link(closed, dfs, top):

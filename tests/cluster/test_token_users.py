@@ -179,3 +179,37 @@ def test_a_hard_link_in_a_batch_gives_no_rights_to_the_file(ann, keeper, metadat
     link = Change(Action.LINK, b"link", FileType.FILE, Metadata(), b"roots")
     with pytest.raises(PermissionError):
         RemoteSide(ann.transport, "/home/ann").apply([link, Change(Action.SET, b"link", FileType.FILE, metadata)])
+
+
+def test_signed_urls_serve_nothing_new_once_the_reader_has_lost_access(guarded, keeper):
+    token = keeper.create_token("/team", uid=1000)
+    keeper.write_bytes("/team/file", bytes(1 << 20))
+
+    def signed(method, path):
+        headers = {"Authorization": f"Bearer {token.token}"}
+        answer = requests.request(method, guarded.url + path, headers=headers, allow_redirects=False, timeout=30)
+        return answer.headers["Location"]
+
+    tree = signed("GET", "fs/team?archive=tar")
+    file_url = requests.get(
+        f"{guarded.url}fs/team/file?redirect=false", headers={"Authorization": f"Bearer {token.token}"}, timeout=30
+    ).json()["location"]
+    batch = signed("POST", "batch")
+
+    def statuses():
+        answers = [requests.get(url, timeout=30) for url in (file_url, tree)]
+        answers.append(requests.post(batch, json={"files": [{"path": "/team/file"}]}, timeout=30))
+        return [answer.status_code for answer in answers]
+
+    keeper.append("/team/file", b"later")
+    assert requests.get(file_url, timeout=30).content.endswith(b"later")
+    keeper.chmod("/team/file", 0o600)
+    assert requests.get(file_url, timeout=30).status_code == 403
+    keeper.chmod("/team/file", 0o644)
+    keeper.rename("/team/file", "/moved")
+    keeper.symlink("/moved", "/team/file")
+    assert requests.get(file_url, timeout=30).status_code == 403
+    keeper.rename("/moved", "/team/file")
+    assert statuses() == [200, 200, 200]
+    keeper.revoke_token(token.id)
+    assert statuses() == [403, 403, 403]

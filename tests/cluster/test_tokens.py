@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import io
+import re
 import tarfile
 import time
 from contextlib import suppress
@@ -219,7 +220,7 @@ def test_archives_and_batches_have_no_more_than_the_token(tenants: Tenants) -> N
     assert tenants.ask(tenants.a, "POST", "/fs/a/turning?op=symlink&to=/b").status == 201
     answer = call(f"http://{address.netloc}", "GET", f"{address.path}?{address.query}")
     assert answer.error == "EACCES"
-    without = address.query.replace("&within=/a", "")
+    without = re.sub("&within=[^&]*", "", address.query)
     assert call(f"http://{address.netloc}", "GET", f"{address.path}?{without}").error == "EACCES"
 
 

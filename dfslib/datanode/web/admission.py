@@ -66,8 +66,8 @@ def _require_pass(trust: Trust, request: web.Request, path: str) -> None:
 def _scope(request: web.Request, path: str) -> access_tokens.Scope:
     """Return the scope (the resource) that an access token must cover to authorize this read request."""
     if path.startswith(routes.FILES):
-        layout = layout_in(request.rel_url.raw_query_string)
-        return access_tokens.of_file(request.match_info["ino"], request.match_info["version"], layout)
+        query, names = request.rel_url.raw_query_string, request.match_info
+        return access_tokens.of_file(names["ino"], names["version"], routes.found_at_in(query), layout_in(query))
     if "part" in request.match_info:
         return access_tokens.of_part(request.path)
     if path != routes.BATCH and not path.startswith(routes.TREES):

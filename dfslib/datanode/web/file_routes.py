@@ -28,9 +28,8 @@ from dfslib.wire.ranges import parse_ranges
 log = logging.getLogger("dfs.files")
 
 _NUMBER_MAX: Final = (1 << 64) - 1
-_FOUND_AT: Final = re.compile(rf"(?:^|&){routes.FOUND_AT}=([^&]*)")
-"""A regular expression is cheaper than parsing the query."""
 _MTIME_NS: Final = re.compile(rf"(?:^|&){routes.MTIME_NS}=(-?[0-9]{{1,19}})(?:&|$)")
+"""A regular expression is cheaper than parsing the query."""
 
 
 async def get_file(request: web.Request) -> web.StreamResponse:
@@ -117,9 +116,8 @@ def _span(request: web.Request) -> range | None:
 
 def _found_at(request: web.Request) -> bytes:
     """Return the path at which the namenode found the file, from the query string, or b"" if it is absent."""
-    found = _FOUND_AT.search(request.rel_url.raw_query_string)
     try:
-        return urlsafe_b64decode(found[1] + "==") if found else b""
+        return urlsafe_b64decode(routes.found_at_in(request.rel_url.raw_query_string) + "==")
     except ValueError:
         raise InvalidArgument(f"parameter {routes.FOUND_AT} is not valid base64url", request.path) from None
 

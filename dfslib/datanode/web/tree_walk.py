@@ -38,7 +38,7 @@ class Found(NamedTuple):
 
 class TreeWalk:
     def __init__(self, namenode: NamenodeClient, root: bytes, within: bytes) -> None:
-        """Prepare to walk a tree. `within` encodes the restrictions of the client's token (`Principal.bounds`)."""
+        """Prepare to walk a tree. `within` names the reader (namenode/http/files/aliases.py)."""
         self._namenode = namenode
         self._root = root
         self._within = within
@@ -141,10 +141,7 @@ class TreeWalk:
         try:
             return await self._namenode.layout_of(BatchPart(encode_path(path)), self._within)
         except NameTooLong:
-            if self._within:
-                raise
-            # an unrestricted client may read any file
-            return await self._namenode.layout(InodeId(entry.ino), entry.version, path)
+            return await self._namenode.layout(InodeId(entry.ino), None, self._within + path)
 
 
 def _name(entry: AttrBody) -> bytes:

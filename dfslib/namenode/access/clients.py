@@ -119,17 +119,23 @@ class Clients:
 
         return self._engine.read(find)
 
-    def reader_of_link(self, share_id: str) -> Principal:
-        """Return the principal for a datanode that reads for a link. Its scope is the shared path.
+    def reader(self, who: Principal) -> Principal:
+        """Return the principal for a datanode that reads for the token or link whose id `who` has.
 
-        Raises AccessDenied if the link no longer works.
+        A link's scope is the shared path. Raises AccessDenied if the token or link no longer works.
         """
 
         def find(txn: ReadTxn) -> Principal:
-            share = self.share_of(txn, Principal(link=share_id))
-            maker = find_token(txn, share.token) if share.token else None
-            user = None if maker is None else maker.user
-            return Principal(share.token, Rights.READ, share.path, user, link=share.id)
+            if who.link:
+                share = self.share_of(txn, who)
+                maker = (share.token and find_token(txn, share.token)) or ANYBODY
+                return Principal(share.token, Rights.READ, share.path, maker.user, link=share.id)
+            try:
+                self.require_valid(txn, who)
+            except NoToken as error:  # the datanode would take it for a refusal of its own key
+                raise AccessDenied(error.message) from None
+            scope = (who.token and find_token(txn, who.token)) or ANYBODY
+            return Principal(who.token, Rights.READ, scope.path, scope.user)
 
         return self._engine.read(find)
 

@@ -280,16 +280,16 @@ class Trust:
         now_s, layout = self.now_s, ""
         if extents is not None:
             layout = encode_inline(InlineLayout(int(now_s * 1000), attr.size, attr.mtime_ns, extents))
-        scope = access_tokens.of_file(attr.ino, attr.version, layout)
+        scope = access_tokens.of_file(attr.ino, attr.version, routes.encode_found_at(path), layout)
         shown = access_tokens.sign_access_token(self.readings.used.key, scope, now_s)
         return routes.with_pass(routes.file(attr.ino, attr.version, name, path, attr.mtime_ns, layout), shown)
 
     def tree(self, path: bytes, within: bytes, name: bytes = b"") -> str:
-        """Return the signed URL path of a directory's tar archive. `within` encodes the client's scope and user."""
+        """Return the signed URL path of a directory's tar archive. `within` is the reader's alias."""
         shown = access_tokens.sign_access_token(self.readings.used.key, access_tokens.of_tree(path, within), self.now_s)
         return routes.with_pass(routes.tree(path, within, name), shown)
 
     def batch(self, within: bytes) -> str:
-        """Return the signed URL path for reading many files at once. `within` encodes the client's scope and user."""
+        """Return the signed URL path for reading many files at once. `within` is the reader's alias."""
         shown = access_tokens.sign_access_token(self.readings.used.key, access_tokens.of_batch(within), self.now_s)
         return routes.with_pass(routes.batch(within), shown)

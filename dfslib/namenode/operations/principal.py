@@ -44,7 +44,7 @@ class Principal(msgspec.Struct, frozen=True):
 
     @property
     def bounds(self) -> bytes:
-        """The scope and user, encoded for datanodes that read for this client (`on_behalf`); empty if unrestricted."""
+        """The scope and user in one value; empty if unrestricted."""
         return self.within if self.user is None else self.within + b"\0" + self.numbers
 
     @property
@@ -61,14 +61,3 @@ class Principal(msgspec.Struct, frozen=True):
 ANYBODY: Final = Principal()
 """An anonymous client. It may do everything until the first token is created, and nothing after that."""
 THE_CLUSTER: Final = Principal(is_trusted=True)
-
-
-def on_behalf(bounds: bytes) -> Principal:
-    """Return the read-only principal that `Principal.bounds` encodes. The value must come from a trusted server."""
-    path, _, numbers = bounds.partition(b"\0")
-    user = None
-    if numbers:
-        uid, gid, *groups = map(int, numbers.split(b","))
-        user = User(uid, gid, tuple(groups))
-    names = tuple(path.split(b"/")[1:])
-    return Principal(rights=Rights.READ, path=names, user=user, is_trusted=True)

@@ -17,9 +17,9 @@ from dfslib.namenode.access.limits import Limits
 from dfslib.namenode.access.permissions import READ, require
 from dfslib.namenode.content.redirect import Popularity, Readers, choose_source, read_start
 from dfslib.namenode.exports.client import ExportedFiles
+from dfslib.namenode.http.files.aliases import alias_of, relative_to
 from dfslib.namenode.http.files.changes import ChangeRoutes
 from dfslib.namenode.http.files.deferred import DeferredFiles
-from dfslib.namenode.http.files.link_paths import alias_of, relative_to
 from dfslib.namenode.http.files.listing import answer_entries, answer_page
 from dfslib.namenode.http.files.parsing import open_path
 from dfslib.namenode.http.traffic import SENT_BYTES
@@ -161,14 +161,14 @@ class FileRoutes:
             location = self._exported.archive(elsewhere, who)
             return answer_json(_located(request, location), 307, {"Location": _relative(request, location)})
         if share is None:
-            return self._redirect_to_any(request, self._trust.tree(target.raw, who.bounds))
+            return self._redirect_to_any(request, self._trust.tree(target.raw, alias_of(who)))
         name = target.raw.rpartition(b"/")[2]
-        address = self._trust.tree(relative_to(share, target) or b"/", alias_of(share), name)
+        address = self._trust.tree(relative_to(share, target) or b"/", alias_of(who), name)
         return self._redirect_to_any(request, address)
 
     async def batch(self, request: web.Request) -> web.Response:
         """Redirect a request to read many files to a datanode."""
-        return self._redirect_to_any(request, self._trust.batch(principal_of(request).bounds))
+        return self._redirect_to_any(request, self._trust.batch(alias_of(principal_of(request))))
 
     def _redirect_to_any(self, request: web.Request, address: str) -> web.Response:
         alive = self._registry.prompt(self._monotonic())
@@ -198,7 +198,7 @@ class FileRoutes:
                 return deferred
         with naming(target.text):
             if elsewhere is None:
-                path = target.raw if share is None else alias_of(share) + relative_to(share, target)
+                path = alias_of(principal_of(request)) + (target.raw if share is None else relative_to(share, target))
                 location = self._choose_location(request, _name(target), path, attr, redirects=redirects)
             else:
                 location = self._exported.location(elsewhere, principal_of(request))

@@ -13,7 +13,7 @@ from typing import Final, NamedTuple, TypeVar
 
 from aiohttp import web
 
-from dfslib.errors import InvalidArgument, IsADirectory, NotEnoughDatanodes, NotFound, Stale, Unavailable
+from dfslib.errors import InvalidArgument, IsADirectory, NotADirectory, NotEnoughDatanodes, NotFound, Stale, Unavailable
 from dfslib.model import FILE_SIZE_MAX, Attr, BlockId, Entry, Extent, FileType, InodeId, parse_block
 from dfslib.namenode.access.bounds import require_within
 from dfslib.namenode.access.clients import Clients
@@ -21,7 +21,7 @@ from dfslib.namenode.access.permissions import READ, require
 from dfslib.namenode.access.views import ReadView
 from dfslib.namenode.blocks.deferral import Deferral
 from dfslib.namenode.health.status import ClusterStatus
-from dfslib.namenode.http.files.link_paths import in_tree, link_in
+from dfslib.namenode.http.files.aliases import in_tree, named_by
 from dfslib.namenode.membership.registry import Registry
 from dfslib.namenode.membership.signed_requests import SignedRequest, signed_handler
 from dfslib.namenode.membership.trust import Trust
@@ -33,7 +33,7 @@ from dfslib.namenode.namespace.lookup import CachingResolver, TreePath
 from dfslib.namenode.namespace.resolved_file import ResolvedFile
 from dfslib.namenode.operations.by_path.paths import Paths
 from dfslib.namenode.operations.places import ByPath, followed
-from dfslib.namenode.operations.principal import Principal, on_behalf
+from dfslib.namenode.operations.principal import Principal
 from dfslib.namenode.operations.queries import GetAttr
 from dfslib.namenode.operations.steps import LIMITS, Steps
 from dfslib.namenode.operations.targets import RequestPath, naming, parse_target
@@ -122,9 +122,7 @@ class LocationRoutes:
 
     def _client(self, params: Params) -> Principal:
         """Return the client on whose behalf a datanode sends a request."""
-        within = params.raw("within") or b""
-        link = link_in(within)
-        return on_behalf(within) if link is None else self._clients.reader_of_link(link)
+        return self._clients.reader(named_by(params.raw("within") or b""))
 
     async def entries(self, signed: SignedRequest) -> web.Response:
         """List the entries of a directory that the datanode's client may see."""
@@ -142,17 +140,24 @@ class LocationRoutes:
         return answer_json(EntriesBody(listed, len(found) > limit, directory.ino))
 
     async def layout(self, signed: SignedRequest) -> web.Response:
+        """Return a file's layout. `path` begins with the reader's alias, and `version` is the one that it was granted.
+
+        For any other version the reader must still have access to the file at that path.
+        """
         params = Params(signed.request.rel_url.raw_query_string, {"path", "version", "start", "end"})
         path, version = params.raw("path"), params.number("version", 0, _VERSION_MAX)
-        names = [name for name in (path or b"").split(b"/") if name]  # in an archive it may be longer than PATH_MAX
-        if (link := link_in((path or b"").partition(b"/")[0])) is not None:
-            names[:1] = self._clients.reader_of_link(link).path
-        seen = ResolvedFile(TreePath(names), version) if names and version is not None else None
+        alias, *names = (path or b"").split(b"/")  # in an archive it may be longer than PATH_MAX
+        named = named_by(alias)
+        found_at = TreePath([*(self._clients.reader(named).path if named.link else ()), *filter(None, names)])
+        seen = ResolvedFile(found_at, version) if path and version is not None else None
         ino, start = _ino(signed.request), params.number("start", 0, FILE_SIZE_MAX) or 0
         span = range(start, params.number("end", start + 1, FILE_SIZE_MAX) or FILE_SIZE_MAX)
         if span != _ALL and self._engine.read(lambda txn: records.few_extents(txn, ino, _WHOLE_EXTENTS)) is not None:
             span = _ALL
-        return web.Response(body=await self._layout_of(ino, seen, span), content_type="application/json")
+        attr, layout = await self._layout_of(ino, seen, span)
+        if path and attr.version != version:
+            self._engine.read(partial(_require_reach, who=self._clients.reader(named), path=found_at, ino=ino))
+        return web.Response(body=layout, content_type="application/json")
 
     async def copies(self, request: web.Request) -> web.Response:
         """Return the locations of a file's blocks. Only for clients that may read every file."""
@@ -189,7 +194,7 @@ class LocationRoutes:
                     elif part.is_long and budget <= 0:
                         found.append(b"null")
                     else:
-                        found.append(await self._layout_of(part.ino, part.seen, part.span))
+                        found.append((await self._layout_of(part.ino, part.seen, part.span))[1])
                         budget -= len(found[-1])
             await asyncio.sleep(0)
         return web.Response(body=b'{"layouts":[%b]}\n' % b",".join(found), content_type="application/json")
@@ -198,18 +203,18 @@ class LocationRoutes:
         """Look up as many of a batch's files as a short time slice allows, but at least the first."""
         found = []
         until_s = self._monotonic() + _STEP_S
-        resolver = CachingResolver(txn if who.user is None else ReadView(txn, who.user, by_number=False))
+        resolver = _resolver(txn, who)
         for part in parts:
             found.append(_find_part(txn, resolver, part, who))
             if self._monotonic() > until_s:
                 break
         return found
 
-    async def _layout_of(self, ino: InodeId, seen: ResolvedFile | None, span: range) -> bytes:
+    async def _layout_of(self, ino: InodeId, seen: ResolvedFile | None, span: range) -> tuple[Attr, bytes]:
         attr, parts, end = await self._read_stored(ino, seen, span, messages.encode_part, _LAYOUT_EXTENTS)
         listed_to = end if end < attr.size else None
         layout = messages.LayoutBody(attr.ino, attr.version, attr.size, attr.mtime_ns, [], span.start, listed_to)
-        return messages.encode_layout(layout, parts)
+        return attr, messages.encode_layout(layout, parts)
 
     async def _read_stored(
         self, ino: InodeId, seen: ResolvedFile | None, span: range, use: Callable[[list[Extent]], T], extents_max: int
@@ -286,15 +291,34 @@ def _blocks_of(extents: list[Extent]) -> list[BlockId]:
     return list(dict.fromkeys(extent.block for extent in extents))
 
 
-def _find_part(txn: ReadTxn, resolver: CachingResolver, part: messages.BatchPart, who: Principal) -> _FoundPart:
-    target = _target(who, part.path)
+def _resolver(txn: ReadTxn, who: Principal) -> CachingResolver:
+    return CachingResolver(txn if who.user is None else ReadView(txn, who.user, by_number=False))
+
+
+def _find_file(txn: ReadTxn, resolver: CachingResolver, target: RequestPath, who: Principal) -> Attr:
+    """Look up a file that `who` may read."""
+    is_shared_itself = who.link and tuple(target.path.names) == who.path
     with naming(target.text):
-        if who.path:
+        if who.path and not is_shared_itself:
             require_within(txn, GetAttr(ByPath(target, followed)), who.path)
         attr = resolver.find(target.path)
         require(who.user, attr, READ)
         if attr.type is not FileType.FILE:
             raise IsADirectory if attr.is_dir else InvalidArgument("not a regular file")
+    return attr
+
+
+def _require_reach(txn: ReadTxn, who: Principal, path: TreePath, ino: InodeId) -> None:
+    """Raise AccessDenied or Stale unless `who` can read this file at `path`. No error shows the path."""
+    with suppress(NotFound, NotADirectory, IsADirectory):
+        if _find_file(txn, _resolver(txn, who), RequestPath(path, ""), who).ino == ino:
+            return
+    raise Stale("the file was removed or moved after its path was resolved: request the path again")
+
+
+def _find_part(txn: ReadTxn, resolver: CachingResolver, part: messages.BatchPart, who: Principal) -> _FoundPart:
+    target = _target(who, part.path)
+    attr = _find_file(txn, resolver, target, who)
     # Not cut to the file's size: a long layout is read later, when the file may have grown.
     end = FILE_SIZE_MAX if part.end is None else min(part.end, FILE_SIZE_MAX)
     span = range(min(part.start, end), end)
