@@ -17,6 +17,7 @@ from tests.cluster.plain_http import call
 from tests.cluster.real_cluster import Cluster, MakeCluster, Server, wait_until
 from tests.cluster.s3_gateway import Bucket, S3Gateway, error_of, running_gateway
 from tests.cluster.test_backup import done, lose_all_metadata, start_empty
+from tests.cluster.test_change_audit import changes
 from tests.cluster.test_restore import detail
 from tests.cluster.test_s3 import bucket, dfs, gateway
 
@@ -237,3 +238,21 @@ def test_a_backup_restores_keys_buckets_and_uploads(own: tuple[Cluster, HttpName
         assert call(gateway.url, "GET", "/photos/key").headers["etag"] == etag
         bucket.complete(upload, [part])
         assert bucket.get("joined") == data
+
+
+def test_concurrent_deletes_succeed_or_fail_alone_and_are_each_audited(make_cluster: MakeCluster) -> None:
+    cluster = make_cluster(1, DFS_AUDIT="changes", DFS_LOG_FORMAT="json")
+    with running_gateway(cluster) as running, HttpNameNode(cluster.url) as dfs:
+        whole, keys = Bucket.create(running, dfs.create_s3_key()), [f"in/{number:03}" for number in range(100)]
+        for key in (*keys, "outside"):
+            whole.put(key, b"data")
+        listed = [{"Key": key} for key in keys]
+        listed[10:11] = [{"Key": keys[10], "ETag": "0" * 32}, {"Key": "outside"}]
+        answer = whole.with_key(dfs.create_s3_key(f"{whole.path}/in")).delete_objects(Delete={"Objects": listed})
+        assert {one["Key"]: one["Code"] for one in answer["Errors"]} == {
+            keys[10]: "PreconditionFailed",
+            "outside": "AccessDenied",
+        }
+        assert whole.listed() == [keys.pop(10), "outside"]
+    deleted = [line["path"] for line in changes(cluster) if line["action"] == "delete"]
+    assert sorted(deleted) == [f"{whole.path}/{key}" for key in keys]
