@@ -339,3 +339,19 @@ async def test_a_new_leader_repeats_no_scheduled_snapshot(scene):
     scene.kill(leader)
     await sleep(15)
     assert await snapshots(scene, server=other) == ["monthly"]
+
+
+@scenario(1)
+async def test_waiting_writes_share_the_space_that_compaction_needs(scene):
+    await with_disks(scene, 40)
+    for name in "abc":
+        await delete_tree(scene, name, 4)
+        await sleep(3)
+    await cut_down(scene, "large", 20, 8)
+    await sleep(10)
+    oldest, *newer = await snapshots(scene, "id")
+    answers = await gather(*(scene.call("POST", f"/fs/{number}?op=upload&size=1000") for number in range(8)))
+    assert {answer.status for answer in answers} == {201}
+    assert await snapshots(scene, "id") == [oldest, *newer], "an announced size deletes nothing"
+    await gather(*(scene.write(f"/{number}", content(0.25)) for number in range(8)))
+    assert await snapshots(scene, "id") == newer

@@ -4,9 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 from dfslib.model import NodeId
+
+SLACK_BYTES: Final = 1 << 20
+"""What a block may need beyond its size: its footer, and errors in the estimate of the free space."""
 
 
 class Demand(NamedTuple):
@@ -37,3 +40,7 @@ class HeldSpace:
     as_of_s: float = float("-inf")
     """The monotonic time of the measurement."""
     demands: list[Demand] = field(default_factory=list)
+
+    def needed_for(self, size: int) -> int:
+        """Return the free space that writes of `size` bytes in all need."""
+        return size + SLACK_BYTES + self.compaction_bytes

@@ -193,14 +193,14 @@ class SnapshotSpace:
     def _room(self, copies: int, among: frozenset[NodeId] | None, extra: Counter[NodeId]) -> int:
         return self._writer.room(copies, self._by_pool(extra), among)
 
-    def _awaited(self) -> Counter[tuple[int, frozenset[NodeId] | None]]:
-        """Return the bytes that waiting writes need, by their replication and datanodes."""
+    def _awaited(self) -> dict[tuple[int, frozenset[NodeId] | None], int]:
+        """Return the free space that waiting writes need, by their replication and datanodes."""
         awaited = Counter[tuple[int, frozenset[NodeId] | None]]()
         for copies, size, among in self._held.demands:
             # One that fits waits only for heartbeats: its client called datanodes full, or streams just sent bytes.
-            if self._room(copies, among, Counter()) < size:
+            if size and self._room(copies, among, Counter()) < self._held.needed_for(size):
                 awaited[copies, among] += size
-        return awaited
+        return {where: self._held.needed_for(size) for where, size in awaited.items()}
 
     def _alive(self) -> Sequence[Datanode]:
         return self._registry.alive(self._monotonic())

@@ -15,7 +15,7 @@ from typing import Final, NamedTuple
 
 from dfslib.errors import DfsError, NoSpace, NotEnoughDatanodes
 from dfslib.model import BLOCK_SIZE, REPLICATION_ALL, BlockId, NodeId
-from dfslib.namenode.blocks.held_space import Demand, HeldSpace
+from dfslib.namenode.blocks.held_space import SLACK_BYTES, Demand, HeldSpace
 from dfslib.namenode.membership.registry import Datanode, Registry
 
 _ANY_SIZE: Final = 1
@@ -28,8 +28,6 @@ _MEASURE_WAIT_S: Final = 3.0
 The sum is below the timeouts of clients.
 """
 _POLL_S: Final = 0.05
-_SLACK_BYTES: Final = 1 << 20
-"""What a block may need beyond its size: its footer, and errors in the estimate of the free space."""
 _SHORT_BLOCK_BYTES: Final = 1 << 20
 _REPORTED_S: Final = 2.5
 """Heartbeats report the bytes that a stream has sent within this time."""
@@ -130,7 +128,7 @@ class WritableNodes:
         """
         if not self.must_wait(copies, size):
             return None
-        if (self.room(copies, self.held.expected) or 0) < _size_max(size) + _SLACK_BYTES:
+        if (self.room(copies, self.held.expected) or 0) < _size_max(size) + SLACK_BYTES:
             await self._wait_for_measurement(copies)
         short = min(_size_max(size), _SHORT_BLOCK_BYTES)
         await self.wait_for_space(copies, short)
@@ -141,13 +139,13 @@ class WritableNodes:
 
         Concurrent streams may each fit, but not together. Returns False if the time ran out.
         """
-        demand = Demand(copies, self._needed(size), frozenset(self._streams.get(block, ())))
+        demand = Demand(copies, size, frozenset(self._streams.get(block, ())))
         room = partial(self.room, copies, among=demand.among)
 
         def is_coming() -> bool:
             if not self.held.expected or (now := room({})) is None:
                 return False
-            return now < min(demand.size, room(self.held.expected) or 0)
+            return now < min(self.held.needed_for(size), room(self.held.expected) or 0)
 
         if is_coming():
             await self._wait_while(is_coming, demand, _HELD_WAIT_S)
@@ -180,10 +178,7 @@ class WritableNodes:
         if not (self.held.may_exist or self.held.expected):
             return False
         room = self.room(copies, {}, full)
-        return room is not None and room < self._needed(size)
-
-    def _needed(self, size: int | None) -> int:
-        return _size_max(size) + _SLACK_BYTES + self.held.compaction_bytes
+        return room is not None and room < self.held.needed_for(_size_max(size))
 
     async def wait_for_space(self, copies: int, size: int | None, full: Collection[NodeId] = ()) -> bool:
         """Wait while a block lacks space and deleting automatic snapshots helps. Return whether it waited for that.
@@ -203,8 +198,7 @@ class WritableNodes:
             await self._wait_for_measurement(copies)
             if not is_coming():
                 return False
-        demand = Demand(copies, self._needed(size))
-        await self._wait_while(is_coming, demand, _HELD_WAIT_S)
+        await self._wait_while(is_coming, Demand(copies, _size_max(size)), _HELD_WAIT_S)
         return True
 
     async def prepare_for(self, copies: int, size: int) -> None:
@@ -212,12 +206,13 @@ class WritableNodes:
 
         An announced size deletes no snapshot, because the bytes may never be sent.
         """
-        if size > _SLACK_BYTES and self.must_wait(copies, size):
+        if size > SLACK_BYTES and self.must_wait(copies, size):
             try:
                 self.check_space(copies, size)
             except (NoSpace, NotEnoughDatanodes):
                 await self._wait_for_measurement(copies)
-        await self.wait_for_space(copies, _ANY_SIZE)
+        if (self.room(copies, {}) or 0) <= SLACK_BYTES:  # the space for compaction is at risk only once bytes arrive
+            await self.wait_for_space(copies, _ANY_SIZE)
 
     async def _wait_for_measurement(self, copies: int) -> None:
         began_s, demand = self._monotonic(), Demand(copies, 0)
