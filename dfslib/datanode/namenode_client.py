@@ -224,8 +224,7 @@ class NamenodeClient:
     async def list_directory(self, path: bytes, after: bytes, within: bytes) -> EntriesBody:
         """Return a page of directory entries following the name `after`.
 
-        `within` is the reader's alias. Raises NotFound, NotADirectory or
-        AccessDenied.
+        `within` is the reader's alias. Raises NotFound, NotADirectory or AccessDenied.
         """
         query = f"limit={_ENTRIES_PER_PAGE}" + (f"&after={encode_name(after)}" if after else "")
         return await self._read("GET", f"{routes.entries(path, within)}&{query}", EntriesBody)
@@ -239,7 +238,7 @@ class NamenodeClient:
         return (await self._read("POST", routes.layouts(within), LayoutsBody, asked, _REPORT_TIMEOUT)).layouts
 
     async def layout_of(self, part: BatchPart, within: bytes) -> LayoutBody:
-        """Fetch the layout of one file by its path. `within` encodes the restrictions of the client's token, if any."""
+        """Fetch the layout of one file by its path. `within` is the reader's alias."""
         match await self.layouts([part], within):
             case [LayoutBody() as body]:
                 return body

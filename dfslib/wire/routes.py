@@ -234,8 +234,7 @@ def fs(path: bytes, route: str = FS) -> str:
 def tree(path: bytes, within: bytes = b"", name: bytes = b"") -> str:
     """Return a datanode's URL path for downloading a directory as a tar archive.
 
-    `within` is the reader's alias. `name` is the archive's,
-    by default the directory's.
+    `within` is the reader's alias. `name` is the archive's, by default the directory's.
     """
     name = name or path.rpartition(b"/")[2] or b"files"
     bounds = f"&within={encode_path(within)}" if within else ""

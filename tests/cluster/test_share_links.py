@@ -178,6 +178,26 @@ def test_datanode_urls_hide_the_path_and_end_with_the_link(dfs, top):
     assert ask(urls[1]).status == ask(re.sub("at=[^&]*", "", urls[1])).status == 403
 
 
+def test_an_archive_url_does_not_follow_a_later_symlink_into_a_snapshot(dfs, top):
+    dfs.create_snapshot(top, "old")
+    url = ask(dfs.share(f"{top}/shared").url + "sub?archive=tar").headers["location"]
+    dfs.rename(f"{top}/shared/sub", f"{top}/moved")
+    dfs.symlink(".snapshots/old", f"{top}/shared/sub")
+    assert ask(url).status == 404
+
+
+def test_archives_of_links_and_tokens_have_files_beyond_the_longest_path(closed, dfs, top):
+    name = "n" * 255
+    deep = f"{top}/shared" + f"/{name}" * 15
+    dfs.mkdir(deep, parents=True)
+    dfs.rename(f"{top}/private", f"{top}/shared/sub/{name}")
+    dfs.rename(f"{top}/shared/sub", f"{deep}/sub")
+    bearer = f"Authorization: Bearer {dfs.create_token(top, uid=1000).token}"
+    for url in (dfs.share(top).url, f"{closed.url}fs{top}"):
+        with tarfile.open(fileobj=io.BytesIO(curl("-H", bearer, f"{url}?archive=tar"))) as archive:
+            assert archive.extractfile(f"{deep[1:]}/sub/{name}").read() == b"private"
+
+
 def test_a_link_is_no_token_and_a_token_no_link(closed, dfs, top):
     url = dfs.share(f"{top}/shared").url
     secret = url.split("/")[-2]

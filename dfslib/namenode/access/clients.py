@@ -132,7 +132,7 @@ class Clients:
                 return Principal(share.token, Rights.READ, share.path, maker.user, link=share.id)
             try:
                 self.require_valid(txn, who)
-            except NoToken as error:  # the datanode would take it for a refusal of its own key
+            except NoToken as error:  # a 401 would ask the client to log in to the datanode
                 raise AccessDenied(error.message) from None
             scope = (who.token and find_token(txn, who.token)) or ANYBODY
             return Principal(who.token, Rights.READ, scope.path, scope.user)

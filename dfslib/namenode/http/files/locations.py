@@ -14,7 +14,7 @@ from typing import Final, NamedTuple, TypeVar
 from aiohttp import web
 
 from dfslib.errors import InvalidArgument, IsADirectory, NotADirectory, NotEnoughDatanodes, NotFound, Stale, Unavailable
-from dfslib.model import FILE_SIZE_MAX, Attr, BlockId, Entry, Extent, FileType, InodeId, parse_block
+from dfslib.model import FILE_SIZE_MAX, Attr, BlockId, Entry, Extent, FileType, InodeId, is_in_snapshot, parse_block
 from dfslib.namenode.access.bounds import require_within
 from dfslib.namenode.access.clients import Clients
 from dfslib.namenode.access.permissions import READ, require
@@ -134,6 +134,8 @@ class LocationRoutes:
         found: list[Entry] = []
         with naming(target.text):
             directory = path.stat()
+            if who.link and is_in_snapshot(directory.ino):  # a symbolic link has replaced it since the redirect
+                raise NotFound
             async for page in path.entries(directory, None, params.entry_name("after"), limit + 1):
                 found += page
         listed = [attr_body(entry.attr, name=entry.name) for entry in found[:limit]]
