@@ -7,6 +7,7 @@ import os
 import socket
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
 from random import Random
 from urllib.parse import urlsplit
 
@@ -196,6 +197,20 @@ def test_snapshots_and_undelete_keep_objects(bucket: Bucket, dfs: HttpNameNode) 
     dfs.undelete(f"{bucket.path}/d/key", snapshot="old")
     found = bucket.get_object(Key="d/key")
     assert (found["Body"].read(), found["Metadata"], found["ContentType"]) == (b"first", {"k": "v"}, "a/b")
+
+
+def test_headers_tags_and_markers_survive_a_backup(bucket: Bucket, dfs: HttpNameNode, tmp_path: Path) -> None:
+    bucket.put("d/key", b"data", Metadata={"k": "v"}, ContentType="a/b", Tagging="t=1")
+    bucket.put("d/", b"")
+    dfs.get(bucket.path, tmp_path / "backup", archive=True)
+    dfs.put(tmp_path / "backup", "/buckets/restored", archive=True)
+    dfs.cp(bucket.path, "/buckets/copied", archive=True)
+    for name in ("restored", "copied"):
+        copy = Bucket(bucket.gateway, bucket.key, name)
+        found = copy.get_object(Key="d/key")
+        assert (found["Body"].read(), found["Metadata"], found["ContentType"]) == (b"data", {"k": "v"}, "a/b")
+        assert copy.get_object_tagging(Key="d/key")["TagSet"] == [{"Key": "t", "Value": "1"}]
+        assert copy.listed() == ["d/", "d/key"]
 
 
 def test_a_directory_with_settings_outlives_its_last_object(bucket: Bucket, dfs: HttpNameNode) -> None:
