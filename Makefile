@@ -88,7 +88,7 @@ test-all: ## run lint and every test target in turn, then list those that failed
 soak: $(DEV) ## inject faults with new seeds for MINUTES=30, stopping on data loss; TRIAL=group: only Raft groups; TRIAL=database (or redis, postgres): namenodes on a database
 	$(MODULE) tests.faults.soak --minutes $(MINUTES) $(if $(TRIAL),--trial $(TRIAL))
 
-simulate: $(DEV) ## run the whole cluster in one process with simulated time, network and faults: SEEDS=1000, from FIRST=1 on, or SEED=17; TRIAL=group, orders, opens, locks, contents, views, late_changes, attributes, reads, ranges, failed_syncs, restores, members, power_cuts, sharing, snapshots or watchers; PLANT=NAME: plant a known fault
+simulate: $(DEV) ## run the whole cluster in one process with simulated time, network and faults: SEEDS=1000, from FIRST=1 on, or SEED=17; TRIAL=NAME: a trial from docs/testing.md; PLANT=NAME: plant a known fault
 	@$(MODULE) tests.simulation $(if $(SEED),--seed $(SEED),--seeds $(SEEDS) $(if $(FIRST),--first $(FIRST))) $(if $(TRIAL),--trial $(TRIAL)) $(if $(PLANT),--plant $(PLANT))
 
 lint: $(DEV) ## ruff on all code, and mypy --strict on the source
