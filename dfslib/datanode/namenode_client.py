@@ -214,6 +214,10 @@ class NamenodeClient:
         """
         return await self._read("GET", routes.layout(ino, version, path, span), LayoutBody)
 
+    async def check_reader(self, alias: bytes) -> None:
+        """Raise AccessDenied if the token of an export's reader has ended."""
+        await self._read("GET", f"{routes.CLUSTER_EXPORT_READER}?within={encode_name(alias)}", messages.HealthBody)
+
     async def locate(self, block: BlockId) -> LocateBody:
         """Return the URLs of the datanodes that hold a block, and its stripe. A lost block has neither.
 

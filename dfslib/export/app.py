@@ -88,14 +88,16 @@ async def ask(request: web.Request) -> web.StreamResponse:
     writes = _may(request, services, access_tokens.of_export(ino, user, writes=True), query)
     if not writes:
         _require(request, services, access_tokens.of_export(ino, user), query)
+    numbers, reader = routes.split_user(user)
+    await services.readers.require(reader)
     export = services.export(ino)
     if not writes:
         export = export._replace(changes=None)
     if routes.ASK not in query:
         what = access_tokens.of_export(ino, user, writes=writes)
-        with _locks(services, f"{ino} {user!r}", query) as locks:
+        with _locks(services, f"{ino} {numbers!r}", query) as locks:
             may_ask = partial(_may, request, services, what, query)
-            return await serve_websocket(request, services, export, _user(user), locks, may_ask)
+            return await serve_websocket(request, services, export, _user(numbers), locks, may_ask, reader)
     try:
         operation = wire.decode_operation(urlsafe_b64decode(query[routes.ASK]))
     except (ValueError, *UNDECODABLE) as error:
@@ -103,7 +105,7 @@ async def ask(request: web.Request) -> web.StreamResponse:
     if isinstance(operation, wire.Change) and request.method != "POST":
         raise InvalidArgument("operations that change files must use POST")
     named = query.get(routes.REQUEST, b"").decode("ascii", "replace")
-    found = await answer(services, export, wire.Ask(0, operation, named), Caller(_user(user)))
+    found = await answer(services, export, wire.Ask(0, operation, named), Caller(_user(numbers)))
     return web.Response(body=wire.encode(found), content_type="application/msgpack")
 
 
@@ -124,6 +126,8 @@ async def get_file(request: web.Request) -> web.StreamResponse:
     query = parse_query(request.rel_url.raw_query_string)
     user = query.get(routes.USER, b"")
     _require(request, services, access_tokens.of_exported(ino, path, user), query)
+    user, reader = routes.split_user(user)
+    await services.readers.require(reader)
     if routes.ARCHIVE in query:
         return await answer_archive(request, services.pool, services.export(ino), path, _user(user))
     file = await in_thread(services.pool, partial(services.export(ino).folder.open, path, _user(user)))

@@ -99,8 +99,9 @@ async def serve_websocket(
     user: User | None,
     locks: Locks | None,
     may_ask: Callable[[], bool],
+    reader: bytes,
 ) -> web.StreamResponse:
-    """Serve operations until the client disconnects, sends an invalid frame, or its token expires.
+    """Serve operations until the client disconnects, sends an invalid frame, or its token or that of `reader` ends.
 
     After expiry the client reconnects with a new token, if the namenode still issues one.
     """
@@ -120,8 +121,12 @@ async def serve_websocket(
         finally:
             free.release()  # only after sending, or responses to a client that does not read would pile up
 
+    async def close_when_revoked() -> None:
+        await services.readers.until_ended(reader)
+        await socket.close(code=WSCloseCode.POLICY_VIOLATION)
+
     async with asyncio.TaskGroup() as tasks:
-        outbox = _Outbox(socket, services.watches, tasks)
+        outbox, closing = _Outbox(socket, services.watches, tasks), tasks.create_task(close_when_revoked())
         with services.watches.listening(outbox.listener):
             caller = Caller(user, locks, partial(services.watches.watch, listener=outbox.listener))
             while (frame := await socket.receive()).type is WSMsgType.BINARY and may_ask():
@@ -141,6 +146,7 @@ async def serve_websocket(
                         await free.acquire()
                         tasks.create_task(reply(ask))
                 await outbox.send(known)
+        closing.cancel()
     return socket
 
 

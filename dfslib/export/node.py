@@ -24,6 +24,7 @@ from dfslib.export.changes import Changes
 from dfslib.export.deduplication import Deduplicator
 from dfslib.export.folder import Folder
 from dfslib.export.locks import Clients
+from dfslib.export.readers import Readers
 from dfslib.export.reading import FileReader
 from dfslib.export.registration import Registration
 from dfslib.export.services import Export, Services, Uploads
@@ -243,6 +244,7 @@ class ExportNode:
             yield Services(
                 exports,
                 trust,
+                Readers(namenode.check_reader, clock.monotonic_s),
                 disk,
                 pool,
                 deduplicator,

@@ -15,6 +15,7 @@ from dfslib.export.changes import Changes
 from dfslib.export.deduplication import Deduplicator
 from dfslib.export.folder import Folder
 from dfslib.export.locks import Clients
+from dfslib.export.readers import Readers
 from dfslib.export.reading import FileReader
 from dfslib.export.watches import Watches
 from dfslib.model import User
@@ -56,6 +57,7 @@ class Uploads:
 class Services:
     exports: Sequence[Export]
     trust: Trust
+    readers: Readers
     disk: Disk
     pool: ThreadPoolExecutor
     """Runs blocking disk I/O."""

@@ -49,7 +49,7 @@ def of_part(part: str) -> Scope:
 def of_batch(within: bytes = b"") -> Scope:
     """Return the access token scope for reading many files in one request.
 
-    `within` is the reader's alias (namenode/http/files/aliases.py).
+    `within` is the reader's alias (namenode/access/aliases.py).
     """
     return b"batch" + within
 
@@ -57,7 +57,7 @@ def of_batch(within: bytes = b"") -> Scope:
 def of_tree(path: bytes, within: bytes = b"") -> Scope:
     """Return the access token scope for reading the directory tree at the absolute `path`.
 
-    `within` is the reader's alias (namenode/http/files/aliases.py).
+    `within` is the reader's alias (namenode/access/aliases.py).
     """
     return b"tree" + path + (b"\0" + within if within else b"")
 

@@ -64,6 +64,7 @@ CLUSTER_HEARTBEAT: Final = "/cluster/heartbeat"
 CLUSTER_REPORT: Final = "/cluster/report"
 CLUSTER_GATEWAY: Final = "/cluster/gateway"
 CLUSTER_EXPORT: Final = "/cluster/export"
+CLUSTER_EXPORT_READER: Final = "/cluster/export/reader"
 """Receives the heartbeats of exporters."""
 CLUSTER_EXPORT_LINE: Final = "/cluster/export/line"
 """Accepts the connections of a relayed exporter (exporters.py)."""
@@ -271,6 +272,17 @@ def found_at_in(query: str) -> str:
     """Return the encoded path in the raw query of a `file` URL, or ""."""
     found = _FOUND_AT.search(query)
     return found[1] if found else ""
+
+
+def with_reader(user: bytes, alias: bytes) -> bytes:
+    """Return the `user` of an export's URL that is given to a client. The exporter checks the client's `alias`."""
+    return user + b"@" + alias if alias else user
+
+
+def split_user(user: bytes) -> tuple[bytes, bytes]:
+    """Undo `with_reader`."""
+    numbers, _, alias = user.partition(b"@")
+    return numbers, alias
 
 
 def export(ino: InodeId, user: bytes = b"", asked: bytes = b"", request: str = "") -> str:

@@ -3,9 +3,12 @@
 from __future__ import annotations
 
 import asyncio
+import re
 from pathlib import Path
 
+import aiohttp
 import pytest
+import requests
 from yarl import URL
 
 from dfslib.client.namenode import HttpNameNode
@@ -103,6 +106,37 @@ def test_a_mount_changes_what_its_token_lets_it(make_cluster: MakeCluster, right
     with administering(cluster) as keeper:
         assert asyncio.run(ask(keeper.create_token(rights=rights).token)) == answer
     assert (exporter.root / "new").exists() == (rights == "rw")
+    exporter.stop()
+
+
+def test_signed_urls_and_connections_end_with_their_token(make_cluster: MakeCluster) -> None:
+    cluster = make_cluster(0)
+    exporter = Exporter(cluster, "/x:rw")
+    (exporter.root / "file").write_text("file")
+    exporter.start()
+
+    async def revoke_while_connected() -> None:
+        mount = Client(cluster.url, token.token)
+        await mount.connect()
+        found = await mount(session.GetExport((await mount.attributes(session.Lookup(ROOT, b"x"))).attr.ino))
+        async with mount.http.ws_connect(URL(found.url, encoded=True)) as socket:
+            keeper.revoke_token(token.id)
+            assert (await socket.receive(DEADLINE_S)).type is aiohttp.WSMsgType.CLOSE
+        with pytest.raises(aiohttp.WSServerHandshakeError, match="403"):
+            await mount.http.ws_connect(URL(found.url, encoded=True))
+        await mount.close()
+
+    with administering(cluster) as keeper:
+        token = keeper.create_token()
+        urls = [
+            call(cluster.url, "GET", path, Authorization=f"Bearer {token.token}").headers["location"]
+            for path in ("/fs/x/file", "/fs/x?archive=tar")
+        ]
+        assert [requests.get(url, timeout=DEADLINE_S).status_code for url in urls] == [200, 200]
+        asyncio.run(revoke_while_connected())
+        urls += [re.sub("user=[^&]*", "", url) for url in urls]
+        assert [requests.get(url, timeout=DEADLINE_S).status_code for url in urls] == [403] * 4
+        assert keeper.read_text("/x/file") == "file"
     exporter.stop()
 
 

@@ -139,7 +139,7 @@ def test_nothing_is_passed_on_without_a_pass_for_it(cluster: Cluster, exporter: 
     address, _, shown = url.partition("?")
     folder = address.removesuffix("/a/long")
     others = (f"{cluster.url}exports/{ino}/a/long?{shown}" for ino in ("1", "x", "9" * 30))
-    for other in (address, f"{folder}/huge?{shown}", f"{folder}?{shown}", f"{url}&user=1,1", *others):
+    for other in (address, f"{folder}/huge?{shown}", f"{folder}?{shown}", url.replace("user=", "user=1,1"), *others):
         refused = get(other)
         assert (refused.status_code, "by its path" in refused.text) == (403, True), other
     assert requests.put(url, b"mine", timeout=DEADLINE_S).status_code == 405

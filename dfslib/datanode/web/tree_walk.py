@@ -38,7 +38,7 @@ class Found(NamedTuple):
 
 class TreeWalk:
     def __init__(self, namenode: NamenodeClient, root: bytes, within: bytes) -> None:
-        """Prepare to walk a tree. `within` names the reader (namenode/http/files/aliases.py)."""
+        """Prepare to walk a tree. `within` names the reader (namenode/access/aliases.py)."""
         self._namenode = namenode
         self._root = root
         self._within = within

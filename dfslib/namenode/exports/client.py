@@ -12,6 +12,7 @@ from yarl import URL
 
 from dfslib.errors import DfsError, ExporterAway, InvalidArgument, Stale
 from dfslib.model import Attr, Entry, InodeId
+from dfslib.namenode.access.aliases import alias_of
 from dfslib.namenode.exports.exporters import Exporter, Exporters
 from dfslib.namenode.exports.shares import TUNNEL_WAIT_S, TunnelShares
 from dfslib.namenode.membership.trust import Trust
@@ -106,12 +107,12 @@ class ExportedFiles:
         if place is None:
             raise InvalidArgument("the directory is not an export")
         exporter = self._require(place)
-        return exporter.public_url + self._trust.export(place.exporter, directory, who.numbers, writes=who.may_write)
+        return exporter.public_url + self._trust.export(place.exporter, directory, _user(who), writes=who.may_write)
 
     def location(self, place: ExportPath, who: Principal) -> str:
         """Return a signed URL for reading an exported file. A URL without a host refers to the namenode."""
         exporter = self._require(place)
-        return exporter.public_url + self._trust.exported(place.exporter, place.export, place.path, who.numbers)
+        return exporter.public_url + self._trust.exported(place.exporter, place.export, place.path, _user(who))
 
     def archive(self, place: ExportPath, who: Principal) -> str:
         """Return a signed URL for an exported directory's tar archive. A URL without a host refers to the namenode."""
@@ -242,3 +243,7 @@ async def _pieces(response: aiohttp.ClientResponse) -> AsyncIterator[bytes]:
                 yield piece
         except aiohttp.ClientPayloadError as error:  # the exporter aborts a response that would mix two versions
             raise Stale("the file changed during the read, or its exporter went offline: try again") from error
+
+
+def _user(who: Principal) -> bytes:
+    return routes.with_reader(who.numbers, alias_of(who))

@@ -12,6 +12,8 @@ from aiohttp import web
 
 from dfslib.errors import Exists, Exported
 from dfslib.model import InodeId, ServerKind
+from dfslib.namenode.access.aliases import named_by
+from dfslib.namenode.access.clients import Clients
 from dfslib.namenode.cluster import Cluster
 from dfslib.namenode.exports.exporters import Exporter, Exporters
 from dfslib.namenode.exports.tunnels import Tunnels
@@ -34,6 +36,7 @@ from dfslib.server_urls import server_url
 from dfslib.transfer.answers import answer_json
 from dfslib.wire import messages, routes
 from dfslib.wire.exporters import ExporterAnswer, ExporterRequest
+from dfslib.wire.params import Params
 from dfslib.wire.versions import require_protocol
 
 log = logging.getLogger("dfs.exports")
@@ -197,3 +200,13 @@ def _enter(
 
 def _check_version(peer: messages.Introduction, _: Signed | None) -> None:
     require_protocol("exporter", peer.protocol, peer.version)
+
+
+def reader_route(trust: Trust, clients: Clients) -> web.RouteDef:
+    """Return the route at which exporters check the reader that a signed URL names."""
+
+    async def check(signed: SignedRequest) -> web.Response:
+        clients.reader(named_by(Params(signed.request.rel_url.raw_query_string, {"within"}).required("within")))
+        return answer_json(messages.HealthBody("ok"))
+
+    return web.get(routes.CLUSTER_EXPORT_READER, signed_handler(trust, check, kind=ServerKind.EXPORTER))

@@ -20,7 +20,7 @@ from dfslib.namenode.group.app import NamenodeRoutes
 from dfslib.namenode.health.activity import EVERY_S as ACTIVITY_EVERY_S
 from dfslib.namenode.health.activity import Activity
 from dfslib.namenode.http.cluster import ClusterRoutes
-from dfslib.namenode.http.exporters import ExporterRoutes
+from dfslib.namenode.http.exporters import ExporterRoutes, reader_route
 from dfslib.namenode.http.metrics import Metrics
 from dfslib.namenode.http.upgrade import UpgradeRoutes
 from dfslib.namenode.membership.acceptance import Acceptance
@@ -141,6 +141,7 @@ class ControlPlane:
             *self.exporters.routes(),
             *GatewayRoutes(trust, acceptance, recovery.cluster, wall_ns).routes(),
             *backups.routes(),
+            reader_route(trust, clients),
             *EventRoutes(durability.feed, engine, recovery.cluster, clients).routes(),
             *TokenRoutes(engine, clients, recovery.cluster, self.setup, wall_ns, context.ports.chance).routes(),
         ]

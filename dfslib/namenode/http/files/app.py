@@ -13,11 +13,11 @@ from aiohttp import web
 from dfslib.errors import InvalidArgument, NotADirectory, NotEnoughDatanodes
 from dfslib.model import Attr, FileType, format_etag
 from dfslib.namenode.access.admission import payer_of, principal_of
+from dfslib.namenode.access.aliases import alias_of, relative_to
 from dfslib.namenode.access.limits import Limits
 from dfslib.namenode.access.permissions import READ, require
 from dfslib.namenode.content.redirect import Popularity, Readers, choose_source, read_start
 from dfslib.namenode.exports.client import ExportedFiles
-from dfslib.namenode.http.files.aliases import alias_of, relative_to
 from dfslib.namenode.http.files.changes import ChangeRoutes
 from dfslib.namenode.http.files.deferred import DeferredFiles
 from dfslib.namenode.http.files.listing import answer_entries, answer_page

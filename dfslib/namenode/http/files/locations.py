@@ -15,13 +15,13 @@ from aiohttp import web
 
 from dfslib.errors import InvalidArgument, IsADirectory, NotADirectory, NotEnoughDatanodes, NotFound, Stale, Unavailable
 from dfslib.model import FILE_SIZE_MAX, Attr, BlockId, Entry, Extent, FileType, InodeId, is_in_snapshot, parse_block
+from dfslib.namenode.access.aliases import in_tree, named_by
 from dfslib.namenode.access.bounds import require_within
 from dfslib.namenode.access.clients import Clients
 from dfslib.namenode.access.permissions import READ, require
 from dfslib.namenode.access.views import ReadView
 from dfslib.namenode.blocks.deferral import Deferral
 from dfslib.namenode.health.status import ClusterStatus
-from dfslib.namenode.http.files.aliases import in_tree, named_by
 from dfslib.namenode.membership.registry import Registry
 from dfslib.namenode.membership.signed_requests import SignedRequest, signed_handler
 from dfslib.namenode.membership.trust import Trust
