@@ -36,6 +36,11 @@ class _Stored(msgspec.Struct, frozen=True):
     size: int
     mtime_ns: int
     s3: Description
+    btime_ns: int = 0
+    """Tells the inode from a copy in another cluster that has the same number and version. 0 if it was not recorded."""
+
+    def is_of(self, attr: Attr) -> bool:
+        return (self.ino, self.version) == (attr.ino, attr.version) and self.btime_ns in (0, attr.btime_ns)
 
 
 _decode: Final = msgspec.json.Decoder(_Stored).decode
@@ -69,7 +74,7 @@ def describe(txn: ReadTxn, attr: Attr) -> Description:
         stored = None if data is None else _decode(data)
     except UNDECODABLE:
         stored = None
-    if stored is not None and (attr.is_dir or (stored.ino, stored.version) == (attr.ino, attr.version)):
+    if stored is not None and (attr.is_dir or stored.is_of(attr)):
         return stored.s3
     if stored is not None and (stored.size, stored.mtime_ns) == (attr.size, attr.mtime_ns):
         return Description(derived_etag(attr), headers=stored.s3.headers, tags=stored.s3.tags)
@@ -78,7 +83,7 @@ def describe(txn: ReadTxn, attr: Attr) -> Description:
 
 def encode_description(attr: Attr, description: Description) -> bytes:
     """Return the value of the attribute OBJECT for this version of an inode."""
-    return msgspec.json.encode(_Stored(attr.ino, attr.version, attr.size, attr.mtime_ns, description))
+    return msgspec.json.encode(_Stored(attr.ino, attr.version, attr.size, attr.mtime_ns, description, attr.btime_ns))
 
 
 def find_parts(txn: ReadTxn, attr: Attr, description: Description) -> PartList | None:

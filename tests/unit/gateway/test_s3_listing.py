@@ -12,15 +12,18 @@ from aiohttp.test_utils import make_mocked_request
 from defusedxml.ElementTree import fromstring
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
+from msgspec.structs import replace
 
 from dfslib.errors import Exists, NotADirectory
 from dfslib.gateway.s3.listing import list_objects, list_versions
 from dfslib.gateway.s3.request import Request
 from dfslib.namenode.metadata.engine import Txn
 from dfslib.namenode.namespace.create import make_root
+from dfslib.namenode.namespace.keys import xattr
 from dfslib.namenode.objects import changes, listing
 from dfslib.namenode.objects.contents import Content
-from dfslib.namenode.objects.descriptions import EMPTY_ETAG
+from dfslib.namenode.objects.descriptions import EMPTY_ETAG, OBJECT, describe, encode_description
+from dfslib.namenode.objects.places import locate
 from dfslib.namenode.store.write_buffer import WriteBuffer
 from dfslib.wire.objects import UNCONDITIONAL, Description, ListKeys, Name
 from tests.interleaving import memory_engine
@@ -113,3 +116,12 @@ def test_a_page_may_end_with_a_name_that_is_not_text() -> None:
     first = page_of(txn, list_objects, {"max-keys": 2})
     rest = page_of(txn, list_objects, {"marker": first.findtext("{*}NextMarker")})
     assert sorted(key.decode() for key in keys_in(first) + keys_in(rest)) == ["bé", "b\ufffd", "b\ufffd", "c"]
+
+
+def test_a_copied_description_gives_no_etag_to_other_content_with_the_same_inode_number() -> None:
+    txn, _ = bucket_with([b"key"], [])
+    attr = locate(txn, Name("bucket", b"key")).attr
+    for btime_ns, is_trusted in ((attr.btime_ns, True), (attr.btime_ns + 1, False)):
+        value = encode_description(replace(attr, btime_ns=btime_ns), Description("a" * 32))
+        txn.put(xattr(attr.ino, OBJECT), value)
+        assert (describe(txn, attr).etag == "a" * 32) == is_trusted
