@@ -172,7 +172,8 @@ def test_bad_requests_change_nothing(cluster: Cluster, make_plugin: Callable[[st
     plugin = make_plugin(cluster.url)
     for name, options in (
         ("", {}), ("a/b", {}), ("..", {}), ("v", {"subdir": "relative"}), ("v", {"subdir": "/a/../b"}),
-        ("v", {"size": "1"}), ("v", {"token_file": "relative"}), ("v", {"token_file": "/a,allow_other"}),
+        ("v", {"color": "red"}), ("v", {"size": "lots"}),
+        ("v", {"token_file": "relative"}), ("v", {"token_file": "/a,allow_other"}),
     ):  # fmt: skip
         assert plugin("VolumeDriver.Create", Name=name, Opts=options)["Err"]
     assert plugin("VolumeDriver.Create", Name=5)["Err"]
