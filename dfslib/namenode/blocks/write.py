@@ -232,7 +232,7 @@ class BlockWriter:
         delivery = Delivery(block, targets, origins, self._timeouts(copies), home=targets[0].node)
         # Datanodes refuse an announced size that does not fit yet.
         fan = FanOut(self._client, delivery, None if short else size)
-        return OutgoingBlock(self, fan, delivery, targets, copies, short or BLOCK_SIZE)
+        return OutgoingBlock(self, fan, delivery, targets, copies, short)
 
     async def complete_open(
         self, result: FanOutResult, delivery: Delivery, targets: list[Recipient], copies: int
@@ -431,13 +431,20 @@ class BlockWriter:
 
 
 class OutgoingBlock:
-    """A block that is being streamed to datanodes. End it with `finish`, at `size_max` at the latest, or `abort`."""
+    """A block that is being streamed to datanodes. End it with `finish` or `abort`."""
 
     def __init__(
-        self, writer: BlockWriter, fan: FanOut, delivery: Delivery, targets: list[Recipient], copies: int, size_max: int
+        self,
+        writer: BlockWriter,
+        fan: FanOut,
+        delivery: Delivery,
+        targets: list[Recipient],
+        copies: int,
+        short_size: int | None,
     ) -> None:
         self.block = fan.block
-        self.size_max = size_max
+        self.short_size = short_size
+        """The size at which it must end, if there is no space for a whole block yet."""
         self._writer = writer
         self._fan = fan
         self._delivery = delivery

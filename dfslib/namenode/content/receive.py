@@ -115,11 +115,11 @@ class _Upload:
         while chunk:
             if self._open is None:
                 self._open = await self._next_block()
-            space = self._open.size_max - self._open.size
+            space = (self._open.short_size or BLOCK_SIZE) - self._open.size
             part, chunk = (chunk, b"") if len(chunk) <= space else (chunk[:space], chunk[space:])
             await self._open.send(part)
             self._received += len(part)
-            if self._open.size == self._open.size_max:
+            if len(part) == space:
                 await self._end_block()
 
     async def finish(self) -> ReceivedBody:
