@@ -25,6 +25,7 @@ from tests.cluster.real_cluster import ROOT, wait_until
 from tests.deadline import DEADLINE_S
 from tests.fixtures.old_builds import OldSession, check_out_or_skip
 from tests.fixtures.stored import RECIPES, unpacked
+from tests.interleaving import chance
 
 PAUSE = ROOT / "tests" / "fixtures" / "pause_in_migration.py"
 AFTER = b"the first write after the migration"
@@ -119,9 +120,13 @@ def start_and_pause(cluster, step):
     return next(namenode for namenode in cluster.namenodes if stands_still(namenode.pid))
 
 
-def every_step(name, tmp_path):
+SHARES = 4
+"""A step takes up to 30 s, mostly waiting, so the longest tests divide their steps into this many shares."""
+
+
+def every_step(name, tmp_path, first=0, stride=1):
     """Yield a fresh cluster with each step number, up to the step at which the first datanode has joined."""
-    for step in count():
+    for step in count(first, stride):
         folder = tmp_path / str(step)
         folder.mkdir()
         with unpacked(name, "killed", folder) as cluster:
@@ -133,8 +138,9 @@ def every_step(name, tmp_path):
 
 
 @pytest.mark.parametrize("name", ["format1", "format6"])
-def test_a_crash_at_any_step_loses_nothing(name, tmp_path):
-    with contextlib.closing(every_step(name, tmp_path)) as steps:
+@pytest.mark.parametrize("share", range(SHARES))
+def test_a_crash_at_any_step_loses_nothing(name, share, tmp_path):
+    with contextlib.closing(every_step(name, tmp_path, share, SHARES)) as steps:
         for cluster, step in steps:
             start_and_pause(cluster, step)
             cluster.kill()
@@ -203,7 +209,8 @@ def test_a_namenode_that_waits_for_its_cluster_can_be_downgraded(name, ending, t
 
 
 def test_the_next_leader_finishes_the_migration_of_a_group(tmp_path):
-    with contextlib.closing(every_step("level1-raft", tmp_path)) as steps:
+    """Stored groups have fixed ports and cannot run in parallel, so the seed chooses one share of the steps."""
+    with contextlib.closing(every_step("level1-raft", tmp_path, chance().randrange(SHARES), SHARES)) as steps:
         for cluster, step in steps:
             leader = start_and_pause(cluster, step)
             leader.kill()
