@@ -2,15 +2,18 @@
 
 import asyncio
 import json
+import os
 import re
 import socket
 import sys
 from pathlib import Path
 from urllib.parse import urlsplit
 
+import boto3
 import pytest
 import requests
 from aiohttp import web
+from botocore.config import Config
 
 from dfslib.client.async_namenode import AsyncNameNode
 from dfslib.datanode.node import DataNode
@@ -22,6 +25,7 @@ from dfslib.wire import routes
 from http_client import HttpNameNode
 from tests.cluster.real_cluster import ROOT, free_ports, wait_until
 from tests.cluster.stranger import Stranger
+from tests.cluster.webdav_gateway import Dav
 from tests.deadline import DEADLINE_S
 from tests.mount.real_mount import Mount
 from tests.swarm import documents, engine
@@ -266,7 +270,7 @@ def test_the_pipe_of_compose_1_gives_the_same_volumes(cluster, tmp_path):
         with HttpNameNode(old.url) as dfs:
             assert dfs.cat("/kept") == b"content"
         volumes = engine.client().volumes.list(filters={"name": f"{old.name}_"})
-        assert {volume.name for volume in volumes} == {f"{old.name}_name", f"{old.name}_data"}
+        assert {volume.name for volume in volumes} == {f"{old.name}_{one}" for one in ("name", "data", "s3")}
     finally:
         old.remove(volumes=True)
 
@@ -281,6 +285,25 @@ def test_an_export_joins_as_an_overlay(deploy, with_engine, tmp_path):
     stack = deploy(ROOT / "deploy/export.yml", **{f"EXPORT_{name}": str(value) for name, value in export.items()})
     with HttpNameNode(stack.url, 2 * DEADLINE_S) as dfs:
         wait_until(lambda: any(one.state != "away" for one in dfs.status().exports), "it is exported", pause_s=0.5)
+
+
+def test_the_gateways_serve_the_same_files(deploy, with_engine):
+    without_mesh = {"WEBDAV_PORT_MODE": "host", "WEBDAV_ENDPOINT_MODE": "dnsrr"} if _OVERLAYS else {}
+    stack = deploy(ROOT / "deploy/webdav.yml", WEBDAV_PORT=str(free_ports(1)[0]), **without_mesh)
+    stack.wait_settled()
+    data, urls = os.urandom(20 << 20), {port: f"http://127.0.0.1:{to}" for port, to in published_ports(stack).items()}
+    with HttpNameNode(stack.url) as dfs:
+        key, dav = dfs.create_s3_key(), Dav(urls[8192], "/buckets/shared", dfs.create_token().token)
+        s3 = boto3.client(
+            "s3", "us-east-1", endpoint_url=urls[8191], aws_access_key_id=key.access_key,
+            aws_secret_access_key=key.secret_key, config=Config(proxies={}),
+        )  # fmt: skip
+        s3.create_bucket(Bucket="shared")
+        s3.put_object(Bucket="shared", Key="by-s3", Body=data)
+        assert dav.get("by-s3") == dfs.cat("/buckets/shared/by-s3") == data
+        dav.put("by-webdav", data[::-1])
+        assert s3.get_object(Bucket="shared", Key="by-webdav")["Body"].read() == data[::-1]
+    assert Dav(urls[8192]).status("GET", "buckets/shared/by-s3") == 401
 
 
 def test_the_redis_overlay_is_closed_and_works(deploy, with_engine, redis_image):

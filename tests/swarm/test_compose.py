@@ -15,8 +15,8 @@ from tests.cluster.stranger import Stranger
 from tests.swarm import documents, engine
 from tests.swarm.compose import OVERLAYS, Project, files, project, settings
 
-_ADDED_BYTES_MAX = 80 << 20
-"""What the image may be larger than its base: the locked packages and the project."""
+_ADDED_BYTES_MAX = 105 << 20
+"""What the image may be larger than its base: the locked packages and the project take 95 MiB."""
 _COMPOSE = {"docker compose": "docker-compose"}
 """Whichever version of Compose is first in PATH."""
 
