@@ -120,7 +120,7 @@ def start_and_pause(cluster, step):
     return next(namenode for namenode in cluster.namenodes if stands_still(namenode.pid))
 
 
-SHARES = 4
+SHARES = 6
 """A step takes up to 30 s, mostly waiting, so the longest tests divide their steps into this many shares."""
 
 
