@@ -67,7 +67,7 @@ test-python: ## run the tests of tasks and connections with the image's Python, 
 	test -x "$(OTHER_PYTHON)/bin/python" || micromamba create -q -y -p "$(OTHER_PYTHON)" --override-channels -c conda-forge python=$(PYTHON_VERSION)
 	$(MAKE) test PYTHON="$(OTHER_PYTHON)/bin/python" VENV=build/venv-$(PYTHON_VERSION) TESTS="$(TESTS)"
 
-test-lowest: TESTS = $(addprefix tests/unit/,runtime transfer client cli namenode/group) tests/contract/test_database_log.py $(addprefix tests/cluster/,test_group.py test_tls.py test_filesystem_spec.py test_relayed_exports.py) tests/mount/test_command.py
+test-lowest: TESTS = $(addprefix tests/unit/,runtime transfer client cli gateway namenode/group) tests/contract/test_database_log.py $(addprefix tests/cluster/,test_group.py test_tls.py test_filesystem_spec.py test_relayed_exports.py) tests/mount/test_command.py
 test-lowest: $(LOWEST)/.installed ## test the code that uses libraries with the lowest version of each that pyproject.toml allows
 	@# The warning is about the test classes of an old fsspec.
 	$(LOWEST)/bin/python -m pytest -W 'ignore:Class-scoped fixture' $(PARALLEL) $(TESTS)
@@ -156,7 +156,7 @@ $(LOWEST)/.installed: pyproject.toml tests/lowest_versions.py
 	$(PYTHON) -m venv --clear $(LOWEST)
 	$(LOWEST)/bin/python tests/lowest_versions.py > $(LOWEST)/constraints.txt
 	$(LOWEST)/bin/python -m pip install -q --disable-pip-version-check --use-pep517 -c $(LOWEST)/constraints.txt -e '.[all]' \
-		mfusepy 'pytest<9.2' pytest-xdist hypothesis pandas pyarrow 'dask[dataframe]'
+		mfusepy 'pytest<9.2' 'pytest-xdist<3.9' boto3 hypothesis pandas pyarrow 'dask[dataframe]'
 	@touch $@
 
 $(DEV): requirements/dev.lock $(RUNTIME)
