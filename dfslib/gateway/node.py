@@ -19,8 +19,8 @@ from dfslib.datanode.store.key_ring import KeyRing
 from dfslib.datanode.store.volume import Volume
 from dfslib.datanode.trust import Trust
 from dfslib.gateway.admission import Admission
-from dfslib.gateway.batches import Deletes, Lookups
 from dfslib.gateway.downloads import Downloads
+from dfslib.gateway.lookups import Lookups
 from dfslib.gateway.namenode import TIMEOUT_S, Listener, Namenode
 from dfslib.gateway.uploads import Uploads
 from dfslib.model import ServerKind
@@ -46,7 +46,6 @@ class Cluster(NamedTuple):
 
     namenode: Namenode
     lookups: Lookups
-    deletes: Deletes
     uploads: Uploads
     downloads: Downloads
 
@@ -136,8 +135,7 @@ class GatewayNode:
             stack.push_async_callback(uploads.close)
             tasks.spawn(_tick(local), "local datanodes")
             downloads = Downloads(namenode, local, datanodes)
-            lookups, deletes = Lookups(namenode, tasks), Deletes(namenode, tasks)
-            self._handle = self.handler(Cluster(namenode, lookups, deletes, uploads, downloads))
+            self._handle = self.handler(Cluster(namenode, Lookups(namenode, tasks), uploads, downloads))
             yield
 
 

@@ -23,8 +23,6 @@ PARTS_MAX: Final = 10_000
 PART_BYTES_MAX: Final = 5 << 30
 NONCE_BYTES: Final = 16
 FINDS_MAX: Final = 64
-DELETES_MAX: Final = 32
-"""They share a transaction, which must stay short."""
 
 Offset = Annotated[int, msgspec.Meta(ge=0, le=FILE_SIZE_MAX)]
 PartNumber = Annotated[int, msgspec.Meta(ge=1, le=PARTS_MAX)]
@@ -307,15 +305,6 @@ class Delete(msgspec.Struct, frozen=True, array_like=True, tag=24):
     condition: Condition = UNCONDITIONAL
 
 
-class DeleteMany(msgspec.Struct, frozen=True, array_like=True, tag=18):
-    """The `Delete` calls of one caller that arrived together. Returns a `Verdict` on whether all were applied.
-
-    Otherwise none was, and each must be made alone.
-    """
-
-    calls: Annotated[list[Delete], msgspec.Meta(min_length=1, max_length=DELETES_MAX)]
-
-
 class SetTags(msgspec.Struct, frozen=True, array_like=True, tag=25):
     """Returns `Written`."""
 
@@ -370,7 +359,7 @@ Change = (
     CreateBucket | DeleteBucket | SetCors | Put | Delete | SetTags | BeginMultipart | PutPart | BeginStaging | Stage
     | Abort
 )  # fmt: skip
-Call = Check | Read | Change | FindMany | DeleteMany
+Call = Check | Read | Change | FindMany
 
 
 # Results. Their tags continue those of answers.py.

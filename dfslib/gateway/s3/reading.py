@@ -39,7 +39,7 @@ async def _get(cluster: Cluster, request: Request) -> web.StreamResponse:
     is_head, (first, last) = request.http.method == "HEAD", asked or (0, None)
     start = 0 if first is None else min(first, FILE_SIZE_MAX)
     end = 0 if is_head or number or first is None else FILE_SIZE_MAX if last is None else min(last + 1, FILE_SIZE_MAX)
-    found = await cluster.lookups.call(request.caller, Find(request.name, start, end, bool(number)))
+    found = await cluster.lookups.find(request.caller, Find(request.name, start, end, bool(number)))
     headers = _headers(request, found)
     if not is_modified(request.headers, found):
         kept = ("ETag", "Last-Modified", "cache-control", "expires")

@@ -132,7 +132,9 @@ def _is_replaced(request: Request, what: str) -> bool:
 
 
 async def delete_object(cluster: Cluster, request: Request) -> web.Response:
-    await cluster.deletes.call(request.caller, wire.Delete(request.name, metadata.write_condition(request.headers)))
+    await cluster.namenode.call(
+        request.caller, wire.Delete(request.name, metadata.write_condition(request.headers)), Written
+    )
     return web.Response(status=204)
 
 
@@ -174,7 +176,7 @@ async def _delete_listed(cluster: Cluster, request: Request, listed: Element) ->
     if listed.findtext("Size") or listed.findtext("LastModifiedTime"):
         raise not_implemented("conditions on the size or time of an object")
     condition = wire.Condition(metadata.parse_etags(listed.findtext("ETag", "")[:100]))
-    await cluster.deletes.call(request.caller, wire.Delete(Name(request.name.bucket, key), condition))
+    await cluster.namenode.call(request.caller, wire.Delete(Name(request.name.bucket, key), condition), Written)
 
 
 async def put_tagging(cluster: Cluster, request: Request) -> web.Response:

@@ -46,7 +46,7 @@ async def _get(cluster: Cluster, request: Request) -> web.StreamResponse:
         return await _list(cluster, request)
     is_whole = request.http.method == "GET" and "Range" not in request.headers
     try:
-        found = await cluster.lookups.call(request.caller, Find(request.name, 0, FILE_SIZE_MAX if is_whole else 0))
+        found = await cluster.lookups.find(request.caller, Find(request.name, 0, FILE_SIZE_MAX if is_whole else 0))
     except (NotFound, AccessDenied):
         described = await cluster.namenode.call(request.caller, wire.Describe(request.name), wire.Described)
         if described.resource.type is not FileType.DIRECTORY:

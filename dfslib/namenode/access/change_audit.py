@@ -14,7 +14,7 @@ from dfslib.model import Attr, Entry, FileType, InodeId
 from dfslib.namenode.access.known_names import KnownNames
 from dfslib.namenode.metadata.engine import ReadTxn, Txn
 from dfslib.namenode.namespace.tokens import find_token
-from dfslib.namenode.objects.changes import ObjectOperation, Together
+from dfslib.namenode.objects.changes import ObjectOperation
 from dfslib.namenode.operations import attributes, contents, erasure, names, projects, snapshots, uploads
 from dfslib.namenode.operations.context import Context
 from dfslib.namenode.operations.mount_requests import Follow
@@ -63,8 +63,6 @@ class ChangeAudit:
         if isinstance(operation, Follow):  # a path is valid only at the time of its operation in the batch
             steps = [one._replace(operation=self._wrapped(txn, one.operation, actor, lines)) for one in operation.steps]
             return replace(operation, steps=steps)
-        if isinstance(operation, Together):
-            return Together([self._wrapped(txn, one, actor, lines) for one in operation.operations])
         return _Recorded(operation, txn, self._names, actor, lines)
 
 

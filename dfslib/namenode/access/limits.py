@@ -53,10 +53,6 @@ class Limits:
         self._refused = refused
         self._lines = Rate(1 / _LOG_EVERY_S, monotonic, burst_s=0.0)
 
-    @property
-    def limits_requests(self) -> bool:
-        return bool(self._requests.most)
-
     def ask(self, payer: str) -> float:
         """Charge one request, and return the seconds that it must wait if positive. Raises LimitReached."""
         wait_s = self._requests.take(payer, 1, _WAIT_MAX_S)

@@ -10,7 +10,7 @@ from contextlib import suppress
 from functools import partial
 from typing import Final, cast
 
-from dfslib.errors import DfsError, InputOutput, NotFound, Unavailable
+from dfslib.errors import DfsError, NotFound
 from dfslib.namenode.access.clients import require_writing
 from dfslib.namenode.access.limits import Limits
 from dfslib.namenode.gateways.callers import Callers
@@ -65,8 +65,6 @@ class GatewayCalls:
             return self._callers.check(caller, call)
         if isinstance(call, wire.FindMany):
             return self._find_many(session, caller, call)
-        if isinstance(call, wire.DeleteMany):
-            return wire.Verdict(False) if self._limits.limits_requests else None  # each is charged when it comes alone
         self._limits.ask(self._callers.payer(caller) or session.name)
         if isinstance(call, Describe) and not self._paths.has_delegations:
             return self._webdav.describe(call, self._callers.principal(caller, call))
@@ -79,8 +77,6 @@ class GatewayCalls:
         call = request.call
         assert not isinstance(call, wire.Check | wire.FindMany)
         who = self._callers.principal(request.caller, call)
-        if isinstance(call, wire.DeleteMany):
-            return await self._delete_many(call, change_context(session, seq, None, who))
         if isinstance(call, DavCall):
             return await self._webdav.answer(session, seq, call, who)
         if isinstance(call, wire.Change | wire.Prepare):
@@ -119,18 +115,6 @@ class GatewayCalls:
                     break
                 results.append(found)
         return wire.FoundMany(results)
-
-    async def _delete_many(self, many: wire.DeleteMany, context: Context) -> wire.Verdict:
-        """Apply all deletes in one transaction, unless one is refused or may have to wait for a mount's changes."""
-        if self._paths.has_delegations and self._service.remembered(context) is None:
-            return wire.Verdict(False)
-        try:
-            await self._service.run(changes.Together([_operation(call, context.who) for call in many.calls]), context)
-        except (Unavailable, InputOutput):
-            raise
-        except DfsError:
-            return wire.Verdict(False)
-        return wire.Verdict(True)
 
     def _read(self, call: wire.Read, who: Principal) -> Result:
         query: Query[Result]

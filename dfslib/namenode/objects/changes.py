@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from contextlib import suppress
 from itertools import islice
-from typing import ClassVar, Final, cast
+from typing import ClassVar, Final
 
 from msgspec.structs import replace
 
@@ -57,20 +57,6 @@ class ObjectOperation(Operation, Confined, frozen=True):
 
     def paths(self, txn: ReadTxn) -> Sequence[Path]:
         return [path_of(txn, self.name)]
-
-
-class Together(Operation, Confined, frozen=True):
-    """Run several object operations, all or none."""
-
-    operations: Sequence[Operation]
-
-    def paths(self, txn: ReadTxn) -> Sequence[Path]:
-        return [path for one in self.operations for path in cast(Confined, one).paths(txn)]
-
-    def run(self, txn: Txn, now_ns: int) -> Done:
-        for operation in self.operations:
-            operation.run(txn, now_ns)
-        return Done(None)
 
 
 class CreateBucket(ObjectOperation, frozen=True):
