@@ -171,7 +171,7 @@ async def test_pipelined_downloads_are_answered_in_order(scene: Scene) -> None:
 
 @scenario(1)
 async def test_which_urls_carry_a_layout(scene: Scene) -> None:
-    longest = "/" + "/".join([quote("ä" * 127)] * 2)
+    longest = "/" + "/".join([quote("ä" * 126)] * 2)  # the reader's alias takes the other 6 bytes
     files = {"/largest": bytes(range(256)) * (FILE_BYTES_MAX // 256), longest: OLD}
     files |= {"/large": files["/largest"] + b"x", f"/longer{longest}": OLD}
     for path, data in files.items():
