@@ -111,8 +111,7 @@ class Clients:
             if key is None or share is None or not hmac.compare_digest(share.digest, key.digest):
                 raise AccessDenied(_NO_LINK)
             rights = Rights.WRITE if share.kind is ShareKind.UPLOAD else Rights.READ
-            maker = find_token(txn, share.token) if share.token else None
-            scope = ANYBODY if maker is None else maker
+            scope = _scope_of(txn, share.token)
             who = Principal(share.token, rights, scope.path, scope.user, link=share.id)
             self.share_of(txn, who)
             return who
@@ -128,13 +127,12 @@ class Clients:
         def find(txn: ReadTxn) -> Principal:
             if who.link:
                 share = self.share_of(txn, who)
-                maker = (share.token and find_token(txn, share.token)) or ANYBODY
-                return Principal(share.token, Rights.READ, share.path, maker.user, link=share.id)
+                return Principal(share.token, Rights.READ, share.path, _scope_of(txn, share.token).user, link=share.id)
             try:
                 self.require_valid(txn, who)
             except NoToken as error:  # a 401 would ask the client to log in to the datanode
                 raise AccessDenied(error.message) from None
-            scope = (who.token and find_token(txn, who.token)) or ANYBODY
+            scope = _scope_of(txn, who.token)
             return Principal(who.token, Rights.READ, scope.path, scope.user)
 
         return self._engine.read(find)
@@ -254,6 +252,12 @@ class Clients:
         """Run a query with the client's permissions."""
         user = context.who.user
         return query.read(txn if user is None else ReadView(txn, user, by_number=context.learned is not None))
+
+
+def _scope_of(txn: ReadTxn, token_id: str) -> TokenRecord | Principal:
+    """Return a token's record, for its path and user, or ANYBODY if there is none. Check its validity separately."""
+    found = find_token(txn, token_id) if token_id else None
+    return ANYBODY if found is None else found
 
 
 def _record_of(txn: ReadTxn, shown: str) -> TokenRecord | None:
