@@ -29,6 +29,7 @@ The sum is below the timeouts of clients.
 """
 _POLL_S: Final = 0.05
 _SHORT_BLOCK_BYTES: Final = 1 << 20
+"""The size of streamed blocks that depend on the space of snapshots, and so what a stalled upload can ask for."""
 _REPORTED_S: Final = 2.5
 """Heartbeats report the bytes that a stream has sent within this time."""
 

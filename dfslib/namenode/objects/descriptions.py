@@ -37,7 +37,7 @@ class _Stored(msgspec.Struct, frozen=True):
     mtime_ns: int
     s3: Description
     btime_ns: int = 0
-    """Tells the inode from a copy in another cluster that has the same number and version. 0 if it was not recorded."""
+    """The inode's birth time, or 0 if not recorded. A copy in another cluster may have the same number and version."""
 
     def is_of(self, attr: Attr) -> bool:
         return (self.ino, self.version) == (attr.ino, attr.version) and self.btime_ns in (0, attr.btime_ns)
