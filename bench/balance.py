@@ -21,7 +21,6 @@ from bench.blocks import COPIES, NODES, Loop, fill
 from dfslib.model import BLOCK_SIZE, REPLICATION_ALL, NodeId
 from dfslib.namenode.membership.orders import Orders
 from dfslib.namenode.membership.registry import Registry
-from dfslib.namenode.namespace.copies import wanted_copies
 from dfslib.namenode.repair.balancer import Balancer
 from dfslib.namenode.repair.levels import Levels
 from dfslib.namenode.repair.scanner import Finding, settle
@@ -32,6 +31,7 @@ from dfslib.namenode.repair.worker import Repair
 from dfslib.namenode.store.lmdb_engine import LmdbEngine
 from dfslib.runtime.serving import tune_interpreter
 from dfslib.runtime.system import SYSTEM
+from dfslib.tree.copies import wanted_copies
 from dfslib.wire.messages import JoinRequest
 from dfslib.wire.proofs import RANGES_MAX
 

@@ -23,15 +23,15 @@ from dfslib.namenode.blocks.in_flight import InFlight
 from dfslib.namenode.blocks.reconcile import Page, reconcile
 from dfslib.namenode.membership.orders import Orders
 from dfslib.namenode.membership.registry import Registry
-from dfslib.namenode.metadata.hash_chain import LINEAGE, RUNS
-from dfslib.namenode.metadata.history import Lineage, Timeline
-from dfslib.namenode.namespace import holders, keys
-from dfslib.namenode.namespace.copies import wanted_copies
-from dfslib.namenode.namespace.records import BlockRecord, IndexRecord, NodeRecord, encode
 from dfslib.namenode.repair.survey import Survey
 from dfslib.namenode.repair.worker import Repair
 from dfslib.namenode.store.lmdb_engine import LmdbEngine
 from dfslib.runtime.system import SYSTEM
+from dfslib.tree import holders, keys
+from dfslib.tree.copies import wanted_copies
+from dfslib.tree.records import BlockRecord, IndexRecord, NodeRecord, encode
+from dfslib.tree.transactions.hash_chain import LINEAGE, RUNS
+from dfslib.tree.transactions.history import Lineage, Timeline
 from dfslib.wire.messages import HeartbeatRequest, JoinRequest
 
 NODES: Final = sorted((NodeId(f"{number:032x}") for number in range(1, 21)), key=keys.node_number)

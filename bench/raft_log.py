@@ -25,10 +25,10 @@ from dfslib.namenode.log.raft.driver import RaftLog
 from dfslib.namenode.log.raft.log import begin
 from dfslib.namenode.log.raft.members import Peer
 from dfslib.namenode.log.shared import SharedCommitLog
-from dfslib.namenode.metadata.engine import CHECKSUMS, Txn
 from dfslib.namenode.store.lmdb_engine import Leader, LmdbEngine
 from dfslib.runtime.checkout import command_of
 from dfslib.runtime.system import CLOCK, DISK, EXECUTOR, SYSTEM
+from dfslib.tree.transactions.engine import CHECKSUMS, Txn
 from tests.cluster.real_cluster import free_ports
 from tests.deadline import DEADLINE_S
 

@@ -27,12 +27,12 @@ from msgspec.structs import replace
 
 from bench.load import Address, Connections, cpu_s, request, run
 from dfslib.model import ROOT, FileType, InodeId
-from dfslib.namenode.metadata.engine import ReadTxn
-from dfslib.namenode.metadata.hash_chain import LINEAGE, Digest, decode_lineage
-from dfslib.namenode.namespace import keys, lookup, records
-from dfslib.namenode.namespace.records import Dentry, Totals, encode
 from dfslib.namenode.store.environment import DATA
 from dfslib.namenode.store.lmdb_txn import LmdbTxn
+from dfslib.tree import keys, lookup, records
+from dfslib.tree.records import Dentry, Totals, encode
+from dfslib.tree.transactions.engine import ReadTxn
+from dfslib.tree.transactions.hash_chain import LINEAGE, Digest, decode_lineage
 from tests.cluster.real_cluster import AT_ONCE, Cluster, wait_until
 
 CONTENT: Final = b"x" * 1000

@@ -124,7 +124,7 @@ class Attr(msgspec.Struct, frozen=True, array_like=True, gc=False):
     `parent` is set only for directories, and `target` only for symbolic links.
     `immutable`, for files only, forbids all changes to the content and attributes.
     `btime_ns` is the birth time, or 0 for an inode from before format 8 or in an export.
-    `acl` (see namespace/acls.py), `default_acl` and `capability` (`security.capability`) are empty if absent. They are
+    `acl` (see tree/acls.py), `default_acl` and `capability` (`security.capability`) are empty if absent. They are
     stored here because permission checks and writes need them without another request.
     `project` is the top directory of the project that the inode belongs to, or 0.
     """

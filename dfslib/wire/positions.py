@@ -2,7 +2,7 @@
 
     EPOCH-NUMBER-RUN-CHAIN      6 and 20 decimal digits, 16 and 32 hexadecimal digits
 
-Within an epoch, positions sort in commit order. The namenode's metadata/history.py interprets the parts.
+Within an epoch, positions sort in commit order. The namenode's tree/transactions/history.py interprets the parts.
 """
 
 from __future__ import annotations

@@ -16,9 +16,9 @@ import pytest
 
 from dfslib.client.async_namenode import AsyncNameNode
 from dfslib.client.namenode import HttpNameNode
-from dfslib.namenode.namespace import keys
 from dfslib.namenode.recovery.restore.from_backup import examine
 from dfslib.namenode.store.checkpoint_format import Encoder, Header, read_header, read_records
+from dfslib.tree import keys
 from dfslib.wire import session as wire
 from tests.children import child
 from tests.cluster.real_cluster import AT_ONCE, ROOT, Cluster, MakeCluster, wait_until

@@ -13,9 +13,9 @@ from typing import Any
 
 import pytest
 
-from dfslib.namenode.namespace import records
-from dfslib.namenode.namespace.deferred import scan_deferred
 from dfslib.namenode.store.lmdb_file import reading
+from dfslib.tree import records
+from dfslib.tree.deferred import scan_deferred
 from tests.cluster.leave import leave
 from tests.cluster.plain_http import call, read_file
 from tests.cluster.real_cluster import AT_ONCE, Cluster, wait_until

@@ -17,8 +17,8 @@ import pytest
 
 from dfslib.model import ROOT as ROOT_INODE
 from dfslib.model import FileType
-from dfslib.namenode.namespace import content, records
 from dfslib.namenode.store.lmdb_file import reading
+from dfslib.tree import content, records
 from dfslib.version import FORMAT_VERSION
 from tests.children import stands_still
 from tests.cluster.real_cluster import ROOT, wait_until

@@ -7,9 +7,9 @@ import itertools
 import sys
 from pathlib import Path
 
-from dfslib.namenode.metadata.engine import Txn
 from dfslib.namenode.store.lmdb_engine import LmdbEngine
 from dfslib.runtime.system import SYSTEM
+from dfslib.tree.transactions.engine import Txn
 
 WRITERS = 8
 

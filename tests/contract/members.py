@@ -11,9 +11,9 @@ from dfslib.namenode.group.replica import StoreReplica
 from dfslib.namenode.log.database.backend import Database
 from dfslib.namenode.log.database.driver import DatabaseLog
 from dfslib.namenode.log.shared import SharedCommitLog
-from dfslib.namenode.metadata.engine import KEY_MAX
 from dfslib.namenode.store.lmdb_engine import Leader, LmdbEngine
 from dfslib.runtime.system import CHANCE, CLOCK, DISK, EXECUTOR, SYSTEM
+from dfslib.tree.transactions.engine import KEY_MAX
 from tests.cluster.real_cluster import wait_until
 
 

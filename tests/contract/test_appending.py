@@ -13,14 +13,14 @@ from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
 from dfslib.errors import Unavailable
-from dfslib.namenode.metadata.engine import CHECKSUMS, FORMAT, KEY_MAX, UNCOUNTED, ReadTxn, Summed, Writes
-from dfslib.namenode.metadata.hash_chain import LINEAGE, OWN_KEYS, RUNS, Digest, scan_digest
 from dfslib.namenode.store.environment import DATA
 from dfslib.namenode.store.follower import FollowerStore
 from dfslib.namenode.store.lmdb_engine import LmdbEngine
 from dfslib.namenode.store.lmdb_file import verify_at_rest
 from dfslib.namenode.store.lmdb_txn import APPENDED_KEYS, LmdbTxn
 from dfslib.runtime.system import DISK, EXECUTOR, SYSTEM
+from dfslib.tree.transactions.engine import CHECKSUMS, FORMAT, KEY_MAX, UNCOUNTED, ReadTxn, Summed, Writes
+from dfslib.tree.transactions.hash_chain import LINEAGE, OWN_KEYS, RUNS, Digest, scan_digest
 from tests.fixtures.logs import FakeSharedLog, writes_after
 
 VALUE = bytes(100)

@@ -16,17 +16,17 @@ import msgspec
 import pytest
 
 from dfslib.errors import NoSpace, Unavailable
-from dfslib.namenode.metadata.engine import CHECKSUMS, FORMAT, KEY_MAX, DamagedMetadata, ReadTxn, Txn, Writes
-from dfslib.namenode.metadata.hash_chain import OWN_KEYS, scan_digest
-from dfslib.namenode.namespace.records import ClusterRecord, decode_cluster, put_cluster
 from dfslib.namenode.store.environment import DATA
 from dfslib.namenode.store.follower import FollowerStore
 from dfslib.namenode.store.lmdb_engine import LmdbEngine
 from dfslib.namenode.store.lmdb_file import verify_at_rest
 from dfslib.namenode.store.lmdb_txn import LmdbTxn
 from dfslib.namenode.store.read_cache import ReadCache
-from dfslib.namenode.store.write_buffer import WriteBuffer
 from dfslib.runtime.system import DISK, EXECUTOR, SYSTEM
+from dfslib.tree.records import ClusterRecord, decode_cluster, put_cluster
+from dfslib.tree.transactions.engine import CHECKSUMS, FORMAT, KEY_MAX, DamagedMetadata, ReadTxn, Txn, Writes
+from dfslib.tree.transactions.hash_chain import OWN_KEYS, scan_digest
+from dfslib.tree.transactions.write_buffer import WriteBuffer
 from tests.fixtures.logs import FakeSharedLog
 
 # Some pages of them, so that there is a page that leads to the others.

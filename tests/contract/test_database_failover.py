@@ -19,7 +19,7 @@ from dfslib.namenode.log.database import redis as redis_log
 from dfslib.namenode.log.database.backend import DatabaseUnavailable
 from dfslib.namenode.log.database.postgres import PostgresDatabase
 from dfslib.namenode.log.database.redis import RedisDatabase
-from dfslib.namenode.metadata.engine import DamagedMetadata
+from dfslib.tree.transactions.engine import DamagedMetadata
 from tests.contract.databases import PostgresServer, RedisServer
 from tests.contract.members import Member, keys, keys_of, put, until
 from tests.deadline import DEADLINE_S

@@ -12,11 +12,11 @@ from typing import Any
 
 import pytest
 
-from dfslib.namenode.metadata.engine import Txn, Writes
 from dfslib.namenode.store.environment import DATA
 from dfslib.namenode.store.follower import FollowerStore
 from dfslib.namenode.store.lmdb_file import verify_at_rest
 from dfslib.runtime.system import DISK, EXECUTOR
+from dfslib.tree.transactions.engine import Txn, Writes
 from tests.fixtures.logs import FakeSharedLog
 
 CALLS = ["close", "fsync", "open", "rename", "unlink"]

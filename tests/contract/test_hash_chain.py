@@ -16,8 +16,12 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
 from dfslib.errors import InputOutput
-from dfslib.namenode.metadata.engine import CHECKSUMS, KEY_MAX, MetadataEngine, Txn, Writes
-from dfslib.namenode.metadata.hash_chain import (
+from dfslib.namenode.store import lmdb_engine
+from dfslib.namenode.store.lmdb_engine import LmdbEngine
+from dfslib.namenode.store.lmdb_txn import LmdbTxn
+from dfslib.runtime.system import EXECUTOR, SYSTEM
+from dfslib.tree.transactions.engine import CHECKSUMS, KEY_MAX, MetadataEngine, Txn, Writes
+from dfslib.tree.transactions.hash_chain import (
     LINEAGE,
     OWN_KEYS,
     RUNS,
@@ -28,11 +32,7 @@ from dfslib.namenode.metadata.hash_chain import (
     scan_digest,
     timelines_of,
 )
-from dfslib.namenode.metadata.history import UNKNOWN_TIMELINE, Relation, relate
-from dfslib.namenode.store import lmdb_engine
-from dfslib.namenode.store.lmdb_engine import LmdbEngine
-from dfslib.namenode.store.lmdb_txn import LmdbTxn
-from dfslib.runtime.system import EXECUTOR, SYSTEM
+from dfslib.tree.transactions.history import UNKNOWN_TIMELINE, Relation, relate
 from tests.fixtures.logs import writes_after
 from tests.fixtures.memory_engine import MemoryEngine
 from tests.interleaving import memory_engine
@@ -309,7 +309,7 @@ def test_records_that_cannot_be_read_are_refused(tmp_path: Path) -> None:
 
 def test_the_runs_that_are_remembered_are_bounded(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     assert RUNS_MAX * struct.calcsize("8s16sQ") < 100_000
-    monkeypatch.setattr("dfslib.namenode.metadata.hash_chain.RUNS_MAX", 3)
+    monkeypatch.setattr("dfslib.tree.transactions.hash_chain.RUNS_MAX", 3)
     first = None
     for number in range(5):
         engine = LmdbEngine(tmp_path, SYSTEM)

@@ -12,10 +12,10 @@ import pytest
 
 from dfslib.errors import InvalidArgument, Unavailable
 from dfslib.namenode.log.port import Deposed
-from dfslib.namenode.metadata.engine import KEY_MAX, ReadTxn, Txn, Writes
-from dfslib.namenode.metadata.hash_chain import LINEAGE, RUNS
 from dfslib.namenode.store.lmdb_engine import LmdbEngine
 from dfslib.runtime.system import SYSTEM
+from dfslib.tree.transactions.engine import KEY_MAX, ReadTxn, Txn, Writes
+from dfslib.tree.transactions.hash_chain import LINEAGE, RUNS
 from tests.fixtures.logs import FakeSharedLog
 
 

@@ -11,9 +11,9 @@ from unittest.mock import patch
 import pytest
 
 from dfslib.errors import DfsError, InputOutput, NoSpace, Unavailable
-from dfslib.namenode.metadata.engine import Txn
 from dfslib.namenode.store.lmdb_engine import LmdbEngine
 from dfslib.runtime.system import DISK, SYSTEM
+from dfslib.tree.transactions.engine import Txn
 from tests.cluster.sick_disk import AVAILABLE, SickDisk
 
 pytestmark = [pytest.mark.slow, pytest.mark.skipif(not AVAILABLE, reason="only root can mount a disk that fails")]

@@ -16,13 +16,13 @@ from pathlib import Path
 import pytest
 
 from dfslib.model import ROOT, BlockId, BlockRef, Extent, FileType, NodeId
-from dfslib.namenode.metadata.engine import KEY_MAX, Txn
-from dfslib.namenode.namespace import content, extents
-from dfslib.namenode.namespace.create import NewInode, create, make_root
-from dfslib.namenode.namespace.fsck.check import check
-from dfslib.namenode.namespace.unlink import unlink
 from dfslib.namenode.store.lmdb_engine import LmdbEngine
 from dfslib.runtime.system import SYSTEM
+from dfslib.tree import content, extents
+from dfslib.tree.create import NewInode, create, make_root
+from dfslib.tree.fsck.check import check
+from dfslib.tree.transactions.engine import KEY_MAX, Txn
+from dfslib.tree.unlink import unlink
 from tests.fixtures.logs import UNBUFFERED
 
 PAGE = 4096

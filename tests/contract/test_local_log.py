@@ -21,8 +21,6 @@ from dfslib.errors import InputOutput, NoSpace, Unavailable
 from dfslib.namenode.log import segments
 from dfslib.namenode.log.local import FOLDER as LOG
 from dfslib.namenode.log.local import read_log
-from dfslib.namenode.metadata.engine import CHECKSUMS, KEY_MAX, UNCOUNTED, ReadTxn, Txn, Writes
-from dfslib.namenode.metadata.hash_chain import OWN_KEYS, scan_digest
 from dfslib.namenode.store import applier, committer
 from dfslib.namenode.store.environment import DATA
 from dfslib.namenode.store.follower import FollowerStore
@@ -31,6 +29,8 @@ from dfslib.namenode.store.lmdb_file import reading
 from dfslib.namenode.store.lmdb_txn import LmdbTxn
 from dfslib.namenode.store.store_check import check_store
 from dfslib.runtime.system import DISK, EXECUTOR, SYSTEM
+from dfslib.tree.transactions.engine import CHECKSUMS, KEY_MAX, UNCOUNTED, ReadTxn, Txn, Writes
+from dfslib.tree.transactions.hash_chain import OWN_KEYS, scan_digest
 from tests import interleaving
 from tests.deadline import until
 from tests.fixtures.logs import UNBUFFERED

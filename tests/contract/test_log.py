@@ -25,10 +25,10 @@ from dfslib.namenode.log.port import Commit, Deposed, Record
 from dfslib.namenode.log.raft import driver as raft_driver
 from dfslib.namenode.log.raft.log import begin, is_begun
 from dfslib.namenode.log.shared import SharedCommitLog
-from dfslib.namenode.metadata.hash_chain import LINEAGE, decode_lineage
-from dfslib.namenode.metadata.history import History, Lineage
 from dfslib.namenode.store.environment import own_folder
 from dfslib.runtime.system import CHANCE, CLOCK, DISK, EXECUTOR
+from dfslib.tree.transactions.hash_chain import LINEAGE, decode_lineage
+from dfslib.tree.transactions.history import History, Lineage
 from tests.contract.databases import PostgresServer, RedisServer
 from tests.deadline import DEADLINE_S, until
 from tests.unit.namenode.group.raft.memory_replica import MemoryReplica

@@ -1,4 +1,4 @@
-"""What every metadata engine promises (metadata/engine.py), asked of each of them."""
+"""What every metadata engine promises (tree/transactions/engine.py), asked of each of them."""
 
 from __future__ import annotations
 
@@ -21,7 +21,10 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
 from dfslib.errors import NotFound, Unavailable
-from dfslib.namenode.metadata.engine import (
+from dfslib.namenode.store.lmdb_engine import LmdbEngine
+from dfslib.namenode.store.lmdb_file import verify_at_rest
+from dfslib.runtime.system import EXECUTOR, SYSTEM
+from dfslib.tree.transactions.engine import (
     KEY_MAX,
     UNCOUNTED,
     MetadataEngine,
@@ -30,10 +33,7 @@ from dfslib.namenode.metadata.engine import (
     Txn,
     prefix_end,
 )
-from dfslib.namenode.metadata.hash_chain import OWN_KEYS
-from dfslib.namenode.store.lmdb_engine import LmdbEngine
-from dfslib.namenode.store.lmdb_file import verify_at_rest
-from dfslib.runtime.system import EXECUTOR, SYSTEM
+from dfslib.tree.transactions.hash_chain import OWN_KEYS
 from tests.children import child
 from tests.fixtures.memory_engine import MemoryEngine
 from tests.interleaving import memory_engine

@@ -12,12 +12,12 @@ import lmdb
 from hypothesis import given
 from hypothesis import strategies as st
 
-from dfslib.namenode.metadata.engine import CHECKSUMS, Txn
 from dfslib.namenode.store.environment import DATA
 from dfslib.namenode.store.lmdb_engine import LmdbEngine
 from dfslib.namenode.store.lmdb_txn import LmdbTxn
 from dfslib.namenode.store.read_cache import ReadCache
 from dfslib.runtime.system import SYSTEM
+from dfslib.tree.transactions.engine import CHECKSUMS, Txn
 from tests.fixtures.logs import UNBUFFERED
 
 # Few, so that they meet the ends of gaps; some lie before and behind all keys of the store's own.

@@ -12,10 +12,10 @@ from typing import NoReturn
 import pytest
 
 from dfslib.errors import NotFound
-from dfslib.namenode.metadata.engine import CHECKSUMS, ReadTxn, Txn
 from dfslib.namenode.store.follower import FollowerStore
 from dfslib.namenode.store.lmdb_engine import LmdbEngine
 from dfslib.runtime.system import DISK, EXECUTOR, SYSTEM
+from dfslib.tree.transactions.engine import CHECKSUMS, ReadTxn, Txn
 
 Read = Callable[[Callable[[ReadTxn], NoReturn]], object]
 

@@ -16,9 +16,9 @@ from typing import Final, NamedTuple
 
 import requests
 
-from dfslib.namenode.metadata.history import Relation, relate_history
 from dfslib.namenode.store.follower import FollowerStore
 from dfslib.runtime.system import DISK, EXECUTOR
+from dfslib.tree.transactions.history import Relation, relate_history
 from http_client import HttpNameNode
 from tests.cluster.group import Group
 from tests.cluster.real_cluster import Server, wait_until

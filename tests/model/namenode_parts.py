@@ -31,8 +31,6 @@ from dfslib.namenode.content.receive import Receiver
 from dfslib.namenode.content.storing import BodyStore
 from dfslib.namenode.membership.orders import Orders
 from dfslib.namenode.membership.registry import Registry
-from dfslib.namenode.namespace import records
-from dfslib.namenode.namespace.create import make_root
 from dfslib.namenode.operations.service import Service
 from dfslib.namenode.operations.steps import Steps
 from dfslib.namenode.projects.room import Room
@@ -50,6 +48,8 @@ from dfslib.runtime.system import CHANCE, EXECUTOR
 from dfslib.runtime.tasks import Tasks
 from dfslib.security.keys import root_of
 from dfslib.transfer import block_source
+from dfslib.tree import records
+from dfslib.tree.create import make_root
 from dfslib.wire.messages import BlockBody, HeartbeatRequest, JoinRequest
 from tests.fixtures.memory_engine import MemoryEngine
 

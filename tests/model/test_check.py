@@ -12,20 +12,20 @@ import pytest
 from msgspec.structs import replace
 
 from dfslib.model import BLOCK_SIZE, ROOT, Attr, BlockId, BlockRef, Extent, FileType, InodeId, NodeId
-from dfslib.namenode.metadata.engine import CHECKSUMS, KEY_MAX, Txn
-from dfslib.namenode.metadata.hash_chain import OWN_KEYS
-from dfslib.namenode.namespace import content, extents, holders, keys, records
-from dfslib.namenode.namespace.create import NewInode, create, make_directories, make_root
-from dfslib.namenode.namespace.deferred import add_deferred
-from dfslib.namenode.namespace.fsck.check import check
-from dfslib.namenode.namespace.fsck.problem import Problem
-from dfslib.namenode.namespace.link import link
-from dfslib.namenode.namespace.records import IndexRecord
-from dfslib.namenode.namespace.unlink import detach, reap, unlink
-from dfslib.namenode.namespace.xattr import set_xattr
 from dfslib.namenode.operations.fingerprints import Identity
 from dfslib.namenode.operations.once import once
-from dfslib.namenode.operations.operation import Done
+from dfslib.tree import content, extents, holders, keys, records
+from dfslib.tree.create import NewInode, create, make_directories, make_root
+from dfslib.tree.deferred import add_deferred
+from dfslib.tree.fsck.check import check
+from dfslib.tree.fsck.problem import Problem
+from dfslib.tree.link import link
+from dfslib.tree.operations.operation import Done
+from dfslib.tree.records import IndexRecord
+from dfslib.tree.transactions.engine import CHECKSUMS, KEY_MAX, Txn
+from dfslib.tree.transactions.hash_chain import OWN_KEYS
+from dfslib.tree.unlink import detach, reap, unlink
+from dfslib.tree.xattr import set_xattr
 from tests.interleaving import memory_engine
 
 UNTOLD = {keys.XATTRS, keys.RECOPIED}

@@ -20,12 +20,12 @@ from dfslib.errors import NoSpace, NotEnoughDatanodes
 from dfslib.model import ROOT, BlockId, BlockRef, Extent, FileType, InodeId, NodeId, Origin
 from dfslib.namenode.blocks.deferral import Deferral
 from dfslib.namenode.blocks.moving import Mover
-from dfslib.namenode.metadata.engine import ReadTxn, Txn
-from dfslib.namenode.namespace import content, extents, holders, keys, records
-from dfslib.namenode.namespace.create import NewInode, create, make_root
-from dfslib.namenode.namespace.deferred import add_deferred, find_deferred, scan_deferred
-from dfslib.namenode.namespace.fsck.check import check
 from dfslib.runtime.system import EXECUTOR
+from dfslib.tree import content, extents, holders, keys, records
+from dfslib.tree.create import NewInode, create, make_root
+from dfslib.tree.deferred import add_deferred, find_deferred, scan_deferred
+from dfslib.tree.fsck.check import check
+from dfslib.tree.transactions.engine import ReadTxn, Txn
 from tests.fixtures.memory_engine import MemoryEngine
 from tests.interleaving import chance, memory_engine, run
 

@@ -13,10 +13,10 @@ import pytest
 
 from dfslib.model import REPLICATION_ALL, BlockId, NodeId
 from dfslib.namenode.membership.registry import NodeState
-from dfslib.namenode.metadata.engine import ReadTxn
-from dfslib.namenode.namespace import records
-from dfslib.namenode.namespace.copies import wanted_copies
 from dfslib.namenode.repair import scanner
+from dfslib.tree import records
+from dfslib.tree.copies import wanted_copies
+from dfslib.tree.transactions.engine import ReadTxn
 from tests.interleaving import chance
 from tests.model.test_repair_model import NODES, Cluster
 

@@ -16,15 +16,15 @@ from dfslib.namenode.events.app import concerns
 from dfslib.namenode.events.changes import decode_changes, encode_changes
 from dfslib.namenode.events.deriving import Event, Kind
 from dfslib.namenode.events.event_store import LAST, EventCursor, EventStore
-from dfslib.namenode.metadata.engine import ReadTxn, Txn
-from dfslib.namenode.namespace import content, records
-from dfslib.namenode.namespace.attrs import AttrChange, note_access, set_attrs
-from dfslib.namenode.namespace.create import NewInode, create, make_root
-from dfslib.namenode.namespace.link import link
-from dfslib.namenode.namespace.rename import Name, exchange, rename
-from dfslib.namenode.namespace.unlink import detach, free_orphans, reap, rmdir, unlink
 from dfslib.namenode.store.lmdb_engine import LmdbEngine
 from dfslib.runtime.system import DISK, EXECUTOR, SYSTEM
+from dfslib.tree import content, records
+from dfslib.tree.attrs import AttrChange, note_access, set_attrs
+from dfslib.tree.create import NewInode, create, make_root
+from dfslib.tree.link import link
+from dfslib.tree.rename import Name, exchange, rename
+from dfslib.tree.transactions.engine import ReadTxn, Txn
+from dfslib.tree.unlink import detach, free_orphans, reap, rmdir, unlink
 
 NAMES = [b"a", b"b", b"c\n", b"\xff"]
 ROUNDS = 300

@@ -11,8 +11,8 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from dfslib.model import BLOCK_SIZE, BlockId, BlockRef, Extent, InodeId, NodeId
-from dfslib.namenode.metadata.engine import Txn
-from dfslib.namenode.namespace import extents, keys, records
+from dfslib.tree import extents, keys, records
+from dfslib.tree.transactions.engine import Txn
 from tests.interleaving import memory_engine
 
 MANY = settings(max_examples=300, deadline=None, print_blob=True)

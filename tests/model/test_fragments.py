@@ -12,10 +12,10 @@ from msgspec.structs import replace
 from dfslib.migrations import format_8
 from dfslib.model import BLOCK_SIZE, FILE_SIZE_MAX, ROOT, Extent, FileType
 from dfslib.namenode.blocks import fragments
-from dfslib.namenode.namespace import content, extents, records
-from dfslib.namenode.namespace.create import NewInode, create
-from dfslib.namenode.namespace.fsck.check import check
 from dfslib.transfer import block_source
+from dfslib.tree import content, extents, records
+from dfslib.tree.create import NewInode, create
+from dfslib.tree.fsck.check import check
 from tests.fixtures.long_pages import join_pages
 from tests.interleaving import chance
 from tests.model.namenode_parts import COPIES, Parts

@@ -16,17 +16,17 @@ from msgspec.structs import replace
 from dfslib.model import REPLICATION_ALL, ROOT, BlockId, BlockRef, Extent, FileType, InodeId, NodeId
 from dfslib.namenode.blocks.in_flight import InFlight
 from dfslib.namenode.blocks.reconcile import Page, reconcile
-from dfslib.namenode.metadata.engine import MetadataEngine, ReadTxn, Txn, prefix_end
-from dfslib.namenode.namespace import content, extents, holders, keys, records
-from dfslib.namenode.namespace.copies import lacking, wanted_copies
-from dfslib.namenode.namespace.create import NewInode, create, make_root
-from dfslib.namenode.namespace.fsck.check import check
-from dfslib.namenode.namespace.records import NodeRecord
-from dfslib.namenode.namespace.unlink import unlink
-from dfslib.namenode.namespace.xattr import set_xattr
 from dfslib.namenode.repair.survey import Survey
 from dfslib.namenode.store.lmdb_engine import LmdbEngine
 from dfslib.runtime.system import EXECUTOR, SYSTEM
+from dfslib.tree import content, extents, holders, keys, records
+from dfslib.tree.copies import lacking, wanted_copies
+from dfslib.tree.create import NewInode, create, make_root
+from dfslib.tree.fsck.check import check
+from dfslib.tree.records import NodeRecord
+from dfslib.tree.transactions.engine import MetadataEngine, ReadTxn, Txn, prefix_end
+from dfslib.tree.unlink import unlink
+from dfslib.tree.xattr import set_xattr
 from tests.fixtures.memory_engine import MemoryEngine
 from tests.interleaving import chance
 

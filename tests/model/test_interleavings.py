@@ -16,17 +16,17 @@ from dfslib.model import ROOT, BlockRef, Extent, FileType, InodeId, Origin
 from dfslib.namenode.blocks import deferral as deferral_module
 from dfslib.namenode.blocks import fragments
 from dfslib.namenode.content.receive import ReceivedBody
-from dfslib.namenode.metadata.engine import ReadTxn
-from dfslib.namenode.namespace import content, extents, records
-from dfslib.namenode.namespace.deferred import find_deferred, scan_deferred
-from dfslib.namenode.namespace.fsck.check import check
-from dfslib.namenode.operations.attributes import Touch
-from dfslib.namenode.operations.contents import Copy, Put, Write
 from dfslib.namenode.operations.context import Context
 from dfslib.namenode.operations.fingerprints import IdentifiedRequest
-from dfslib.namenode.operations.places import ByPath, file_or_new, followed
-from dfslib.namenode.operations.targets import parse_target
 from dfslib.namenode.sessions.session import Session
+from dfslib.tree import content, extents, records
+from dfslib.tree.deferred import find_deferred, scan_deferred
+from dfslib.tree.fsck.check import check
+from dfslib.tree.operations.attributes import Touch
+from dfslib.tree.operations.contents import Copy, Put, Write
+from dfslib.tree.operations.places import ByPath, file_or_new, followed
+from dfslib.tree.operations.targets import parse_target
+from dfslib.tree.transactions.engine import ReadTxn
 from dfslib.wire import session as wire
 from tests.interleaving import SEED, chance, run
 from tests.model.namenode_parts import Parts, use_parts

@@ -10,11 +10,11 @@ from dfslib.model import ROOT
 from dfslib.namenode.history import differences, purging, restoring, table
 from dfslib.namenode.history.past import Past
 from dfslib.namenode.history.view import SnapshotView
-from dfslib.namenode.namespace import keys, records
-from dfslib.namenode.namespace.create import DEFAULT_DIRECTORY, create
-from dfslib.namenode.namespace.link import link
-from dfslib.namenode.namespace.lookup import Location
 from dfslib.namenode.operations.projects import RemoveProject
+from dfslib.tree import keys, records
+from dfslib.tree.create import DEFAULT_DIRECTORY, create
+from dfslib.tree.link import link
+from dfslib.tree.lookup import Location
 from dfslib.wire.snapshots import RestoreMode
 from tests.model.test_projects_model import at, limited, require_exact
 

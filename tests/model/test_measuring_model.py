@@ -10,9 +10,9 @@ from msgspec.structs import replace
 
 from dfslib.model import FIRST_SNAPSHOT_INODE
 from dfslib.namenode.history import freeing, measuring, table
-from dfslib.namenode.metadata.engine import prefix_end
-from dfslib.namenode.namespace import keys, records
 from dfslib.transfer import block_source
+from dfslib.tree import keys, records
+from dfslib.tree.transactions.engine import prefix_end
 from tests.interleaving import chance
 from tests.model.test_snapshots_model import World
 

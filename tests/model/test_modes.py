@@ -19,22 +19,22 @@ from dfslib.errors import DfsError
 from dfslib.model import ROOT, FileType, InodeId, User
 from dfslib.namenode.access.clients import Clients
 from dfslib.namenode.access.permissions import LIST, READ, require
-from dfslib.namenode.metadata.engine import ReadTxn
-from dfslib.namenode.namespace import records
-from dfslib.namenode.namespace.attrs import AttrChange
-from dfslib.namenode.namespace.create import NewInode, make_root
-from dfslib.namenode.operations.attributes import SetAttributes, SetXattr, Touch
-from dfslib.namenode.operations.contents import Copy, Put
 from dfslib.namenode.operations.context import Context
-from dfslib.namenode.operations.names import Create, RemovalKind, Remove, Rename
-from dfslib.namenode.operations.operation import Operation
-from dfslib.namenode.operations.places import ByPath, entry_itself, file_or_new, followed, name_itself
 from dfslib.namenode.operations.principal import THE_CLUSTER, Principal
 from dfslib.namenode.operations.queries import GetAttr
 from dfslib.namenode.operations.service import Service
-from dfslib.namenode.operations.targets import parse_target
 from dfslib.runtime.system import EXECUTOR
 from dfslib.security.keys import root_of
+from dfslib.tree import records
+from dfslib.tree.attrs import AttrChange
+from dfslib.tree.create import NewInode, make_root
+from dfslib.tree.operations.attributes import SetAttributes, SetXattr, Touch
+from dfslib.tree.operations.contents import Copy, Put
+from dfslib.tree.operations.names import Create, RemovalKind, Remove, Rename
+from dfslib.tree.operations.operation import Operation
+from dfslib.tree.operations.places import ByPath, entry_itself, file_or_new, followed, name_itself
+from dfslib.tree.operations.targets import parse_target
+from dfslib.tree.transactions.engine import ReadTxn
 from tests.fixtures.memory_engine import MemoryEngine
 from tests.interleaving import chance
 

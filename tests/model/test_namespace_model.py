@@ -29,19 +29,19 @@ from dfslib.model import (
     InodeId,
     NodeId,
 )
-from dfslib.namenode.metadata.engine import ReadTxn, Txn
-from dfslib.namenode.namespace import content, extents, holders, keys, lookup, records
-from dfslib.namenode.namespace.attrs import AttrChange, set_attrs
-from dfslib.namenode.namespace.copy import copy
-from dfslib.namenode.namespace.create import NewInode, create, make_directories, make_root
-from dfslib.namenode.namespace.fsck.check import check
-from dfslib.namenode.namespace.link import link
-from dfslib.namenode.namespace.records import IndexRecord
-from dfslib.namenode.namespace.rename import Name, exchange, rename
-from dfslib.namenode.namespace.unlink import detach, free_orphans, reap, rmdir, unlink
-from dfslib.namenode.namespace.xattr import list_xattrs, remove_xattr, set_xattr
 from dfslib.namenode.store.lmdb_engine import LmdbEngine
 from dfslib.runtime.system import SYSTEM
+from dfslib.tree import content, extents, holders, keys, lookup, records
+from dfslib.tree.attrs import AttrChange, set_attrs
+from dfslib.tree.copy import copy
+from dfslib.tree.create import NewInode, create, make_directories, make_root
+from dfslib.tree.fsck.check import check
+from dfslib.tree.link import link
+from dfslib.tree.records import IndexRecord
+from dfslib.tree.rename import Name, exchange, rename
+from dfslib.tree.transactions.engine import ReadTxn, Txn
+from dfslib.tree.unlink import detach, free_orphans, reap, rmdir, unlink
+from dfslib.tree.xattr import list_xattrs, remove_xattr, set_xattr
 from tests.model.reference_fs import Node, Path, ReferenceFs
 
 T = TypeVar("T")

@@ -13,21 +13,21 @@ import pytest
 from dfslib.errors import CrossesProjects, DfsError, QuotaExceeded
 from dfslib.model import ROOT, Attr, BlockId, BlockRef, Extent, FileType, InodeId, NodeId
 from dfslib.namenode.history.engine import change_tree
-from dfslib.namenode.metadata.engine import ReadTxn, Txn
-from dfslib.namenode.namespace import content, extents, keys, projects, quotas, records
-from dfslib.namenode.namespace.create import DEFAULT_DIRECTORY, DEFAULT_FILE, create, create_unnamed, make_root
-from dfslib.namenode.namespace.fsck.check import check
-from dfslib.namenode.namespace.fsck.project_check import check_projects
-from dfslib.namenode.namespace.link import link
-from dfslib.namenode.namespace.lookup import TreePath
-from dfslib.namenode.namespace.rename import Name, exchange, rename
-from dfslib.namenode.namespace.unlink import detach, free_orphans, reap
 from dfslib.namenode.operations.context import Context
-from dfslib.namenode.operations.places import ByPath, followed
 from dfslib.namenode.operations.projects import Limit, RemoveProject, SetProject, check_change
-from dfslib.namenode.operations.targets import RequestPath
 from dfslib.namenode.projects.marking import step
-from dfslib.namenode.store.write_buffer import WriteBuffer
+from dfslib.tree import content, extents, keys, projects, quotas, records
+from dfslib.tree.create import DEFAULT_DIRECTORY, DEFAULT_FILE, create, create_unnamed, make_root
+from dfslib.tree.fsck.check import check
+from dfslib.tree.fsck.project_check import check_projects
+from dfslib.tree.link import link
+from dfslib.tree.lookup import TreePath
+from dfslib.tree.operations.places import ByPath, followed
+from dfslib.tree.operations.targets import RequestPath
+from dfslib.tree.rename import Name, exchange, rename
+from dfslib.tree.transactions.engine import ReadTxn, Txn
+from dfslib.tree.transactions.write_buffer import WriteBuffer
+from dfslib.tree.unlink import detach, free_orphans, reap
 from dfslib.wire.quotas import Amount, ClaimQuota
 
 Path = tuple[bytes, ...]

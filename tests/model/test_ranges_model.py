@@ -13,10 +13,10 @@ from hypothesis import strategies as st
 
 from dfslib.errors import DfsError, InvalidArgument
 from dfslib.model import BLOCK_SIZE, ROOT, BlockId, BlockRef, Extent, FileType, InodeId, NodeId
-from dfslib.namenode.metadata.engine import ReadTxn, Txn
-from dfslib.namenode.namespace import content, extents, records
-from dfslib.namenode.namespace.create import NewInode, create, make_root
-from dfslib.namenode.namespace.fsck.check import check
+from dfslib.tree import content, extents, records
+from dfslib.tree.create import NewInode, create, make_root
+from dfslib.tree.fsck.check import check
+from dfslib.tree.transactions.engine import ReadTxn, Txn
 from tests.fixtures.long_pages import join_pages
 from tests.interleaving import memory_engine
 

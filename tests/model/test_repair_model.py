@@ -18,18 +18,18 @@ from dfslib.errors import NoSpace
 from dfslib.model import REPLICATION_ALL, ROOT, BlockId, BlockRef, Extent, FileType, NodeId
 from dfslib.namenode.membership.orders import Orders
 from dfslib.namenode.membership.registry import NodeState, Registry
-from dfslib.namenode.metadata.engine import ReadTxn, Txn, prefix_end
-from dfslib.namenode.namespace import content, extents, holders, keys, records
-from dfslib.namenode.namespace.copies import wanted_copies
-from dfslib.namenode.namespace.create import NewInode, create, make_root
-from dfslib.namenode.namespace.fsck.check import check
-from dfslib.namenode.namespace.xattr import set_xattr
 from dfslib.namenode.repair import scanner
 from dfslib.namenode.repair.planner import Drop
 from dfslib.namenode.repair.scanner import settle
 from dfslib.namenode.repair.survey import Survey
 from dfslib.namenode.repair.worker import Repair
 from dfslib.runtime.system import EXECUTOR
+from dfslib.tree import content, extents, holders, keys, records
+from dfslib.tree.copies import wanted_copies
+from dfslib.tree.create import NewInode, create, make_root
+from dfslib.tree.fsck.check import check
+from dfslib.tree.transactions.engine import ReadTxn, Txn, prefix_end
+from dfslib.tree.xattr import set_xattr
 from dfslib.wire.messages import HeartbeatRequest, JoinRequest
 from tests.fixtures.memory_engine import MemoryEngine
 from tests.interleaving import chance

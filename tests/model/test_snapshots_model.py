@@ -22,18 +22,18 @@ from dfslib.namenode.history.check import check
 from dfslib.namenode.history.differences import Comparison
 from dfslib.namenode.history.engine import TreeEngine
 from dfslib.namenode.history.restoring import Restore, Stage
-from dfslib.namenode.metadata.engine import prefix_end
-from dfslib.namenode.namespace import content, extents, keys, projects, records, unlink, xattr
-from dfslib.namenode.namespace.attrs import AttrChange, set_attrs
-from dfslib.namenode.namespace.create import DEFAULT_FILE, NewInode, create, create_unnamed
-from dfslib.namenode.namespace.deferred import add_deferred, find_deferred
-from dfslib.namenode.namespace.link import link
-from dfslib.namenode.namespace.lookup import TreePath, find, resolve
-from dfslib.namenode.namespace.rename import Name, exchange, rename
 from dfslib.namenode.operations.context import Context
 from dfslib.namenode.operations.projects import RemoveProject, SetProject, check_change
 from dfslib.namenode.projects import marking
 from dfslib.transfer import block_source
+from dfslib.tree import content, extents, keys, projects, records, unlink, xattr
+from dfslib.tree.attrs import AttrChange, set_attrs
+from dfslib.tree.create import DEFAULT_FILE, NewInode, create, create_unnamed
+from dfslib.tree.deferred import add_deferred, find_deferred
+from dfslib.tree.link import link
+from dfslib.tree.lookup import TreePath, find, resolve
+from dfslib.tree.rename import Name, exchange, rename
+from dfslib.tree.transactions.engine import prefix_end
 from dfslib.wire.snapshots import RestoreMode
 from tests.interleaving import chance
 from tests.model.namenode_parts import COPIES, Parts

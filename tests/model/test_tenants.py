@@ -12,17 +12,20 @@ import pytest
 from dfslib.errors import AccessDenied, DfsError
 from dfslib.model import ROOT, Attr, FileType, InodeId, Rights
 from dfslib.namenode.access.clients import Clients
-from dfslib.namenode.metadata.engine import ReadTxn
-from dfslib.namenode.namespace import records
-from dfslib.namenode.namespace.attrs import AttrChange
-from dfslib.namenode.namespace.create import DEFAULT_DIRECTORY, NewInode, make_root
-from dfslib.namenode.namespace.tokens import TokenRecord, put_token
-from dfslib.namenode.operations.attributes import RemoveXattr, SetAttributes, SetXattr, Touch
-from dfslib.namenode.operations.contents import Copy, Put, Write
 from dfslib.namenode.operations.context import Context
-from dfslib.namenode.operations.names import Create, Link, MakeDirectories, RemovalKind, Remove, Rename
-from dfslib.namenode.operations.operation import Operation, Query
-from dfslib.namenode.operations.places import (
+from dfslib.namenode.operations.principal import THE_CLUSTER, Principal
+from dfslib.namenode.operations.queries import FindWritable, GetAttr, ListXattrs, Writable
+from dfslib.namenode.operations.service import Service
+from dfslib.runtime.system import EXECUTOR
+from dfslib.security.keys import root_of
+from dfslib.tree import records
+from dfslib.tree.attrs import AttrChange
+from dfslib.tree.create import DEFAULT_DIRECTORY, NewInode, make_root
+from dfslib.tree.operations.attributes import RemoveXattr, SetAttributes, SetXattr, Touch
+from dfslib.tree.operations.contents import Copy, Put, Write
+from dfslib.tree.operations.names import Create, Link, MakeDirectories, RemovalKind, Remove, Rename
+from dfslib.tree.operations.operation import Operation, Query
+from dfslib.tree.operations.places import (
     ByPath,
     entry_itself,
     file_or_new,
@@ -31,12 +34,9 @@ from dfslib.namenode.operations.places import (
     new_link,
     unfollowed,
 )
-from dfslib.namenode.operations.principal import THE_CLUSTER, Principal
-from dfslib.namenode.operations.queries import FindWritable, GetAttr, ListXattrs, Writable
-from dfslib.namenode.operations.service import Service
-from dfslib.namenode.operations.targets import RequestPath, parse_target
-from dfslib.runtime.system import EXECUTOR
-from dfslib.security.keys import root_of
+from dfslib.tree.operations.targets import RequestPath, parse_target
+from dfslib.tree.tokens import TokenRecord, put_token
+from dfslib.tree.transactions.engine import ReadTxn
 from tests.fixtures.memory_engine import MemoryEngine
 from tests.interleaving import chance
 

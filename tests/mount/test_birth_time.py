@@ -10,7 +10,7 @@ from msgspec.structs import astuple
 
 from dfslib.model import Attr, FileType
 from dfslib.mount.fuse.protocol import pack_statx_out
-from dfslib.namenode.namespace import records
+from dfslib.tree import records
 from tests.mount.real_mount import require_fuse, run
 
 

@@ -12,10 +12,10 @@ from pathlib import Path
 import pytest
 
 from dfslib.model import ROOT, FileType
-from dfslib.namenode.metadata.engine import Txn
-from dfslib.namenode.namespace.create import NewInode, create
 from dfslib.namenode.store.lmdb_engine import LmdbEngine
 from dfslib.runtime.system import SYSTEM
+from dfslib.tree.create import NewInode, create
+from dfslib.tree.transactions.engine import Txn
 from tests.children import peak_rss
 from tests.cluster.real_cluster import MakeCluster, wait_until
 from tests.mount.real_mount import MakeMount, Mount, run, run_python

@@ -11,11 +11,11 @@ from unittest.mock import patch
 
 from dfslib.model import BlockId, NodeId, format_block
 from dfslib.namenode.membership.orders import Orders
-from dfslib.namenode.metadata.engine import Txn
-from dfslib.namenode.namespace import records
 from dfslib.namenode.repair import surplus
 from dfslib.namenode.repair.planner import Drop
 from dfslib.namenode.repair.scanner import Finding, settle
+from dfslib.tree import records
+from dfslib.tree.transactions.engine import Txn
 from dfslib.wire.balance import BalanceBody
 from dfslib.wire.messages import CopyOrder, decode
 from tests.simulation.clients import Broken, HttpFiles, MountFiles, Unknown

@@ -70,11 +70,11 @@ def _patch_parts(chance: random.Random) -> None:
     from dfslib.namenode.blocks import fragments, tails
     from dfslib.namenode.events import feed
     from dfslib.namenode.log import segments
-    from dfslib.namenode.namespace import extents
     from dfslib.namenode.parts import blocks
     from dfslib.namenode.repair import worker
     from dfslib.namenode.store.applier import Applier
     from dfslib.namenode.store.watchers import Watchers
+    from dfslib.tree import extents
 
     vars(sending)["_CHECK_HOLDS_S"] = _CHECK_HOLDS_S
     for module in (block_index, block_store, scrub):

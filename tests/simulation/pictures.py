@@ -14,14 +14,14 @@ import msgspec
 from dfslib.model import ROOT, Attr, InodeId
 from dfslib.namenode.events.event_store import LAST
 from dfslib.namenode.events.positions import Position, parse_position
-from dfslib.namenode.metadata.engine import Writes
-from dfslib.namenode.metadata.history import Lineage
-from dfslib.namenode.namespace import keys
-from dfslib.namenode.namespace.records import decode_dentry
 from dfslib.namenode.store.applier import Applier, Prepared
 from dfslib.namenode.store.draft import Draft
 from dfslib.namenode.store.lmdb_txn import LmdbTxn
 from dfslib.namenode.store.reader import Reader
+from dfslib.tree import keys
+from dfslib.tree.records import decode_dentry
+from dfslib.tree.transactions.engine import Writes
+from dfslib.tree.transactions.history import Lineage
 from dfslib.wire import messages
 from dfslib.wire.events import POSITION, RESET, EventBody, Message
 from dfslib.wire.messages import AttrBody

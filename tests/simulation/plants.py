@@ -25,11 +25,6 @@ from dfslib.namenode.log.raft import leading
 from dfslib.namenode.log.raft.driver import RaftLog
 from dfslib.namenode.log.segments import SegmentWriter
 from dfslib.namenode.membership.incarnations import Admitted, Decision, Verdict
-from dfslib.namenode.metadata.engine import Txn
-from dfslib.namenode.metadata.history import Relation
-from dfslib.namenode.namespace import holders, records
-from dfslib.namenode.operations.mount_requests import Follow
-from dfslib.namenode.operations.operation import Done
 from dfslib.namenode.recovery.standby import Standby
 from dfslib.namenode.recovery.startup import decision
 from dfslib.namenode.recovery.startup.comparison import Comparison
@@ -38,6 +33,11 @@ from dfslib.namenode.sessions.leases import Leases
 from dfslib.namenode.sessions.session import Session
 from dfslib.runtime.shared_syncs import FilesystemSync
 from dfslib.transfer import open_block
+from dfslib.tree import holders, records
+from dfslib.tree.operations.mount_requests import Follow
+from dfslib.tree.operations.operation import Done
+from dfslib.tree.transactions.engine import Txn
+from dfslib.tree.transactions.history import Relation
 from dfslib.vfs.cache.file import File
 from dfslib.vfs.cache.layout import Layouts
 from dfslib.vfs.data.file_states import FileStates

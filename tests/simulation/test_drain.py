@@ -9,10 +9,10 @@ from typing import Any
 from unittest.mock import patch
 
 from dfslib.errors import NoSpace
-from dfslib.namenode.operations.contents import Write
 from dfslib.namenode.operations.service import Service
 from dfslib.namenode.repair.scanner import Scanner
 from dfslib.namenode.store.lmdb_engine import LmdbEngine
+from dfslib.tree.operations.contents import Write
 from dfslib.vfs.data.delivery import Delivery
 from dfslib.vfs.data.grants import BlockGrants
 from tests.simulation.clients import MountFiles

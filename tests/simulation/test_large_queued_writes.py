@@ -12,9 +12,9 @@ import pytest
 
 from dfslib.errors import DfsError
 from dfslib.model import ROOT, InodeId
-from dfslib.namenode.metadata.engine import ReadTxn
 from dfslib.namenode.operations.queries import ReadDeferred
 from dfslib.namenode.sessions.session import Session
+from dfslib.tree.transactions.engine import ReadTxn
 from dfslib.vfs.data.datanodes import Datanodes
 from dfslib.vfs.filesystem import AttrUpdate, LockOwner
 from dfslib.wire.session import STEP_BYTES_MAX

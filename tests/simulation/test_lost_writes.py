@@ -16,10 +16,10 @@ from dfslib.mount.vfs import VFS
 from dfslib.namenode.blocks.deferral import Deferral
 from dfslib.namenode.blocks.write import BlockWriter
 from dfslib.namenode.content.pack import Packed, Packer
-from dfslib.namenode.operations.contents import Write
 from dfslib.namenode.operations.context import Context
-from dfslib.namenode.operations.operation import Operation
 from dfslib.namenode.operations.service import Service
+from dfslib.tree.operations.contents import Write
+from dfslib.tree.operations.operation import Operation
 from dfslib.vfs.filesystem import Handle, LockOwner
 from dfslib.wire.session import STEP_BYTES_MAX, Commit
 from tests.simulation.cluster import Mount

@@ -8,8 +8,8 @@ from typing import Any
 from unittest.mock import patch
 
 from dfslib.namenode.blocks.confirming import BlockConfirmer
-from dfslib.namenode.metadata.engine import ReadTxn
 from dfslib.namenode.store.lmdb_engine import LmdbEngine
+from dfslib.tree.transactions.engine import ReadTxn
 from dfslib.wire import routes
 from dfslib.wire import session as wire
 from tests.simulation import threads

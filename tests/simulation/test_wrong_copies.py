@@ -8,9 +8,9 @@ from unittest.mock import patch
 
 from dfslib.model import BlockId, NodeId
 from dfslib.namenode.membership.orders import Orders
-from dfslib.namenode.namespace.records import BlockRecord
 from dfslib.namenode.repair.surplus import Surplus
 from dfslib.transfer.block_file import Checksums, encode_footer
+from dfslib.tree.records import BlockRecord
 from tests.simulation.scenario import scenario
 from tests.simulation.scene import Scene, blocks
 

@@ -8,10 +8,10 @@ from __future__ import annotations
 
 from typing import Final
 
-from dfslib.namenode.namespace.lookup import TreePath
-from dfslib.namenode.namespace.shares import ShareRecord
 from dfslib.namenode.operations.principal import THE_CLUSTER, Principal
-from dfslib.namenode.operations.targets import RequestPath
+from dfslib.tree.lookup import TreePath
+from dfslib.tree.operations.targets import RequestPath
+from dfslib.tree.shares import ShareRecord
 
 _LINK: Final = "link:"
 _TOKEN: Final = "token:"

@@ -23,16 +23,16 @@ from dfslib.namenode.access.cookies import answer_with_cookies, log_out, page_pa
 from dfslib.namenode.access.setup import USED, SetupCode
 from dfslib.namenode.cluster import Cluster, State
 from dfslib.namenode.history.engine import change_tree
-from dfslib.namenode.metadata.engine import MetadataEngine, ReadTxn, Txn
-from dfslib.namenode.namespace.buckets import BUCKETS, find_bucket
-from dfslib.namenode.namespace.create import make_directories
-from dfslib.namenode.namespace.lookup import TreePath, resolve
-from dfslib.namenode.namespace.tokens import TokenRecord, delete_token, find_token, had_admin, put_token, scan_tokens
 from dfslib.runtime.logs import event
 from dfslib.security.s3_keys import S3_KEY_BYTES, access_key_of, new_s3_key
 from dfslib.security.tokens import TOKEN_BYTES, is_token, new_token, read_token
 from dfslib.transfer.answers import answer_json
 from dfslib.transfer.body import whole_body
+from dfslib.tree.buckets import BUCKETS, find_bucket
+from dfslib.tree.create import make_directories
+from dfslib.tree.lookup import TreePath, resolve
+from dfslib.tree.tokens import TokenRecord, delete_token, find_token, had_admin, put_token, scan_tokens
+from dfslib.tree.transactions.engine import MetadataEngine, ReadTxn, Txn
 from dfslib.wire import routes
 from dfslib.wire.api import allowed
 from dfslib.wire.attributes import exact_text

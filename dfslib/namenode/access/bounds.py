@@ -11,16 +11,16 @@ from typing import Final
 
 from dfslib.errors import AccessDenied, DfsError, Exported, NotFound
 from dfslib.model import ROOT, Entry, InodeId
-from dfslib.namenode.metadata.engine import ReadTxn
-from dfslib.namenode.namespace import keys, records
-from dfslib.namenode.namespace.lookup import Location
 from dfslib.namenode.objects.places import Confined
-from dfslib.namenode.operations.names import Create, MakeDirectories
-from dfslib.namenode.operations.operation import Operation, Query
-from dfslib.namenode.operations.places import ByNumber, ByPath, Named, followed
 from dfslib.namenode.operations.queries import FindWritable, GetAttr
 from dfslib.namenode.operations.snapshots import RestorePart
-from dfslib.namenode.operations.targets import RequestPath
+from dfslib.tree import keys, records
+from dfslib.tree.lookup import Location
+from dfslib.tree.operations.names import Create, MakeDirectories
+from dfslib.tree.operations.operation import Operation, Query
+from dfslib.tree.operations.places import ByNumber, ByPath, Named, followed
+from dfslib.tree.operations.targets import RequestPath
+from dfslib.tree.transactions.engine import ReadTxn
 
 _ALLOWED_ON_ANCESTORS: Final = (GetAttr, FindWritable)
 """These queries reveal only attributes, so they are allowed on the ancestors of the scope too."""

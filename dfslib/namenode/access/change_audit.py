@@ -12,19 +12,20 @@ from msgspec.structs import asdict, replace
 from dfslib.errors import DfsError
 from dfslib.model import Attr, Entry, FileType, InodeId
 from dfslib.namenode.access.known_names import KnownNames
-from dfslib.namenode.metadata.engine import ReadTxn, Txn
-from dfslib.namenode.namespace.tokens import find_token
 from dfslib.namenode.objects.changes import ObjectOperation
-from dfslib.namenode.operations import attributes, contents, erasure, names, projects, snapshots, uploads
+from dfslib.namenode.operations import erasure, projects, snapshots, uploads
 from dfslib.namenode.operations.context import Context
-from dfslib.namenode.operations.mount_requests import Follow
-from dfslib.namenode.operations.operation import Done, Operation, Query
-from dfslib.namenode.operations.places import ByNumber, ByPath, Inode, Named, Place, UnusedName
 from dfslib.namenode.operations.queries import GetAttr, Page, ReadDirectory
 from dfslib.namenode.operations.trees import ApplyBatch
 from dfslib.namenode.schedules import schedule
 from dfslib.runtime.audit import ANONYMOUS, audit
 from dfslib.runtime.logs import Event, event
+from dfslib.tree.operations import attributes, contents, names
+from dfslib.tree.operations.mount_requests import Follow
+from dfslib.tree.operations.operation import Done, Operation, Query
+from dfslib.tree.operations.places import ByNumber, ByPath, Inode, Named, Place, UnusedName
+from dfslib.tree.tokens import find_token
+from dfslib.tree.transactions.engine import ReadTxn, Txn
 from dfslib.wire.trees import Action, Change
 
 _Fields = dict[str, object]

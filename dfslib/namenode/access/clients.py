@@ -13,21 +13,21 @@ from dfslib.namenode.access.bounds import require_within
 from dfslib.namenode.access.inodes import filter_visible, require_learned
 from dfslib.namenode.access.permissions import READ, require
 from dfslib.namenode.access.views import ReadView, WriteView
-from dfslib.namenode.metadata.engine import MetadataReader, ReadTxn, Txn
-from dfslib.namenode.namespace import keys, records
-from dfslib.namenode.namespace.immutable import clears_immutable
-from dfslib.namenode.namespace.shares import ShareRecord, find_share, is_in_place
-from dfslib.namenode.namespace.tokens import TokenRecord, are_required, find_token, had_admin
-from dfslib.namenode.operations.attributes import NoteAccess
-from dfslib.namenode.operations.contents import Copy, CopyRange
 from dfslib.namenode.operations.context import Context
 from dfslib.namenode.operations.learned import Name
-from dfslib.namenode.operations.operation import Done, Operation, Query
 from dfslib.namenode.operations.principal import ANYBODY, THE_CLUSTER, Principal
 from dfslib.namenode.operations.queries import FindWritable
 from dfslib.runtime.logs import event
 from dfslib.security.keys import Root
 from dfslib.security.tokens import gateway_of, is_of_operator, read_token
+from dfslib.tree import keys, records
+from dfslib.tree.immutable import clears_immutable
+from dfslib.tree.operations.attributes import NoteAccess
+from dfslib.tree.operations.contents import Copy, CopyRange
+from dfslib.tree.operations.operation import Done, Operation, Query
+from dfslib.tree.shares import ShareRecord, find_share, is_in_place
+from dfslib.tree.tokens import TokenRecord, are_required, find_token, had_admin
+from dfslib.tree.transactions.engine import MetadataReader, ReadTxn, Txn
 from dfslib.wire.shares import ShareKind
 
 log = logging.getLogger("dfs.access")

@@ -8,10 +8,10 @@ from contextlib import AbstractContextManager, contextmanager
 from dfslib.errors import AccessDenied, DfsError
 from dfslib.namenode.access.bounds import Bounds
 from dfslib.namenode.access.views import ReadView
-from dfslib.namenode.metadata.engine import ReadTxn
-from dfslib.namenode.namespace.lookup import find
 from dfslib.namenode.operations.principal import Principal
-from dfslib.namenode.operations.targets import RequestPath
+from dfslib.tree.lookup import find
+from dfslib.tree.operations.targets import RequestPath
+from dfslib.tree.transactions.engine import ReadTxn
 from dfslib.wire.conditions import Conditions, Selected, validators
 
 

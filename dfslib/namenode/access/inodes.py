@@ -13,13 +13,7 @@ from dfslib.errors import AccessDenied, NoAttribute, NotADirectory, NotFound
 from dfslib.model import InodeId, User
 from dfslib.namenode.access.bounds import Bounds
 from dfslib.namenode.access.permissions import READ, can_search, may, reaches
-from dfslib.namenode.metadata.engine import ReadTxn
-from dfslib.namenode.namespace import records
-from dfslib.namenode.operations.attributes import NoteAccess
-from dfslib.namenode.operations.contents import CopyRange
 from dfslib.namenode.operations.learned import Learned, Name
-from dfslib.namenode.operations.operation import Operation, Query
-from dfslib.namenode.operations.places import ByNumber, Named
 from dfslib.namenode.operations.principal import Principal
 from dfslib.namenode.operations.queries import (
     GetAttr,
@@ -29,6 +23,12 @@ from dfslib.namenode.operations.queries import (
     ReadDirectory,
     ReadLayout,
 )
+from dfslib.tree import records
+from dfslib.tree.operations.attributes import NoteAccess
+from dfslib.tree.operations.contents import CopyRange
+from dfslib.tree.operations.operation import Operation, Query
+from dfslib.tree.operations.places import ByNumber, Named
+from dfslib.tree.transactions.engine import ReadTxn
 
 _OF_ONE: Final = (OpenFile, ReadDirectory, ReadLayout)
 

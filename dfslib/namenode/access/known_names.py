@@ -10,8 +10,8 @@ from itertools import islice
 from typing import Final
 
 from dfslib.model import ROOT, InodeId
-from dfslib.namenode.metadata.engine import ReadTxn
-from dfslib.namenode.namespace import records
+from dfslib.tree import records
+from dfslib.tree.transactions.engine import ReadTxn
 
 _NAMES_MAX: Final = 1 << 17
 """The most names in each of the cache's two generations; about 300 bytes each."""

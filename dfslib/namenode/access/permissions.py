@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from dfslib.model import ROOT, Attr, InodeId, User
-from dfslib.namenode.metadata.engine import ReadTxn
-from dfslib.namenode.namespace import records
 from dfslib.security.modes import EXECUTE, LIST, READ, SEARCH, WRITE, may, require
+from dfslib.tree import records
+from dfslib.tree.transactions.engine import ReadTxn
 
 __all__ = ["LIST", "READ", "SEARCH", "WRITE", "can_search", "may", "may_read_open_file", "reaches", "require"]
 

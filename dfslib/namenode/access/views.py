@@ -13,9 +13,9 @@ from msgspec.structs import replace
 from dfslib.errors import AccessDenied, NotPermitted
 from dfslib.model import Attr, InodeId, User
 from dfslib.namenode.access.permissions import LIST, READ, SEARCH, WRITE, may, may_read_open_file, require
-from dfslib.namenode.metadata.engine import ReadTxn, Txn, Writes
-from dfslib.namenode.namespace import keys, records
-from dfslib.namenode.namespace.create import LINKABLE
+from dfslib.tree import keys, records
+from dfslib.tree.create import LINKABLE
+from dfslib.tree.transactions.engine import ReadTxn, Txn, Writes
 
 _SETGID: Final = 0o2000
 _STICKY: Final = 0o1000

@@ -16,13 +16,13 @@ from dfslib.namenode.blocks import fragments
 from dfslib.namenode.blocks.moving import PIECES_MAX, Mover, UsedPiece, pieces_of
 from dfslib.namenode.blocks.tails import Tails, tail_of
 from dfslib.namenode.blocks.write import BlockWriter
-from dfslib.namenode.metadata.engine import MetadataEngine, ReadTxn
-from dfslib.namenode.namespace import keys, records
-from dfslib.namenode.namespace.content import Range
-from dfslib.namenode.namespace.copies import wanted_copies
 from dfslib.runtime.logs import event
 from dfslib.transfer.block_source import read_pieces
 from dfslib.transfer.peer_session import PeerSession
+from dfslib.tree import keys, records
+from dfslib.tree.content import Range
+from dfslib.tree.copies import wanted_copies
+from dfslib.tree.transactions.engine import MetadataEngine, ReadTxn
 from dfslib.wire.reads import BlockRange
 
 log = logging.getLogger("dfs.compaction")

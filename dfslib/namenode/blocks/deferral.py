@@ -21,10 +21,10 @@ from dfslib.errors import DfsError, NoSpace, NotEnoughDatanodes, Unavailable
 from dfslib.model import REPLICATION_ALL, Attr, BlockId, InodeId, format_block
 from dfslib.namenode.blocks.moving import Mover, UsedPiece, Writer, pieces_of
 from dfslib.namenode.history.view import SnapshotView
-from dfslib.namenode.metadata.engine import MetadataEngine, ReadTxn, Txn
-from dfslib.namenode.namespace import records
-from dfslib.namenode.namespace.deferred import drop_unused, find_deferred, scan_deferred
 from dfslib.runtime.logs import event
+from dfslib.tree import records
+from dfslib.tree.deferred import drop_unused, find_deferred, scan_deferred
+from dfslib.tree.transactions.engine import MetadataEngine, ReadTxn, Txn
 from dfslib.wire.routes import MAX_ORIGIN_BYTES, ORIGIN_OVERHEAD
 from dfslib.wire.session import DEFERRED_MAX
 

@@ -9,9 +9,9 @@ from dfslib.errors import Unavailable
 from dfslib.model import BlockId, NodeId
 from dfslib.namenode.blocks.in_flight import InFlight
 from dfslib.namenode.membership.orders import Orders
-from dfslib.namenode.metadata.engine import MetadataEngine
-from dfslib.namenode.namespace import records
 from dfslib.runtime.logs import event
+from dfslib.tree import records
+from dfslib.tree.transactions.engine import MetadataEngine
 
 log = logging.getLogger("dfs.blocks")
 

@@ -15,10 +15,10 @@ from typing import Final, NamedTuple
 
 from dfslib.model import BLOCK_SIZE, Attr, BlockId, Extent, InodeId
 from dfslib.namenode.blocks.moving import PIECES_MAX, UsedPiece, piece_of
-from dfslib.namenode.metadata.engine import ReadTxn, Txn
-from dfslib.namenode.namespace import content, extents, keys, records
-from dfslib.namenode.namespace.content import Range
-from dfslib.namenode.namespace.records import BlockRecord
+from dfslib.tree import content, extents, keys, records
+from dfslib.tree.content import Range
+from dfslib.tree.records import BlockRecord
+from dfslib.tree.transactions.engine import ReadTxn, Txn
 
 _WINDOW_BYTES: Final = 16 << 20
 """The most bytes in a new block. Windows are aligned, so that a later rewrite releases that block whole."""

@@ -16,12 +16,12 @@ from dfslib.model import BlockId, InodeId, NodeId
 from dfslib.namenode.blocks.in_flight import InFlight
 from dfslib.namenode.blocks.reclaiming import Reclaimable
 from dfslib.namenode.membership.orders import Orders
-from dfslib.namenode.metadata.engine import MetadataEngine, ReadTxn, Txn
-from dfslib.namenode.namespace import holders, keys, records, stripes
-from dfslib.namenode.namespace.unlink import closed_orphans, free_orphans, reap
 from dfslib.namenode.operations.once import KEEP_S, expire
 from dfslib.runtime.clocks import Clocks
 from dfslib.runtime.logs import event
+from dfslib.tree import holders, keys, records, stripes
+from dfslib.tree.transactions.engine import MetadataEngine, ReadTxn, Txn
+from dfslib.tree.unlink import closed_orphans, free_orphans, reap
 
 log = logging.getLogger("dfs.garbage")
 

@@ -16,9 +16,9 @@ from types import MappingProxyType
 from typing import Final, NamedTuple, Protocol
 
 from dfslib.model import REPLICATION_ALL, BlockId, BlockRef, Extent, InodeId, NodeId, Origin
-from dfslib.namenode.metadata.engine import MetadataEngine, ReadTxn, Txn
-from dfslib.namenode.namespace import extents, records
-from dfslib.namenode.namespace.content import Range
+from dfslib.tree import extents, records
+from dfslib.tree.content import Range
+from dfslib.tree.transactions.engine import MetadataEngine, ReadTxn, Txn
 from dfslib.wire.stripes import Stripe
 
 MOVING: Final = object()

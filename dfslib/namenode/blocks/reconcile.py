@@ -9,8 +9,8 @@ from msgspec.structs import replace
 
 from dfslib.model import BlockId, NodeId
 from dfslib.namenode.blocks.in_flight import InFlight
-from dfslib.namenode.metadata.engine import ReadTxn, Txn
-from dfslib.namenode.namespace import holders, keys, records
+from dfslib.tree import holders, keys, records
+from dfslib.tree.transactions.engine import ReadTxn, Txn
 
 
 class Page(NamedTuple):

@@ -24,9 +24,9 @@ from dfslib.namenode.blocks.write import BlockWriter
 from dfslib.namenode.history import freeing, table
 from dfslib.namenode.history.measuring import Meter, Usage
 from dfslib.namenode.membership.registry import Datanode, Registry
-from dfslib.namenode.metadata.engine import MetadataEngine, ReadTxn, Txn
-from dfslib.namenode.namespace import keys, records, stripes
 from dfslib.runtime.logs import event
+from dfslib.tree import keys, records, stripes
+from dfslib.tree.transactions.engine import MetadataEngine, ReadTxn, Txn
 
 log = logging.getLogger("dfs.snapshots")
 

@@ -12,8 +12,8 @@ from typing import Final
 
 from dfslib.model import BLOCK_SIZE, SHORT_EXTENT_BYTES, TAIL_BYTES, Extent, InodeId
 from dfslib.namenode.blocks.moving import MOVING, PIECES_MAX, UsedPiece, piece_of
-from dfslib.namenode.metadata.engine import ReadTxn, Writes
-from dfslib.namenode.namespace import content, keys, records
+from dfslib.tree import content, keys, records
+from dfslib.tree.transactions.engine import ReadTxn, Writes
 
 _PIECES_MIN: Final = 16
 _SKIPPED_MAX: Final = 32

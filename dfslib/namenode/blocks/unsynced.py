@@ -22,11 +22,11 @@ from dfslib.errors import DfsError, InputOutput, NotFound, Unavailable
 from dfslib.model import BlockId, BlockRef, InodeId, NodeId, format_block
 from dfslib.namenode.blocks.in_flight import InFlight
 from dfslib.namenode.membership.registry import Registry
-from dfslib.namenode.metadata.engine import MetadataEngine, ReadTxn
-from dfslib.namenode.namespace import holders, records
 from dfslib.runtime.logs import event
 from dfslib.transfer.peer_session import PeerSession, sync_datanode
 from dfslib.transfer.proofs import has_block
+from dfslib.tree import holders, records
+from dfslib.tree.transactions.engine import MetadataEngine, ReadTxn
 
 log = logging.getLogger("dfs.unsynced")
 

@@ -8,15 +8,15 @@ from dfslib.model import Attr, FileType, InodeId, Origin, format_etag
 from dfslib.namenode.blocks.write import BlockWriter
 from dfslib.namenode.content.receive import Receiver
 from dfslib.namenode.exports.client import ExportedFiles
-from dfslib.namenode.namespace.attrs import AttrChange
 from dfslib.namenode.operations.by_path.exported import ExportPath
-from dfslib.namenode.operations.contents import Put, not_a_file
 from dfslib.namenode.operations.context import Context
-from dfslib.namenode.operations.operation import Done
-from dfslib.namenode.operations.places import ByPath
 from dfslib.namenode.operations.queries import FindWritable
 from dfslib.namenode.operations.service import Service
 from dfslib.namenode.projects.room import Room
+from dfslib.tree.attrs import AttrChange
+from dfslib.tree.operations.contents import Put, not_a_file
+from dfslib.tree.operations.operation import Done
+from dfslib.tree.operations.places import ByPath
 
 
 class Fetcher:

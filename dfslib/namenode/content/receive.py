@@ -13,7 +13,7 @@ from dfslib.errors import FileTooLarge
 from dfslib.model import BLOCK_SIZE, FILE_SIZE_MAX, BlockRef, Extent, NodeId, Origin
 from dfslib.namenode.blocks.write import BlockWriter, OutgoingBlock
 from dfslib.namenode.content.pack import SMALL_BYTES, Packer
-from dfslib.namenode.operations.contents import Deferred
+from dfslib.tree.operations.contents import Deferred
 
 _FINISHING: Final = 2
 """The most blocks being fsynced while the next one arrives. This bounds an upload's memory."""

@@ -11,9 +11,9 @@ from typing import Final, NamedTuple
 from dfslib.errors import NotEnoughDatanodes
 from dfslib.model import Attr, Extent, InodeId, NodeId
 from dfslib.namenode.membership.registry import Datanode
-from dfslib.namenode.metadata.engine import ReadTxn
-from dfslib.namenode.namespace import records
-from dfslib.namenode.namespace.content import read_some
+from dfslib.tree import records
+from dfslib.tree.content import read_some
+from dfslib.tree.transactions.engine import ReadTxn
 from dfslib.wire import inline_layouts
 
 _PAGES_EXAMINED: Final = 4

@@ -16,10 +16,10 @@ from dfslib.model import Extent, NodeId, Origin
 from dfslib.namenode.blocks.deferral import TOTAL_MAX, Deferral
 from dfslib.namenode.blocks.write import BlockWriter
 from dfslib.namenode.content.receive import ReceivedBody, Receiver, chain
-from dfslib.namenode.operations.contents import Deferred, NotDeferred
 from dfslib.namenode.operations.context import Context
-from dfslib.namenode.operations.operation import Done, Operation
 from dfslib.namenode.operations.service import Service
+from dfslib.tree.operations.contents import Deferred, NotDeferred
+from dfslib.tree.operations.operation import Done, Operation
 from dfslib.wire.session import DEFERRED_MAX
 
 _DISKS: Final = 2

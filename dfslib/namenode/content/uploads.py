@@ -13,12 +13,12 @@ from typing import Final
 
 from dfslib.errors import InvalidArgument
 from dfslib.model import InodeId
-from dfslib.namenode.metadata.engine import MetadataEngine
-from dfslib.namenode.namespace.uploads import Upload, end_upload, scan_uploads
 from dfslib.namenode.objects.multipart import find_expired, find_target
-from dfslib.namenode.operations.targets import RequestPath
 from dfslib.runtime.clocks import Clock
 from dfslib.runtime.logs import event
+from dfslib.tree.operations.targets import RequestPath
+from dfslib.tree.transactions.engine import MetadataEngine
+from dfslib.tree.uploads import Upload, end_upload, scan_uploads
 
 log = logging.getLogger("dfs.uploads")
 

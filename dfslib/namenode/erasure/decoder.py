@@ -15,14 +15,14 @@ from typing import Final, NamedTuple
 from dfslib.model import REPLICATION_ALL, BlockId, NodeId, format_block
 from dfslib.namenode.blocks.write import BlockWriter
 from dfslib.namenode.erasure.survey import Cursor, ErasureSurvey, is_urgent, must_decode
-from dfslib.namenode.metadata.engine import MetadataEngine, ReadTxn, Txn
-from dfslib.namenode.namespace import records, stripes
-from dfslib.namenode.namespace.copies import wanted_copies
-from dfslib.namenode.namespace.erasure_policy import Demands
-from dfslib.namenode.namespace.stripes import Shards
 from dfslib.namenode.repair.worker import Repair
 from dfslib.runtime.logs import event
 from dfslib.runtime.pacing import Pace
+from dfslib.tree import records, stripes
+from dfslib.tree.copies import wanted_copies
+from dfslib.tree.erasure_policy import Demands
+from dfslib.tree.stripes import Shards
+from dfslib.tree.transactions.engine import MetadataEngine, ReadTxn, Txn
 
 log = logging.getLogger("dfs.erasure")
 

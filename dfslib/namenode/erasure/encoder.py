@@ -30,16 +30,16 @@ from dfslib.namenode.blocks.write import BlockWriter
 from dfslib.namenode.erasure import survey
 from dfslib.namenode.erasure.survey import ErasureSurvey, PackGroup
 from dfslib.namenode.membership.registry import Datanode, Registry
-from dfslib.namenode.metadata.engine import MetadataEngine, ReadTxn, Txn
-from dfslib.namenode.namespace import records, stripes
-from dfslib.namenode.namespace.erasure_policy import Demands
-from dfslib.namenode.namespace.records import BlockRecord
 from dfslib.runtime.logs import event
 from dfslib.runtime.pacing import Pace
 from dfslib.security.proofs import NONCE_BYTES
 from dfslib.transfer.encoding import request_encoding
 from dfslib.transfer.peer_session import PeerSession
 from dfslib.transfer.proofs import ask_for_proofs
+from dfslib.tree import records, stripes
+from dfslib.tree.erasure_policy import Demands
+from dfslib.tree.records import BlockRecord
+from dfslib.tree.transactions.engine import MetadataEngine, ReadTxn, Txn
 from dfslib.wire.proofs import RANGE_BYTES
 from dfslib.wire.reads import BlockRange
 from dfslib.wire.stripes import CODE, EncodeRequest, Scheme, ShardTarget, Stripe

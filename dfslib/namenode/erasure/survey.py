@@ -18,13 +18,13 @@ from typing import Final, NamedTuple
 from dfslib.model import REPLICATION_ALL, BlockId, InodeId, NodeId
 from dfslib.namenode.blocks.moving import PIECES_MAX, pieces_of
 from dfslib.namenode.membership.registry import Registry
-from dfslib.namenode.metadata.engine import MetadataEngine, ReadTxn
-from dfslib.namenode.namespace import records, stripes
-from dfslib.namenode.namespace.erasure_policy import Demand, Demands, Policy, scan_policies
-from dfslib.namenode.namespace.records import BlockRecord
-from dfslib.namenode.namespace.stripes import Shards
 from dfslib.runtime.clocks import Clock
 from dfslib.runtime.ids import written_ns
+from dfslib.tree import records, stripes
+from dfslib.tree.erasure_policy import Demand, Demands, Policy, scan_policies
+from dfslib.tree.records import BlockRecord
+from dfslib.tree.stripes import Shards
+from dfslib.tree.transactions.engine import MetadataEngine, ReadTxn
 
 BLOCK_BYTES_MIN = 4 << 20
 """Smaller blocks are packed first. Each shard costs a file, a record and a sync."""

@@ -21,7 +21,7 @@ from dfslib.namenode.events.deriving import Event, Kind
 from dfslib.namenode.events.event_store import EventCursor
 from dfslib.namenode.events.feed import Feed
 from dfslib.namenode.events.positions import Position, parse_position, position_of
-from dfslib.namenode.metadata.engine import MetadataEngine
+from dfslib.tree.transactions.engine import MetadataEngine
 from dfslib.wire import routes
 from dfslib.wire.api import allowed
 from dfslib.wire.attributes import exact_text, format_time

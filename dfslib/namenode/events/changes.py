@@ -12,8 +12,8 @@ import msgspec
 
 from dfslib.namenode.log.port import Record
 from dfslib.namenode.log.tail import Trimmed
-from dfslib.namenode.metadata.engine import Writes
-from dfslib.namenode.namespace import keys
+from dfslib.tree import keys
+from dfslib.tree.transactions.engine import Writes
 
 Change = tuple[bytes, bytes | None, bytes | None]
 """The key of a name or an inode, and its values before and after a transaction. None means absent."""

@@ -22,8 +22,8 @@ from msgspec.structs import replace
 from dfslib.model import Attr, FileType, InodeId
 from dfslib.namenode.events.changes import Change
 from dfslib.namenode.events.names import Names, Place
-from dfslib.namenode.namespace import keys
-from dfslib.namenode.namespace.records import Dentry
+from dfslib.tree import keys
+from dfslib.tree.records import Dentry
 
 
 class Kind(enum.StrEnum):

@@ -23,13 +23,13 @@ from dfslib.model import InodeId
 from dfslib.namenode.events.changes import decode_changes, encode_changes
 from dfslib.namenode.events.event_store import KEEP_S, LAST, EventCursor, EventStore, Page
 from dfslib.namenode.log.tail import Cursor, LogTail, Trimmed
-from dfslib.namenode.metadata.engine import MetadataEngine, ReadTxn
-from dfslib.namenode.metadata.hash_chain import lineage_of
-from dfslib.namenode.namespace import records
 from dfslib.runtime.boot import boot_id
 from dfslib.runtime.disk import Disk
 from dfslib.runtime.executor import Executor
 from dfslib.runtime.logs import event
+from dfslib.tree import records
+from dfslib.tree.transactions.engine import MetadataEngine, ReadTxn
+from dfslib.tree.transactions.hash_chain import lineage_of
 
 log = logging.getLogger("dfs.events")
 

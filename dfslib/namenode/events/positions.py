@@ -3,7 +3,7 @@
     NUMBER-TIMELINE          after every event of a commit
     NUMBER.INDEX-TIMELINE    after one event of it
 
-A store gets a new random timeline id each time it is opened (metadata/history.py). So the later positions of a restored
+A store gets a new random timeline id each time it is opened (tree/transactions/history.py). So the later positions of a restored
 or rolled-back store differ from the lost ones, even if the commit numbers are equal.
 """
 
@@ -14,7 +14,7 @@ from typing import Final, NamedTuple
 
 from dfslib.errors import InvalidArgument
 from dfslib.namenode.events.event_store import LAST, EventCursor
-from dfslib.namenode.metadata.history import UNKNOWN_TIMELINE, History
+from dfslib.tree.transactions.history import UNKNOWN_TIMELINE, History
 
 _FORM: Final = re.compile(r"(\d{1,18})(?:\.(\d{1,9}))?-([0-9a-f]{16})?", re.ASCII)
 

@@ -16,12 +16,12 @@ from dfslib.namenode.access.aliases import alias_of
 from dfslib.namenode.exports.exporters import Exporter, Exporters
 from dfslib.namenode.exports.shares import TUNNEL_WAIT_S, TunnelShares
 from dfslib.namenode.membership.trust import Trust
-from dfslib.namenode.metadata.engine import MetadataEngine
-from dfslib.namenode.namespace.exports import find_export
 from dfslib.namenode.operations.by_path.exported import ExportPath, ExportUpload
-from dfslib.namenode.operations.operation import Done
 from dfslib.namenode.operations.principal import Principal
 from dfslib.transfer.peer_session import PeerSession, read_limited, why_no_answer
+from dfslib.tree.exports import find_export
+from dfslib.tree.operations.operation import Done
+from dfslib.tree.transactions.engine import MetadataEngine
 from dfslib.wire import exports as wire
 from dfslib.wire import routes
 from dfslib.wire.messages import decode_error

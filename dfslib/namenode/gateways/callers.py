@@ -13,11 +13,11 @@ from typing import Final
 from dfslib.errors import AccessDenied, NoToken, UnknownKey
 from dfslib.model import Rights, User
 from dfslib.namenode.access.clients import Clients
-from dfslib.namenode.metadata.engine import MetadataEngine, ReadTxn
-from dfslib.namenode.namespace import buckets
-from dfslib.namenode.namespace.tokens import TokenRecord, find_token
 from dfslib.namenode.operations.principal import Principal
 from dfslib.security.s3_keys import signature_v2, signing_key
+from dfslib.tree import buckets
+from dfslib.tree.tokens import TokenRecord, find_token
+from dfslib.tree.transactions.engine import MetadataEngine, ReadTxn
 from dfslib.wire import objects as wire
 from dfslib.wire.answers import Value
 from dfslib.wire.webdav import DavCall

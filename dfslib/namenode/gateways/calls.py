@@ -16,19 +16,19 @@ from dfslib.namenode.access.limits import Limits
 from dfslib.namenode.gateways.callers import Callers
 from dfslib.namenode.gateways.contents import Contents, change_context
 from dfslib.namenode.gateways.webdav.calls import WebDavCalls
-from dfslib.namenode.metadata.engine import MetadataEngine
-from dfslib.namenode.namespace.buckets import BUCKETS
-from dfslib.namenode.namespace.lookup import TreePath
 from dfslib.namenode.objects import changes, queries
 from dfslib.namenode.objects.contents import Source
 from dfslib.namenode.objects.places import directory_of, path_of
 from dfslib.namenode.operations.by_path.paths import Paths
 from dfslib.namenode.operations.context import Context
-from dfslib.namenode.operations.operation import Done, Operation, Query
 from dfslib.namenode.operations.principal import Principal
 from dfslib.namenode.operations.service import Service
 from dfslib.namenode.projects.room import Room
 from dfslib.namenode.sessions.session import Session
+from dfslib.tree.buckets import BUCKETS
+from dfslib.tree.lookup import TreePath
+from dfslib.tree.operations.operation import Done, Operation, Query
+from dfslib.tree.transactions.engine import MetadataEngine
 from dfslib.wire import objects as wire
 from dfslib.wire.session import ForClient, Result, encode
 from dfslib.wire.webdav import DavCall, Describe

@@ -11,18 +11,18 @@ from dfslib.namenode.blocks.write import BlockWriter
 from dfslib.namenode.content.receive import ReceivedBody
 from dfslib.namenode.content.storing import BodyStore
 from dfslib.namenode.content.uploads import Uploads
-from dfslib.namenode.metadata.engine import ReadTxn
 from dfslib.namenode.objects import queries
 from dfslib.namenode.objects.contents import Content, Source
 from dfslib.namenode.operations.context import Context
 from dfslib.namenode.operations.fingerprints import Identity
 from dfslib.namenode.operations.once import Remembered
-from dfslib.namenode.operations.operation import Done, Operation
 from dfslib.namenode.operations.principal import Principal
 from dfslib.namenode.operations.service import Service
 from dfslib.namenode.sessions.contexts import request_id
 from dfslib.namenode.sessions.session import Session
 from dfslib.namenode.sessions.writing import Writing
+from dfslib.tree.operations.operation import Done, Operation
+from dfslib.tree.transactions.engine import ReadTxn
 from dfslib.wire import objects as wire
 from dfslib.wire.session import INLINE_MAX, NOTHING, Commit, Sync
 from dfslib.wire.webdav import Store

@@ -22,11 +22,11 @@ from dfslib.namenode.group.directory import Directory
 from dfslib.namenode.group.leaving import give_up_log
 from dfslib.namenode.log.raft.log import begin
 from dfslib.namenode.log.raft.members import Peer
-from dfslib.namenode.namespace import records
 from dfslib.namenode.recovery.restore.filling import begin_epoch
 from dfslib.namenode.store.lmdb_engine import LmdbEngine
 from dfslib.runtime.logs import event
 from dfslib.runtime.ports import Ports
+from dfslib.tree import records
 from dfslib.wire.namenodes import PeerBody
 
 log = logging.getLogger("dfs.group")

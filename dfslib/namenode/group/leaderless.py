@@ -18,13 +18,13 @@ from dfslib.namenode.health.facts import Facts
 from dfslib.namenode.health.rules import assess
 from dfslib.namenode.log.encoding import decode_writes
 from dfslib.namenode.log.port import Commit
-from dfslib.namenode.metadata.engine import ReadTxn
-from dfslib.namenode.metadata.hash_chain import lineage_of
-from dfslib.namenode.namespace import records
-from dfslib.namenode.store.memtable import Overlay
 from dfslib.runtime.audit import log_request
 from dfslib.runtime.clocks import Clock, format_utc
 from dfslib.transfer.answers import answer_json
+from dfslib.tree import records
+from dfslib.tree.transactions.engine import ReadTxn
+from dfslib.tree.transactions.hash_chain import lineage_of
+from dfslib.tree.transactions.memtable import Overlay
 from dfslib.version import VERSION
 from dfslib.wire import messages, routes
 from dfslib.wire.api import allowed, namenode_callers

@@ -40,7 +40,6 @@ from dfslib.namenode.group.relay import Relay, restore_client_address
 from dfslib.namenode.group.replica import StoreReplica
 from dfslib.namenode.log.port import Deposed
 from dfslib.namenode.log.shared import SharedLog
-from dfslib.namenode.metadata.engine import DamagedMetadata
 from dfslib.namenode.page.app import static_handler
 from dfslib.namenode.schedules.own_disk import steps_left
 from dfslib.runtime.hangup import Rereads
@@ -54,6 +53,7 @@ from dfslib.transfer.cors import Origins
 from dfslib.transfer.http_errors import Handler, error_middleware, error_response, errors_as_json
 from dfslib.transfer.refusals import audit_refusals
 from dfslib.transfer.routing import decide_later
+from dfslib.tree.transactions.engine import DamagedMetadata
 from dfslib.wire import messages, routes
 from dfslib.wire.group import GroupBody
 from dfslib.wire.versions import Role

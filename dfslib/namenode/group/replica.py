@@ -20,8 +20,6 @@ from msgspec.structs import replace
 from dfslib.errors import InputOutput, Unavailable
 from dfslib.namenode.log.encoding import decode_writes
 from dfslib.namenode.log.port import Commit
-from dfslib.namenode.metadata.engine import DamagedMetadata, ReadTxn
-from dfslib.namenode.metadata.history import History
 from dfslib.namenode.recovery.startup.verifier import SMALL_BYTES
 from dfslib.namenode.store.checker import Checker, CheckFailed
 from dfslib.namenode.store.checkpoint_format import Header
@@ -38,6 +36,8 @@ from dfslib.runtime.disk import NO_SPACE, Disk
 from dfslib.runtime.executor import Executor
 from dfslib.runtime.logs import event
 from dfslib.runtime.serving import RestartProcess
+from dfslib.tree.transactions.engine import DamagedMetadata, ReadTxn
+from dfslib.tree.transactions.history import History
 
 log = logging.getLogger("dfs.group")
 

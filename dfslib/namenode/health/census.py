@@ -1,7 +1,7 @@
 """Counts the blocks that cannot be read, lack replicas or lack failure domains now.
 
 Repair waits for DFS_DEAD_AFTER before it gives up on a datanode. The census does not: a replica counts only while its
-datanode is reachable. It reads the indexes of namespace/holders.py: the blocks of each unreachable datanode, the repair
+datanode is reachable. It reads the indexes of tree/holders.py: the blocks of each unreachable datanode, the repair
 queue and the misplaced blocks. All other blocks have their replicas, so a healthy cluster has nothing to read.
 
 A pass goes through these key ranges in turns, a few milliseconds at a time, so that a large range does not delay what a
@@ -20,12 +20,12 @@ from typing import Final, NamedTuple
 from dfslib.model import REPLICATION_ALL, BlockId, NodeId
 from dfslib.namenode.health.facts import BlockCounts
 from dfslib.namenode.membership.registry import NodeState, Registry
-from dfslib.namenode.metadata.engine import MetadataEngine, ReadTxn, prefix_end
-from dfslib.namenode.namespace import holders, keys, records, stripes
-from dfslib.namenode.namespace.copies import wanted_copies
-from dfslib.namenode.namespace.records import BlockRecord
 from dfslib.namenode.repair import shards
 from dfslib.namenode.repair.domains import Groups, by_node, group, is_crowded, only_shrinks
+from dfslib.tree import holders, keys, records, stripes
+from dfslib.tree.copies import wanted_copies
+from dfslib.tree.records import BlockRecord
+from dfslib.tree.transactions.engine import MetadataEngine, ReadTxn, prefix_end
 
 _STEP_S: Final = 0.003
 _STEP_KEYS: Final = 2000

@@ -20,17 +20,17 @@ from dfslib.namenode.health.census import Reach
 from dfslib.namenode.history.check import check
 from dfslib.namenode.history.locating import describe_shadow
 from dfslib.namenode.membership.registry import Registry
-from dfslib.namenode.metadata.engine import MetadataEngine, ReadTxn
-from dfslib.namenode.namespace import keys, records, stripes
-from dfslib.namenode.namespace.copies import wanted_copies
-from dfslib.namenode.namespace.exports import scan_exports
-from dfslib.namenode.namespace.lookup import path_of
-from dfslib.namenode.namespace.records import BlockRecord, Totals
 from dfslib.namenode.recovery.standby import Standby
 from dfslib.namenode.recovery.startup.lifecycle import Recovery
 from dfslib.namenode.recovery.startup.verifier import Verifier
 from dfslib.namenode.repair.shards import is_crowded, read_shard
 from dfslib.namenode.repair.worker import Repair
+from dfslib.tree import keys, records, stripes
+from dfslib.tree.copies import wanted_copies
+from dfslib.tree.exports import scan_exports
+from dfslib.tree.lookup import path_of
+from dfslib.tree.records import BlockRecord, Totals
+from dfslib.tree.transactions.engine import MetadataEngine, ReadTxn
 from dfslib.version import VERSION
 from dfslib.wire import routes
 from dfslib.wire.attributes import format_replication

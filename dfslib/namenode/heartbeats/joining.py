@@ -30,14 +30,14 @@ from dfslib.namenode.membership.orders import Orders
 from dfslib.namenode.membership.registry import Registry
 from dfslib.namenode.membership.signed_requests import SignedRequest
 from dfslib.namenode.membership.trust import Signed, Trust
-from dfslib.namenode.metadata.engine import MetadataEngine, ReadTxn, Txn
-from dfslib.namenode.namespace import records
-from dfslib.namenode.namespace.approvals import ApprovalRecord, put_approval
 from dfslib.namenode.recovery.joiner import Joiner
 from dfslib.namenode.recovery.startup.lifecycle import Recovery
 from dfslib.namenode.repair.worker import Repair
 from dfslib.runtime.logs import event
 from dfslib.server_urls import server_url
+from dfslib.tree import records
+from dfslib.tree.approvals import ApprovalRecord, put_approval
+from dfslib.tree.transactions.engine import MetadataEngine, ReadTxn, Txn
 from dfslib.wire import messages
 from dfslib.wire.versions import Role, require_protocol
 

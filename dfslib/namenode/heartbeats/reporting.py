@@ -20,13 +20,13 @@ from dfslib.namenode.membership.readiness import Other, is_ready
 from dfslib.namenode.membership.registry import Datanode, Registry
 from dfslib.namenode.membership.signed_requests import SignedRequest
 from dfslib.namenode.membership.trust import Trust
-from dfslib.namenode.metadata.engine import MetadataEngine
-from dfslib.namenode.namespace import records
 from dfslib.namenode.recovery.restore.lost_blocks import Finder
 from dfslib.namenode.recovery.startup.lifecycle import Recovery
 from dfslib.namenode.repair.survey import Survey
 from dfslib.namenode.repair.worker import Repair
 from dfslib.runtime.logs import event
+from dfslib.tree import records
+from dfslib.tree.transactions.engine import MetadataEngine
 from dfslib.wire import messages
 
 log = logging.getLogger("dfs.membership")

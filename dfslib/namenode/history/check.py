@@ -11,10 +11,10 @@ from dfslib.namenode.history import rows, shadows, table
 from dfslib.namenode.history.past import Past
 from dfslib.namenode.history.rows import Group, Row
 from dfslib.namenode.history.table import Snapshot
-from dfslib.namenode.metadata.engine import ReadTxn, prefix_end
-from dfslib.namenode.namespace import keys, records
-from dfslib.namenode.namespace.fsck.check import check as check_tree
-from dfslib.namenode.namespace.fsck.problem import Problem
+from dfslib.tree import keys, records
+from dfslib.tree.fsck.check import check as check_tree
+from dfslib.tree.fsck.problem import Problem
+from dfslib.tree.transactions.engine import ReadTxn, prefix_end
 
 
 def check(txn: ReadTxn) -> Iterator[Problem]:

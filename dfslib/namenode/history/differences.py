@@ -16,10 +16,10 @@ from dfslib.namenode.history.past import Past
 from dfslib.namenode.history.rows import IndexCursor
 from dfslib.namenode.history.saving import is_modified
 from dfslib.namenode.history.table import Snapshot
-from dfslib.namenode.metadata.engine import ReadTxn, prefix_end
-from dfslib.namenode.namespace import keys, records
-from dfslib.namenode.namespace.lookup import is_in_tree
 from dfslib.security.modes import LIST, may
+from dfslib.tree import keys, records
+from dfslib.tree.lookup import is_in_tree
+from dfslib.tree.transactions.engine import ReadTxn, prefix_end
 
 _STEP: Final = 100
 """Rows, and names of one file, per step: a few milliseconds of the event loop."""

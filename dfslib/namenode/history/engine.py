@@ -7,9 +7,9 @@ from typing import TypeVar
 
 from dfslib.namenode.history.saving import save_old_values
 from dfslib.namenode.history.view import SnapshotView, TreeTxn
-from dfslib.namenode.metadata.engine import MetadataEngine, ReadTxn, Short, Txn, Watch, Writes
-from dfslib.namenode.metadata.history import History
-from dfslib.namenode.namespace.quotas import count_usage
+from dfslib.tree.quotas import count_usage
+from dfslib.tree.transactions.engine import MetadataEngine, ReadTxn, Short, Txn, Watch, Writes
+from dfslib.tree.transactions.history import History
 
 T = TypeVar("T")
 

@@ -7,8 +7,8 @@ from typing import Final
 from dfslib.model import InodeId
 from dfslib.namenode.history import rows, shadows, table
 from dfslib.namenode.history.rows import Group, IndexCursor
-from dfslib.namenode.metadata.engine import DamagedMetadata, MetadataEngine, ReadTxn, Txn, prefix_end
-from dfslib.namenode.namespace import keys
+from dfslib.tree import keys
+from dfslib.tree.transactions.engine import DamagedMetadata, MetadataEngine, ReadTxn, Txn, prefix_end
 
 _STEP: Final = 24
 """Rows, extents and seeks per transaction: a few milliseconds, during which other commits wait."""

@@ -14,9 +14,9 @@ from dfslib.namenode.history import rows, table
 from dfslib.namenode.history.past import Past
 from dfslib.namenode.history.shown import Shown
 from dfslib.namenode.history.table import Snapshot
-from dfslib.namenode.metadata.engine import ReadTxn
-from dfslib.namenode.namespace import keys, records
-from dfslib.namenode.namespace.lookup import TreePath, find, path_of
+from dfslib.tree import keys, records
+from dfslib.tree.lookup import TreePath, find, path_of
+from dfslib.tree.transactions.engine import ReadTxn
 
 
 def live_directories(txn: ReadTxn, names: Sequence[bytes]) -> list[Attr]:

@@ -18,8 +18,8 @@ from typing import Final, NamedTuple
 from dfslib.model import FIRST_SNAPSHOT_INODE, BlockId, Extent, InodeId, NodeId
 from dfslib.namenode.history import rows, shadows, table
 from dfslib.namenode.history.rows import Group
-from dfslib.namenode.metadata.engine import MetadataEngine, ReadTxn, prefix_end
-from dfslib.namenode.namespace import keys, records, stripes
+from dfslib.tree import keys, records, stripes
+from dfslib.tree.transactions.engine import MetadataEngine, ReadTxn, prefix_end
 
 _STEP: Final = 200
 """Pages and rows after which a step examines no further block: a few milliseconds."""

@@ -11,8 +11,8 @@ from typing import Final
 from dfslib.model import BLOCK_SIZE, BlockId, Extent, InodeId
 from dfslib.namenode.history import rows, shadows
 from dfslib.namenode.history.table import Snapshot
-from dfslib.namenode.metadata.engine import ReadTxn
-from dfslib.namenode.namespace import keys, records
+from dfslib.tree import keys, records
+from dfslib.tree.transactions.engine import ReadTxn
 
 
 class Past:

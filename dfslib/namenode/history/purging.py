@@ -13,9 +13,9 @@ from dfslib.namenode.history import rows, table
 from dfslib.namenode.history.locating import live_directories
 from dfslib.namenode.history.past import Past
 from dfslib.namenode.history.rows import Row, Versions
-from dfslib.namenode.metadata.engine import ReadTxn, Txn, prefix_end
-from dfslib.namenode.namespace import keys, records
-from dfslib.namenode.namespace.lookup import is_within
+from dfslib.tree import keys, records
+from dfslib.tree.lookup import is_within
+from dfslib.tree.transactions.engine import ReadTxn, Txn, prefix_end
 
 _STEP: Final = 32
 """Entries per step. Each takes about ten lookups and writes for every snapshot in which it has changed."""

@@ -13,9 +13,9 @@ from msgspec.structs import replace
 
 from dfslib.errors import NoSpace
 from dfslib.model import Attr, InodeId
-from dfslib.namenode.metadata.engine import ReadTxn, Txn
-from dfslib.namenode.namespace import keys, projects, records
-from dfslib.namenode.namespace.projects import PROJECTS_MAX, Limits, Phase, ProjectRecord
+from dfslib.tree import keys, projects, records
+from dfslib.tree.projects import PROJECTS_MAX, Limits, Phase, ProjectRecord
+from dfslib.tree.transactions.engine import ReadTxn, Txn
 
 _decode_limits: Final = msgspec.msgpack.Decoder(Limits).decode
 

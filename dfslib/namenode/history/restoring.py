@@ -19,17 +19,17 @@ from dfslib.errors import CrossesProjects, Exists, NotPermitted, Stale
 from dfslib.model import CAPABILITY_XATTR, ROOT, Attr, FileType, InodeId, User
 from dfslib.namenode.history import numbers, restored_projects
 from dfslib.namenode.history.saving import is_modified
-from dfslib.namenode.metadata.engine import Txn
-from dfslib.namenode.namespace import content, keys, projects, records
-from dfslib.namenode.namespace.attrs import AttrChange, set_attrs
-from dfslib.namenode.namespace.create import NewInode, create
-from dfslib.namenode.namespace.exports import require_entries, scan_exports
-from dfslib.namenode.namespace.link import link
-from dfslib.namenode.namespace.lookup import Location, is_below, is_in_tree
-from dfslib.namenode.namespace.rename import Name, rename
-from dfslib.namenode.namespace.unlink import detach
-from dfslib.namenode.namespace.xattr import IMMUTABLE, list_xattrs, remove_xattr, set_xattr
 from dfslib.security.modes import LIST, READ, may, require
+from dfslib.tree import content, keys, projects, records
+from dfslib.tree.attrs import AttrChange, set_attrs
+from dfslib.tree.create import NewInode, create
+from dfslib.tree.exports import require_entries, scan_exports
+from dfslib.tree.link import link
+from dfslib.tree.lookup import Location, is_below, is_in_tree
+from dfslib.tree.rename import Name, rename
+from dfslib.tree.transactions.engine import Txn
+from dfslib.tree.unlink import detach
+from dfslib.tree.xattr import IMMUTABLE, list_xattrs, remove_xattr, set_xattr
 from dfslib.wire.snapshots import RestoreMode
 
 _WRITES_MAX: Final = 500

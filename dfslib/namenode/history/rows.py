@@ -21,8 +21,8 @@ import msgspec
 
 from dfslib.model import InodeId
 from dfslib.namenode.history.table import Snapshot
-from dfslib.namenode.metadata.engine import ReadTxn, Txn, prefix_end
-from dfslib.namenode.namespace import keys, records
+from dfslib.tree import keys, records
+from dfslib.tree.transactions.engine import ReadTxn, Txn, prefix_end
 
 _GROUP: Final = struct.Struct(">cQQQ")
 _TAG: Final = struct.Struct(">xQ")

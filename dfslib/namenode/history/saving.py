@@ -16,8 +16,8 @@ from dfslib.model import Attr, Extent, FileType, InodeId
 from dfslib.namenode.history import restored_projects, rows, shadows, table
 from dfslib.namenode.history.rows import Row
 from dfslib.namenode.history.table import Newest
-from dfslib.namenode.metadata.engine import ReadTxn, Txn
-from dfslib.namenode.namespace import keys, records
+from dfslib.tree import keys, records
+from dfslib.tree.transactions.engine import ReadTxn, Txn
 
 _KINDS: Final = frozenset(keys.INODES + keys.DENTRIES + keys.NAMES + keys.XATTRS + keys.CHUNKS)
 """The first bytes of the keys that snapshots read. In each, the inode that owns the key follows."""

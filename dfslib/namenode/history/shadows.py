@@ -21,8 +21,8 @@ from msgspec.structs import replace
 from dfslib.model import FILE_SIZE_MAX, FIRST_SNAPSHOT_INODE, Attr, BlockId, Extent, FileType, InodeId
 from dfslib.namenode.history import rows, table
 from dfslib.namenode.history.rows import Row
-from dfslib.namenode.metadata.engine import ReadTxn, Txn, prefix_end
-from dfslib.namenode.namespace import content, extents, keys, records
+from dfslib.tree import content, extents, keys, records
+from dfslib.tree.transactions.engine import ReadTxn, Txn, prefix_end
 
 _HOLE: Final = BlockId(-1)
 """In this module, an extent with this block stands for a hole."""

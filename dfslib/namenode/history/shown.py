@@ -14,9 +14,9 @@ from dfslib.model import ROOT, Attr, InodeId
 from dfslib.namenode.history import table
 from dfslib.namenode.history.past import Past
 from dfslib.namenode.history.table import Snapshot
-from dfslib.namenode.metadata.engine import ReadTxn
-from dfslib.namenode.namespace import records
-from dfslib.namenode.namespace.lookup import is_in_tree
+from dfslib.tree import records
+from dfslib.tree.lookup import is_in_tree
+from dfslib.tree.transactions.engine import ReadTxn
 
 _SEARCH_BY_ALL: Final = 0o111
 

@@ -14,10 +14,10 @@ from msgspec.structs import replace
 from dfslib.errors import NoSpace
 from dfslib.model import NAME_MAX, Attr, InodeId
 from dfslib.namenode.history import numbers
-from dfslib.namenode.metadata.engine import ReadTxn, Txn, prefix_end
-from dfslib.namenode.namespace import keys, records
-from dfslib.namenode.namespace.lookup import path_of
-from dfslib.namenode.namespace.projects import is_complete
+from dfslib.tree import keys, records
+from dfslib.tree.lookup import path_of
+from dfslib.tree.projects import is_complete
+from dfslib.tree.transactions.engine import ReadTxn, Txn, prefix_end
 
 SNAPSHOTS_MAX: Final = 4000
 """Listing a `.snapshots` directory and deleting a snapshot read the whole table, at about 2 µs a record."""

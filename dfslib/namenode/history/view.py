@@ -15,9 +15,9 @@ from dfslib.model import FILE_SIZE_MAX, SNAPSHOTS, Attr, FileType, InodeId
 from dfslib.namenode.history import numbers, table
 from dfslib.namenode.history.past import Past, PastFile
 from dfslib.namenode.history.shown import Shown
-from dfslib.namenode.metadata.engine import ReadTxn, Txn, Writes, prefix_end
-from dfslib.namenode.namespace import keys, records
-from dfslib.namenode.namespace.records import Dentry
+from dfslib.tree import keys, records
+from dfslib.tree.records import Dentry
+from dfslib.tree.transactions.engine import ReadTxn, Txn, Writes, prefix_end
 
 _KINDS: Final = frozenset(keys.INODES + keys.DENTRIES + keys.NAMES + keys.XATTRS + keys.CHUNKS + keys.PAGE_LISTS)
 """The first bytes of the keys in which an inode number follows."""

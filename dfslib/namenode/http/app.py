@@ -14,13 +14,13 @@ from dfslib.namenode.access.cookies import redirect_to_cookie
 from dfslib.namenode.cluster import Cluster, State
 from dfslib.namenode.http.metrics import Metrics
 from dfslib.namenode.http.shares.serving import keep_links_private
-from dfslib.namenode.metadata.engine import Undecided
 from dfslib.transfer.answers import answer_json
 from dfslib.transfer.browsers import HostNames, guard
 from dfslib.transfer.cors import Origins
 from dfslib.transfer.error_pages import is_navigation
 from dfslib.transfer.http_errors import Handler, Listener, error_middleware, in_doubt
 from dfslib.transfer.routing import add_routes
+from dfslib.tree.transactions.engine import Undecided
 from dfslib.wire import messages, routes
 from dfslib.wire.events import CONTENT_TYPE
 

@@ -13,15 +13,15 @@ from msgspec.structs import replace
 from dfslib.errors import Exists, InvalidArgument, NotADirectory, NotFound
 from dfslib.model import is_in_snapshot
 from dfslib.namenode.access.admission import principal_of
-from dfslib.namenode.metadata.engine import MetadataEngine, ReadTxn, Txn
-from dfslib.namenode.namespace import buckets
-from dfslib.namenode.namespace.buckets import BUCKETS, Bucket
-from dfslib.namenode.namespace.exports import require_entries
-from dfslib.namenode.namespace.lookup import TreePath, is_in_tree
 from dfslib.namenode.operations.by_path.paths import Paths
-from dfslib.namenode.operations.targets import naming, parse_target
 from dfslib.runtime.logs import event
 from dfslib.transfer.answers import answer_json
+from dfslib.tree import buckets
+from dfslib.tree.buckets import BUCKETS, Bucket
+from dfslib.tree.exports import require_entries
+from dfslib.tree.lookup import TreePath, is_in_tree
+from dfslib.tree.operations.targets import naming, parse_target
+from dfslib.tree.transactions.engine import MetadataEngine, ReadTxn, Txn
 from dfslib.wire import routes
 from dfslib.wire.api import allowed
 from dfslib.wire.attributes import exact_text

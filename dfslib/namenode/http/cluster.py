@@ -24,8 +24,6 @@ from dfslib.namenode.membership.orders import Orders
 from dfslib.namenode.membership.registry import Datanode, NodeState, Registry
 from dfslib.namenode.membership.signed_requests import MESSAGE_MAX, SignedRequest, signed_handler
 from dfslib.namenode.membership.trust import Trust
-from dfslib.namenode.metadata.engine import MetadataEngine
-from dfslib.namenode.namespace import holders
 from dfslib.namenode.recovery.restore.lost_blocks import Finder
 from dfslib.namenode.recovery.startup.lifecycle import Recovery
 from dfslib.namenode.repair.survey import Survey
@@ -33,6 +31,8 @@ from dfslib.namenode.repair.worker import Repair
 from dfslib.runtime.logs import event
 from dfslib.transfer.answers import answer_json
 from dfslib.transfer.body import whole_body
+from dfslib.tree import holders
+from dfslib.tree.transactions.engine import MetadataEngine
 from dfslib.wire import routes
 from dfslib.wire.api import allowed
 from dfslib.wire.members import MembersBody

@@ -14,22 +14,22 @@ from dfslib.namenode.erasure.encoder import Encoder
 from dfslib.namenode.erasure.survey import ErasureSurvey
 from dfslib.namenode.http.files.parsing import open_path
 from dfslib.namenode.http.history.snapshots import context_of
-from dfslib.namenode.metadata.engine import MetadataReader, ReadTxn
-from dfslib.namenode.namespace import records
-from dfslib.namenode.namespace.erasure_policy import (
+from dfslib.namenode.operations.by_path.paths import Paths
+from dfslib.namenode.operations.erasure import DisableErasure, EnableErasure
+from dfslib.namenode.operations.service import Service
+from dfslib.transfer.answers import answer_json
+from dfslib.tree import records
+from dfslib.tree.erasure_policy import (
     Demands,
     Policy,
     default_scheme,
     find_policy,
     scan_policies,
 )
-from dfslib.namenode.namespace.lookup import path_of
-from dfslib.namenode.operations.by_path.paths import Paths
-from dfslib.namenode.operations.erasure import DisableErasure, EnableErasure
-from dfslib.namenode.operations.places import ByPath, followed
-from dfslib.namenode.operations.service import Service
-from dfslib.namenode.operations.targets import naming
-from dfslib.transfer.answers import answer_json
+from dfslib.tree.lookup import path_of
+from dfslib.tree.operations.places import ByPath, followed
+from dfslib.tree.operations.targets import naming
+from dfslib.tree.transactions.engine import MetadataReader, ReadTxn
 from dfslib.wire import routes
 from dfslib.wire.api import allowed
 from dfslib.wire.attributes import exact_text, format_replication

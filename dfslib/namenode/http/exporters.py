@@ -21,19 +21,19 @@ from dfslib.namenode.membership.acceptance import Acceptance
 from dfslib.namenode.membership.registry import Registry
 from dfslib.namenode.membership.signed_requests import SignedRequest, signed_handler
 from dfslib.namenode.membership.trust import Signed, Trust
-from dfslib.namenode.metadata.engine import MetadataEngine, Txn
-from dfslib.namenode.namespace import records
-from dfslib.namenode.namespace.approvals import ApprovalRecord, put_approval
-from dfslib.namenode.namespace.attrs import AttrChange
-from dfslib.namenode.namespace.export_places import find_placed, place_export
-from dfslib.namenode.namespace.exports import ExportRecord
 from dfslib.namenode.operations.service import Service
-from dfslib.namenode.operations.targets import naming, parse_target
 from dfslib.namenode.sessions.leases import Leases
 from dfslib.runtime.audit import log_request
 from dfslib.runtime.logs import event
 from dfslib.server_urls import server_url
 from dfslib.transfer.answers import answer_json
+from dfslib.tree import records
+from dfslib.tree.approvals import ApprovalRecord, put_approval
+from dfslib.tree.attrs import AttrChange
+from dfslib.tree.export_places import find_placed, place_export
+from dfslib.tree.exports import ExportRecord
+from dfslib.tree.operations.targets import naming, parse_target
+from dfslib.tree.transactions.engine import MetadataEngine, Txn
 from dfslib.wire import messages, routes
 from dfslib.wire.exporters import ExporterAnswer, ExporterRequest
 from dfslib.wire.params import Params

@@ -14,21 +14,21 @@ from dfslib.errors import Exported, InvalidArgument, NotFound
 from dfslib.model import ROOT
 from dfslib.namenode.access.admission import principal_of
 from dfslib.namenode.http.files.parsing import split_url
-from dfslib.namenode.metadata.engine import MetadataReader
 from dfslib.namenode.operations.by_path.delegated import DirectoryLeases
 from dfslib.namenode.operations.by_path.paths import ClientPath, Paths
 from dfslib.namenode.operations.context import Context
 from dfslib.namenode.operations.fingerprints import IdentifiedRequest, digest_head
 from dfslib.namenode.operations.once import check_request_id
-from dfslib.namenode.operations.operation import Done, Operation
-from dfslib.namenode.operations.places import ByPath, followed, name_itself
 from dfslib.namenode.operations.projects import Limit, MakeProjectDirectory, RemoveProject, RemoveQuota, SetProject
 from dfslib.namenode.operations.service import Service
-from dfslib.namenode.operations.targets import naming
 from dfslib.namenode.projects.listing import containing, list_projects
 from dfslib.namenode.projects.marking import Marker
 from dfslib.namenode.projects.room import Room
 from dfslib.transfer.answers import answer_json
+from dfslib.tree.operations.operation import Done, Operation
+from dfslib.tree.operations.places import ByPath, followed, name_itself
+from dfslib.tree.operations.targets import naming
+from dfslib.tree.transactions.engine import MetadataReader
 from dfslib.wire import routes
 from dfslib.wire.api import allowed
 from dfslib.wire.params import Params

@@ -15,13 +15,13 @@ from prometheus_client.core import CounterMetricFamily
 from prometheus_client.registry import Collector
 
 from dfslib.namenode.access.admission import client_of
-from dfslib.namenode.metadata.engine import MetadataReader, ReadTxn
-from dfslib.namenode.namespace.tokens import find_token
 from dfslib.namenode.operations.principal import Principal
 from dfslib.namenode.sessions.metrics import MOUNTS_MAX, mount_labels, printable
 from dfslib.namenode.sessions.session import Session, Tally
 from dfslib.namenode.sessions.table import Sessions
 from dfslib.transfer.answers import answer_json
+from dfslib.tree.tokens import find_token
+from dfslib.tree.transactions.engine import MetadataReader, ReadTxn
 from dfslib.wire import routes
 from dfslib.wire.traffic import ClientTraffic, TrafficBody
 

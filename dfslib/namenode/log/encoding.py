@@ -8,7 +8,7 @@ import msgspec
 from msgspec import Meta
 
 from dfslib.errors import InputOutput
-from dfslib.namenode.metadata.engine import KEY_MAX, Writes
+from dfslib.tree.transactions.engine import KEY_MAX, Writes
 from dfslib.wire.undecodable import UNDECODABLE
 
 COMMIT_BYTES_MAX: Final = 128 << 20

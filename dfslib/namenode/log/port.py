@@ -20,7 +20,7 @@ from typing import NamedTuple, Protocol
 
 import msgspec
 
-from dfslib.namenode.metadata.history import Lineage
+from dfslib.tree.transactions.history import Lineage
 
 
 class Deposed(Exception):
@@ -28,7 +28,7 @@ class Deposed(Exception):
 
 
 class Commit(NamedTuple):
-    """A commit as other namenodes receive it: its number (metadata/engine.py) and its encoded writes (encoding.py)."""
+    """A commit as other namenodes receive it: its number (tree/transactions/engine.py) and its encoded writes (encoding.py)."""
 
     number: int
     data: bytes

@@ -16,8 +16,8 @@ from queue import SimpleQueue
 from typing import Final, Protocol
 
 from dfslib.namenode.log.port import Commit, Deposed, Record
-from dfslib.namenode.metadata.history import History
 from dfslib.runtime.executor import Executor
+from dfslib.tree.transactions.history import History
 
 
 class Replica(Protocol):

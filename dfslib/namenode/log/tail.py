@@ -10,8 +10,8 @@ from collections.abc import Callable, Sequence
 from typing import Final
 
 from dfslib.namenode.log.port import Record
-from dfslib.namenode.metadata.engine import Writes
 from dfslib.runtime.executor import Executor
+from dfslib.tree.transactions.engine import Writes
 
 BYTES_MAX: Final = 128 << 20
 """About 200,000 small changes. It bounds the memory of the tail and the disk space of the local log."""

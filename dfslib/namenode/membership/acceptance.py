@@ -27,17 +27,17 @@ from dfslib.namenode.membership.approvals import WAITING_MAX, WaitingList
 from dfslib.namenode.membership.orders import Orders
 from dfslib.namenode.membership.registry import Registry
 from dfslib.namenode.membership.trust import Signed, Trust
-from dfslib.namenode.metadata.engine import MetadataEngine, ReadTxn, Txn
-from dfslib.namenode.namespace import holders, keys, records, stripes
-from dfslib.namenode.namespace.approvals import (
+from dfslib.runtime.logs import event
+from dfslib.security.keys import OF_SECRET
+from dfslib.tree import holders, keys, records, stripes
+from dfslib.tree.approvals import (
     ApprovalRecord,
     ApprovalState,
     GenerationRecord,
     end_generation,
     put_approval,
 )
-from dfslib.runtime.logs import event
-from dfslib.security.keys import OF_SECRET
+from dfslib.tree.transactions.engine import MetadataEngine, ReadTxn, Txn
 from dfslib.wire.members import MemberBody
 from dfslib.wire.messages import EnrolAnswer
 

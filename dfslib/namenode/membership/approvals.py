@@ -6,8 +6,8 @@ from collections.abc import Iterable
 from typing import Final, NamedTuple
 
 from dfslib.model import NodeId
-from dfslib.namenode.namespace.approvals import ApprovalRecord, ApprovalState
 from dfslib.security.keys import OF_SECRET
+from dfslib.tree.approvals import ApprovalRecord, ApprovalState
 
 WAITING_MAX: Final = 1000
 OF_ADDRESS_MAX: Final = 16

@@ -15,9 +15,9 @@ from msgspec.structs import replace
 
 from dfslib.model import NodeId
 from dfslib.namenode.membership.registry import NodeState, Registry
-from dfslib.namenode.metadata.engine import MetadataEngine, Txn
-from dfslib.namenode.namespace import records
 from dfslib.runtime.logs import event
+from dfslib.tree import records
+from dfslib.tree.transactions.engine import MetadataEngine, Txn
 
 log = logging.getLogger("dfs.membership")
 

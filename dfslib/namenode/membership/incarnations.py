@@ -16,7 +16,7 @@ from typing import Final, NamedTuple
 from msgspec.structs import replace
 
 from dfslib.model import NodeId
-from dfslib.namenode.namespace.records import AdmittedRecord
+from dfslib.tree.records import AdmittedRecord
 from dfslib.wire.messages import JoinRequest
 
 GONE_S: Final = 15.0

@@ -11,9 +11,9 @@ from functools import lru_cache
 from typing import Final
 
 from dfslib.model import NodeId
-from dfslib.namenode.namespace.approvals import GenerationRecord
 from dfslib.security.access_tokens import LONGEST_S, ReadingKey
 from dfslib.security.keys import Root, RootKey, derived
+from dfslib.tree.approvals import GenerationRecord
 
 
 class ReadingKeys:

@@ -19,9 +19,9 @@ from dfslib.errors import Fenced, Unavailable, UnknownNode
 from dfslib.model import BLOCK_SIZE, NodeId, ServerKind, kind_of
 from dfslib.namenode.membership.approvals import Approvals
 from dfslib.namenode.membership.incarnations import GONE_S, Admitted, Presence
-from dfslib.namenode.namespace.records import AdmittedRecord, NodeRecord
 from dfslib.runtime.clock_offset import ClockOffset
 from dfslib.server_urls import place_of
+from dfslib.tree.records import AdmittedRecord, NodeRecord
 from dfslib.wire.messages import HeartbeatRequest, JoinRequest
 
 _SLOW_MIN_S: Final = 10.0

@@ -12,14 +12,6 @@ from msgspec.structs import replace
 from dfslib.errors import AccessDenied, Exists, InvalidArgument, NotEmpty, NotPermitted
 from dfslib.model import ROOT, Attr, FileType, InodeId, User
 from dfslib.namenode.history import table
-from dfslib.namenode.metadata.engine import ReadTxn, Txn
-from dfslib.namenode.namespace import buckets, content, extents, keys, records
-from dfslib.namenode.namespace.create import DEFAULT_DIRECTORY, create
-from dfslib.namenode.namespace.deferred import add_deferred
-from dfslib.namenode.namespace.exports import require_entries
-from dfslib.namenode.namespace.unlink import detach, rmdir, unlink
-from dfslib.namenode.namespace.uploads import UPLOADS_MAX, Upload, begin_upload, end_upload, get_upload
-from dfslib.namenode.namespace.xattr import remove_xattr, set_xattr
 from dfslib.namenode.objects import multipart
 from dfslib.namenode.objects.contents import Content, Source, read_content
 from dfslib.namenode.objects.descriptions import (
@@ -34,10 +26,18 @@ from dfslib.namenode.objects.descriptions import (
 )
 from dfslib.namenode.objects.places import Confined, Path, Place, get_bucket, locate, path_of
 from dfslib.namenode.objects.queries import check_target, find_writable, get_object, replaced_object
-from dfslib.namenode.operations import contents
-from dfslib.namenode.operations.operation import Done, Operation
-from dfslib.namenode.operations.places import Named
 from dfslib.security.modes import SEARCH, WRITE, require
+from dfslib.tree import buckets, content, extents, keys, records
+from dfslib.tree.create import DEFAULT_DIRECTORY, create
+from dfslib.tree.deferred import add_deferred
+from dfslib.tree.exports import require_entries
+from dfslib.tree.operations import contents
+from dfslib.tree.operations.operation import Done, Operation
+from dfslib.tree.operations.places import Named
+from dfslib.tree.transactions.engine import ReadTxn, Txn
+from dfslib.tree.unlink import detach, rmdir, unlink
+from dfslib.tree.uploads import UPLOADS_MAX, Upload, begin_upload, end_upload, get_upload
+from dfslib.tree.xattr import remove_xattr, set_xattr
 from dfslib.wire import objects as wire
 from dfslib.wire.buckets import is_bucket_name
 

@@ -7,13 +7,13 @@ from typing import NamedTuple
 
 from dfslib.errors import InvalidArgument, SourceChanged
 from dfslib.model import BlockRef, Extent, InodeId, User
-from dfslib.namenode.metadata.engine import ReadTxn
-from dfslib.namenode.namespace.content import read_range
-from dfslib.namenode.namespace.uploads import Upload, get_upload
 from dfslib.namenode.objects import multipart
 from dfslib.namenode.objects.places import Place
 from dfslib.namenode.objects.queries import get_object
-from dfslib.namenode.operations.contents import Deferred
+from dfslib.tree.content import read_range
+from dfslib.tree.operations.contents import Deferred
+from dfslib.tree.transactions.engine import ReadTxn
+from dfslib.tree.uploads import Upload, get_upload
 from dfslib.wire import objects as wire
 
 

@@ -14,9 +14,9 @@ import msgspec
 
 from dfslib.errors import ConditionFailed, NotFound
 from dfslib.model import Attr, FileType, InodeId
-from dfslib.namenode.metadata.engine import ReadTxn, Txn
-from dfslib.namenode.namespace import keys, records
-from dfslib.namenode.namespace.exports import find_export
+from dfslib.tree import keys, records
+from dfslib.tree.exports import find_export
+from dfslib.tree.transactions.engine import ReadTxn, Txn
 from dfslib.wire.objects import UNCONDITIONAL, Condition, Description, PartList
 from dfslib.wire.undecodable import UNDECODABLE
 

@@ -12,13 +12,13 @@ from typing import Final
 
 from dfslib.errors import AccessDenied, InvalidArgument, NameTooLong
 from dfslib.model import NAME_MAX, PATH_MAX, FileType, InodeId, User
-from dfslib.namenode.metadata.engine import ReadTxn, prefix_end
-from dfslib.namenode.namespace import keys, records
-from dfslib.namenode.namespace.exports import require_entries
-from dfslib.namenode.namespace.records import Dentry
 from dfslib.namenode.objects.descriptions import derived_etag, describe, is_object
 from dfslib.namenode.objects.places import directory_of, locate
 from dfslib.security.modes import LIST, READ, may, require
+from dfslib.tree import keys, records
+from dfslib.tree.exports import require_entries
+from dfslib.tree.records import Dentry
+from dfslib.tree.transactions.engine import ReadTxn, prefix_end
 from dfslib.wire.objects import Listed, Listing, ListKeys, key_after_prefix
 
 _EXAMINED_MAX: Final = 256

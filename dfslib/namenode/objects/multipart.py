@@ -1,6 +1,6 @@
 """The stored form of multipart uploads.
 
-Each is an unfinished upload (namespace/uploads.py): a file without a name, in which every part number has a slot of its
+Each is an unfinished upload (tree/uploads.py): a file without a name, in which every part number has a slot of its
 own. Its extended attributes hold its key and settings and one record for each part, so they are freed with it.
 """
 
@@ -13,11 +13,11 @@ import msgspec
 
 from dfslib.errors import NoSuchUpload, Stale
 from dfslib.model import Attr, InodeId
-from dfslib.namenode.metadata.engine import ReadTxn, Txn, prefix_end
-from dfslib.namenode.namespace import keys, records
-from dfslib.namenode.namespace.lookup import is_in_tree
-from dfslib.namenode.namespace.uploads import Upload, get_upload, scan_uploads
 from dfslib.namenode.objects.places import Place
+from dfslib.tree import keys, records
+from dfslib.tree.lookup import is_in_tree
+from dfslib.tree.transactions.engine import ReadTxn, Txn, prefix_end
+from dfslib.tree.uploads import Upload, get_upload, scan_uploads
 from dfslib.wire.objects import Multipart, Name, Part, UploadId
 
 SLOT_BYTES: Final = 8 << 30

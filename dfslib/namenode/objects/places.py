@@ -11,10 +11,10 @@ from typing import NamedTuple
 
 from dfslib.errors import InvalidArgument, NameTooLong, NoSuchBucket
 from dfslib.model import NAME_MAX, ROOT, Attr
-from dfslib.namenode.metadata.engine import ReadTxn
-from dfslib.namenode.namespace import records
-from dfslib.namenode.namespace.buckets import BUCKETS, Bucket, find_bucket
-from dfslib.namenode.namespace.exports import require_entries
+from dfslib.tree import records
+from dfslib.tree.buckets import BUCKETS, Bucket, find_bucket
+from dfslib.tree.exports import require_entries
+from dfslib.tree.transactions.engine import ReadTxn
 from dfslib.wire.objects import Name
 
 Path = tuple[bytes, ...]

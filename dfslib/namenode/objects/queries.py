@@ -9,19 +9,19 @@ from typing import Final, NamedTuple
 
 from dfslib.errors import AccessDenied, Exists, NotADirectory, NotFound, ReadOnly
 from dfslib.model import SNAPSHOTS, Attr, FileType, InodeId, User
-from dfslib.namenode.metadata.engine import ReadTxn
-from dfslib.namenode.namespace import buckets, records
-from dfslib.namenode.namespace.buckets import Bucket
-from dfslib.namenode.namespace.content import read_some
-from dfslib.namenode.namespace.immutable import require_mutable
-from dfslib.namenode.namespace.projects import inherited
 from dfslib.namenode.objects import multipart
 from dfslib.namenode.objects.descriptions import describe, find_parts, is_marker, is_object, require_condition
 from dfslib.namenode.objects.listing import list_keys
 from dfslib.namenode.objects.places import Confined, Path, Place, directory_of, get_bucket, locate, path_of
-from dfslib.namenode.operations.operation import Query
 from dfslib.namenode.operations.queries import locate_blocks
 from dfslib.security.modes import LIST, READ, SEARCH, WRITE, may, require
+from dfslib.tree import buckets, records
+from dfslib.tree.buckets import Bucket
+from dfslib.tree.content import read_some
+from dfslib.tree.immutable import require_mutable
+from dfslib.tree.operations.operation import Query
+from dfslib.tree.projects import inherited
+from dfslib.tree.transactions.engine import ReadTxn
 from dfslib.wire import objects as wire
 
 _BUCKETS_EXAMINED_MAX: Final = 500

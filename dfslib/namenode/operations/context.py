@@ -8,10 +8,10 @@ from contextlib import AbstractContextManager, nullcontext
 import msgspec
 
 from dfslib.model import InodeId
-from dfslib.namenode.metadata.engine import ReadTxn, Txn
 from dfslib.namenode.operations.fingerprints import Identity
 from dfslib.namenode.operations.learned import Learned
 from dfslib.namenode.operations.principal import ANYBODY, Principal
+from dfslib.tree.transactions.engine import ReadTxn, Txn
 
 
 def _no_conditions(_: ReadTxn) -> AbstractContextManager[None]:

@@ -6,13 +6,13 @@ from typing import Final
 
 from dfslib.errors import Exported, InvalidArgument, NotADirectory, ReadOnly
 from dfslib.model import REPLICATION_ALL, REPLICATION_DEFAULT, Attr, is_in_snapshot
-from dfslib.namenode.metadata.engine import ReadTxn, Txn
-from dfslib.namenode.namespace import keys, records
-from dfslib.namenode.namespace.erasure_policy import Demands, Policy, default_scheme, find_policy, scan_policies
-from dfslib.namenode.namespace.exports import find_export
-from dfslib.namenode.namespace.lookup import path_of
-from dfslib.namenode.operations.operation import Done, Operation
-from dfslib.namenode.operations.places import ByPath
+from dfslib.tree import keys, records
+from dfslib.tree.erasure_policy import Demands, Policy, default_scheme, find_policy, scan_policies
+from dfslib.tree.exports import find_export
+from dfslib.tree.lookup import path_of
+from dfslib.tree.operations.operation import Done, Operation
+from dfslib.tree.operations.places import ByPath
+from dfslib.tree.transactions.engine import ReadTxn, Txn
 from dfslib.wire.erasure import AFTER_DEFAULT_S
 from dfslib.wire.stripes import Scheme
 

@@ -10,8 +10,8 @@ from collections.abc import Callable
 from typing import Final
 
 from dfslib.model import InodeId
-from dfslib.namenode.metadata.engine import ReadTxn
-from dfslib.namenode.namespace import records
+from dfslib.tree import records
+from dfslib.tree.transactions.engine import ReadTxn
 
 _NAMES_MAX: Final = 8
 """Names remembered per file. If none is valid, the mount reports a stale inode and the kernel repeats the lookup."""

@@ -14,10 +14,10 @@ import msgspec
 
 from dfslib.errors import InvalidArgument
 from dfslib.model import Attr
-from dfslib.namenode.metadata.engine import ReadTxn, Txn, prefix_end
-from dfslib.namenode.namespace import keys, records
 from dfslib.namenode.operations.fingerprints import Fingerprint, Identity
-from dfslib.namenode.operations.operation import Done
+from dfslib.tree import keys, records
+from dfslib.tree.operations.operation import Done
+from dfslib.tree.transactions.engine import ReadTxn, Txn, prefix_end
 
 _ID_MAX: Final = 64
 KEEP_S: Final = 600.0

@@ -10,17 +10,17 @@ from msgspec.structs import replace
 from dfslib.errors import Exists, InvalidArgument, NoSpace, NotADirectory, NotPermitted, ReadOnly
 from dfslib.model import ROOT, Attr, InodeId, is_in_snapshot
 from dfslib.namenode.history.table import has_snapshots
-from dfslib.namenode.metadata.engine import ReadTxn, Txn, prefix_end
-from dfslib.namenode.namespace import keys, projects, records
-from dfslib.namenode.namespace.create import DEFAULT_DIRECTORY, create, make_directories
-from dfslib.namenode.namespace.exports import find_export
-from dfslib.namenode.namespace.lookup import is_below, is_in_tree, path_of
-from dfslib.namenode.namespace.projects import PROJECTS_MAX, Phase, ProjectRecord
-from dfslib.namenode.namespace.quotas import enforce_quotas
 from dfslib.namenode.operations.context import Context
-from dfslib.namenode.operations.operation import Done, Operation
-from dfslib.namenode.operations.places import ByPath
 from dfslib.namenode.operations.recalls import Held
+from dfslib.tree import keys, projects, records
+from dfslib.tree.create import DEFAULT_DIRECTORY, create, make_directories
+from dfslib.tree.exports import find_export
+from dfslib.tree.lookup import is_below, is_in_tree, path_of
+from dfslib.tree.operations.operation import Done, Operation
+from dfslib.tree.operations.places import ByPath
+from dfslib.tree.projects import PROJECTS_MAX, Phase, ProjectRecord
+from dfslib.tree.quotas import enforce_quotas
+from dfslib.tree.transactions.engine import ReadTxn, Txn, prefix_end
 
 Delegations = Callable[[Iterable[InodeId]], list[InodeId]]
 """Returns those of the directories that are delegated to a mount."""

@@ -8,17 +8,17 @@ from typing import Final, NamedTuple
 
 from dfslib.errors import InvalidArgument, NotFound
 from dfslib.model import Attr, BlockId, Entry, Extent, FileType, InodeId, NodeId
-from dfslib.namenode.metadata.engine import ReadTxn
-from dfslib.namenode.namespace import records
-from dfslib.namenode.namespace.content import read_some, require_whole
-from dfslib.namenode.namespace.deferred import find_deferred, find_part
-from dfslib.namenode.namespace.exports import require_entries
-from dfslib.namenode.namespace.lookup import nearest
-from dfslib.namenode.namespace.projects import inherited
-from dfslib.namenode.namespace.xattr import list_xattrs
-from dfslib.namenode.operations.contents import not_a_file
-from dfslib.namenode.operations.operation import Query
-from dfslib.namenode.operations.places import ByPath, Inode
+from dfslib.tree import records
+from dfslib.tree.content import read_some, require_whole
+from dfslib.tree.deferred import find_deferred, find_part
+from dfslib.tree.exports import require_entries
+from dfslib.tree.lookup import nearest
+from dfslib.tree.operations.contents import not_a_file
+from dfslib.tree.operations.operation import Query
+from dfslib.tree.operations.places import ByPath, Inode
+from dfslib.tree.projects import inherited
+from dfslib.tree.transactions.engine import ReadTxn
+from dfslib.tree.xattr import list_xattrs
 
 _DEFERRED_WITH_LAYOUT: Final = 256 << 10
 """The most deferred data sent along with a layout. The client requests further deferred blocks one by one."""

@@ -6,8 +6,8 @@ from collections.abc import Mapping, Sequence
 from typing import Protocol
 
 from dfslib.model import InodeId
-from dfslib.namenode.metadata.engine import Txn
 from dfslib.namenode.operations.learned import Name
+from dfslib.tree.transactions.engine import Txn
 
 Leased = InodeId | Name
 """What a read lease covers: a file, or a directory entry."""

@@ -18,14 +18,14 @@ from typing import Final, NamedTuple, Protocol, TypeVar
 
 from dfslib.errors import DfsError, InputOutput, NoSpace, QuotaExceeded, Stale
 from dfslib.model import Attr, Entry, InodeId
-from dfslib.namenode.metadata.engine import MetadataEngine, ReadTxn, Short, Txn
-from dfslib.namenode.namespace import keys, records
 from dfslib.namenode.operations.context import Context
 from dfslib.namenode.operations.once import Remembered, find_remembered, once
-from dfslib.namenode.operations.operation import Done, Operation, Query
 from dfslib.namenode.operations.projects import check_change
 from dfslib.namenode.operations.recalls import Change, Held, Recalls
 from dfslib.runtime.logs import Event
+from dfslib.tree import keys, records
+from dfslib.tree.operations.operation import Done, Operation, Query
+from dfslib.tree.transactions.engine import MetadataEngine, ReadTxn, Short, Txn
 
 T = TypeVar("T")
 

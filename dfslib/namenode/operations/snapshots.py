@@ -14,14 +14,14 @@ from dfslib.model import Attr, Rights, is_in_snapshot
 from dfslib.namenode.history import numbers, table
 from dfslib.namenode.history.restoring import Position, Restore, Stage
 from dfslib.namenode.history.table import Kind, Snapshot
-from dfslib.namenode.metadata.engine import Txn
-from dfslib.namenode.namespace.create import make_directories
-from dfslib.namenode.namespace.exports import require_entries
-from dfslib.namenode.namespace.lookup import TreePath, find, path_of, resolve
-from dfslib.namenode.operations.operation import Done, Operation
-from dfslib.namenode.operations.places import ByPath
 from dfslib.namenode.operations.principal import Principal
-from dfslib.namenode.operations.targets import RequestPath
+from dfslib.tree.create import make_directories
+from dfslib.tree.exports import require_entries
+from dfslib.tree.lookup import TreePath, find, path_of, resolve
+from dfslib.tree.operations.operation import Done, Operation
+from dfslib.tree.operations.places import ByPath
+from dfslib.tree.operations.targets import RequestPath
+from dfslib.tree.transactions.engine import Txn
 from dfslib.wire.snapshots import RestoreMode
 
 _NAME_MAX: Final = 200

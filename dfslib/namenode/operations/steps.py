@@ -13,9 +13,9 @@ from typing import Final, TypeVar
 
 from dfslib.errors import InvalidArgument
 from dfslib.model import Attr, Entry, Extent, FileType, InodeId, is_in_snapshot
-from dfslib.namenode.metadata.engine import MetadataEngine, ReadTxn
-from dfslib.namenode.namespace import content, records
-from dfslib.namenode.namespace.resolved_file import ResolvedFile
+from dfslib.tree import content, records
+from dfslib.tree.resolved_file import ResolvedFile
+from dfslib.tree.transactions.engine import MetadataEngine, ReadTxn
 
 T = TypeVar("T")
 

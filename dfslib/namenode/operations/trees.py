@@ -14,20 +14,20 @@ from msgspec.structs import replace
 
 from dfslib.errors import AccessDenied, Exists, Exported, InvalidArgument, NameTooLong, NotADirectory, NotFound
 from dfslib.model import CAPABILITY_XATTR, PATH_MAX, Attr, BlockRef, Extent, FileType, InodeId, format_etag
-from dfslib.namenode.metadata.engine import ReadTxn, Txn
-from dfslib.namenode.namespace import content, extents, records
-from dfslib.namenode.namespace.acls import limited_mode
-from dfslib.namenode.namespace.attrs import AttrChange, set_attrs
-from dfslib.namenode.namespace.copy import copy
-from dfslib.namenode.namespace.create import DEFAULT_DIRECTORY, DEFAULT_FILE, create
-from dfslib.namenode.namespace.exports import require_entries
-from dfslib.namenode.namespace.link import link
-from dfslib.namenode.namespace.lookup import Location
-from dfslib.namenode.namespace.unlink import unlink
-from dfslib.namenode.namespace.xattr import list_xattrs, remove_xattr, set_xattr
-from dfslib.namenode.operations.contents import not_a_file
-from dfslib.namenode.operations.operation import Done, Operation, Query
-from dfslib.namenode.operations.places import ByPath, Named
+from dfslib.tree import content, extents, records
+from dfslib.tree.acls import limited_mode
+from dfslib.tree.attrs import AttrChange, set_attrs
+from dfslib.tree.copy import copy
+from dfslib.tree.create import DEFAULT_DIRECTORY, DEFAULT_FILE, create
+from dfslib.tree.exports import require_entries
+from dfslib.tree.link import link
+from dfslib.tree.lookup import Location
+from dfslib.tree.operations.contents import not_a_file
+from dfslib.tree.operations.operation import Done, Operation, Query
+from dfslib.tree.operations.places import ByPath, Named
+from dfslib.tree.transactions.engine import ReadTxn, Txn
+from dfslib.tree.unlink import unlink
+from dfslib.tree.xattr import list_xattrs, remove_xattr, set_xattr
 from dfslib.wire.paths import check_name
 from dfslib.wire.trees import Action, Change, DataRanges, Listed, Metadata, Scan
 

@@ -10,14 +10,14 @@ from msgspec.structs import replace
 
 from dfslib.errors import DfsError, InvalidArgument
 from dfslib.model import Attr, BlockRef, Extent, NodeId
-from dfslib.namenode.metadata.engine import ReadTxn, Txn
-from dfslib.namenode.namespace import content, extents, projects, records
-from dfslib.namenode.namespace.attrs import AttrChange
-from dfslib.namenode.namespace.uploads import Upload, begin_upload, end_upload, get_upload
-from dfslib.namenode.operations.contents import Put, Write
-from dfslib.namenode.operations.operation import Done, Operation, Query
-from dfslib.namenode.operations.places import ByPath
 from dfslib.namenode.operations.queries import FindWritable
+from dfslib.tree import content, extents, projects, records
+from dfslib.tree.attrs import AttrChange
+from dfslib.tree.operations.contents import Put, Write
+from dfslib.tree.operations.operation import Done, Operation, Query
+from dfslib.tree.operations.places import ByPath
+from dfslib.tree.transactions.engine import ReadTxn, Txn
+from dfslib.tree.uploads import Upload, begin_upload, end_upload, get_upload
 
 
 class BeginUpload(Operation, frozen=True):

@@ -24,7 +24,6 @@ from dfslib.namenode.history.measuring import Meter
 from dfslib.namenode.http.erasure import ErasureState
 from dfslib.namenode.membership.deaths import Deaths
 from dfslib.namenode.membership.orders import Orders
-from dfslib.namenode.namespace.copies import wanted_copies
 from dfslib.namenode.parts.context import NodeContext, PeriodicTask
 from dfslib.namenode.parts.durability import Durability
 from dfslib.namenode.parts.peers import Peers
@@ -38,6 +37,7 @@ from dfslib.namenode.repair.worker import Repair
 from dfslib.runtime.ids import BlockIds
 from dfslib.runtime.pacing import Pace
 from dfslib.transfer import proofs
+from dfslib.tree.copies import wanted_copies
 from dfslib.wire.group import GroupBody
 
 _COMPACT_EVERY_S: Final = 2

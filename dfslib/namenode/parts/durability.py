@@ -8,8 +8,6 @@ from typing import Final
 from dfslib.namenode.events.feed import FOLDER as EVENTS
 from dfslib.namenode.events.feed import Feed
 from dfslib.namenode.log.local import FOLDER as LOG
-from dfslib.namenode.namespace import records
-from dfslib.namenode.namespace.approvals import get_generation
 from dfslib.namenode.operations.once import last_stamp
 from dfslib.namenode.parts.context import NodeContext, PeriodicTask
 from dfslib.namenode.parts.peers import Peers
@@ -26,6 +24,8 @@ from dfslib.namenode.recovery.startup.lifecycle import Recovery
 from dfslib.namenode.recovery.startup.migration import Migration
 from dfslib.namenode.recovery.startup.verifier import COPIES
 from dfslib.namenode.store.format_7 import remove_old_log
+from dfslib.tree import records
+from dfslib.tree.approvals import get_generation
 
 _EVENTS_EVERY_S: Final = 60
 

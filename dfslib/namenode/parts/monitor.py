@@ -14,7 +14,6 @@ from dfslib.namenode.health.facts import Facts, Skew, Snapshots, Space
 from dfslib.namenode.health.follower_clocks import FollowerClocks
 from dfslib.namenode.health.rules import assess
 from dfslib.namenode.history import freeing, table
-from dfslib.namenode.metadata.engine import ReadTxn
 from dfslib.namenode.parts.blocks import Blocks
 from dfslib.namenode.parts.context import NodeContext, PeriodicTask
 from dfslib.namenode.parts.durability import Durability
@@ -24,6 +23,7 @@ from dfslib.namenode.parts.store import Store
 from dfslib.namenode.projects.listing import RecentProjects
 from dfslib.namenode.sessions.mounts import mounts_of
 from dfslib.namenode.store.failures import FULL_BYTES
+from dfslib.tree.transactions.engine import ReadTxn
 from dfslib.wire.group import GroupBody
 from dfslib.wire.messages import ClusterBody, MetadataBody
 

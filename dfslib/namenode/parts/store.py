@@ -9,7 +9,6 @@ from dfslib.namenode.group.disk_watch import DiskWatch
 from dfslib.namenode.group.leading import giving_way
 from dfslib.namenode.log.port import Deposed
 from dfslib.namenode.log.shared import SharedCommitLog
-from dfslib.namenode.namespace import records
 from dfslib.namenode.parts.context import NodeContext
 from dfslib.namenode.recovery.archive.stretches import describe
 from dfslib.namenode.recovery.startup.verifier import Verifier
@@ -17,6 +16,7 @@ from dfslib.namenode.store.checker import Checker
 from dfslib.namenode.store.committer import Schema
 from dfslib.namenode.store.crashes import Crashes
 from dfslib.namenode.store.lmdb_engine import Leader, LmdbEngine
+from dfslib.tree import records
 from dfslib.version import FORMAT_VERSION
 
 

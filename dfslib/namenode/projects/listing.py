@@ -9,12 +9,12 @@ from typing import Final
 
 from dfslib.model import ROOT, InodeId
 from dfslib.namenode.access.permissions import reaches
-from dfslib.namenode.metadata.engine import MetadataReader, ReadTxn
-from dfslib.namenode.namespace import projects, records
-from dfslib.namenode.namespace.exports import scan_exports
-from dfslib.namenode.namespace.lookup import is_below
-from dfslib.namenode.namespace.projects import Phase, ProjectRecord
 from dfslib.namenode.operations.principal import ANYBODY, Principal
+from dfslib.tree import projects, records
+from dfslib.tree.exports import scan_exports
+from dfslib.tree.lookup import is_below
+from dfslib.tree.projects import Phase, ProjectRecord
+from dfslib.tree.transactions.engine import MetadataReader, ReadTxn
 from dfslib.wire.attributes import exact_text
 from dfslib.wire.projects import ProjectBody, State
 

@@ -1,7 +1,7 @@
 """The background walk that sets the project ids below a project that is being created or removed.
 
 Its queue of directories is in the metadata, and each step is one bounded transaction. So any namenode can continue it,
-and steps may run concurrently. namespace/projects.py has the rules that keep moved entries from escaping it.
+and steps may run concurrently. tree/projects.py has the rules that keep moved entries from escaping it.
 """
 
 from __future__ import annotations
@@ -15,11 +15,11 @@ from typing import Final
 from msgspec.structs import replace
 
 from dfslib.model import InodeId
-from dfslib.namenode.metadata.engine import MetadataReader, ReadTxn, Txn, prefix_end
-from dfslib.namenode.namespace import keys, projects, records
-from dfslib.namenode.namespace.projects import NO_PROJECT, Phase
 from dfslib.namenode.operations.service import Service
 from dfslib.runtime.logs import event
+from dfslib.tree import keys, projects, records
+from dfslib.tree.projects import NO_PROJECT, Phase
+from dfslib.tree.transactions.engine import MetadataReader, ReadTxn, Txn, prefix_end
 
 log = logging.getLogger("dfs.projects")
 

@@ -9,10 +9,10 @@ from typing import Final
 
 from dfslib.errors import QuotaExceeded
 from dfslib.model import InodeId
-from dfslib.namenode.metadata.engine import MetadataEngine, ReadTxn, Txn
-from dfslib.namenode.namespace import keys, projects, records
-from dfslib.namenode.namespace.quotas import require_room
-from dfslib.namenode.namespace.unlink import free_orphan, reap
+from dfslib.tree import keys, projects, records
+from dfslib.tree.quotas import require_room
+from dfslib.tree.transactions.engine import MetadataEngine, ReadTxn, Txn
+from dfslib.tree.unlink import free_orphan, reap
 from dfslib.wire.quotas import Amount
 
 _BATCH: Final = 200

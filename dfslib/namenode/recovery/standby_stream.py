@@ -14,10 +14,10 @@ import msgspec
 
 from dfslib.namenode.log.port import Record
 from dfslib.namenode.log.tail import LogTail, Trimmed
-from dfslib.namenode.metadata.engine import MetadataEngine
 from dfslib.namenode.recovery.archive.cursor import ArchiveCursor
 from dfslib.namenode.recovery.archive.stretches import LogHeader, encode_commit
 from dfslib.namenode.store.checkpoint_format import RUNS_KEPT
+from dfslib.tree.transactions.engine import MetadataEngine
 from dfslib.version import FORMAT_VERSION
 from dfslib.wire.log import BATCH_BYTES, Append, Batch, Change, Keep
 from dfslib.wire.positions import Position

@@ -16,15 +16,15 @@ from typing import Final, TypeVar
 from dfslib.model import NodeId
 from dfslib.namenode.membership.orders import Orders
 from dfslib.namenode.membership.registry import Registry
-from dfslib.namenode.metadata.engine import MetadataEngine
-from dfslib.namenode.namespace import records
-from dfslib.namenode.namespace.records import BlockRecord
 from dfslib.namenode.repair.levels import Levels
 from dfslib.namenode.repair.moves import Move
 from dfslib.namenode.repair.selection import Selection
 from dfslib.namenode.repair.throttle import Throttle
 from dfslib.namenode.repair.worker import Repair
 from dfslib.runtime.logs import event
+from dfslib.tree import records
+from dfslib.tree.records import BlockRecord
+from dfslib.tree.transactions.engine import MetadataEngine
 from dfslib.wire.balance import BalanceBody, DiskBody
 from dfslib.wire.messages import CopyOrder
 

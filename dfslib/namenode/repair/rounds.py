@@ -11,8 +11,8 @@ from collections.abc import Iterable, Iterator
 from typing import Final
 
 from dfslib.model import BlockId, NodeId
-from dfslib.namenode.metadata.engine import ReadTxn, prefix_end
 from dfslib.namenode.repair.planner import Plan
+from dfslib.tree.transactions.engine import ReadTxn, prefix_end
 
 _AGAIN_S: Final = 60.0
 """A new round starts after this long even if no change was reported."""

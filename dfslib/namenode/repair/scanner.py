@@ -1,6 +1,6 @@
 """Scans for blocks with too few or too many replicas, and records the results in the metadata.
 
-With the indexes (namespace/holders.py), it scans only the blocks queued because their replicas or files have changed,
+With the indexes (tree/holders.py), it scans only the blocks queued because their replicas or files have changed,
 and the blocks of datanodes that are dead, drained, leaving or forgotten. Until the indexes are complete, it scans all
 blocks after every change.
 
@@ -23,10 +23,6 @@ from typing import Final, NamedTuple
 from msgspec.structs import replace
 
 from dfslib.model import BlockId, NodeId, format_block
-from dfslib.namenode.metadata.engine import MetadataEngine, ReadTxn, Txn
-from dfslib.namenode.namespace import holders, keys, records
-from dfslib.namenode.namespace.copies import lacking
-from dfslib.namenode.namespace.records import BlockRecord
 from dfslib.namenode.repair.domains import is_crowded
 from dfslib.namenode.repair.planner import (
     BlockState,
@@ -43,6 +39,10 @@ from dfslib.namenode.repair.planner import (
 from dfslib.namenode.repair.rounds import Round, Tally
 from dfslib.namenode.repair.shards import read_shard
 from dfslib.runtime.logs import event
+from dfslib.tree import holders, keys, records
+from dfslib.tree.copies import lacking
+from dfslib.tree.records import BlockRecord
+from dfslib.tree.transactions.engine import MetadataEngine, ReadTxn, Txn
 
 log = logging.getLogger("dfs.repair")
 

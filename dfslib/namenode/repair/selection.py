@@ -10,12 +10,12 @@ from itertools import islice
 from typing import Final
 
 from dfslib.model import BlockId, NodeId
-from dfslib.namenode.metadata.engine import MetadataEngine, ReadTxn
-from dfslib.namenode.namespace import holders, records
 from dfslib.namenode.repair.levels import Levels
 from dfslib.namenode.repair.moves import Move
 from dfslib.namenode.repair.planner import BlockState
 from dfslib.namenode.repair.shards import read_shard
+from dfslib.tree import holders, records
+from dfslib.tree.transactions.engine import MetadataEngine, ReadTxn
 
 _MOVES_MAX: Final = 2000
 """The most moves in one batch."""

@@ -11,9 +11,9 @@ from typing import NamedTuple
 
 from dfslib.model import BlockId, NodeId
 from dfslib.namenode.blocks.placement import Candidate, place
-from dfslib.namenode.metadata.engine import ReadTxn
-from dfslib.namenode.namespace import stripes
-from dfslib.namenode.namespace.records import BlockRecord
+from dfslib.tree import stripes
+from dfslib.tree.records import BlockRecord
+from dfslib.tree.transactions.engine import ReadTxn
 
 
 class ShardState(NamedTuple):

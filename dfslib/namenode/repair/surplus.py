@@ -19,12 +19,12 @@ from typing import Final, NamedTuple
 from dfslib.model import BlockId, NodeId, format_block
 from dfslib.namenode.blocks.confirming import Ask
 from dfslib.namenode.membership.orders import Orders
-from dfslib.namenode.metadata.engine import MetadataEngine
-from dfslib.namenode.namespace import holders
-from dfslib.namenode.namespace.records import BlockRecord
 from dfslib.namenode.repair.scanner import Finding, settle
 from dfslib.runtime.logs import event
 from dfslib.security.proofs import NONCE_BYTES
+from dfslib.tree import holders
+from dfslib.tree.records import BlockRecord
+from dfslib.tree.transactions.engine import MetadataEngine
 from dfslib.wire.proofs import RANGE_BYTES, RANGES_MAX
 from dfslib.wire.reads import BlockRange
 

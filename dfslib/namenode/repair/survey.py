@@ -2,7 +2,7 @@
 
 Such changes are a new `DFS_REPLICATION`, a new datanode (which lacks the blocks replicated to all), and a new grouping
 into failure domains. Any other change to a block's replicas queues that block for repair directly
-(namespace/holders.py). The indexes are stale if a release without them wrote last. A survey resumes where it stopped
+(tree/holders.py). The indexes are stale if a release without them wrote last. A survey resumes where it stopped
 after a restart.
 """
 
@@ -18,14 +18,14 @@ from typing import Final
 from msgspec.structs import replace
 
 from dfslib.model import BLOCK_SIZE, InodeId, NodeId
-from dfslib.namenode.metadata.engine import MetadataEngine, ReadTxn, Txn, prefix_end
-from dfslib.namenode.metadata.history import History
-from dfslib.namenode.namespace import holders, keys, records
-from dfslib.namenode.namespace.copies import lacking, wanted_copies
-from dfslib.namenode.namespace.records import IndexRecord
 from dfslib.namenode.repair import shards
 from dfslib.namenode.repair.domains import Groups, by_node, group, is_crowded, only_shrinks
 from dfslib.runtime.logs import event
+from dfslib.tree import holders, keys, records
+from dfslib.tree.copies import lacking, wanted_copies
+from dfslib.tree.records import IndexRecord
+from dfslib.tree.transactions.engine import MetadataEngine, ReadTxn, Txn, prefix_end
+from dfslib.tree.transactions.history import History
 
 log = logging.getLogger("dfs.repair")
 

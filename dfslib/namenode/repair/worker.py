@@ -16,12 +16,12 @@ from msgspec.structs import replace
 from dfslib.model import BlockId, NodeId, format_block
 from dfslib.namenode.membership.orders import Orders
 from dfslib.namenode.membership.registry import NodeState, Registry
-from dfslib.namenode.metadata.engine import MetadataEngine, ReadTxn, Txn
-from dfslib.namenode.namespace import holders, records, stripes
 from dfslib.namenode.repair.moves import Moves
 from dfslib.namenode.repair.planner import BlockState, Copy, Drop, Member, make_plan
 from dfslib.namenode.repair.scanner import ClusterView, Finding, Scanner
 from dfslib.runtime.logs import event
+from dfslib.tree import holders, records, stripes
+from dfslib.tree.transactions.engine import MetadataEngine, ReadTxn, Txn
 from dfslib.wire.messages import CopyOrder
 from dfslib.wire.stripes import LocatedStripe
 

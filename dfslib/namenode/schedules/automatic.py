@@ -18,9 +18,9 @@ from msgspec.structs import replace
 from dfslib.model import ROOT
 from dfslib.namenode.history import rows, table
 from dfslib.namenode.history.table import Kind, Snapshot
-from dfslib.namenode.metadata.engine import ReadTxn, Txn
-from dfslib.namenode.namespace import keys, records
 from dfslib.namenode.schedules.retention import HOUR_NS, WEEK_NS, Pin, dated_name, is_kept, kept_pins
+from dfslib.tree import keys, records
+from dfslib.tree.transactions.engine import ReadTxn, Txn
 
 _JUMP_NS: Final = 2 * HOUR_NS
 _GRACE_NS: Final = HOUR_NS

@@ -14,8 +14,8 @@ from os import statvfs_result
 from typing import Final
 
 from dfslib.namenode.history import rows, table
-from dfslib.namenode.metadata.engine import MetadataEngine, ReadTxn, Txn
 from dfslib.runtime.logs import event
+from dfslib.tree.transactions.engine import MetadataEngine, ReadTxn, Txn
 
 log = logging.getLogger("dfs.snapshots")
 

@@ -18,16 +18,16 @@ from dfslib.errors import InvalidArgument, NoSpace, NotADirectory, NotFound
 from dfslib.model import InodeId, is_in_snapshot
 from dfslib.namenode.history import table
 from dfslib.namenode.history.table import Kind, Snapshot
-from dfslib.namenode.metadata.engine import ReadTxn, Txn, prefix_end
-from dfslib.namenode.namespace import keys, records
-from dfslib.namenode.namespace.exports import require_entries
-from dfslib.namenode.namespace.lookup import find, path_of
-from dfslib.namenode.operations.operation import Done, Operation
-from dfslib.namenode.operations.places import ByPath
 from dfslib.namenode.operations.snapshots import ADMIN_MAX, UNPRIVILEGED_MAX
-from dfslib.namenode.operations.targets import RequestPath
 from dfslib.namenode.schedules import automatic
 from dfslib.namenode.schedules.retention import HOUR_NS, MINUTE_NS, dated_name
+from dfslib.tree import keys, records
+from dfslib.tree.exports import require_entries
+from dfslib.tree.lookup import find, path_of
+from dfslib.tree.operations.operation import Done, Operation
+from dfslib.tree.operations.places import ByPath
+from dfslib.tree.operations.targets import RequestPath
+from dfslib.tree.transactions.engine import ReadTxn, Txn, prefix_end
 
 KINDS: Final = (Kind.HOURLY, Kind.DAILY, Kind.MONTHLY)
 KEPT_MAX: Final = ADMIN_MAX - UNPRIVILEGED_MAX

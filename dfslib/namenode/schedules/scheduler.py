@@ -9,12 +9,12 @@ from typing import Final, NamedTuple
 
 from dfslib.errors import DfsError
 from dfslib.model import InodeId
-from dfslib.namenode.metadata.engine import MetadataEngine, ReadTxn
-from dfslib.namenode.namespace.lookup import TreePath
 from dfslib.namenode.operations.by_path.paths import Paths
 from dfslib.namenode.schedules.schedule import Schedule, live_path, read_all, take_due
 from dfslib.runtime.logs import event
 from dfslib.runtime.tasks import Tasks
+from dfslib.tree.lookup import TreePath
+from dfslib.tree.transactions.engine import MetadataEngine, ReadTxn
 
 log = logging.getLogger("dfs.snapshots")
 

@@ -9,12 +9,12 @@ from typing import Final
 from dfslib.errors import DfsError
 from dfslib.model import Attr
 from dfslib.namenode.history import table
-from dfslib.namenode.metadata.engine import MetadataEngine, ReadTxn, Txn
-from dfslib.namenode.namespace import records
 from dfslib.namenode.operations.context import Context
-from dfslib.namenode.operations.places import ByPath
 from dfslib.namenode.schedules import automatic
 from dfslib.runtime.logs import event
+from dfslib.tree import records
+from dfslib.tree.operations.places import ByPath
+from dfslib.tree.transactions.engine import MetadataEngine, ReadTxn, Txn
 
 log = logging.getLogger("dfs.snapshots")
 

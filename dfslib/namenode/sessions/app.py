@@ -25,7 +25,6 @@ from dfslib.model import NAME_MAX, InodeId
 from dfslib.namenode.access.admission import payer_of, principal_of
 from dfslib.namenode.access.limits import Limits
 from dfslib.namenode.cluster import Cluster
-from dfslib.namenode.metadata.engine import Undecided
 from dfslib.namenode.sessions.connection import Connection
 from dfslib.namenode.sessions.lease_table import LEASE_S
 from dfslib.namenode.sessions.locking.waits import UNLOCK
@@ -39,6 +38,7 @@ from dfslib.runtime.logs import event
 from dfslib.runtime.tasks import Tasks
 from dfslib.security.tokens import read_token
 from dfslib.transfer.answers import answer_json
+from dfslib.tree.transactions.engine import Undecided
 from dfslib.wire import routes
 from dfslib.wire.answers import attrs_in
 from dfslib.wire.api import allowed

@@ -8,10 +8,10 @@ from typing import NamedTuple
 
 from dfslib.errors import BlockGone
 from dfslib.model import BlockId, InodeId
-from dfslib.namenode.metadata.engine import ReadTxn
 from dfslib.namenode.operations.context import Context
 from dfslib.namenode.operations.fingerprints import Identity
 from dfslib.namenode.sessions.session import Session
+from dfslib.tree.transactions.engine import ReadTxn
 
 
 class Fence(NamedTuple):

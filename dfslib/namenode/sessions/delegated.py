@@ -13,16 +13,16 @@ from dfslib.errors import AccessDenied, DfsError, InvalidArgument
 from dfslib.model import FileType, InodeId, is_in_snapshot
 from dfslib.namenode.access.clients import require_writing
 from dfslib.namenode.blocks.deferral import Deferral
-from dfslib.namenode.metadata.engine import MetadataEngine, ReadTxn, Txn
-from dfslib.namenode.namespace import keys, records
-from dfslib.namenode.namespace.lookup import is_in_tree
-from dfslib.namenode.namespace.projects import is_changing
-from dfslib.namenode.operations.mount_requests import commits_in, followed
 from dfslib.namenode.operations.service import Service
 from dfslib.namenode.sessions.contexts import Contexts
 from dfslib.namenode.sessions.session import Session
 from dfslib.namenode.sessions.table import Sessions
 from dfslib.namenode.sessions.writing import Writing
+from dfslib.tree import keys, records
+from dfslib.tree.lookup import is_in_tree
+from dfslib.tree.operations.mount_requests import commits_in, followed
+from dfslib.tree.projects import is_changing
+from dfslib.tree.transactions.engine import MetadataEngine, ReadTxn, Txn
 from dfslib.wire import session as wire
 
 _NAMES_MAX: Final = 1024

@@ -20,14 +20,14 @@ from typing import Final
 
 from dfslib.errors import Unavailable
 from dfslib.model import InodeId
-from dfslib.namenode.metadata.engine import MetadataEngine, ReadTxn, Txn, Writes, prefix_end
-from dfslib.namenode.namespace import keys
 from dfslib.namenode.operations.learned import Name
 from dfslib.namenode.operations.recalls import Change, Held, Leased
 from dfslib.namenode.sessions.lease_table import LEASE_WAIT_S, Holder, LeaseTable, Written
 from dfslib.namenode.sessions.session import Session
 from dfslib.namenode.sessions.unreported_opens import UnreportedOpens
 from dfslib.runtime.logs import event
+from dfslib.tree import keys
+from dfslib.tree.transactions.engine import MetadataEngine, ReadTxn, Txn, Writes, prefix_end
 from dfslib.wire.leases import ALL_OF_THEM, Level, Recall, Release
 from dfslib.wire.pushes import Waiting
 

@@ -1,4 +1,4 @@
-"""Handles a mount's requests about a project's quota: grants (namespace/quotas.py), and the figures for statfs."""
+"""Handles a mount's requests about a project's quota: grants (tree/quotas.py), and the figures for statfs."""
 
 from __future__ import annotations
 
@@ -7,15 +7,15 @@ from functools import partial
 from dfslib.errors import NotFound, QuotaExceeded, Stale
 from dfslib.model import InodeId
 from dfslib.namenode.access.clients import require_writing
-from dfslib.namenode.metadata.engine import MetadataEngine, Short, Txn
-from dfslib.namenode.namespace import keys
-from dfslib.namenode.namespace.projects import find_project
-from dfslib.namenode.namespace.quotas import claim
-from dfslib.namenode.operations.places import ByNumber
 from dfslib.namenode.operations.queries import GetAttr
 from dfslib.namenode.operations.service import Service
 from dfslib.namenode.projects.room import Room
 from dfslib.namenode.sessions.session import Session
+from dfslib.tree import keys
+from dfslib.tree.operations.places import ByNumber
+from dfslib.tree.projects import find_project
+from dfslib.tree.quotas import claim
+from dfslib.tree.transactions.engine import MetadataEngine, Short, Txn
 from dfslib.wire.quotas import Amount, ClaimQuota, QuotaGrant
 from dfslib.wire.session import GetSpace, SpaceAnswer
 

@@ -15,11 +15,6 @@ from dfslib.model import Attr, BlockId, Entry, Extent, FileType, InodeId
 from dfslib.namenode.access.entries import Entries
 from dfslib.namenode.access.permissions import SEARCH, WRITE, may, may_read_open_file, require
 from dfslib.namenode.health.status import ClusterStatus
-from dfslib.namenode.metadata.engine import ReadTxn
-from dfslib.namenode.namespace import records
-from dfslib.namenode.namespace.deferred import mask_data
-from dfslib.namenode.operations.operation import Query
-from dfslib.namenode.operations.places import ByNumber, Named
 from dfslib.namenode.operations.principal import Principal
 from dfslib.namenode.operations.queries import (
     FindUsable,
@@ -37,6 +32,11 @@ from dfslib.namenode.operations.service import Service
 from dfslib.namenode.operations.steps import EXTENTS, LIMITS, Steps
 from dfslib.namenode.sessions.long_layouts import LayoutStep, LongLayout
 from dfslib.namenode.sessions.session import Session
+from dfslib.tree import records
+from dfslib.tree.deferred import mask_data
+from dfslib.tree.operations.operation import Query
+from dfslib.tree.operations.places import ByNumber, Named
+from dfslib.tree.transactions.engine import ReadTxn
 from dfslib.wire import session as wire
 
 T = TypeVar("T")

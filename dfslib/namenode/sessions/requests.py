@@ -11,11 +11,6 @@ from msgspec.structs import replace
 from dfslib.errors import AccessDenied, BadHandle, NotEmpty, NotFound, ReadOnly, Stale, WouldBlock
 from dfslib.model import Attr, FileType, InodeId, is_in_snapshot
 from dfslib.namenode.access.reclaim_tokens import ReclaimTokens
-from dfslib.namenode.operations import attributes
-from dfslib.namenode.operations.contents import Punch
-from dfslib.namenode.operations.mount_requests import operation_of
-from dfslib.namenode.operations.operation import Operation
-from dfslib.namenode.operations.places import ByNumber, Named
 from dfslib.namenode.operations.service import Service
 from dfslib.namenode.sessions.contexts import Contexts, Fence
 from dfslib.namenode.sessions.delegated import Delegated
@@ -25,6 +20,11 @@ from dfslib.namenode.sessions.reading import Reading
 from dfslib.namenode.sessions.session import Session
 from dfslib.namenode.sessions.table import Sessions
 from dfslib.namenode.sessions.writing import Writing
+from dfslib.tree.operations import attributes
+from dfslib.tree.operations.contents import Punch
+from dfslib.tree.operations.mount_requests import operation_of
+from dfslib.tree.operations.operation import Operation
+from dfslib.tree.operations.places import ByNumber, Named
 from dfslib.wire import session as wire
 from dfslib.wire.open_modes import OpenMode, Probed
 from dfslib.wire.quotas import ClaimQuota

@@ -13,14 +13,14 @@ from msgspec.structs import replace
 
 from dfslib.model import Attr, BlockId, InodeId, NodeId
 from dfslib.namenode.access.permissions import LIST, may
-from dfslib.namenode.metadata.engine import Writes
-from dfslib.namenode.namespace import keys, records
 from dfslib.namenode.operations.context import Context
 from dfslib.namenode.operations.learned import Learned, Name
 from dfslib.namenode.operations.principal import ANYBODY, Principal
 from dfslib.namenode.sessions.connection import Connection
 from dfslib.namenode.sessions.lease_table import Holder, Written
 from dfslib.runtime.clock_offset import ClockOffset
+from dfslib.tree import keys, records
+from dfslib.tree.transactions.engine import Writes
 from dfslib.wire.quotas import QuotasChanged
 from dfslib.wire.session import Answer, Attributes, Failure, Level, Nodes, Recall, Waiting, encode
 

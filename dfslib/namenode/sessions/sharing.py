@@ -18,12 +18,12 @@ from typing import Final
 
 from dfslib.errors import InUse
 from dfslib.model import Attr, FileType, InodeId
-from dfslib.namenode.metadata.engine import Txn
-from dfslib.namenode.namespace import keys, records
 from dfslib.namenode.operations.principal import Principal
 from dfslib.namenode.sessions.probes import Probes
 from dfslib.namenode.sessions.session import Session
 from dfslib.security.modes import EXECUTE, WRITE, may
+from dfslib.tree import keys, records
+from dfslib.tree.transactions.engine import Txn
 from dfslib.wire.open_modes import OpenMode
 
 _RECLAIM_S: Final = 3.0

@@ -21,10 +21,6 @@ from dfslib.model import BlockId, InodeId
 from dfslib.namenode.blocks.moving import MOVING
 from dfslib.namenode.blocks.write import BlockWriter
 from dfslib.namenode.membership.registry import Registry
-from dfslib.namenode.metadata.engine import MetadataEngine, ReadTxn, Txn, Writes, prefix_end
-from dfslib.namenode.namespace import keys, records
-from dfslib.namenode.namespace.projects import count_projects
-from dfslib.namenode.namespace.quotas import drop_grants
 from dfslib.namenode.operations.principal import Principal
 from dfslib.namenode.sessions.connection import Connection
 from dfslib.namenode.sessions.evictions import Evictions
@@ -40,6 +36,10 @@ from dfslib.namenode.sessions.space_grants import space_grant
 from dfslib.namenode.sessions.unreported_opens import UnreportedOpens
 from dfslib.runtime.executor import Executor
 from dfslib.runtime.logs import event
+from dfslib.tree import keys, records
+from dfslib.tree.projects import count_projects
+from dfslib.tree.quotas import drop_grants
+from dfslib.tree.transactions.engine import MetadataEngine, ReadTxn, Txn, Writes, prefix_end
 from dfslib.wire.quotas import QuotasChanged
 from dfslib.wire.session import ALL_OF_THEM, Node, Nodes
 

@@ -17,18 +17,18 @@ from dfslib.namenode.blocks.unsynced import Unsynced
 from dfslib.namenode.blocks.write import BlockWriter
 from dfslib.namenode.content.pack import Packer
 from dfslib.namenode.history import numbers
-from dfslib.namenode.namespace.content import Range
-from dfslib.namenode.operations.contents import CopyRange, Deferred, NotDeferred
 from dfslib.namenode.operations.context import Context
-from dfslib.namenode.operations.mount_requests import require_pieces, write_of
-from dfslib.namenode.operations.operation import Done, Operation
-from dfslib.namenode.operations.places import ByNumber
 from dfslib.namenode.operations.queries import FindUsable
 from dfslib.namenode.operations.service import Service
 from dfslib.namenode.sessions.contexts import Contexts, Fence
 from dfslib.namenode.sessions.session import Session
 from dfslib.namenode.sessions.table import Sessions
 from dfslib.transfer.fan_out import Recipient
+from dfslib.tree.content import Range
+from dfslib.tree.operations.contents import CopyRange, Deferred, NotDeferred
+from dfslib.tree.operations.mount_requests import require_pieces, write_of
+from dfslib.tree.operations.operation import Done, Operation
+from dfslib.tree.operations.places import ByNumber
 from dfslib.wire import session as wire
 from dfslib.wire.origins import origin_path
 

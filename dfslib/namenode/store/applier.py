@@ -15,14 +15,11 @@ import lmdb
 
 from dfslib.errors import InputOutput, NoSpace
 from dfslib.namenode.log.local import LogContents
-from dfslib.namenode.metadata.engine import CHECKSUMS, FORMAT, DamagedMetadata, ReadTxn, Summed, Writes
-from dfslib.namenode.metadata.hash_chain import LINEAGE, OWN_KEYS, RUNS, Recorder, Step
 from dfslib.namenode.store.draft import Draft
 from dfslib.namenode.store.environment import Syncs, open_durably
 from dfslib.namenode.store.failures import FULL_BYTES, free_bytes
 from dfslib.namenode.store.lmdb_txn import OTHER_STORE, LmdbTxn
 from dfslib.namenode.store.map_size import due_growth, grow
-from dfslib.namenode.store.memtable import EMPTY, Memtable
 from dfslib.namenode.store.read_cache import ReadCache
 from dfslib.namenode.store.reader import Reader
 from dfslib.namenode.store.replay import replay
@@ -30,6 +27,9 @@ from dfslib.namenode.store.store_file import StoreFile
 from dfslib.namenode.store.undo import UndoLog, past_commit
 from dfslib.runtime.disk import Disk
 from dfslib.runtime.executor import Executor
+from dfslib.tree.transactions.engine import CHECKSUMS, FORMAT, DamagedMetadata, ReadTxn, Summed, Writes
+from dfslib.tree.transactions.hash_chain import LINEAGE, OWN_KEYS, RUNS, Recorder, Step
+from dfslib.tree.transactions.memtable import EMPTY, Memtable
 
 T = TypeVar("T")
 

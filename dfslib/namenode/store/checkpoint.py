@@ -14,9 +14,6 @@ import lmdb
 from msgspec.structs import replace
 
 from dfslib.errors import InputOutput
-from dfslib.namenode.metadata.engine import KEY_MAX, ReadTxn
-from dfslib.namenode.metadata.hash_chain import lineage_of, timelines_of
-from dfslib.namenode.namespace import records
 from dfslib.namenode.store.checkpoint_format import (
     RUNS_KEPT,
     Damaged,
@@ -31,6 +28,9 @@ from dfslib.namenode.store.environment import Syncs, open_durably
 from dfslib.namenode.store.lmdb_txn import LmdbTxn
 from dfslib.namenode.store.map_size import due_growth, grow
 from dfslib.runtime.disk import Disk
+from dfslib.tree import records
+from dfslib.tree.transactions.engine import KEY_MAX, ReadTxn
+from dfslib.tree.transactions.hash_chain import lineage_of, timelines_of
 
 _BATCH_BYTES: Final = 8 << 20
 """Keys and values per LMDB transaction of `build_store`. It bounds the memory that a build needs."""

@@ -11,7 +11,6 @@ from contextlib import closing
 from pathlib import Path
 from typing import BinaryIO, Final
 
-from dfslib.namenode.metadata.hash_chain import Digest
 from dfslib.namenode.store.checkpoint_format import (
     Commit,
     Damaged,
@@ -25,6 +24,7 @@ from dfslib.namenode.store.checkpoint_format import (
     read_header,
 )
 from dfslib.namenode.store.frame_sums import FrameSum, sum_of, sums_by_children
+from dfslib.tree.transactions.hash_chain import Digest
 
 _SMALL_BYTES: Final = 1 << 20
 """A checkpoint of this size is hashed in a fraction of a second, so that is done before a restore starts to load it."""

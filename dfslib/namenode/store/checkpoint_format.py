@@ -20,9 +20,9 @@ import msgspec
 from crc32c import crc32c
 
 from dfslib.migrations import FIRST_FORMAT, too_new
-from dfslib.namenode.metadata.engine import KEY_MAX
-from dfslib.namenode.metadata.hash_chain import LINEAGE, RUNS, decode_lineage, decode_timelines
-from dfslib.namenode.metadata.history import History, Lineage, Timeline
+from dfslib.tree.transactions.engine import KEY_MAX
+from dfslib.tree.transactions.hash_chain import LINEAGE, RUNS, decode_lineage, decode_timelines
+from dfslib.tree.transactions.history import History, Lineage, Timeline
 from dfslib.version import FORMAT_VERSION
 from dfslib.wire.positions import Position
 from dfslib.wire.undecodable import UNDECODABLE

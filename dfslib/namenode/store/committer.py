@@ -19,11 +19,11 @@ from dfslib.errors import InputOutput, NoSpace
 from dfslib.namenode.log.encoding import encode_writes
 from dfslib.namenode.log.port import CommitLog, Record
 from dfslib.namenode.log.tail import LogTail
-from dfslib.namenode.metadata.engine import CHECKSUMS, ReadTxn, Summed, Writes
 from dfslib.namenode.store.applier import Applier, Prepared
 from dfslib.namenode.store.draft import Draft
 from dfslib.namenode.store.sequencer import InThread
 from dfslib.namenode.store.watchers import Watchers
+from dfslib.tree.transactions.engine import CHECKSUMS, ReadTxn, Summed, Writes
 
 _FLUSH_AFTER_S: Final = 1.0
 _RECORD_BYTES_MAX: Final = 120 << 20

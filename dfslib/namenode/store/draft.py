@@ -6,11 +6,11 @@ from collections.abc import Callable, Iterator
 from itertools import filterfalse
 from typing import Final, TypeVar
 
-from dfslib.namenode.metadata.engine import ReadTxn, Txn, Writes
-from dfslib.namenode.metadata.hash_chain import LINEAGE
-from dfslib.namenode.store.memtable import Memtable, Overlay, add_keys
 from dfslib.namenode.store.read_cache import CachedTxn
-from dfslib.namenode.store.write_buffer import WriteBuffer
+from dfslib.tree.transactions.engine import ReadTxn, Txn, Writes
+from dfslib.tree.transactions.hash_chain import LINEAGE
+from dfslib.tree.transactions.memtable import Memtable, Overlay, add_keys
+from dfslib.tree.transactions.write_buffer import WriteBuffer
 
 T = TypeVar("T")
 V = TypeVar("V", bytes, bytes | None)

@@ -11,8 +11,8 @@ import lmdb
 import msgspec
 
 from dfslib.errors import DfsError, InputOutput, NoSpace
-from dfslib.namenode.metadata.engine import DamagedMetadata
 from dfslib.runtime.disk import NO_DESCRIPTORS, Disk
+from dfslib.tree.transactions.engine import DamagedMetadata
 
 FULL_BYTES: Final = 1 << 20
 """A disk with less free space than this counts as full after a failed write."""

@@ -11,15 +11,15 @@ from typing import Final, TypeVar
 import lmdb
 
 from dfslib.errors import InputOutput, Unavailable
-from dfslib.namenode.metadata.engine import CHECKSUMS, DamagedMetadata, ReadTxn, Writes
-from dfslib.namenode.metadata.hash_chain import Recorder
-from dfslib.namenode.metadata.history import UNKNOWN_TIMELINE, History, Relation, relate, relate_unknown
 from dfslib.namenode.store.applier import DISK_ERRORS, Applier
 from dfslib.namenode.store.environment import DATA, LOCKS, Syncs, own_folder, remove_any_log
 from dfslib.namenode.store.lmdb_file import reading
 from dfslib.namenode.store.replay import read_any_log
 from dfslib.runtime.disk import Disk
 from dfslib.runtime.executor import Executor
+from dfslib.tree.transactions.engine import CHECKSUMS, DamagedMetadata, ReadTxn, Writes
+from dfslib.tree.transactions.hash_chain import Recorder
+from dfslib.tree.transactions.history import UNKNOWN_TIMELINE, History, Relation, relate, relate_unknown
 
 T = TypeVar("T")
 

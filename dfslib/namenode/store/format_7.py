@@ -22,9 +22,9 @@ import msgspec
 from dfslib.namenode.log.encoding import encode_writes
 from dfslib.namenode.log.local import LogContents, Stretch
 from dfslib.namenode.log.port import Record
-from dfslib.namenode.metadata.engine import DamagedMetadata, Writes
-from dfslib.namenode.metadata.hash_chain import LINEAGE, decode_lineage
 from dfslib.runtime.disk import Disk
+from dfslib.tree.transactions.engine import DamagedMetadata, Writes
+from dfslib.tree.transactions.hash_chain import LINEAGE, decode_lineage
 from dfslib.wire.frames import read_frames
 from dfslib.wire.undecodable import UNDECODABLE
 

@@ -23,10 +23,10 @@ from typing import Final, NamedTuple
 
 import msgspec
 
-from dfslib.namenode.metadata.hash_chain import HASH_BYTES, Digest
 from dfslib.namenode.store.checkpoint_format import Damaged, Frame, PackedFrames, read_header, records_in, unpacked
 from dfslib.runtime.checkout import command_of
 from dfslib.runtime.logs import event
+from dfslib.tree.transactions.hash_chain import HASH_BYTES, Digest
 
 log = logging.getLogger("dfs.checkpoint")
 

@@ -24,9 +24,6 @@ from dfslib.errors import InputOutput, NoSpace, Unavailable
 from dfslib.namenode.log.local import LocalLog, LogContents, remove_log
 from dfslib.namenode.log.port import CommitLog
 from dfslib.namenode.log.tail import LogTail
-from dfslib.namenode.metadata.engine import DamagedMetadata, ReadTxn, Summed, Txn, Undecided, Watch, Writes
-from dfslib.namenode.metadata.hash_chain import RUN_BYTES
-from dfslib.namenode.metadata.history import History
 from dfslib.namenode.store.applier import DISK_ERRORS, Applier
 from dfslib.namenode.store.committer import Committer, Schema
 from dfslib.namenode.store.draft import Draft, TooLong
@@ -40,6 +37,9 @@ from dfslib.namenode.store.undo import UndoLog
 from dfslib.namenode.store.watchers import Watchers
 from dfslib.runtime.logs import event
 from dfslib.runtime.ports import Ports
+from dfslib.tree.transactions.engine import DamagedMetadata, ReadTxn, Summed, Txn, Undecided, Watch, Writes
+from dfslib.tree.transactions.hash_chain import RUN_BYTES
+from dfslib.tree.transactions.history import History
 
 log = logging.getLogger("dfs.metadata")
 

@@ -18,12 +18,12 @@ import lmdb
 import lmdb.verify
 
 from dfslib.errors import InputOutput
-from dfslib.namenode.metadata.engine import KEY_MAX, DamagedMetadata, ReadTxn
 from dfslib.namenode.store.environment import DATA
 from dfslib.namenode.store.map_size import initial_map_bytes
-from dfslib.namenode.store.memtable import Memtable
 from dfslib.namenode.store.replay import read_any_log, replay
 from dfslib.namenode.store.undo import past_commit
+from dfslib.tree.transactions.engine import KEY_MAX, DamagedMetadata, ReadTxn
+from dfslib.tree.transactions.memtable import Memtable
 
 UNREADABLE: Final = frozenset({errno.EIO, errno.EBADMSG, getattr(errno, "EUCLEAN", errno.EIO)})
 """Errors with which a disk or a file system reports lost data."""

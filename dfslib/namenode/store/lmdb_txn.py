@@ -17,9 +17,9 @@ from typing import Any, Final, NamedTuple
 
 from crc32c import crc32c
 
-from dfslib.namenode.metadata.engine import CHECKSUMS, FORMAT, KEY_MAX, UNCOUNTED, DamagedMetadata
-from dfslib.namenode.metadata.hash_chain import LINEAGE
-from dfslib.namenode.store.memtable import Memtable
+from dfslib.tree.transactions.engine import CHECKSUMS, FORMAT, KEY_MAX, UNCOUNTED, DamagedMetadata
+from dfslib.tree.transactions.hash_chain import LINEAGE
+from dfslib.tree.transactions.memtable import Memtable
 
 OTHER_STORE: Final = "the store is not the one that was opened: another program has written to it"
 APPENDED_KEYS: Final = 5000

@@ -18,7 +18,7 @@ _KEYS_MAX: Final = 10_000
 _VALUE_MAX: Final = 1000
 """In bytes: enough for inodes and directory entries, but not for the contents of small files."""
 _KIND_BYTES: Final = 2
-"""The length of the prefix that gives a key's kind (namespace/keys.py). The last gap of each kind is cached."""
+"""The length of the prefix that gives a key's kind (tree/keys.py). The last gap of each kind is cached."""
 
 
 class _Cached:

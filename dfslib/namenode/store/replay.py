@@ -6,10 +6,10 @@ from pathlib import Path
 
 from dfslib.namenode.log.encoding import decode_writes
 from dfslib.namenode.log.local import LogContents, read_log
-from dfslib.namenode.metadata.engine import DamagedMetadata, ReadTxn
-from dfslib.namenode.metadata.hash_chain import LINEAGE, lineage_of
 from dfslib.namenode.store.format_7 import has_old_log, read_old_log
-from dfslib.namenode.store.memtable import EMPTY, Memtable
+from dfslib.tree.transactions.engine import DamagedMetadata, ReadTxn
+from dfslib.tree.transactions.hash_chain import LINEAGE, lineage_of
+from dfslib.tree.transactions.memtable import EMPTY, Memtable
 
 
 def read_any_log(folder: Path) -> LogContents:

@@ -14,10 +14,10 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Any, Final, NamedTuple, Protocol, TypeVar
 
-from dfslib.namenode.metadata.engine import Short, Txn
 from dfslib.runtime.executor import Executor
 from dfslib.runtime.logs import event
 from dfslib.runtime.tasks import settle
+from dfslib.tree.transactions.engine import Short, Txn
 
 log = logging.getLogger("dfs.metadata")
 

@@ -20,10 +20,6 @@ from dfslib.errors import DfsError, Unavailable
 from dfslib.migrations import too_new
 from dfslib.model import ROOT
 from dfslib.namenode.history.check import check
-from dfslib.namenode.metadata.engine import CHECKSUMS, KEY_MAX, ReadTxn, prefix_end
-from dfslib.namenode.metadata.hash_chain import LINEAGE, Digest, decode_lineage, timelines_of
-from dfslib.namenode.namespace import keys, records
-from dfslib.namenode.namespace.fsck.problem import Problem
 from dfslib.namenode.store.checkpoint import write_snapshot
 from dfslib.namenode.store.checkpoint_format import Header
 from dfslib.namenode.store.environment import DATA
@@ -36,6 +32,10 @@ from dfslib.namenode.store.lmdb_file import (
     verify_at_rest,
 )
 from dfslib.runtime.disk import Disk
+from dfslib.tree import keys, records
+from dfslib.tree.fsck.problem import Problem
+from dfslib.tree.transactions.engine import CHECKSUMS, KEY_MAX, ReadTxn, prefix_end
+from dfslib.tree.transactions.hash_chain import LINEAGE, Digest, decode_lineage, timelines_of
 from dfslib.version import FORMAT_VERSION
 from dfslib.wire.undecodable import UNDECODABLE
 

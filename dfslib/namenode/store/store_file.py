@@ -11,8 +11,8 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Final
 
-from dfslib.namenode.metadata.engine import DamagedMetadata
 from dfslib.namenode.store.environment import DATA
+from dfslib.tree.transactions.engine import DamagedMetadata
 
 
 class WrittenByOthers(DamagedMetadata):

@@ -23,13 +23,13 @@ from typing import Any, Final
 import lmdb
 import msgspec
 
-from dfslib.namenode.metadata.engine import ReadTxn
-from dfslib.namenode.metadata.hash_chain import OWN_KEYS, lineage_of
 from dfslib.namenode.store.lmdb_txn import LmdbTxn
-from dfslib.namenode.store.memtable import Memtable
 from dfslib.namenode.store.reader import Reader
 from dfslib.runtime.executor import Executor
 from dfslib.runtime.logs import event
+from dfslib.tree.transactions.engine import ReadTxn
+from dfslib.tree.transactions.hash_chain import OWN_KEYS, lineage_of
+from dfslib.tree.transactions.memtable import Memtable
 from dfslib.wire.frames import frame, read_frames
 
 log = logging.getLogger("dfs.metadata")

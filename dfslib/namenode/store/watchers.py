@@ -5,8 +5,8 @@ from __future__ import annotations
 import logging
 from collections.abc import Sequence
 
-from dfslib.namenode.metadata.engine import ReadTxn, Watch, Writes
 from dfslib.runtime.executor import Executor
+from dfslib.tree.transactions.engine import ReadTxn, Watch, Writes
 
 log = logging.getLogger("dfs.metadata")
 

@@ -1,4 +1,4 @@
-"""Reserves a write's bytes in its project's quota before the write is acknowledged (namenode/namespace/quotas.py).
+"""Reserves a write's bytes in its project's quota before the write is acknowledged (tree/quotas.py).
 
 So EDQUOT comes at the write that does not fit, which then has no effect, and no buffered write is ever refused. Most
 writes take their bytes from the spare amount of the last claim. Each second the mount returns what it has not used.

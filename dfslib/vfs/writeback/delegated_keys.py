@@ -9,11 +9,11 @@ from typing import Final
 from msgspec.structs import replace
 
 from dfslib.model import Attr, Entry, InodeId
-from dfslib.namenode.metadata.engine import Writes
-from dfslib.namenode.namespace import content, keys, records
-from dfslib.namenode.namespace.attrs import kill_privileges
-from dfslib.namenode.operations.mount_requests import operation_of
-from dfslib.namenode.store.write_buffer import WriteBuffer
+from dfslib.tree import content, keys, records
+from dfslib.tree.attrs import kill_privileges
+from dfslib.tree.operations.mount_requests import operation_of
+from dfslib.tree.transactions.engine import Writes
+from dfslib.tree.transactions.write_buffer import WriteBuffer
 from dfslib.wire import session as wire
 
 _TOTALS: Final = records.encode(records.Totals())

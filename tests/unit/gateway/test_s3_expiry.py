@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from dfslib.namenode.namespace.create import make_root
 from dfslib.namenode.objects import changes
 from dfslib.namenode.objects.multipart import find_expired
-from dfslib.namenode.store.write_buffer import WriteBuffer
+from dfslib.tree.create import make_root
+from dfslib.tree.transactions.write_buffer import WriteBuffer
 from dfslib.wire.objects import Multipart, Name
 from tests.interleaving import memory_engine
 

@@ -17,14 +17,14 @@ from msgspec.structs import replace
 from dfslib.errors import Exists, NotADirectory
 from dfslib.gateway.s3.listing import list_objects, list_versions
 from dfslib.gateway.s3.request import Request
-from dfslib.namenode.metadata.engine import Txn
-from dfslib.namenode.namespace.create import make_root
-from dfslib.namenode.namespace.keys import xattr
 from dfslib.namenode.objects import changes, listing
 from dfslib.namenode.objects.contents import Content
 from dfslib.namenode.objects.descriptions import EMPTY_ETAG, OBJECT, describe, encode_description
 from dfslib.namenode.objects.places import locate
-from dfslib.namenode.store.write_buffer import WriteBuffer
+from dfslib.tree.create import make_root
+from dfslib.tree.keys import xattr
+from dfslib.tree.transactions.engine import Txn
+from dfslib.tree.transactions.write_buffer import WriteBuffer
 from dfslib.wire.objects import UNCONDITIONAL, Description, ListKeys, Name
 from tests.interleaving import memory_engine
 

@@ -10,19 +10,19 @@ from pathlib import Path
 from typing import BinaryIO
 
 from dfslib.model import ROOT, BlockId, Extent, FileType, InodeId, NodeId
-from dfslib.namenode.metadata.engine import CHECKSUMS, KEY_MAX, ReadTxn, Txn
-from dfslib.namenode.namespace import holders, keys, records
-from dfslib.namenode.namespace.content import replace_content
-from dfslib.namenode.namespace.create import NewInode, create, make_root
-from dfslib.namenode.namespace.records import BlockRecord, ClusterRecord
-from dfslib.namenode.namespace.unlink import unlink
-from dfslib.namenode.namespace.xattr import set_xattr
 from dfslib.namenode.recovery.archive.stretches import describe
 from dfslib.namenode.store.checkpoint_format import read_commits
 from dfslib.namenode.store.committer import Schema
 from dfslib.namenode.store.environment import DATA
 from dfslib.namenode.store.lmdb_engine import LmdbEngine
 from dfslib.runtime.system import SYSTEM
+from dfslib.tree import holders, keys, records
+from dfslib.tree.content import replace_content
+from dfslib.tree.create import NewInode, create, make_root
+from dfslib.tree.records import BlockRecord, ClusterRecord
+from dfslib.tree.transactions.engine import CHECKSUMS, KEY_MAX, ReadTxn, Txn
+from dfslib.tree.unlink import unlink
+from dfslib.tree.xattr import set_xattr
 from dfslib.version import FORMAT_VERSION
 
 CLUSTER = "c" * 32

@@ -6,10 +6,10 @@ import asyncio
 from collections.abc import Iterator
 
 from dfslib.namenode.access.bounds import Bounds
-from dfslib.namenode.metadata.engine import ReadTxn
-from dfslib.namenode.namespace.create import make_directories, make_root
-from dfslib.namenode.namespace.lookup import TreePath, find
 from dfslib.runtime.system import EXECUTOR
+from dfslib.tree.create import make_directories, make_root
+from dfslib.tree.lookup import TreePath, find
+from dfslib.tree.transactions.engine import ReadTxn
 from tests.fixtures.memory_engine import MemoryEngine
 
 DEPTH = 1000

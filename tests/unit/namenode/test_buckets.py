@@ -6,14 +6,14 @@ import pytest
 
 from dfslib.errors import InvalidArgument
 from dfslib.model import ROOT, FileType, InodeId
-from dfslib.namenode.metadata.engine import Txn, prefix_end
-from dfslib.namenode.namespace import buckets, keys
-from dfslib.namenode.namespace.buckets import BucketSettings, find_bucket, get_settings, put_link, put_settings
-from dfslib.namenode.namespace.create import NewInode, create, make_directories, make_root
-from dfslib.namenode.namespace.fsck.check import check
-from dfslib.namenode.namespace.unlink import detach
-from dfslib.namenode.store.write_buffer import WriteBuffer
 from dfslib.security.s3_keys import access_key_of, token_id_of
+from dfslib.tree import buckets, keys
+from dfslib.tree.buckets import BucketSettings, find_bucket, get_settings, put_link, put_settings
+from dfslib.tree.create import NewInode, create, make_directories, make_root
+from dfslib.tree.fsck.check import check
+from dfslib.tree.transactions.engine import Txn, prefix_end
+from dfslib.tree.transactions.write_buffer import WriteBuffer
+from dfslib.tree.unlink import detach
 from dfslib.wire.buckets import is_bucket_name
 from tests.interleaving import memory_engine
 

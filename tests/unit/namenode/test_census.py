@@ -11,8 +11,8 @@ from dfslib.namenode.health import census as module
 from dfslib.namenode.health.census import Census
 from dfslib.namenode.health.facts import BlockCounts
 from dfslib.namenode.membership.registry import Registry
-from dfslib.namenode.namespace import holders, records
-from dfslib.namenode.namespace.records import BlockRecord, IndexRecord
+from dfslib.tree import holders, records
+from dfslib.tree.records import BlockRecord, IndexRecord
 from dfslib.wire.messages import JoinRequest
 from tests.interleaving import chance, memory_engine, run
 

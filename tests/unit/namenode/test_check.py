@@ -9,14 +9,14 @@ import pytest
 from msgspec.structs import replace
 
 from dfslib.model import BLOCK_SIZE, ROOT, Attr, BlockId, BlockRef, Extent, FileType, InodeId, NodeId
-from dfslib.namenode.metadata.engine import Txn
-from dfslib.namenode.namespace import content, extents, holders, keys, records
-from dfslib.namenode.namespace.create import NewInode, create, make_directories, make_root
-from dfslib.namenode.namespace.fsck.check import check
-from dfslib.namenode.namespace.fsck.problem import Problem
-from dfslib.namenode.namespace.link import link
-from dfslib.namenode.namespace.unlink import detach
-from dfslib.namenode.namespace.xattr import set_xattr
+from dfslib.tree import content, extents, holders, keys, records
+from dfslib.tree.create import NewInode, create, make_directories, make_root
+from dfslib.tree.fsck.check import check
+from dfslib.tree.fsck.problem import Problem
+from dfslib.tree.link import link
+from dfslib.tree.transactions.engine import Txn
+from dfslib.tree.unlink import detach
+from dfslib.tree.xattr import set_xattr
 from tests.interleaving import memory_engine
 
 DIRECTORY, BELOW, FILE, SYMLINK, CUT_OFF = (InodeId(number) for number in (2, 3, 4, 5, 6))

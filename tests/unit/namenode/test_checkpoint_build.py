@@ -7,13 +7,13 @@ from contextlib import closing
 import pytest
 from msgspec.structs import replace
 
-from dfslib.namenode.metadata.engine import CHECKSUMS
 from dfslib.namenode.store import checkpoint, checkpoint_format, map_size
 from dfslib.namenode.store.checkpoint import build_store, write_snapshot
 from dfslib.namenode.store.checkpoint_format import Damaged, Encoder, Header
 from dfslib.namenode.store.lmdb_engine import LmdbEngine
 from dfslib.namenode.store.store_check import check_store
 from dfslib.runtime.system import DISK, SYSTEM
+from dfslib.tree.transactions.engine import CHECKSUMS
 from tests.unit.namenode.stores import everything
 
 ABOUT = Header("checkpoint", "", 0, 0, 0, 0)

@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 
 from dfslib.migrations import FIRST_FORMAT
 from dfslib.model import BLOCK_SIZE, BlockId, Extent
-from dfslib.namenode.store import checkpoint_format as checkpoint_format
+from dfslib.namenode.store import checkpoint_format
 from dfslib.namenode.store.checkpoint_check import check
 from dfslib.namenode.store.checkpoint_format import (
     Commit,

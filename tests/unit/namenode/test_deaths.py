@@ -9,8 +9,8 @@ from contextlib import contextmanager
 from dfslib.model import NodeId
 from dfslib.namenode.membership.deaths import Deaths, newly_dead
 from dfslib.namenode.membership.registry import NodeState, Registry
-from dfslib.namenode.namespace import holders, records
 from dfslib.runtime.system import EXECUTOR
+from dfslib.tree import holders, records
 from dfslib.wire.messages import HeartbeatRequest, JoinRequest
 from tests.fixtures.memory_engine import MemoryEngine
 

@@ -1,8 +1,8 @@
 """A commit that was in flight at a crash shares its number with the first commit of the next timeline."""
 
-from dfslib.namenode.metadata.history import Lineage, Timeline, was_dropped
 from dfslib.namenode.recovery.startup.comparison import _is_archived
 from dfslib.namenode.store.checkpoint_format import Header
+from dfslib.tree.transactions.history import Lineage, Timeline, was_dropped
 from dfslib.wire.positions import Position
 
 OLD, NEW = b"o" * 8, b"n" * 8

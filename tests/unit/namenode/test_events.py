@@ -22,10 +22,10 @@ from dfslib.namenode.events.feed import Feed
 from dfslib.namenode.events.positions import parse_position, position_of
 from dfslib.namenode.log import tail
 from dfslib.namenode.log.local import LocalLog
-from dfslib.namenode.namespace.create import NewInode, create, make_root
 from dfslib.namenode.recovery.restore.filling import clear, mark
 from dfslib.namenode.store.lmdb_engine import LmdbEngine
 from dfslib.runtime.system import CLOCK, DISK, EXECUTOR, SYSTEM
+from dfslib.tree.create import NewInode, create, make_root
 from tests.deadline import DEADLINE_S
 
 DIRECTORY = NewInode(type=FileType.DIRECTORY, mode=0o755)

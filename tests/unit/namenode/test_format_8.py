@@ -7,9 +7,9 @@ import pytest
 
 from dfslib.migrations import format_8
 from dfslib.model import ROOT, FileType
-from dfslib.namenode.namespace import keys
-from dfslib.namenode.namespace.create import NewInode, create, make_root
-from dfslib.namenode.namespace.xattr import list_xattrs
+from dfslib.tree import keys
+from dfslib.tree.create import NewInode, create, make_root
+from dfslib.tree.xattr import list_xattrs
 from tests.acls import ACCESS, CAPABILITY, DEFAULT, NET_RAW, acl_value
 from tests.interleaving import memory_engine
 

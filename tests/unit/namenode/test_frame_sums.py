@@ -17,12 +17,6 @@ import msgspec
 import pytest
 
 from dfslib.errors import InputOutput
-from dfslib.namenode.metadata import hash_chain
-from dfslib.namenode.metadata.engine import CHECKSUMS, Summed
-from dfslib.namenode.metadata.hash_chain import LINEAGE, Digest, scan_digest
-from dfslib.namenode.metadata.history import Lineage
-from dfslib.namenode.namespace import keys
-from dfslib.namenode.namespace.records import ClusterRecord, RestoringRecord, Totals, encode
 from dfslib.namenode.recovery.restore import batches
 from dfslib.namenode.recovery.restore.from_backup import Backup, examine, recover_from
 from dfslib.namenode.store import checkpoint_check as checking
@@ -32,6 +26,12 @@ from dfslib.namenode.store.checkpoint_format import Damaged, Encoder, Frame, Hea
 from dfslib.namenode.store.lmdb_engine import LmdbEngine
 from dfslib.runtime.checkout import command_of
 from dfslib.runtime.system import SYSTEM
+from dfslib.tree import keys
+from dfslib.tree.records import ClusterRecord, RestoringRecord, Totals, encode
+from dfslib.tree.transactions import hash_chain
+from dfslib.tree.transactions.engine import CHECKSUMS, Summed
+from dfslib.tree.transactions.hash_chain import LINEAGE, Digest, scan_digest
+from dfslib.tree.transactions.history import Lineage
 from tests.deadline import DEADLINE_S
 
 CLUSTER = "c1"

@@ -10,9 +10,9 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from dfslib.namenode.metadata.engine import Writes
-from dfslib.namenode.metadata.hash_chain import HASH_BYTES, Recorder
-from dfslib.namenode.metadata.history import (
+from dfslib.tree.transactions.engine import Writes
+from dfslib.tree.transactions.hash_chain import HASH_BYTES, Recorder
+from dfslib.tree.transactions.history import (
     UNKNOWN_TIMELINE,
     History,
     Lineage,

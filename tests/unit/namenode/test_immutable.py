@@ -9,15 +9,15 @@ import pytest
 
 from dfslib.errors import InvalidArgument, NotPermitted
 from dfslib.model import ROOT, BlockId, BlockRef, Extent, FileType, InodeId, NodeId
-from dfslib.namenode.metadata.engine import Txn
-from dfslib.namenode.namespace import content, extents, records
-from dfslib.namenode.namespace.attrs import AttrChange, kill_privileges, note_access, set_attrs
-from dfslib.namenode.namespace.create import NewInode, create, make_directories, make_root
-from dfslib.namenode.namespace.fsck.check import check
-from dfslib.namenode.namespace.link import link
-from dfslib.namenode.namespace.rename import Name, exchange, rename
-from dfslib.namenode.namespace.unlink import detach, reap, unlink
-from dfslib.namenode.namespace.xattr import list_xattrs, remove_xattr, set_xattr
+from dfslib.tree import content, extents, records
+from dfslib.tree.attrs import AttrChange, kill_privileges, note_access, set_attrs
+from dfslib.tree.create import NewInode, create, make_directories, make_root
+from dfslib.tree.fsck.check import check
+from dfslib.tree.link import link
+from dfslib.tree.rename import Name, exchange, rename
+from dfslib.tree.transactions.engine import Txn
+from dfslib.tree.unlink import detach, reap, unlink
+from dfslib.tree.xattr import list_xattrs, remove_xattr, set_xattr
 from tests.fixtures.memory_engine import MemoryEngine
 from tests.interleaving import memory_engine
 

@@ -11,9 +11,9 @@ from dfslib.namenode.blocks.discarding import BlockDiscarder
 from dfslib.namenode.blocks.in_flight import InFlight
 from dfslib.namenode.blocks.reconcile import Page, reconcile
 from dfslib.namenode.membership.orders import Orders
-from dfslib.namenode.metadata.engine import MetadataEngine, Txn
-from dfslib.namenode.namespace import extents, records
 from dfslib.runtime.system import EXECUTOR
+from dfslib.tree import extents, records
+from dfslib.tree.transactions.engine import MetadataEngine, Txn
 from tests.fixtures.memory_engine import MemoryEngine
 from tests.interleaving import chance, memory_engine, run
 

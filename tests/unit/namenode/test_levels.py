@@ -10,13 +10,13 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from dfslib.model import REPLICATION_ALL, BlockId, NodeId
-from dfslib.namenode.namespace import holders
-from dfslib.namenode.namespace.records import BlockRecord
 from dfslib.namenode.repair.levels import TOLERANCE, Levels
 from dfslib.namenode.repair.planner import BlockState, Drop, Member, make_plan
 from dfslib.namenode.repair.selection import Selection
 from dfslib.namenode.repair.throttle import Throttle
 from dfslib.runtime.system import EXECUTOR
+from dfslib.tree import holders
+from dfslib.tree.records import BlockRecord
 from tests.fixtures.memory_engine import MemoryEngine
 
 BLOCK_MAX = 100

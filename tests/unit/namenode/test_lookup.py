@@ -10,11 +10,11 @@ import pytest
 
 from dfslib.errors import DfsError, Exists, NameTooLong, NotADirectory, NotFound, TooManySymlinks
 from dfslib.model import ROOT, SYMLINKS_MAX, Attr, FileType, InodeId
-from dfslib.namenode.metadata.engine import ReadTxn, Txn
-from dfslib.namenode.namespace.create import NewInode, create, make_directories, make_root
-from dfslib.namenode.namespace.link import link
-from dfslib.namenode.namespace.lookup import CachingResolver, TreePath, find, nearest, resolve
-from dfslib.namenode.namespace.unlink import detach, reap
+from dfslib.tree.create import NewInode, create, make_directories, make_root
+from dfslib.tree.link import link
+from dfslib.tree.lookup import CachingResolver, TreePath, find, nearest, resolve
+from dfslib.tree.transactions.engine import ReadTxn, Txn
+from dfslib.tree.unlink import detach, reap
 from dfslib.wire.paths import split_path
 from tests.fixtures.memory_engine import MemoryEngine
 from tests.interleaving import memory_engine

@@ -9,13 +9,13 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from dfslib.model import BlockId, BlockRef, Extent, InodeId, NodeId, Origin
-from dfslib.namenode.metadata.engine import Txn
-from dfslib.namenode.namespace import content, records
-from dfslib.namenode.namespace.create import make_root
-from dfslib.namenode.namespace.fsck.check import check
-from dfslib.namenode.namespace.fsck.lost_found import LOST_FOUND, FoundBlock, adopt
-from dfslib.namenode.namespace.lookup import TreePath, find
-from dfslib.namenode.namespace.xattr import set_xattr
+from dfslib.tree import content, records
+from dfslib.tree.create import make_root
+from dfslib.tree.fsck.check import check
+from dfslib.tree.fsck.lost_found import LOST_FOUND, FoundBlock, adopt
+from dfslib.tree.lookup import TreePath, find
+from dfslib.tree.transactions.engine import Txn
+from dfslib.tree.xattr import set_xattr
 from tests.interleaving import memory_engine
 
 NODE, OTHER = NodeId("n"), NodeId("m")

@@ -7,8 +7,8 @@ import asyncio
 import random
 from collections.abc import Callable
 
-from dfslib.namenode.metadata.engine import Txn
 from dfslib.runtime.system import EXECUTOR
+from dfslib.tree.transactions.engine import Txn
 from tests.fixtures.memory_engine import MemoryEngine
 
 

@@ -11,18 +11,18 @@ import pytest
 
 from dfslib.errors import NotFound, Stale
 from dfslib.model import BLOCK_SIZE, ROOT, BlockId, BlockRef, Extent, FileType, InodeId, NodeId
-from dfslib.namenode.metadata.engine import Txn
-from dfslib.namenode.namespace import content, extents, keys, records
-from dfslib.namenode.namespace.create import NewInode, create, make_root
-from dfslib.namenode.namespace.fsck.check import check
-from dfslib.namenode.namespace.link import link
-from dfslib.namenode.namespace.lookup import TreePath
-from dfslib.namenode.namespace.rename import Name, exchange, rename
-from dfslib.namenode.namespace.resolved_file import ResolvedFile
-from dfslib.namenode.namespace.unlink import closed_orphans, detach, free_orphans, reap, unlink
-from dfslib.namenode.namespace.xattr import set_xattr
 from dfslib.namenode.operations.queries import OpenFile, ReadLayout
 from dfslib.namenode.operations.steps import Steps
+from dfslib.tree import content, extents, keys, records
+from dfslib.tree.create import NewInode, create, make_root
+from dfslib.tree.fsck.check import check
+from dfslib.tree.link import link
+from dfslib.tree.lookup import TreePath
+from dfslib.tree.rename import Name, exchange, rename
+from dfslib.tree.resolved_file import ResolvedFile
+from dfslib.tree.transactions.engine import Txn
+from dfslib.tree.unlink import closed_orphans, detach, free_orphans, reap, unlink
+from dfslib.tree.xattr import set_xattr
 from tests.interleaving import memory_engine
 
 T = TypeVar("T")

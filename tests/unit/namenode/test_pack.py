@@ -8,8 +8,8 @@ from typing import Any
 from dfslib.errors import NoSpace
 from dfslib.model import InodeId, Origin
 from dfslib.namenode.content.pack import Packer
-from dfslib.namenode.operations.targets import naming
 from dfslib.runtime.tasks import Tasks
+from dfslib.tree.operations.targets import naming
 
 
 class FullWriter:

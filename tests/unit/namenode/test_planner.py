@@ -8,12 +8,12 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from dfslib.model import REPLICATION_ALL, BlockId, NodeId
-from dfslib.namenode.namespace import holders
-from dfslib.namenode.namespace.records import BlockRecord
 from dfslib.namenode.repair.domains import group, only_shrinks
 from dfslib.namenode.repair.planner import BlockState, Member, make_plan
 from dfslib.namenode.repair.scanner import Finding, settle
 from dfslib.runtime.system import EXECUTOR
+from dfslib.tree import holders
+from dfslib.tree.records import BlockRecord
 from tests.fixtures.memory_engine import MemoryEngine
 
 SIZE = 1000

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dfslib.namenode.blocks.reclaiming import ReclaimPolicy
 from dfslib.namenode.membership.registry import Registry
-from dfslib.namenode.namespace.records import NodeRecord
+from dfslib.tree.records import NodeRecord
 from dfslib.wire.messages import HeartbeatRequest, JoinRequest
 
 

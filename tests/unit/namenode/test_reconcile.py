@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from dfslib.model import BlockId, BlockRef, NodeId
 from dfslib.namenode.blocks.reconcile import deletable
-from dfslib.namenode.metadata.engine import Txn
-from dfslib.namenode.namespace import extents
+from dfslib.tree import extents
+from dfslib.tree.transactions.engine import Txn
 from tests.interleaving import memory_engine, run
 
 HERE, ELSEWHERE, NOWHERE = BlockId(1), BlockId(2), BlockId(3)

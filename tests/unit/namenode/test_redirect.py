@@ -11,12 +11,12 @@ from pathlib import Path
 from dfslib.model import ROOT, Attr, BlockId, Extent, FileType
 from dfslib.namenode.content.redirect import choose_source, read_start
 from dfslib.namenode.membership.registry import Datanode
-from dfslib.namenode.metadata.engine import Txn
-from dfslib.namenode.namespace import holders, keys, records
-from dfslib.namenode.namespace.content import replace_content
-from dfslib.namenode.namespace.create import NewInode, create
-from dfslib.namenode.namespace.deferred import add_deferred
-from dfslib.namenode.namespace.records import BlockRecord
+from dfslib.tree import holders, keys, records
+from dfslib.tree.content import replace_content
+from dfslib.tree.create import NewInode, create
+from dfslib.tree.deferred import add_deferred
+from dfslib.tree.records import BlockRecord
+from dfslib.tree.transactions.engine import Txn
 from dfslib.wire.inline_layouts import EXTENTS_MAX
 from tests.unit.namenode.stores import NODES, make_store, open_store
 

@@ -7,7 +7,7 @@ import pytest
 from dfslib.errors import UnknownNode
 from dfslib.model import NodeId
 from dfslib.namenode.membership.registry import Datanode, NodeState, Registry
-from dfslib.namenode.namespace.records import NodeRecord
+from dfslib.tree.records import NodeRecord
 from dfslib.wire.messages import HeartbeatRequest, JoinRequest
 
 SUSPECT_S, DEAD_S = 5.0, 60.0

@@ -8,11 +8,11 @@ import itertools
 from dfslib.model import BlockId, NodeId
 from dfslib.namenode.membership.orders import Orders
 from dfslib.namenode.membership.registry import Registry
-from dfslib.namenode.metadata.engine import Txn
-from dfslib.namenode.namespace import holders
-from dfslib.namenode.namespace.records import BlockRecord
 from dfslib.namenode.repair.worker import Repair
 from dfslib.runtime.system import EXECUTOR
+from dfslib.tree import holders
+from dfslib.tree.records import BlockRecord
+from dfslib.tree.transactions.engine import Txn
 from dfslib.wire.messages import JoinRequest
 from tests.fixtures.memory_engine import MemoryEngine
 

@@ -13,15 +13,15 @@ from dfslib.namenode.history.check import check
 from dfslib.namenode.history.engine import TreeEngine
 from dfslib.namenode.history.table import Kind
 from dfslib.namenode.http.history.versions import by_names
-from dfslib.namenode.namespace import records, unlink
-from dfslib.namenode.namespace.attrs import AttrChange, set_attrs
-from dfslib.namenode.namespace.create import NewInode, create
 from dfslib.namenode.operations.context import Context
 from dfslib.namenode.operations.principal import Principal
 from dfslib.namenode.schedules import automatic, schedule
 from dfslib.namenode.schedules.own_disk import OwnDisk
 from dfslib.namenode.schedules.retention import DAY_NS, HOUR_NS, MINUTE_NS, PINS_MAX, WEEK_NS, Pin, is_kept, kept_pins
 from dfslib.namenode.schedules.undo import Undo
+from dfslib.tree import records, unlink
+from dfslib.tree.attrs import AttrChange, set_attrs
+from dfslib.tree.create import NewInode, create
 from tests.interleaving import chance
 from tests.model.namenode_parts import Parts
 

@@ -7,13 +7,13 @@ import asyncio
 import pytest
 
 from dfslib.model import ROOT
-from dfslib.namenode.namespace import keys, records, shared_names
-from dfslib.namenode.namespace.create import DEFAULT_FILE, create, make_root
-from dfslib.namenode.namespace.link import link
-from dfslib.namenode.namespace.rename import Name, exchange, rename
-from dfslib.namenode.namespace.shared_names import SAVE_NS
-from dfslib.namenode.namespace.shares import ShareRecord, delete_share, is_in_place, put_share
-from dfslib.namenode.namespace.unlink import unlink
+from dfslib.tree import keys, records, shared_names
+from dfslib.tree.create import DEFAULT_FILE, create, make_root
+from dfslib.tree.link import link
+from dfslib.tree.rename import Name, exchange, rename
+from dfslib.tree.shared_names import SAVE_NS
+from dfslib.tree.shares import ShareRecord, delete_share, is_in_place, put_share
+from dfslib.tree.unlink import unlink
 from dfslib.wire.shares import ShareKind
 from tests.interleaving import memory_engine
 

@@ -12,15 +12,15 @@ import pytest
 from dfslib.model import ROOT, BlockId, BlockRef, Extent, FileType, InodeId, NodeId
 from dfslib.namenode.access.entries import Entries
 from dfslib.namenode.health.status import ClusterStatus
-from dfslib.namenode.metadata.engine import ReadTxn, Txn
-from dfslib.namenode.namespace import content, extents, records
-from dfslib.namenode.namespace.create import NewInode, create, make_root
 from dfslib.namenode.operations.principal import Principal
 from dfslib.namenode.operations.service import Service
 from dfslib.namenode.operations.steps import LIMITS, Steps
 from dfslib.namenode.sessions.reading import Reading
 from dfslib.namenode.sessions.session import Session
 from dfslib.runtime.system import EXECUTOR
+from dfslib.tree import content, extents, records
+from dfslib.tree.create import NewInode, create, make_root
+from dfslib.tree.transactions.engine import ReadTxn, Txn
 from dfslib.wire import session as wire
 from tests.fixtures.long_pages import join_pages
 from tests.fixtures.memory_engine import MemoryEngine

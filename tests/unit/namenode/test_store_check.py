@@ -13,10 +13,6 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 
 from dfslib.migrations import FIRST_FORMAT
-from dfslib.namenode.metadata.engine import UNCOUNTED, Txn
-from dfslib.namenode.metadata.hash_chain import LINEAGE, RUNS, decode_lineage
-from dfslib.namenode.namespace import keys, records
-from dfslib.namenode.namespace.records import RestoringRecord, Totals
 from dfslib.namenode.store import checkpoint_check as checking
 from dfslib.namenode.store import checkpoint_format as files
 from dfslib.namenode.store.checkpoint_format import Header, name_of, read_records
@@ -24,6 +20,10 @@ from dfslib.namenode.store.environment import DATA, LOCKS
 from dfslib.namenode.store.lmdb_txn import LmdbTxn
 from dfslib.namenode.store.store_check import check_store
 from dfslib.runtime.system import DISK
+from dfslib.tree import keys, records
+from dfslib.tree.records import RestoringRecord, Totals
+from dfslib.tree.transactions.engine import UNCOUNTED, Txn
+from dfslib.tree.transactions.hash_chain import LINEAGE, RUNS, decode_lineage
 from dfslib.version import FORMAT_VERSION
 from tests.cluster.store_harms import meta_numbers
 from tests.unit.namenode.stores import CLUSTER, HARMS, change_store, everything, harm_store, make_store, open_store

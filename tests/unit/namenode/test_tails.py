@@ -8,10 +8,10 @@ import pytest
 
 from dfslib.model import ROOT, SHORT_EXTENT_BYTES, BlockId, BlockRef, Extent, FileType, NodeId
 from dfslib.namenode.blocks.tails import _worth_moving, tail_of
-from dfslib.namenode.metadata.engine import Txn
-from dfslib.namenode.namespace import content, extents, keys
-from dfslib.namenode.namespace.create import NewInode, create, make_root
 from dfslib.runtime.system import EXECUTOR
+from dfslib.tree import content, extents, keys
+from dfslib.tree.create import NewInode, create, make_root
+from dfslib.tree.transactions.engine import Txn
 from tests.fixtures.memory_engine import MemoryEngine
 
 

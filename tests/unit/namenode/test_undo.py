@@ -16,8 +16,6 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from dfslib.errors import DfsError
-from dfslib.namenode.metadata.engine import KEY_MAX, ReadTxn, Txn, Writes
-from dfslib.namenode.namespace.records import RestoringRecord, put_restoring
 from dfslib.namenode.store import applier, undo
 from dfslib.namenode.store.checker import Checker
 from dfslib.namenode.store.committer import Schema
@@ -26,6 +24,8 @@ from dfslib.namenode.store.lmdb_engine import LmdbEngine
 from dfslib.namenode.store.lmdb_txn import LmdbTxn
 from dfslib.namenode.store.store_check import PROGRESS_KEYS, Verdict
 from dfslib.runtime.system import SYSTEM
+from dfslib.tree.records import RestoringRecord, put_restoring
+from dfslib.tree.transactions.engine import KEY_MAX, ReadTxn, Txn, Writes
 from tests.fixtures.logs import UNBUFFERED
 from tests.unit.namenode.stores import CLUSTER, everything
 

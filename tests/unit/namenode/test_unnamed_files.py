@@ -10,12 +10,12 @@ import pytest
 
 from dfslib.errors import NotFound
 from dfslib.model import ROOT, FileType
-from dfslib.namenode.namespace import keys, records
-from dfslib.namenode.namespace.create import NewInode, create_unnamed, make_root
-from dfslib.namenode.namespace.fsck.check import check
-from dfslib.namenode.namespace.link import link
-from dfslib.namenode.namespace.unlink import free_orphans, unlink
-from dfslib.namenode.namespace.uploads import begin_upload
+from dfslib.tree import keys, records
+from dfslib.tree.create import NewInode, create_unnamed, make_root
+from dfslib.tree.fsck.check import check
+from dfslib.tree.link import link
+from dfslib.tree.unlink import free_orphans, unlink
+from dfslib.tree.uploads import begin_upload
 from dfslib.vfs.filesystem import Caller
 from tests.interleaving import memory_engine
 from tests.unit.vfs.in_process import InProcess

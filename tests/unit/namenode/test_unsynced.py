@@ -18,11 +18,11 @@ from dfslib.model import BlockId, BlockRef, Extent, InodeId, NodeId
 from dfslib.namenode.blocks.in_flight import InFlight
 from dfslib.namenode.blocks.unsynced import Unsynced
 from dfslib.namenode.membership.registry import Registry
-from dfslib.namenode.metadata.engine import Txn
-from dfslib.namenode.namespace import holders, records
-from dfslib.namenode.namespace.records import BlockRecord
 from dfslib.runtime.system import EXECUTOR
 from dfslib.transfer.peer_session import PeerSession, open_peer_session
+from dfslib.tree import holders, records
+from dfslib.tree.records import BlockRecord
+from dfslib.tree.transactions.engine import Txn
 from dfslib.wire.messages import JoinRequest, encode_error
 from tests.deadline import DEADLINE_S
 from tests.fixtures.memory_engine import MemoryEngine

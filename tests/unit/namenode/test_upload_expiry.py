@@ -6,10 +6,10 @@ import asyncio
 from random import Random
 
 from dfslib.namenode.content.uploads import IDLE_S, Uploads
-from dfslib.namenode.namespace import records
-from dfslib.namenode.namespace.fsck.check import check
-from dfslib.namenode.namespace.uploads import begin_upload
 from dfslib.runtime.clocks import Clock
+from dfslib.tree import records
+from dfslib.tree.fsck.check import check
+from dfslib.tree.uploads import begin_upload
 from tests.model.namenode_parts import Parts
 
 

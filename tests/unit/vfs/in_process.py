@@ -24,9 +24,6 @@ from dfslib.namenode.cluster import Cluster
 from dfslib.namenode.health.status import ClusterStatus
 from dfslib.namenode.history.engine import TreeEngine
 from dfslib.namenode.membership.registry import Registry
-from dfslib.namenode.namespace import content, records
-from dfslib.namenode.namespace.create import make_root
-from dfslib.namenode.namespace.deferred import find_deferred
 from dfslib.namenode.operations.service import Service
 from dfslib.namenode.operations.steps import Steps
 from dfslib.namenode.projects.room import Room
@@ -41,6 +38,9 @@ from dfslib.namenode.sessions.writing import Writing
 from dfslib.runtime.system import CHANCE, EXECUTOR, SYSTEM
 from dfslib.runtime.tasks import Tasks
 from dfslib.security.keys import root_of
+from dfslib.tree import content, records
+from dfslib.tree.create import make_root
+from dfslib.tree.deferred import find_deferred
 from dfslib.vfs.options import Options
 from dfslib.wire import routes
 from tests.deadline import DEADLINE_S

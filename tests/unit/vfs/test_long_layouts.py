@@ -14,11 +14,11 @@ import pytest
 
 from dfslib.errors import InputOutput, NoSuchOffset, Unavailable
 from dfslib.model import ROOT, BlockId, Extent, FileType, InodeId
-from dfslib.namenode.metadata.engine import Txn
-from dfslib.namenode.namespace import content
-from dfslib.namenode.namespace.create import NewInode, create
-from dfslib.namenode.namespace.deferred import add_deferred
 from dfslib.namenode.sessions import reading
+from dfslib.tree import content
+from dfslib.tree.create import NewInode, create
+from dfslib.tree.deferred import add_deferred
+from dfslib.tree.transactions.engine import Txn
 from dfslib.vfs.cache.layout import WINDOW
 from dfslib.vfs.filesystem import Caller, Handle
 from dfslib.wire import session as wire

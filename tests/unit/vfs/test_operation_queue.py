@@ -11,8 +11,8 @@ import pytest
 from dfslib.errors import DfsError, InputOutput, NoSpace
 from dfslib.model import ROOT
 from dfslib.mount.vfs import VFS
-from dfslib.namenode.metadata.engine import Undecided
 from dfslib.namenode.sessions.session import Session
+from dfslib.tree.transactions.engine import Undecided
 from dfslib.vfs.writeback import operation_queue
 from dfslib.wire import session as wire
 from tests.deadline import DEADLINE_S, until

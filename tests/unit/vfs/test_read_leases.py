@@ -17,11 +17,11 @@ from dfslib.errors import NotFound, Stale
 from dfslib.model import ROOT, InodeId
 from dfslib.mount.vfs import VFS
 from dfslib.namenode.blocks.moving import MOVING
-from dfslib.namenode.metadata.engine import Txn
-from dfslib.namenode.namespace import records
 from dfslib.namenode.operations.recalls import Change, Held
 from dfslib.namenode.sessions import lease_table
 from dfslib.namenode.sessions.lease_table import LEASE_S
+from dfslib.tree import records
+from dfslib.tree.transactions.engine import Txn
 from dfslib.vfs.filesystem import Caller, Handle
 from tests.cluster.vfs_and_directory import OWNER, Silent
 from tests.deadline import DEADLINE_S

@@ -9,8 +9,8 @@ import pytest
 
 from dfslib.errors import DfsError, InputOutput
 from dfslib.model import ROOT, AclChange
-from dfslib.namenode.namespace import records
-from dfslib.namenode.namespace.unlink import detach, free_orphans
+from dfslib.tree import records
+from dfslib.tree.unlink import detach, free_orphans
 from dfslib.vfs.filesystem import AttrUpdate, Caller
 from dfslib.vfs.writeback import delegations, operation_queue
 from tests.acls import acl_value

@@ -10,7 +10,7 @@ import pytest
 
 from dfslib.errors import InputOutput, InUse, LockLost, Stale, WouldBlock
 from dfslib.model import ROOT
-from dfslib.namenode.namespace.unlink import free_orphans
+from dfslib.tree.unlink import free_orphans
 from dfslib.vfs.filesystem import Caller, Lock, LockKind, LockOwner
 from dfslib.wire import session as wire
 from tests.deadline import until

@@ -12,9 +12,9 @@ from dfslib.errors import CrossesSnapshot, NotFound, ReadOnly, Stale
 from dfslib.model import ROOT, SNAPSHOTS
 from dfslib.mount.fuse.protocol import pack_entry
 from dfslib.namenode.history import table
-from dfslib.namenode.namespace import records
 from dfslib.namenode.sessions import delegated
 from dfslib.namenode.sessions.lease_table import Holder
+from dfslib.tree import records
 from dfslib.vfs.cache.snapshots import SnapshotCache
 from dfslib.vfs.filesystem import AttrUpdate
 from dfslib.wire import session as wire

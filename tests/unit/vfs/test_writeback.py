@@ -15,8 +15,8 @@ from msgspec.structs import replace
 from dfslib.errors import DfsError, Exists, IsADirectory, NotADirectory, NotEmpty, NotFound, Stale
 from dfslib.model import ROOT, InodeId
 from dfslib.mount.vfs import VFS
-from dfslib.namenode.namespace import records
 from dfslib.namenode.sessions import delegated, lease_table
+from dfslib.tree import records
 from dfslib.vfs.filesystem import AttrUpdate
 from dfslib.vfs.writeback import delegated_keys, operation_queue
 from dfslib.vfs.writeback.delegated_keys import NotDelegated

@@ -12,11 +12,11 @@ import pytest
 from dfslib.errors import DfsError, Exists, InputOutput, NoSpace, Stale, Unavailable
 from dfslib.model import ROOT, InodeId
 from dfslib.mount.vfs import VFS
-from dfslib.namenode.namespace import keys, records
-from dfslib.namenode.namespace.unlink import free_orphans
 from dfslib.namenode.operations.once import expire
 from dfslib.namenode.sessions import delegated, lease_table
 from dfslib.runtime.system import CLOCK
+from dfslib.tree import keys, records
+from dfslib.tree.unlink import free_orphans
 from dfslib.vfs.filesystem import AttrUpdate
 from dfslib.vfs.writeback import operation_queue
 from dfslib.wire import session as wire

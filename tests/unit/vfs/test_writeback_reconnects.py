@@ -11,8 +11,8 @@ import pytest
 
 from dfslib.model import ROOT, InodeId
 from dfslib.mount.vfs import VFS
-from dfslib.namenode.namespace.unlink import free_orphans
 from dfslib.namenode.sessions import delegated, lease_table
+from dfslib.tree.unlink import free_orphans
 from dfslib.vfs.filesystem import AttrUpdate, Handle
 from dfslib.vfs.writeback import operation_queue
 from tests.cluster.vfs_and_directory import OWNER

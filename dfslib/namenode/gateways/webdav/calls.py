@@ -13,20 +13,20 @@ from dfslib.namenode.access.clients import require_writing
 from dfslib.namenode.gateways.contents import Contents, change_context
 from dfslib.namenode.gateways.webdav import changes, locks, queries
 from dfslib.namenode.gateways.webdav.guards import Checks, LockedOnMount, is_within
-from dfslib.namenode.metadata.engine import MetadataEngine
-from dfslib.namenode.namespace.lookup import TreePath
-from dfslib.namenode.namespace.projects import find_project
 from dfslib.namenode.objects.places import split_key
 from dfslib.namenode.operations.by_path.paths import Paths
 from dfslib.namenode.operations.context import Context
-from dfslib.namenode.operations.operation import Done, Operation
-from dfslib.namenode.operations.places import ByPath, unfollowed
 from dfslib.namenode.operations.principal import Principal
 from dfslib.namenode.operations.service import Service
-from dfslib.namenode.operations.targets import RequestPath
 from dfslib.namenode.projects.room import Room
 from dfslib.namenode.schedules.undo import Undo
 from dfslib.namenode.sessions.session import Session
+from dfslib.tree.lookup import TreePath
+from dfslib.tree.operations.operation import Done, Operation
+from dfslib.tree.operations.places import ByPath, unfollowed
+from dfslib.tree.operations.targets import RequestPath
+from dfslib.tree.projects import find_project
+from dfslib.tree.transactions.engine import MetadataEngine
 from dfslib.wire import webdav as wire
 from dfslib.wire.messages import DfBody
 from dfslib.wire.objects import Name, Prepared, Written

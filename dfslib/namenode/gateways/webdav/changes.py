@@ -11,26 +11,26 @@ from dfslib.errors import AccessDenied, ConditionFailed, Exists, NoSpace, NotFou
 from dfslib.model import SNAPSHOTS, Attr, FileType
 from dfslib.namenode.gateways.webdav.guards import Checks, get_parent, get_resource, is_within
 from dfslib.namenode.gateways.webdav.queries import check_store, read_properties
-from dfslib.namenode.metadata.engine import ReadTxn, Txn
-from dfslib.namenode.namespace import keys, records
-from dfslib.namenode.namespace.attrs import AttrChange, set_attrs
-from dfslib.namenode.namespace.copy import copy
-from dfslib.namenode.namespace.create import DEFAULT_DIRECTORY, NewInode, create
-from dfslib.namenode.namespace.exports import require_entries
-from dfslib.namenode.namespace.lookup import Location
-from dfslib.namenode.namespace.rename import Name as Entry
-from dfslib.namenode.namespace.rename import rename
-from dfslib.namenode.namespace.tree_locks import TreeLock, delete_lock
-from dfslib.namenode.namespace.unlink import detach
-from dfslib.namenode.namespace.uploads import end_upload
-from dfslib.namenode.namespace.xattr import remove_xattr, set_xattr
 from dfslib.namenode.objects.changes import ObjectOperation
 from dfslib.namenode.objects.contents import Source, read_content
 from dfslib.namenode.objects.places import Path, Place, locate, path_of
-from dfslib.namenode.operations import contents
-from dfslib.namenode.operations.operation import Done
-from dfslib.namenode.operations.places import Named
 from dfslib.security.modes import READ, WRITE, require
+from dfslib.tree import keys, records
+from dfslib.tree.attrs import AttrChange, set_attrs
+from dfslib.tree.copy import copy
+from dfslib.tree.create import DEFAULT_DIRECTORY, NewInode, create
+from dfslib.tree.exports import require_entries
+from dfslib.tree.lookup import Location
+from dfslib.tree.operations import contents
+from dfslib.tree.operations.operation import Done
+from dfslib.tree.operations.places import Named
+from dfslib.tree.rename import Name as Entry
+from dfslib.tree.rename import rename
+from dfslib.tree.transactions.engine import ReadTxn, Txn
+from dfslib.tree.tree_locks import TreeLock, delete_lock
+from dfslib.tree.unlink import detach
+from dfslib.tree.uploads import end_upload
+from dfslib.tree.xattr import remove_xattr, set_xattr
 from dfslib.wire.objects import Name
 from dfslib.wire.webdav import PROPERTY_XATTR
 

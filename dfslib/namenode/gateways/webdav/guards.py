@@ -7,10 +7,10 @@ from typing import NamedTuple
 
 from dfslib.errors import AccessDenied, ConditionFailed, Exported, NotADirectory, NotFound, WouldBlock
 from dfslib.model import Attr, FileType, InodeId, format_etag
-from dfslib.namenode.metadata.engine import ReadTxn
-from dfslib.namenode.namespace.tree_locks import TreeLock, below, scan_locks
 from dfslib.namenode.objects.places import Path, Place, locate, path_of
 from dfslib.namenode.operations.principal import Principal
+from dfslib.tree.transactions.engine import ReadTxn
+from dfslib.tree.tree_locks import TreeLock, below, scan_locks
 from dfslib.wire import webdav as wire
 from dfslib.wire.conditions import Conditions, validators
 from dfslib.wire.objects import Name

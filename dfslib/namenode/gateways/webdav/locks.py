@@ -25,17 +25,17 @@ from dfslib.model import InodeId, Rights
 from dfslib.namenode.gateways.webdav.changes import Change
 from dfslib.namenode.gateways.webdav.guards import Checks, get_parent, get_resource
 from dfslib.namenode.gateways.webdav.queries import check_store
-from dfslib.namenode.metadata.engine import MetadataEngine, ReadTxn, Txn
-from dfslib.namenode.namespace.create import DEFAULT_FILE, create
-from dfslib.namenode.namespace.tokens import find_token
-from dfslib.namenode.namespace.tree_locks import TreeLock, below, delete_lock, put_lock, scan_locks
 from dfslib.namenode.objects.places import Confined, Path, path_of
 from dfslib.namenode.operations.context import Context
 from dfslib.namenode.operations.once import Remembered
-from dfslib.namenode.operations.operation import Done, Query
 from dfslib.namenode.operations.service import Service
 from dfslib.namenode.sessions.table import Sessions
 from dfslib.security.modes import WRITE, require
+from dfslib.tree.create import DEFAULT_FILE, create
+from dfslib.tree.operations.operation import Done, Query
+from dfslib.tree.tokens import find_token
+from dfslib.tree.transactions.engine import MetadataEngine, ReadTxn, Txn
+from dfslib.tree.tree_locks import TreeLock, below, delete_lock, put_lock, scan_locks
 from dfslib.wire import webdav as wire
 
 _LOCKS_MAX: Final = 10_000

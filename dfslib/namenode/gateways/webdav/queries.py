@@ -9,14 +9,14 @@ from dfslib.errors import IsADirectory, NotFound
 from dfslib.model import Attr, Entry, FileType, InodeId, format_etag
 from dfslib.namenode.access.bounds import ancestor_entries
 from dfslib.namenode.gateways.webdav.guards import Checks, get_parent, get_resource, is_within
-from dfslib.namenode.metadata.engine import ReadTxn, prefix_end
-from dfslib.namenode.namespace import keys, records
-from dfslib.namenode.namespace.exports import require_entries
-from dfslib.namenode.namespace.tree_locks import TreeLock, has_locks
 from dfslib.namenode.objects.places import Confined, Path, Place, locate, path_of
 from dfslib.namenode.objects.queries import Writable, find_writable
-from dfslib.namenode.operations.operation import Query
 from dfslib.security.modes import LIST, SEARCH, WRITE, require
+from dfslib.tree import keys, records
+from dfslib.tree.exports import require_entries
+from dfslib.tree.operations.operation import Query
+from dfslib.tree.transactions.engine import ReadTxn, prefix_end
+from dfslib.tree.tree_locks import TreeLock, has_locks
 from dfslib.wire import webdav as wire
 from dfslib.wire.objects import Name
 

@@ -25,15 +25,15 @@ from dfslib.namenode.http.files.parsing import open_path
 from dfslib.namenode.http.traffic import SENT_BYTES
 from dfslib.namenode.membership.registry import Registry
 from dfslib.namenode.membership.trust import Trust
-from dfslib.namenode.metadata.engine import MetadataEngine
-from dfslib.namenode.namespace.resolved_file import ResolvedFile
-from dfslib.namenode.namespace.shares import ShareRecord
 from dfslib.namenode.operations.by_path.exported import ExportPath
 from dfslib.namenode.operations.by_path.paths import ClientPath, Paths
-from dfslib.namenode.operations.targets import RequestPath, naming
 from dfslib.namenode.page.listing import answer_listing, wants_html
 from dfslib.transfer.answers import answer_json
 from dfslib.transfer.browsers import is_browser
+from dfslib.tree.operations.targets import RequestPath, naming
+from dfslib.tree.resolved_file import ResolvedFile
+from dfslib.tree.shares import ShareRecord
+from dfslib.tree.transactions.engine import MetadataEngine
 from dfslib.wire import inline_layouts, routes
 from dfslib.wire.api import allowed
 from dfslib.wire.attributes import attr_body, attr_headers

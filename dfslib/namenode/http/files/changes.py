@@ -21,18 +21,25 @@ from dfslib.namenode.content.receive import ReceivedBody
 from dfslib.namenode.content.storing import BodyStore
 from dfslib.namenode.content.uploads import IDLE_S, Uploads, digest_of, format_id, parse_id
 from dfslib.namenode.http.files.parsing import answer_change, change_of, open_path, to_of, umask_of
-from dfslib.namenode.namespace.attrs import AttrChange
-from dfslib.namenode.namespace.create import DEFAULT_DIRECTORY, NewInode
-from dfslib.namenode.namespace.immutable import require_mutable
-from dfslib.namenode.operations import attributes, names
 from dfslib.namenode.operations.by_path.exported import XATTR_BYTES_MAX, ExportedEntry, ExportUpload
 from dfslib.namenode.operations.by_path.paths import ClientPath, Paths
-from dfslib.namenode.operations.contents import Copy, Put, Write, not_a_file
 from dfslib.namenode.operations.context import Context
 from dfslib.namenode.operations.fingerprints import IdentifiedRequest, digest_head
 from dfslib.namenode.operations.once import Remembered, check_request_id
-from dfslib.namenode.operations.operation import Done, Operation
-from dfslib.namenode.operations.places import (
+from dfslib.namenode.operations.queries import FindWritable, Writable
+from dfslib.namenode.operations.service import Service
+from dfslib.namenode.operations.uploads import AbortUpload, BeginUpload, CommitUpload, FindUpload, WritePart
+from dfslib.namenode.projects.room import Room
+from dfslib.namenode.schedules.undo import Undo
+from dfslib.transfer.answers import answer_json
+from dfslib.transfer.body import pieces, whole_body
+from dfslib.tree.attrs import AttrChange
+from dfslib.tree.create import DEFAULT_DIRECTORY, NewInode
+from dfslib.tree.immutable import require_mutable
+from dfslib.tree.operations import attributes, names
+from dfslib.tree.operations.contents import Copy, Put, Write, not_a_file
+from dfslib.tree.operations.operation import Done, Operation
+from dfslib.tree.operations.places import (
     ByPath,
     check_new_file,
     entry_itself,
@@ -42,14 +49,7 @@ from dfslib.namenode.operations.places import (
     new_link,
     unfollowed,
 )
-from dfslib.namenode.operations.queries import FindWritable, Writable
-from dfslib.namenode.operations.service import Service
-from dfslib.namenode.operations.targets import RequestPath, naming
-from dfslib.namenode.operations.uploads import AbortUpload, BeginUpload, CommitUpload, FindUpload, WritePart
-from dfslib.namenode.projects.room import Room
-from dfslib.namenode.schedules.undo import Undo
-from dfslib.transfer.answers import answer_json
-from dfslib.transfer.body import pieces, whole_body
+from dfslib.tree.operations.targets import RequestPath, naming
 from dfslib.wire import routes
 from dfslib.wire.api import allowed
 from dfslib.wire.conditions import NO_CONDITIONS, parse_conditions, validators

@@ -17,11 +17,11 @@ from dfslib.errors import Stale
 from dfslib.model import Attr, FileType, InodeId
 from dfslib.namenode.access.admission import principal_of
 from dfslib.namenode.blocks.deferral import Deferral
-from dfslib.namenode.metadata.engine import MetadataEngine, ReadTxn
-from dfslib.namenode.namespace import content
-from dfslib.namenode.namespace.deferred import find_deferred
-from dfslib.namenode.namespace.resolved_file import ResolvedFile
 from dfslib.transfer.content_answer import plan
+from dfslib.tree import content
+from dfslib.tree.deferred import find_deferred
+from dfslib.tree.resolved_file import ResolvedFile
+from dfslib.tree.transactions.engine import MetadataEngine, ReadTxn
 from dfslib.wire.conditions import validators
 from dfslib.wire.content_types import sent_headers, stored_headers
 from dfslib.wire.ranges import ByteRange

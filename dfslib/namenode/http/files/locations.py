@@ -25,20 +25,20 @@ from dfslib.namenode.health.status import ClusterStatus
 from dfslib.namenode.membership.registry import Registry
 from dfslib.namenode.membership.signed_requests import SignedRequest, signed_handler
 from dfslib.namenode.membership.trust import Trust
-from dfslib.namenode.metadata.engine import MetadataEngine, ReadTxn
-from dfslib.namenode.namespace import records, stripes
-from dfslib.namenode.namespace.content import read_some
-from dfslib.namenode.namespace.deferred import find_deferred
-from dfslib.namenode.namespace.lookup import CachingResolver, TreePath
-from dfslib.namenode.namespace.resolved_file import ResolvedFile
 from dfslib.namenode.operations.by_path.paths import Paths
-from dfslib.namenode.operations.places import ByPath, followed
 from dfslib.namenode.operations.principal import Principal
 from dfslib.namenode.operations.queries import GetAttr
 from dfslib.namenode.operations.steps import LIMITS, Steps
-from dfslib.namenode.operations.targets import RequestPath, naming, parse_target
 from dfslib.transfer.answers import answer_json
 from dfslib.transfer.http_errors import Handler
+from dfslib.tree import records, stripes
+from dfslib.tree.content import read_some
+from dfslib.tree.deferred import find_deferred
+from dfslib.tree.lookup import CachingResolver, TreePath
+from dfslib.tree.operations.places import ByPath, followed
+from dfslib.tree.operations.targets import RequestPath, naming, parse_target
+from dfslib.tree.resolved_file import ResolvedFile
+from dfslib.tree.transactions.engine import MetadataEngine, ReadTxn
 from dfslib.wire import messages, routes
 from dfslib.wire.attributes import attr_body
 from dfslib.wire.batch_layouts import LayoutsRequest

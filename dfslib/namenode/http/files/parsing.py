@@ -7,11 +7,11 @@ from aiohttp import web
 from dfslib.errors import DfsError, InvalidArgument
 from dfslib.model import ID_MAX
 from dfslib.namenode.access.admission import principal_of
-from dfslib.namenode.namespace.attrs import AttrChange
 from dfslib.namenode.operations.by_path.paths import ClientPath, Paths
-from dfslib.namenode.operations.operation import Done
-from dfslib.namenode.operations.targets import RequestPath, parse_target
 from dfslib.transfer.answers import answer_json
+from dfslib.tree.attrs import AttrChange
+from dfslib.tree.operations.operation import Done
+from dfslib.tree.operations.targets import RequestPath, parse_target
 from dfslib.wire.attributes import attr_body
 from dfslib.wire.params import Params
 from dfslib.wire.paths import encode_path, parse_query

@@ -23,9 +23,7 @@ from dfslib.namenode.operations.by_path.paths import Paths
 from dfslib.namenode.operations.context import Context
 from dfslib.namenode.operations.fingerprints import IdentifiedRequest, digest_head
 from dfslib.namenode.operations.once import check_request_id
-from dfslib.namenode.operations.places import ByPath, followed
 from dfslib.namenode.operations.service import Service
-from dfslib.namenode.operations.targets import naming
 from dfslib.namenode.operations.trees import (
     ApplyBatch,
     FindData,
@@ -36,6 +34,8 @@ from dfslib.namenode.operations.trees import (
 )
 from dfslib.transfer.answers import answer_json
 from dfslib.transfer.body import pieces
+from dfslib.tree.operations.places import ByPath, followed
+from dfslib.tree.operations.targets import naming
 from dfslib.wire import routes, trees
 from dfslib.wire.api import allowed
 from dfslib.wire.params import Params

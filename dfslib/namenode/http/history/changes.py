@@ -16,15 +16,15 @@ from dfslib.namenode.history import purging, table
 from dfslib.namenode.history.restoring import Position, Stage
 from dfslib.namenode.http.files.parsing import open_path, to_of
 from dfslib.namenode.http.history.versions import Version, Versions, by_names
-from dfslib.namenode.metadata.engine import MetadataEngine
 from dfslib.namenode.operations.by_path.paths import ClientPath, Paths
 from dfslib.namenode.operations.context import Context
 from dfslib.namenode.operations.service import Service
 from dfslib.namenode.operations.snapshots import Progress, RestorePart, TakeSnapshot
-from dfslib.namenode.operations.targets import naming
 from dfslib.namenode.schedules.retention import WEEK_NS, dated_name
 from dfslib.namenode.schedules.undo import Undo
 from dfslib.transfer.answers import answer_json
+from dfslib.tree.operations.targets import naming
+from dfslib.tree.transactions.engine import MetadataEngine
 from dfslib.wire import routes
 from dfslib.wire.api import allowed
 from dfslib.wire.params import Params

@@ -14,11 +14,11 @@ from dfslib.namenode.history.differences import Comparison, DeletionSearch, Diff
 from dfslib.namenode.history.table import Snapshot
 from dfslib.namenode.http.files.parsing import open_path
 from dfslib.namenode.http.history.versions import Version, Versions
-from dfslib.namenode.metadata.engine import MetadataEngine
 from dfslib.namenode.operations.by_path.paths import ClientPath, Paths
-from dfslib.namenode.operations.targets import naming
 from dfslib.security.modes import LIST, require
 from dfslib.transfer.answers import answer_json
+from dfslib.tree.operations.targets import naming
+from dfslib.tree.transactions.engine import MetadataEngine
 from dfslib.wire import routes
 from dfslib.wire.api import allowed
 from dfslib.wire.attributes import attr_body, exact_text, type_name

@@ -11,16 +11,16 @@ from dfslib.namenode.history.table import Kind
 from dfslib.namenode.http.files.parsing import open_path
 from dfslib.namenode.http.history.snapshots import canonical, context_of, may_reach
 from dfslib.namenode.http.history.versions import Versions
-from dfslib.namenode.metadata.engine import MetadataEngine
 from dfslib.namenode.operations.by_path.paths import ClientPath, Paths
-from dfslib.namenode.operations.operation import Operation
-from dfslib.namenode.operations.places import ByPath, followed
 from dfslib.namenode.operations.service import Service
-from dfslib.namenode.operations.targets import naming
 from dfslib.namenode.schedules.schedule import KEPT_MAX, KINDS, RemoveSchedule, SetSchedule, SwitchAutomatic
 from dfslib.namenode.schedules.scheduler import Scheduler, ScheduleStatus
 from dfslib.namenode.schedules.undo import Undo
 from dfslib.transfer.answers import answer_json
+from dfslib.tree.operations.operation import Operation
+from dfslib.tree.operations.places import ByPath, followed
+from dfslib.tree.operations.targets import naming
+from dfslib.tree.transactions.engine import MetadataEngine
 from dfslib.wire import routes
 from dfslib.wire.api import allowed
 from dfslib.wire.attributes import exact_text

@@ -16,21 +16,21 @@ from dfslib.namenode.history.shown import Shown
 from dfslib.namenode.history.table import Snapshot
 from dfslib.namenode.http.files.parsing import open_path
 from dfslib.namenode.http.history.versions import Versions, by_names
-from dfslib.namenode.metadata.engine import MetadataEngine, ReadTxn
-from dfslib.namenode.namespace import keys, records
-from dfslib.namenode.namespace.exports import scan_exports
-from dfslib.namenode.namespace.lookup import path_of
-from dfslib.namenode.namespace.unlink import reap
 from dfslib.namenode.operations.by_path.paths import ClientPath, Paths
 from dfslib.namenode.operations.context import Context
 from dfslib.namenode.operations.fingerprints import IdentifiedRequest, digest_head
 from dfslib.namenode.operations.once import check_request_id
-from dfslib.namenode.operations.places import ByPath, followed
 from dfslib.namenode.operations.queries import FindUsable
 from dfslib.namenode.operations.service import Service
 from dfslib.namenode.operations.snapshots import DeleteSnapshot, TakeSnapshot, check_snapshot_name
-from dfslib.namenode.operations.targets import naming
 from dfslib.transfer.answers import answer_json
+from dfslib.tree import keys, records
+from dfslib.tree.exports import scan_exports
+from dfslib.tree.lookup import path_of
+from dfslib.tree.operations.places import ByPath, followed
+from dfslib.tree.operations.targets import naming
+from dfslib.tree.transactions.engine import MetadataEngine, ReadTxn
+from dfslib.tree.unlink import reap
 from dfslib.wire import routes
 from dfslib.wire.api import allowed
 from dfslib.wire.attributes import exact_text

@@ -14,12 +14,12 @@ from dfslib.model import Attr, InodeId, is_in_snapshot
 from dfslib.namenode.history import numbers, table
 from dfslib.namenode.history.locating import Locator, live_directories
 from dfslib.namenode.history.table import Snapshot
-from dfslib.namenode.metadata.engine import MetadataReader
-from dfslib.namenode.namespace.lookup import TreePath
 from dfslib.namenode.operations.by_path.paths import ClientPath
-from dfslib.namenode.operations.places import ByPath, unfollowed
 from dfslib.namenode.operations.queries import FindUsable
-from dfslib.namenode.operations.targets import RequestPath
+from dfslib.tree.lookup import TreePath
+from dfslib.tree.operations.places import ByPath, unfollowed
+from dfslib.tree.operations.targets import RequestPath
+from dfslib.tree.transactions.engine import MetadataReader
 
 _ABSENT: Final = (NotFound, NotADirectory, TooManySymlinks)
 

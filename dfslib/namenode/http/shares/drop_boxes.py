@@ -23,15 +23,15 @@ from dfslib.namenode.access.admission import principal_of
 from dfslib.namenode.blocks.write import BlockWriter
 from dfslib.namenode.content.receive import ReceivedBody
 from dfslib.namenode.content.storing import BodyStore
-from dfslib.namenode.metadata.engine import Txn
-from dfslib.namenode.namespace.shares import ShareRecord, find_share, put_share
 from dfslib.namenode.operations.by_path.paths import Paths
-from dfslib.namenode.operations.contents import Put
 from dfslib.namenode.operations.context import Context
-from dfslib.namenode.operations.places import UnusedName, name_itself
 from dfslib.namenode.operations.queries import FindWritable
-from dfslib.namenode.operations.targets import RequestPath, parse_target
 from dfslib.namenode.projects.room import Room
+from dfslib.tree.operations.contents import Put
+from dfslib.tree.operations.places import UnusedName, name_itself
+from dfslib.tree.operations.targets import RequestPath, parse_target
+from dfslib.tree.shares import ShareRecord, find_share, put_share
+from dfslib.tree.transactions.engine import Txn
 from dfslib.wire.paths import encode_path
 
 _FILES_MAX: Final = 10_000

@@ -16,22 +16,22 @@ from dfslib.model import FILE_SIZE_MAX, Attr, FileType, InodeId, Rights, is_in_s
 from dfslib.namenode.access.admission import name_of, principal_of
 from dfslib.namenode.access.clients import Clients, require_writing
 from dfslib.namenode.access.permissions import LIST, READ, SEARCH, WRITE, require
-from dfslib.namenode.metadata.engine import MetadataEngine, ReadTxn, Txn
-from dfslib.namenode.namespace import shared_names, shares
-from dfslib.namenode.namespace.exports import require_entries
-from dfslib.namenode.namespace.lookup import path_of
-from dfslib.namenode.namespace.shares import ShareRecord
-from dfslib.namenode.namespace.tokens import find_token
 from dfslib.namenode.operations.by_path.paths import Paths
 from dfslib.namenode.operations.context import Context
-from dfslib.namenode.operations.places import ByPath, followed
 from dfslib.namenode.operations.principal import Principal
 from dfslib.namenode.operations.queries import FindUsable
-from dfslib.namenode.operations.targets import RequestPath, naming, parse_target
 from dfslib.runtime.audit import audit
 from dfslib.runtime.logs import event
 from dfslib.security.tokens import TOKEN_BYTES, new_token, read_token
 from dfslib.transfer.answers import answer_json
+from dfslib.tree import shared_names, shares
+from dfslib.tree.exports import require_entries
+from dfslib.tree.lookup import path_of
+from dfslib.tree.operations.places import ByPath, followed
+from dfslib.tree.operations.targets import RequestPath, naming, parse_target
+from dfslib.tree.shares import ShareRecord
+from dfslib.tree.tokens import find_token
+from dfslib.tree.transactions.engine import MetadataEngine, ReadTxn, Txn
 from dfslib.wire import routes
 from dfslib.wire.api import allowed
 from dfslib.wire.attributes import exact_text

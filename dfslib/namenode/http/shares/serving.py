@@ -32,19 +32,19 @@ from dfslib.namenode.http.files.app import FileRoutes, not_modified
 from dfslib.namenode.http.files.listing import answer_entries
 from dfslib.namenode.http.files.parsing import split_url
 from dfslib.namenode.http.shares.drop_boxes import DropBoxes
-from dfslib.namenode.metadata.engine import MetadataEngine, ReadTxn
-from dfslib.namenode.namespace import keys
-from dfslib.namenode.namespace.exports import require_entries
-from dfslib.namenode.namespace.lookup import Location, TreePath, resolve
-from dfslib.namenode.namespace.shares import ShareRecord
 from dfslib.namenode.operations.by_path.paths import ClientPath, Paths
-from dfslib.namenode.operations.places import ByPath
 from dfslib.namenode.operations.queries import FindUsable
-from dfslib.namenode.operations.targets import RequestPath
 from dfslib.namenode.page.app import answer_drop_box
 from dfslib.namenode.page.listing import answer_listing, wants_html
 from dfslib.transfer.answers import answer_json
 from dfslib.transfer.http_errors import error_response
+from dfslib.tree import keys
+from dfslib.tree.exports import require_entries
+from dfslib.tree.lookup import Location, TreePath, resolve
+from dfslib.tree.operations.places import ByPath
+from dfslib.tree.operations.targets import RequestPath
+from dfslib.tree.shares import ShareRecord
+from dfslib.tree.transactions.engine import MetadataEngine, ReadTxn
 from dfslib.wire import routes
 from dfslib.wire.api import allowed
 from dfslib.wire.conditions import http_date, validators

@@ -38,11 +38,11 @@ from dfslib.namenode.log.database.backend import PART_BYTES, Checkpoint, Databas
 from dfslib.namenode.log.encoding import decode_writes
 from dfslib.namenode.log.port import Commit, Deposed
 from dfslib.namenode.log.shared import DatabaseReplica
-from dfslib.namenode.metadata.hash_chain import LINEAGE, decode_lineage
 from dfslib.runtime.clocks import Clock
 from dfslib.runtime.disk import Disk
 from dfslib.runtime.logs import event
 from dfslib.runtime.tasks import staying_cancelled
+from dfslib.tree.transactions.hash_chain import LINEAGE, decode_lineage
 
 log = logging.getLogger("dfs.group")
 T = TypeVar("T")

@@ -10,9 +10,9 @@ from typing import Final, Protocol
 
 from dfslib.errors import DfsError
 from dfslib.model import ROOT, InodeId
-from dfslib.namenode.metadata.engine import MetadataEngine, ReadTxn
-from dfslib.namenode.namespace import keys, records
-from dfslib.namenode.namespace.lookup import TreePath, is_below, resolve
+from dfslib.tree import keys, records
+from dfslib.tree.lookup import TreePath, is_below, resolve
+from dfslib.tree.transactions.engine import MetadataEngine, ReadTxn
 
 _EXAMINED_MAX: Final = 2000
 """Locating this many directories takes about 20 ms."""

@@ -10,15 +10,15 @@ from crc32c import crc32c
 
 from dfslib.errors import Exists, Exported, IsADirectory, NotADirectory, NotFound, NotSupported
 from dfslib.model import Attr, Entry, FileType, InodeId, NodeId
-from dfslib.namenode.namespace.attrs import AttrChange
-from dfslib.namenode.operations.attributes import RemoveXattr, SetAttributes, SetXattr, Touch
 from dfslib.namenode.operations.context import Context
-from dfslib.namenode.operations.names import Create, Link, MakeDirectories, RemovalKind, Remove, Rename
-from dfslib.namenode.operations.operation import Done, Operation
-from dfslib.namenode.operations.places import ByPath, followed
 from dfslib.namenode.operations.principal import Principal
-from dfslib.namenode.operations.targets import RequestPath, naming
 from dfslib.security.acl import ACL_XATTRS
+from dfslib.tree.attrs import AttrChange
+from dfslib.tree.operations.attributes import RemoveXattr, SetAttributes, SetXattr, Touch
+from dfslib.tree.operations.names import Create, Link, MakeDirectories, RemovalKind, Remove, Rename
+from dfslib.tree.operations.operation import Done, Operation
+from dfslib.tree.operations.places import ByPath, followed
+from dfslib.tree.operations.targets import RequestPath, naming
 from dfslib.wire import exports as wire
 from dfslib.wire.conditions import NO_CONDITIONS, Conditions, validators
 

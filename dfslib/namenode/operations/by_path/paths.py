@@ -13,17 +13,17 @@ from typing import Final, Protocol, TypeVar
 
 from dfslib.errors import AccessDenied, Exported, NotFound
 from dfslib.model import Attr, Entry, InodeId
-from dfslib.namenode.metadata.engine import MetadataEngine
-from dfslib.namenode.namespace.lookup import TreePath
 from dfslib.namenode.operations.by_path.delegated import DirectoryLeases, recall_paths
 from dfslib.namenode.operations.by_path.exported import ExportClient, ExportedEntry, ExportPath
 from dfslib.namenode.operations.context import Context
-from dfslib.namenode.operations.operation import Done, Operation, Query
-from dfslib.namenode.operations.places import ByPath, followed, name_itself, unfollowed
 from dfslib.namenode.operations.principal import Principal
 from dfslib.namenode.operations.queries import FindUsable, GetAttr, ListXattrs
 from dfslib.namenode.operations.service import Service
-from dfslib.namenode.operations.targets import RequestPath, naming
+from dfslib.tree.lookup import TreePath
+from dfslib.tree.operations.operation import Done, Operation, Query
+from dfslib.tree.operations.places import ByPath, followed, name_itself, unfollowed
+from dfslib.tree.operations.targets import RequestPath, naming
+from dfslib.tree.transactions.engine import MetadataEngine
 from dfslib.wire.conditions import NO_CONDITIONS, Conditions
 
 T = TypeVar("T")

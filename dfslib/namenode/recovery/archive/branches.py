@@ -10,9 +10,9 @@ from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
 from dfslib.model import NodeId
-from dfslib.namenode.metadata.history import Lineage, Relation, relate_history
 from dfslib.namenode.store.checkpoint_format import Header
 from dfslib.runtime.clocks import format_utc
+from dfslib.tree.transactions.history import Lineage, Relation, relate_history
 
 
 class Branch(NamedTuple):

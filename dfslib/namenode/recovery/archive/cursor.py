@@ -14,9 +14,9 @@ import msgspec
 
 from dfslib.namenode.log.port import Record
 from dfslib.namenode.log.tail import LogTail
-from dfslib.namenode.namespace import keys
 from dfslib.namenode.recovery.archive.stretches import LogHeader, decode_commit, split_epochs
 from dfslib.runtime.disk import Disk
+from dfslib.tree import keys
 from dfslib.version import FORMAT_VERSION
 from dfslib.wire.frames import frame, read_frames
 

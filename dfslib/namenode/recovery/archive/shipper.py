@@ -20,8 +20,6 @@ from dfslib.model import NodeId
 from dfslib.namenode.cluster import Cluster, State
 from dfslib.namenode.log.port import Record
 from dfslib.namenode.membership.registry import Datanode, Registry
-from dfslib.namenode.metadata.engine import MetadataEngine
-from dfslib.namenode.namespace import keys
 from dfslib.namenode.recovery.archive.chains import Chain, best_chain
 from dfslib.namenode.recovery.archive.cursor import ArchiveCursor
 from dfslib.namenode.recovery.archive.folder import Folder
@@ -31,6 +29,8 @@ from dfslib.namenode.store.checker import CheckFailed
 from dfslib.namenode.store.checkpoint_format import RUNS_KEPT, Commit, Header
 from dfslib.runtime.logs import event
 from dfslib.transfer.peer_session import PeerSession
+from dfslib.tree import keys
+from dfslib.tree.transactions.engine import MetadataEngine
 from dfslib.version import FORMAT_VERSION
 
 log = logging.getLogger("dfs.checkpoint")

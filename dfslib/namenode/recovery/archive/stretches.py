@@ -15,10 +15,6 @@ from msgspec.structs import replace
 
 from dfslib.namenode.log.local import Stretch
 from dfslib.namenode.log.port import Record
-from dfslib.namenode.metadata.engine import ReadTxn
-from dfslib.namenode.metadata.hash_chain import RUNS, decode_timelines, timelines_of
-from dfslib.namenode.metadata.history import Timeline
-from dfslib.namenode.namespace import keys, records
 from dfslib.namenode.store.checkpoint_format import (
     RUNS_KEPT,
     Commit,
@@ -30,6 +26,10 @@ from dfslib.namenode.store.checkpoint_format import (
     write_journal,
 )
 from dfslib.runtime.logs import event
+from dfslib.tree import keys, records
+from dfslib.tree.transactions.engine import ReadTxn
+from dfslib.tree.transactions.hash_chain import RUNS, decode_timelines, timelines_of
+from dfslib.tree.transactions.history import Timeline
 from dfslib.wire.undecodable import UNDECODABLE
 from dfslib.wire.versions import VersionNumber
 

@@ -12,9 +12,6 @@ from functools import partial
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from dfslib.namenode.metadata.engine import CHECKSUMS, Summed, Txn, Writes
-from dfslib.namenode.metadata.hash_chain import Digest
-from dfslib.namenode.namespace import keys
 from dfslib.namenode.store.checkpoint_check import summed_frames
 from dfslib.namenode.store.checkpoint_format import (
     Damaged,
@@ -26,7 +23,10 @@ from dfslib.namenode.store.checkpoint_format import (
     unpacked,
 )
 from dfslib.namenode.store.frame_sums import FrameSum
-from dfslib.namenode.store.write_buffer import RESERVED_KEYS
+from dfslib.tree import keys
+from dfslib.tree.transactions.engine import CHECKSUMS, Summed, Txn, Writes
+from dfslib.tree.transactions.hash_chain import Digest
+from dfslib.tree.transactions.write_buffer import RESERVED_KEYS
 
 _BATCH_KEYS: Final = 20_000
 """Keys per transaction, so that millions of keys need few syncs. A group reserves 16 KiB of space for each key."""

@@ -19,7 +19,6 @@ from urllib.parse import unquote_to_bytes, urlsplit
 from dfslib.errors import DfsError, InputOutput, InvalidArgument, NotFound, Unavailable
 from dfslib.migrations import too_new
 from dfslib.model import NodeId
-from dfslib.namenode.metadata.history import was_dropped
 from dfslib.namenode.recovery.archive.branches import Branch, branches, describe_diverged, described, is_past, joins
 from dfslib.namenode.recovery.archive.chains import Chain, best_chain
 from dfslib.namenode.recovery.joiner import Joiner
@@ -29,6 +28,7 @@ from dfslib.namenode.store.checkpoint_format import Damaged, FileName, Header, T
 from dfslib.runtime.logs import event
 from dfslib.transfer.metadata_files import get_file, get_head, list_files
 from dfslib.transfer.peer_session import PeerSession
+from dfslib.tree.transactions.history import was_dropped
 
 log = logging.getLogger("dfs.checkpoint")
 

@@ -17,10 +17,6 @@ from msgspec.structs import replace
 from dfslib.errors import InputOutput, Unavailable
 from dfslib.migrations import too_new
 from dfslib.model import InodeId
-from dfslib.namenode.metadata.engine import CHECKSUMS, KEY_MAX, MetadataEngine, Txn
-from dfslib.namenode.metadata.hash_chain import Digest
-from dfslib.namenode.namespace import keys, records
-from dfslib.namenode.namespace.records import RestoredRecord, RestoringRecord
 from dfslib.namenode.recovery.restore.batches import KEPT, Batch, batches_of
 from dfslib.namenode.recovery.restore.fetching import Copy, Fetched
 from dfslib.namenode.recovery.restore.salvage import salvage
@@ -28,6 +24,10 @@ from dfslib.namenode.store.checkpoint import write_snapshot
 from dfslib.namenode.store.checkpoint_format import Damaged, Header
 from dfslib.runtime.disk import Disk
 from dfslib.runtime.tasks import for_each
+from dfslib.tree import keys, records
+from dfslib.tree.records import RestoredRecord, RestoringRecord
+from dfslib.tree.transactions.engine import CHECKSUMS, KEY_MAX, MetadataEngine, Txn
+from dfslib.tree.transactions.hash_chain import Digest
 from dfslib.version import FORMAT_VERSION
 
 _CLEARED_KEYS: Final = 20_000

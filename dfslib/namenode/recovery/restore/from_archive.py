@@ -14,7 +14,6 @@ from pathlib import Path
 from typing import Final
 
 from dfslib.errors import InputOutput
-from dfslib.namenode.metadata.engine import MetadataEngine
 from dfslib.namenode.recovery.joiner import Joiner
 from dfslib.namenode.recovery.restore.batches import WrongCheckpoint
 from dfslib.namenode.recovery.restore.fetching import Copy, Fetched, fetch
@@ -23,6 +22,7 @@ from dfslib.namenode.recovery.standby_files import bring_logs
 from dfslib.namenode.store.checkpoint_format import FileName
 from dfslib.runtime.logs import event
 from dfslib.transfer.peer_session import PeerSession
+from dfslib.tree.transactions.engine import MetadataEngine
 from dfslib.wire.positions import Position, parse_position
 
 log = logging.getLogger("dfs.checkpoint")

@@ -15,9 +15,6 @@ import msgspec
 
 from dfslib.errors import InputOutput, InvalidArgument
 from dfslib.model import InodeId
-from dfslib.namenode.metadata.engine import MetadataEngine, Txn
-from dfslib.namenode.namespace import keys, records
-from dfslib.namenode.namespace.records import Totals
 from dfslib.namenode.recovery.archive.branches import Branch, described, is_past
 from dfslib.namenode.recovery.archive.chains import Chain
 from dfslib.namenode.recovery.joiner import Joiner
@@ -26,6 +23,9 @@ from dfslib.namenode.recovery.restore.fetching import Fetched, address_here
 from dfslib.namenode.recovery.restore.filling import NotAsWritten, apply, clear, mark
 from dfslib.namenode.store.checkpoint_check import summed_frames
 from dfslib.namenode.store.checkpoint_format import Damaged, Header, name_of, read_header, records_in, unpacked
+from dfslib.tree import keys, records
+from dfslib.tree.records import Totals
+from dfslib.tree.transactions.engine import MetadataEngine, Txn
 from dfslib.wire.positions import parse_position
 
 _EPOCHS_SKIPPED: Final = 100

@@ -19,14 +19,14 @@ from msgspec.structs import replace
 from dfslib.errors import InputOutput
 from dfslib.model import BlockId, BlockRef, NodeId, format_block
 from dfslib.namenode.history.engine import change_tree
-from dfslib.namenode.metadata.engine import MetadataEngine, Txn
-from dfslib.namenode.namespace import records, stripes
-from dfslib.namenode.namespace.fsck.lost_found import FoundBlock, adopt
 from dfslib.namenode.recovery.restore import lost_shards
 from dfslib.namenode.recovery.restore.lost_shards import GATHER_S, FoundStripe
 from dfslib.runtime.logs import event
 from dfslib.transfer.block_source import describe_block
 from dfslib.transfer.peer_session import PeerSession
+from dfslib.tree import records, stripes
+from dfslib.tree.fsck.lost_found import FoundBlock, adopt
+from dfslib.tree.transactions.engine import MetadataEngine, Txn
 from dfslib.wire.stripes import Stripe
 
 log = logging.getLogger("dfs.checkpoint")

@@ -13,9 +13,9 @@ from typing import Final, NamedTuple
 from dfslib.model import BlockRef, NodeId
 from dfslib.namenode.blocks.moving import move_to_shards
 from dfslib.namenode.history.engine import change_tree
-from dfslib.namenode.metadata.engine import ReadTxn, Txn
-from dfslib.namenode.namespace import extents, records, stripes
-from dfslib.namenode.namespace.fsck.lost_found import FoundBlock, adopt
+from dfslib.tree import extents, records, stripes
+from dfslib.tree.fsck.lost_found import FoundBlock, adopt
+from dfslib.tree.transactions.engine import ReadTxn, Txn
 from dfslib.wire.stripes import Stripe, find_label, own_origins
 
 GATHER_S: Final = 30.0

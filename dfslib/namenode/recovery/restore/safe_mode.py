@@ -12,9 +12,9 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from dfslib.namenode.metadata.engine import MetadataEngine, Txn
-from dfslib.namenode.namespace import records
 from dfslib.runtime.logs import event
+from dfslib.tree import records
+from dfslib.tree.transactions.engine import MetadataEngine, Txn
 
 log = logging.getLogger("dfs.checkpoint")
 

@@ -17,11 +17,11 @@ from typing import Final
 from dfslib.model import InodeId
 from dfslib.namenode.history.check import check
 from dfslib.namenode.history.engine import change_tree
-from dfslib.namenode.metadata.engine import CHECKSUMS, DamagedMetadata, MetadataEngine, ReadTxn, Txn
-from dfslib.namenode.namespace.fsck.check import missing_names
-from dfslib.namenode.namespace.fsck.lost_found import link_lost_inode
 from dfslib.namenode.store.store_check import UNREADABLE_RECORD
 from dfslib.runtime.logs import event
+from dfslib.tree.fsck.check import missing_names
+from dfslib.tree.fsck.lost_found import link_lost_inode
+from dfslib.tree.transactions.engine import CHECKSUMS, DamagedMetadata, MetadataEngine, ReadTxn, Txn
 
 log = logging.getLogger("dfs.checkpoint")
 

@@ -16,8 +16,6 @@ from dfslib.errors import DfsError, Unavailable
 from dfslib.model import NodeId
 from dfslib.namenode.cluster import Cluster, State
 from dfslib.namenode.log.tail import LogTail
-from dfslib.namenode.metadata.engine import MetadataEngine
-from dfslib.namenode.metadata.history import Relation, relate, relate_history, relate_unknown, was_dropped
 from dfslib.namenode.recovery.archive.branches import described, described_commit
 from dfslib.namenode.recovery.joiner import Joiner
 from dfslib.namenode.recovery.restore.fetching import newest_header
@@ -27,6 +25,8 @@ from dfslib.namenode.store.checkpoint_format import FileName, Header, parse_name
 from dfslib.runtime.logs import event
 from dfslib.transfer.metadata_files import list_files
 from dfslib.transfer.peer_session import PeerSession
+from dfslib.tree.transactions.engine import MetadataEngine
+from dfslib.tree.transactions.history import Relation, relate, relate_history, relate_unknown, was_dropped
 from dfslib.wire.positions import Position, parse_position
 
 log = logging.getLogger("dfs.checkpoint")

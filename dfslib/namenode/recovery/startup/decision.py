@@ -21,9 +21,9 @@ from typing import Final, NamedTuple
 
 from dfslib.migrations import too_new
 from dfslib.model import NodeId
-from dfslib.namenode.metadata.history import Relation
 from dfslib.namenode.recovery.archive.branches import Branch, describe_diverged
 from dfslib.namenode.recovery.joiner import Joiner
+from dfslib.tree.transactions.history import Relation
 from dfslib.version import FORMAT_VERSION
 
 HOW_TO_BEGIN: Final = (

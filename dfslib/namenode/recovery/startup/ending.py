@@ -8,11 +8,11 @@ from pathlib import Path
 
 from dfslib.errors import InputOutput
 from dfslib.namenode.cluster import Cluster, State
-from dfslib.namenode.metadata.engine import MetadataEngine
 from dfslib.namenode.recovery.restore.filling import mark
 from dfslib.namenode.recovery.startup.gate import Gate
 from dfslib.runtime.logs import event
 from dfslib.runtime.serving import RestartProcess
+from dfslib.tree.transactions.engine import MetadataEngine
 
 log = logging.getLogger("dfs.checkpoint")
 

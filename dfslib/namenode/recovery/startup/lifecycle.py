@@ -23,12 +23,6 @@ from dfslib.model import NodeId
 from dfslib.namenode.cluster import Cluster, State
 from dfslib.namenode.log.tail import LogTail
 from dfslib.namenode.membership.registry import Registry
-from dfslib.namenode.metadata.engine import MetadataEngine, ReadTxn, Txn
-from dfslib.namenode.metadata.history import UNKNOWN_TIMELINE
-from dfslib.namenode.namespace import records
-from dfslib.namenode.namespace.approvals import scan_approvals
-from dfslib.namenode.namespace.create import make_root
-from dfslib.namenode.namespace.records import RestoringRecord
 from dfslib.namenode.recovery.joiner import Joiner
 from dfslib.namenode.recovery.restore.fetching import survey
 from dfslib.namenode.recovery.restore.filling import begin_epoch, clear, mark, save_outdated
@@ -61,6 +55,12 @@ from dfslib.runtime.disk import Disk
 from dfslib.runtime.logs import event
 from dfslib.runtime.serving import RestartProcess
 from dfslib.transfer.peer_session import PeerSession
+from dfslib.tree import records
+from dfslib.tree.approvals import scan_approvals
+from dfslib.tree.create import make_root
+from dfslib.tree.records import RestoringRecord
+from dfslib.tree.transactions.engine import MetadataEngine, ReadTxn, Txn
+from dfslib.tree.transactions.history import UNKNOWN_TIMELINE
 from dfslib.version import FORMAT_VERSION
 
 log = logging.getLogger("dfs.checkpoint")

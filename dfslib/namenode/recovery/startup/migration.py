@@ -17,14 +17,14 @@ from msgspec.structs import replace
 from dfslib.errors import NoSpace
 from dfslib.migrations import steps_from
 from dfslib.migrations.step import Step
-from dfslib.namenode.metadata.engine import MetadataEngine, Txn
-from dfslib.namenode.namespace import records
 from dfslib.namenode.recovery.archive.shipper import WriteCheckpoint
 from dfslib.namenode.store.checkpoint_format import Header
 from dfslib.namenode.store.environment import DATA
 from dfslib.namenode.store.failures import FULL_BYTES, free_bytes
 from dfslib.runtime.disk import Disk
 from dfslib.runtime.logs import event
+from dfslib.tree import records
+from dfslib.tree.transactions.engine import MetadataEngine, Txn
 from dfslib.version import FORMAT_VERSION
 
 log = logging.getLogger("dfs.migration")

@@ -1,4 +1,4 @@
-"""Shows WebDAV's stored locks (namespace/tree_locks.py) to the lock manager of the mounts.
+"""Shows WebDAV's stored locks (tree/tree_locks.py) to the lock manager of the mounts.
 
 To a mount, such a lock is both a flock and an fcntl lock on the whole file. It counts from before the transaction that
 stores it until the one that deletes it has been committed, even if it has expired. That first transaction checks the
@@ -11,8 +11,8 @@ from functools import partial
 
 from dfslib.errors import Unavailable
 from dfslib.model import InodeId
-from dfslib.namenode.metadata.engine import MetadataReader, ReadTxn
-from dfslib.namenode.namespace.tree_locks import TreeLock, ancestors, has_locks, scan_locks
+from dfslib.tree.transactions.engine import MetadataReader, ReadTxn
+from dfslib.tree.tree_locks import TreeLock, ancestors, has_locks, scan_locks
 
 
 class StoredLocks:

@@ -17,10 +17,10 @@ from dfslib.namenode.log.raft.core import HardState, Write
 from dfslib.namenode.log.raft.entries import Entry
 from dfslib.namenode.log.raft.log import LogFiles, begin
 from dfslib.namenode.log.raft.members import Peer
-from dfslib.namenode.metadata.engine import Txn
-from dfslib.namenode.namespace import records
 from dfslib.namenode.store.lmdb_engine import Leader, LmdbEngine
 from dfslib.runtime.system import CHANCE, DISK, SYSTEM
+from dfslib.tree import records
+from dfslib.tree.transactions.engine import Txn
 from dfslib.wire.namenodes import PeerBody
 
 OWN, *OTHERS = (PeerBody(number, f"http://127.0.0.1:{number}/", f"{number:032x}") for number in (1, 2, 3))

@@ -18,9 +18,6 @@ from dfslib.namenode.group.replica import StoreReplica
 from dfslib.namenode.log.encoding import decode_writes, encode_writes
 from dfslib.namenode.log.port import Commit
 from dfslib.namenode.log.segments import segment_paths
-from dfslib.namenode.metadata import hash_chain
-from dfslib.namenode.metadata.engine import KEY_MAX, DamagedMetadata, Txn
-from dfslib.namenode.metadata.history import Lineage
 from dfslib.namenode.store.checker import Checker
 from dfslib.namenode.store.checkpoint import write_snapshot
 from dfslib.namenode.store.checkpoint_check import check_file
@@ -28,10 +25,13 @@ from dfslib.namenode.store.checkpoint_format import FileName, Header
 from dfslib.namenode.store.environment import DATA
 from dfslib.namenode.store.lmdb_engine import LmdbEngine
 from dfslib.namenode.store.marker import Marker, read_marker, write_marker
-from dfslib.namenode.store.memtable import Overlay
 from dfslib.namenode.store.quarantine import PREFIX
 from dfslib.namenode.store.store_check import check_store
 from dfslib.runtime.system import CLOCK, DISK, EXECUTOR, SYSTEM
+from dfslib.tree.transactions import hash_chain
+from dfslib.tree.transactions.engine import KEY_MAX, DamagedMetadata, Txn
+from dfslib.tree.transactions.history import Lineage
+from dfslib.tree.transactions.memtable import Overlay
 from dfslib.version import FORMAT_VERSION
 from tests.fixtures.logs import FakeSharedLog
 from tests.unit.namenode.stores import CLUSTER, make_store

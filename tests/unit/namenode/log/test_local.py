@@ -13,8 +13,8 @@ from dfslib.namenode.log import segments
 from dfslib.namenode.log.local import FOLDER, LocalLog, read_log, remove_log
 from dfslib.namenode.log.port import Record
 from dfslib.namenode.log.segments import read_segment, segment_paths
-from dfslib.namenode.metadata.history import Lineage
 from dfslib.runtime.system import SystemDisk
+from dfslib.tree.transactions.history import Lineage
 
 
 class Disk(SystemDisk):

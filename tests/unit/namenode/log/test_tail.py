@@ -7,8 +7,8 @@ import pytest
 from dfslib.namenode.log import tail as tail_module
 from dfslib.namenode.log.port import Record
 from dfslib.namenode.log.tail import LogTail, Trimmed
-from dfslib.namenode.metadata.history import Lineage
 from dfslib.runtime.system import EXECUTOR
+from dfslib.tree.transactions.history import Lineage
 
 LIMIT = 20_000
 

@@ -14,33 +14,33 @@ from dfslib.model import ROOT, BlockId, BlockRef, Extent, FileType, InodeId, Nod
 from dfslib.namenode.history.engine import TreeEngine
 from dfslib.namenode.history.restoring import Stage
 from dfslib.namenode.history.table import Kind, Snapshot
-from dfslib.namenode.metadata.engine import KEY_MAX, ReadTxn, Txn
-from dfslib.namenode.metadata.hash_chain import OWN_KEYS
-from dfslib.namenode.namespace.attrs import AttrChange
-from dfslib.namenode.namespace.content import Range
-from dfslib.namenode.namespace.create import DEFAULT_DIRECTORY, NewInode, make_root
-from dfslib.namenode.namespace.uploads import Upload
-from dfslib.namenode.operations import places
-from dfslib.namenode.operations.attributes import NoteAccess, RemoveXattr, SetAcl, SetAttributes, SetXattr, Touch
-from dfslib.namenode.operations.contents import Copy, CopyRange, Deferred, Punch, Put, Write
 from dfslib.namenode.operations.context import Context
 from dfslib.namenode.operations.erasure import DisableErasure, EnableErasure
 from dfslib.namenode.operations.fingerprints import Identity
-from dfslib.namenode.operations.mount_requests import Follow, followed
-from dfslib.namenode.operations.names import Create, CreateUnnamed, Link, MakeDirectories, RemovalKind, Remove, Rename
-from dfslib.namenode.operations.operation import Done, Operation, Query
-from dfslib.namenode.operations.places import ByNumber, ByPath, Named, file_or_new
 from dfslib.namenode.operations.principal import ANYBODY
 from dfslib.namenode.operations.projects import Limit, MakeProjectDirectory, RemoveProject, RemoveQuota, SetProject
 from dfslib.namenode.operations.queries import GetAttr
 from dfslib.namenode.operations.recalls import Change, Held
 from dfslib.namenode.operations.service import Service
 from dfslib.namenode.operations.snapshots import DeleteSnapshot, Progress, RestorePart, TakeSnapshot
-from dfslib.namenode.operations.targets import parse_target
 from dfslib.namenode.operations.trees import ApplyBatch
 from dfslib.namenode.operations.uploads import AbortUpload, BeginUpload, CommitUpload, WritePart
 from dfslib.runtime.system import EXECUTOR
 from dfslib.security.acl import ACCESS_XATTR
+from dfslib.tree.attrs import AttrChange
+from dfslib.tree.content import Range
+from dfslib.tree.create import DEFAULT_DIRECTORY, NewInode, make_root
+from dfslib.tree.operations import places
+from dfslib.tree.operations.attributes import NoteAccess, RemoveXattr, SetAcl, SetAttributes, SetXattr, Touch
+from dfslib.tree.operations.contents import Copy, CopyRange, Deferred, Punch, Put, Write
+from dfslib.tree.operations.mount_requests import Follow, followed
+from dfslib.tree.operations.names import Create, CreateUnnamed, Link, MakeDirectories, RemovalKind, Remove, Rename
+from dfslib.tree.operations.operation import Done, Operation, Query
+from dfslib.tree.operations.places import ByNumber, ByPath, Named, file_or_new
+from dfslib.tree.operations.targets import parse_target
+from dfslib.tree.transactions.engine import KEY_MAX, ReadTxn, Txn
+from dfslib.tree.transactions.hash_chain import OWN_KEYS
+from dfslib.tree.uploads import Upload
 from dfslib.wire import session as wire
 from dfslib.wire import trees
 from dfslib.wire.snapshots import RestoreMode

@@ -12,8 +12,6 @@ from msgspec.structs import replace
 from dfslib.errors import IncompleteBody, InputOutput, InvalidArgument, Unavailable
 from dfslib.model import NodeId
 from dfslib.namenode.cluster import State
-from dfslib.namenode.namespace import records
-from dfslib.namenode.namespace.records import AdmittedRecord
 from dfslib.namenode.recovery import backup_files as files_module
 from dfslib.namenode.recovery.archive.branches import Branch
 from dfslib.namenode.recovery.backup_files import AT_ONCE, BackupFiles
@@ -26,6 +24,8 @@ from dfslib.namenode.store.checkpoint import write_snapshot
 from dfslib.namenode.store.checkpoint_format import HEADER_BYTES, Header
 from dfslib.namenode.store.lmdb_engine import LmdbEngine
 from dfslib.runtime.system import CLOCK, DISK, SYSTEM
+from dfslib.tree import records
+from dfslib.tree.records import AdmittedRecord
 from dfslib.wire.positions import Position
 from tests.unit.namenode.recovery.test_filling import (
     ABOUT,

@@ -7,7 +7,6 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from dfslib.model import NodeId
-from dfslib.namenode.metadata.history import Relation
 from dfslib.namenode.recovery.startup.decision import (
     STANDBY_S,
     Open,
@@ -19,6 +18,7 @@ from dfslib.namenode.recovery.startup.decision import (
     Wait,
     decide,
 )
+from dfslib.tree.transactions.history import Relation
 from dfslib.version import FORMAT_VERSION
 
 

@@ -14,13 +14,6 @@ from dfslib.errors import Unavailable
 from dfslib.model import ROOT, FileType, NodeId
 from dfslib.namenode.cluster import State
 from dfslib.namenode.membership.registry import Registry
-from dfslib.namenode.metadata.engine import CHECKSUMS, KEY_MAX, MetadataEngine, ReadTxn, Txn, Watch
-from dfslib.namenode.metadata.hash_chain import OWN_KEYS
-from dfslib.namenode.metadata.history import History
-from dfslib.namenode.namespace import keys, records
-from dfslib.namenode.namespace.create import NewInode, create, make_root
-from dfslib.namenode.namespace.fsck.check import check
-from dfslib.namenode.namespace.records import ClusterRecord
 from dfslib.namenode.recovery.archive.chains import Chain
 from dfslib.namenode.recovery.archive.stretches import decode_commit
 from dfslib.namenode.recovery.joiner import Joiner
@@ -41,6 +34,13 @@ from dfslib.namenode.store.checkpoint_format import (
 )
 from dfslib.namenode.store.lmdb_engine import LmdbEngine
 from dfslib.runtime.system import CHANCE, CLOCK, DISK, SYSTEM
+from dfslib.tree import keys, records
+from dfslib.tree.create import NewInode, create, make_root
+from dfslib.tree.fsck.check import check
+from dfslib.tree.records import ClusterRecord
+from dfslib.tree.transactions.engine import CHECKSUMS, KEY_MAX, MetadataEngine, ReadTxn, Txn, Watch
+from dfslib.tree.transactions.hash_chain import OWN_KEYS
+from dfslib.tree.transactions.history import History
 from dfslib.version import FORMAT_VERSION
 from tests.deadline import DEADLINE_S
 from tests.unit.namenode.nobody import NOBODY

@@ -15,12 +15,6 @@ from msgspec.structs import replace
 
 from dfslib.errors import InvalidArgument, Unavailable
 from dfslib.model import ROOT, FileType, NodeId
-from dfslib.namenode.metadata.engine import CHECKSUMS, KEY_MAX, UNCOUNTED, ReadTxn, Txn
-from dfslib.namenode.metadata.hash_chain import OWN_KEYS, scan_digest
-from dfslib.namenode.namespace import keys, records
-from dfslib.namenode.namespace.create import NewInode, create, make_root
-from dfslib.namenode.namespace.fsck.check import check
-from dfslib.namenode.namespace.records import ClusterRecord
 from dfslib.namenode.recovery.archive.branches import Branch
 from dfslib.namenode.recovery.archive.stretches import decode_commit
 from dfslib.namenode.recovery.joiner import Joiner
@@ -46,6 +40,12 @@ from dfslib.namenode.store.frame_sums import FrameSum, sum_of
 from dfslib.namenode.store.lmdb_engine import LmdbEngine
 from dfslib.runtime.system import DISK, SYSTEM
 from dfslib.transfer.peer_session import PeerSession, open_peer_session
+from dfslib.tree import keys, records
+from dfslib.tree.create import NewInode, create, make_root
+from dfslib.tree.fsck.check import check
+from dfslib.tree.records import ClusterRecord
+from dfslib.tree.transactions.engine import CHECKSUMS, KEY_MAX, UNCOUNTED, ReadTxn, Txn
+from dfslib.tree.transactions.hash_chain import OWN_KEYS, scan_digest
 from dfslib.wire.positions import Position
 from tests.unit.namenode.fake_datanode import FakeDatanode
 

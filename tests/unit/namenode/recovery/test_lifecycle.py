@@ -15,11 +15,6 @@ from dfslib.errors import InvalidArgument, Unavailable
 from dfslib.model import ROOT, BlockId, FileType, NodeId
 from dfslib.namenode.cluster import State
 from dfslib.namenode.membership.registry import Registry
-from dfslib.namenode.metadata.engine import Txn
-from dfslib.namenode.metadata.hash_chain import OWN_KEYS
-from dfslib.namenode.namespace import holders, records
-from dfslib.namenode.namespace.create import NewInode, create, make_root
-from dfslib.namenode.namespace.records import BlockRecord, ClusterRecord, NodeRecord
 from dfslib.namenode.recovery.joiner import Joiner
 from dfslib.namenode.recovery.startup import comparison
 from dfslib.namenode.recovery.startup.lifecycle import Recovery
@@ -28,6 +23,11 @@ from dfslib.namenode.store.checkpoint_format import Encoder, Header, name_of
 from dfslib.namenode.store.lmdb_engine import LmdbEngine
 from dfslib.runtime.system import CHANCE, CLOCK, DISK, SYSTEM
 from dfslib.transfer.peer_session import PeerSession, open_peer_session
+from dfslib.tree import holders, records
+from dfslib.tree.create import NewInode, create, make_root
+from dfslib.tree.records import BlockRecord, ClusterRecord, NodeRecord
+from dfslib.tree.transactions.engine import Txn
+from dfslib.tree.transactions.hash_chain import OWN_KEYS
 from dfslib.version import FORMAT_VERSION
 from dfslib.wire.messages import JoinRequest
 from dfslib.wire.positions import Position

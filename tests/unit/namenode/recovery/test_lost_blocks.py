@@ -9,12 +9,12 @@ import pytest
 
 from dfslib.errors import InputOutput, NoSpace
 from dfslib.model import BlockId, InodeId, NodeId, Origin
-from dfslib.namenode.metadata.engine import Txn
-from dfslib.namenode.namespace.create import make_root
 from dfslib.namenode.recovery.restore import lost_blocks
 from dfslib.namenode.recovery.restore.lost_blocks import Finder
 from dfslib.runtime.system import EXECUTOR
 from dfslib.transfer.block_source import BlockDescription
+from dfslib.tree.create import make_root
+from dfslib.tree.transactions.engine import Txn
 from tests.fixtures.memory_engine import MemoryEngine
 from tests.interleaving import chance, run
 from tests.unit.namenode.nobody import NOBODY

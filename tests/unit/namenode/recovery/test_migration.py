@@ -14,11 +14,6 @@ from dfslib.migrations import FIRST_FORMAT
 from dfslib.model import NodeId
 from dfslib.namenode.cluster import State
 from dfslib.namenode.membership.registry import Registry
-from dfslib.namenode.metadata.engine import CHECKSUMS, Txn
-from dfslib.namenode.namespace import keys, records
-from dfslib.namenode.namespace.create import make_root
-from dfslib.namenode.namespace.fsck.check import check
-from dfslib.namenode.namespace.records import ClusterRecord
 from dfslib.namenode.recovery.joiner import Joiner
 from dfslib.namenode.recovery.restore.from_backup import examine
 from dfslib.namenode.recovery.startup import lifecycle
@@ -29,6 +24,11 @@ from dfslib.namenode.store.checkpoint_format import Encoder, Header, commit_of, 
 from dfslib.namenode.store.lmdb_engine import LmdbEngine
 from dfslib.runtime.system import CHANCE, CLOCK, DISK, SYSTEM
 from dfslib.transfer.peer_session import PeerSession, open_peer_session
+from dfslib.tree import keys, records
+from dfslib.tree.create import make_root
+from dfslib.tree.fsck.check import check
+from dfslib.tree.records import ClusterRecord
+from dfslib.tree.transactions.engine import CHECKSUMS, Txn
 from dfslib.version import FORMAT_VERSION
 from dfslib.wire.positions import Position
 from tests.deadline import DEADLINE_S

@@ -18,10 +18,6 @@ from dfslib.model import NodeId
 from dfslib.namenode.cluster import Cluster
 from dfslib.namenode.log import tail
 from dfslib.namenode.membership.registry import Registry
-from dfslib.namenode.metadata.engine import KEY_MAX, ReadTxn, Txn
-from dfslib.namenode.metadata.hash_chain import Digest
-from dfslib.namenode.metadata.history import Lineage
-from dfslib.namenode.namespace import records
 from dfslib.namenode.recovery.archive import sender as sender_module
 from dfslib.namenode.recovery.archive import shipper as shipper_module
 from dfslib.namenode.recovery.archive.chains import best_chain
@@ -35,6 +31,10 @@ from dfslib.namenode.store.checkpoint_format import Header, parse_name, read_com
 from dfslib.namenode.store.lmdb_engine import LmdbEngine
 from dfslib.runtime.system import DISK, SYSTEM
 from dfslib.transfer.peer_session import PeerSession, open_peer_session
+from dfslib.tree import records
+from dfslib.tree.transactions.engine import KEY_MAX, ReadTxn, Txn
+from dfslib.tree.transactions.hash_chain import Digest
+from dfslib.tree.transactions.history import Lineage
 from dfslib.version import FORMAT_VERSION
 from dfslib.wire.messages import JoinRequest
 from tests.deadline import DEADLINE_S

@@ -16,8 +16,6 @@ import pytest
 
 from dfslib.errors import Unavailable
 from dfslib.migrations import FIRST_FORMAT
-from dfslib.namenode.namespace import keys
-from dfslib.namenode.namespace.records import ClusterRecord, encode
 from dfslib.namenode.recovery.startup import verifier as verifier_module
 from dfslib.namenode.recovery.startup.verifier import COPIES, Verifier
 from dfslib.namenode.store.checker import Checker, CheckFailed
@@ -32,6 +30,8 @@ from dfslib.namenode.store.quarantine import PREFIX, REASON
 from dfslib.namenode.store.store_check import Verdict
 from dfslib.runtime.clocks import Clock
 from dfslib.runtime.system import DISK, SYSTEM
+from dfslib.tree import keys
+from dfslib.tree.records import ClusterRecord, encode
 from dfslib.version import FORMAT_VERSION
 from tests.deadline import DEADLINE_S
 from tests.unit.namenode.stores import CLUSTER, HARMS, change_store, harm_store, make_store, open_store

@@ -10,12 +10,12 @@ import pytest
 
 from dfslib.errors import AccessDenied, ConditionFailed, InvalidArgument, Stale
 from dfslib.model import ROOT, FileType, InodeId, Rights, User
-from dfslib.namenode.metadata.engine import ReadTxn, Txn
-from dfslib.namenode.namespace import content, records
-from dfslib.namenode.namespace.create import NewInode, create, make_root
-from dfslib.namenode.namespace.deferred import find_deferred
 from dfslib.namenode.operations.principal import Principal
 from dfslib.namenode.sessions import leases
+from dfslib.tree import content, records
+from dfslib.tree.create import NewInode, create, make_root
+from dfslib.tree.deferred import find_deferred
+from dfslib.tree.transactions.engine import ReadTxn, Txn
 from dfslib.wire import session as wire
 from tests.interleaving import memory_engine, run
 from tests.unit.namenode.sessions.test_table import requests_on, table

@@ -10,14 +10,14 @@ from unittest.mock import patch
 from dfslib.model import REPLICATION_MAX, ROOT, BlockId, BlockRef, Extent, FileType, NodeId
 from dfslib.namenode.access.entries import Entries
 from dfslib.namenode.health.status import ClusterStatus
-from dfslib.namenode.metadata.engine import Txn
-from dfslib.namenode.namespace import content, extents, records
-from dfslib.namenode.namespace.create import NewInode, create, make_root
 from dfslib.namenode.operations.service import Service
 from dfslib.namenode.operations.steps import Steps
 from dfslib.namenode.sessions.reading import Reading
 from dfslib.namenode.sessions.session import Session
 from dfslib.runtime.system import EXECUTOR
+from dfslib.tree import content, extents, records
+from dfslib.tree.create import NewInode, create, make_root
+from dfslib.tree.transactions.engine import Txn
 from dfslib.wire import session as wire
 from tests.fixtures.memory_engine import MemoryEngine
 

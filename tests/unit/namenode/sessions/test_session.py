@@ -8,11 +8,11 @@ from unittest.mock import patch
 import pytest
 
 from dfslib.model import Attr, FileType, InodeId, User
-from dfslib.namenode.namespace import keys, records
 from dfslib.namenode.operations.principal import Principal
 from dfslib.namenode.sessions.connection import Connection
 from dfslib.namenode.sessions.leases import written_by
 from dfslib.namenode.sessions.session import Session
+from dfslib.tree import keys, records
 from dfslib.wire.session import Answer, Done, Value
 
 DIRECTORY = InodeId(5)

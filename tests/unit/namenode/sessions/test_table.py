@@ -25,9 +25,6 @@ from dfslib.namenode.blocks.write import BlockWriter
 from dfslib.namenode.cluster import Cluster
 from dfslib.namenode.membership.orders import Orders
 from dfslib.namenode.membership.registry import Registry
-from dfslib.namenode.metadata.engine import T, Txn, prefix_end
-from dfslib.namenode.namespace import keys, records
-from dfslib.namenode.namespace.create import NewInode, create, make_root
 from dfslib.namenode.operations.service import Service
 from dfslib.namenode.operations.steps import Steps
 from dfslib.namenode.projects.room import Room
@@ -45,6 +42,9 @@ from dfslib.runtime.stamps import Stamps
 from dfslib.runtime.system import CHANCE, EXECUTOR
 from dfslib.runtime.tasks import Tasks
 from dfslib.security.keys import root_of
+from dfslib.tree import keys, records
+from dfslib.tree.create import NewInode, create, make_root
+from dfslib.tree.transactions.engine import T, Txn, prefix_end
 from dfslib.wire import session as wire
 from dfslib.wire.messages import JoinRequest
 from tests.deadline import DEADLINE_S

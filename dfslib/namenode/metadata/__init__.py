@@ -1,1 +1,0 @@
-"""The transaction and commit interfaces that the namespace, the log and the store share."""

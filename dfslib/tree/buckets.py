@@ -1,0 +1,159 @@
+"""S3 buckets. A bucket is a directory in /buckets, or any directory that is linked to a bucket name.
+
+Links and settings refer to inodes, so they follow a rename, and a directory that takes over a name inherits neither.
+Removing a directory leaves its keys behind. Readers ignore them, and adding a key of the same kind deletes them.
+"""
+
+from __future__ import annotations
+
+import heapq
+from collections.abc import Iterator
+from typing import Final, NamedTuple
+
+import msgspec
+
+from dfslib.errors import InvalidArgument
+from dfslib.model import ROOT, Attr, FileType, InodeId
+from dfslib.tree import keys, records
+from dfslib.tree.lookup import is_in_tree, path_of
+from dfslib.tree.transactions.engine import ReadTxn, Txn, prefix_end
+from dfslib.wire.buckets import is_bucket_name
+
+BUCKETS: Final = b"buckets"
+"""The directory in the root whose subdirectories are buckets."""
+KEYS_MAX: Final = 10_000
+"""The most links, and the most buckets with settings. Adding one visits all the others in one transaction."""
+
+
+class Bucket(NamedTuple):
+    """A bucket and its directory. `path` holds the directory's components from the root."""
+
+    name: str
+    attr: Attr
+    path: tuple[bytes, ...]
+    is_linked: bool
+
+
+class BucketSettings(msgspec.Struct, frozen=True, array_like=True):
+    """Whether anyone may read the bucket without a key, and its CORS rules as the gateway encoded them."""
+
+    is_public: bool = False
+    cors: bytes = b""
+
+
+_DEFAULTS: Final = BucketSettings()
+_decode_settings: Final = msgspec.msgpack.Decoder(BucketSettings).decode
+_decode_link: Final = msgspec.msgpack.Decoder(InodeId).decode
+
+
+def find_bucket(txn: ReadTxn, name: str) -> Bucket | None:
+    """Return the bucket with this name. A link takes precedence over /buckets/NAME. Follows no symbolic link."""
+    if not is_bucket_name(name):
+        return None
+    if (link := txn.get(keys.bucket_link(name))) is not None and (found := _linked(txn, name, link)) is not None:
+        return found
+    parent = _subdirectory(txn, ROOT, BUCKETS)
+    ino = None if parent is None else _subdirectory(txn, parent, name.encode())
+    return None if ino is None else _unlinked(txn, name, ino)
+
+
+def scan_buckets(txn: ReadTxn, after: str = "") -> Iterator[Bucket]:
+    """Yield the buckets in name order, starting after the name `after`."""
+    last = None
+    # The merge is stable, so a link comes before the directory that it hides.
+    for bucket in heapq.merge(_scan_linked(txn, after), _scan_unlinked(txn, after), key=lambda one: one.name):
+        if bucket.name != last:
+            last = bucket.name
+            yield bucket
+
+
+def put_link(txn: Txn, name: str, directory: InodeId) -> None:
+    """Link a bucket name to a directory. Raises InvalidArgument if there are too many links.
+
+    A directory that is not a bucket now starts with default settings, even if it was a public bucket earlier.
+    """
+    links = list(_scan_links(txn))
+    stale = [old for old, ino in links if not is_in_tree(txn, ino)]
+    if len(links) - len(stale) >= KEYS_MAX:
+        raise InvalidArgument(f"the cluster has reached its limit of {KEYS_MAX} linked buckets: unlink some first")
+    for old in stale:
+        txn.delete(keys.bucket_link(old))
+    _reset_unless_bucket(txn, directory)
+    txn.put(keys.bucket_link(name), records.encode(directory))
+
+
+def delete_link(txn: Txn, name: str) -> None:
+    """Remove a link if it exists. Its directory loses its settings unless it is also a bucket under another name."""
+    if (link := txn.get(keys.bucket_link(name))) is not None:
+        directory = _decode_link(link)
+        txn.delete(keys.bucket_link(name))
+        _reset_unless_bucket(txn, directory)
+
+
+def is_linked(txn: ReadTxn, directory: InodeId) -> bool:
+    return any(ino == directory for _, ino in _scan_links(txn))
+
+
+def get_settings(txn: ReadTxn, ino: InodeId) -> BucketSettings:
+    data = txn.get(keys.bucket_settings(ino))
+    return _DEFAULTS if data is None else _decode_settings(data)
+
+
+def put_settings(txn: Txn, ino: InodeId, settings: BucketSettings) -> None:
+    """Store the settings of a bucket's directory. Raises InvalidArgument if too many buckets have settings."""
+    key = keys.bucket_settings(ino)
+    if settings == _DEFAULTS:
+        txn.delete(key)
+        return
+    if txn.get(key) is None:
+        known = [old for old, _ in txn.scan(keys.BUCKET_SETTINGS, prefix_end(keys.BUCKET_SETTINGS))]
+        stale = [old for old in known if not is_in_tree(txn, InodeId(keys.state_id(old)))]
+        if len(known) - len(stale) >= KEYS_MAX:
+            raise InvalidArgument(f"at most {KEYS_MAX} buckets can be public or have CORS rules")
+        for old in stale:
+            txn.delete(old)
+    txn.put(key, records.encode(settings))
+
+
+def _reset_unless_bucket(txn: Txn, directory: InodeId) -> None:
+    if txn.get(keys.bucket_settings(directory)) is None or is_linked(txn, directory):
+        return
+    place = next(records.scan_names(txn, directory), None)
+    found = None if place is None else find_bucket(txn, place[1].decode("latin-1"))
+    if found is None or found.attr.ino != directory:
+        txn.delete(keys.bucket_settings(directory))
+
+
+def _subdirectory(txn: ReadTxn, parent: InodeId, name: bytes) -> InodeId | None:
+    dentry = records.get_stored_dentry(txn, parent, name)
+    return dentry.ino if dentry is not None and dentry.type is FileType.DIRECTORY else None
+
+
+def _unlinked(txn: ReadTxn, name: str, ino: InodeId) -> Bucket:
+    return Bucket(name, records.named_attr(txn, ino), (BUCKETS, name.encode()), is_linked=False)
+
+
+def _linked(txn: ReadTxn, name: str, link: bytes) -> Bucket | None:
+    ino = _decode_link(link)
+    if (path := path_of(txn, ino)) is None:
+        return None
+    return Bucket(name, records.named_attr(txn, ino), tuple(path.split(b"/")[1:]), is_linked=True)
+
+
+def _scan_links(txn: ReadTxn) -> Iterator[tuple[str, InodeId]]:
+    for key, link in txn.scan(keys.BUCKET_LINKS, prefix_end(keys.BUCKET_LINKS)):
+        yield keys.bucket_of(key), _decode_link(link)
+
+
+def _scan_linked(txn: ReadTxn, after: str) -> Iterator[Bucket]:
+    for key, link in txn.scan(keys.bucket_link(after) + b"\0", prefix_end(keys.BUCKET_LINKS)):
+        if (found := _linked(txn, keys.bucket_of(key), link)) is not None:
+            yield found
+
+
+def _scan_unlinked(txn: ReadTxn, after: str) -> Iterator[Bucket]:
+    if (parent := _subdirectory(txn, ROOT, BUCKETS)) is None:
+        return
+    for entry, dentry in records.scan_dentries(txn, parent, after.encode()):
+        if dentry.type is FileType.DIRECTORY and is_bucket_name(name := entry.decode("latin-1")):
+            yield _unlinked(txn, name, dentry.ino)

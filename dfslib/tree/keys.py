@@ -1,0 +1,498 @@
+"""The schema of the metadata store: every key, its value, and its invariant.
+
+Integers in keys are big-endian, so scans run in numeric order. Records are msgpack (records.py). A chunk is a
+BLOCK_SIZE-aligned range of a file. Its extents are stored in pages, each from its start to that of the next. In keys, a
+page is the chunk's index, followed by the page's offset in the chunk unless that is 0. Formats before 8 had only that
+first page, of any length. Inode 1 is the root and its own parent. Only regular files have chunks, and only directories
+have entries.
+
+| key | value | meaning and invariant |
+|---|---|---|
+| `#checksums`        | (empty)         | present if the engine stores a checksum with each value |
+| `i` ino             | Attr            | an inode; nlink = its entries, or for a directory 2 + its subdirectories |
+| `d` parent name     | Dentry          | a directory entry; the inode exists and has this type |
+| `m` ino parent name | (empty)         | present exactly if that entry refers to the inode |
+| `e` ino page        | extents         | never empty, sorted, not overlapping, and inside the page and its chunk |
+| `f` ino chunk       | offsets         | the sorted offsets of the chunk's pages other than 0; never empty |
+| `b` block           | BlockRecord     | a block; live = total length of the extents that refer to it |
+| `w` block           | bytes           | the block's data; present exactly if it is deferred (deferred.py) |
+| `r` block ino page  | (empty)         | present exactly if that page's extents use the block |
+| `h` node block      | (empty)         | present exactly if the block's record lists the datanode (holders.py) |
+| `u` replicas block  | commit number   | repair queue; the block is in use and has this many holders |
+| `p` block           | (empty)         | replaces `u` if the block has enough replicas in too few failure domains |
+| `Es` stripe         | StripeRecord    | present exactly if its shards' records name it (stripes.py) |
+| `Ep` ino            | Policy          | a directory's erasure coding policy; it may be gone (erasure_policy.py) |
+| `x` ino name        | bytes           | an extended attribute, unless it is in Attr (xattr.py); the inode exists |
+| `n` node            | NodeRecord      | a datanode that has joined |
+| `a` node            | AdmittedRecord  | that datanode's most recently admitted process |
+| `v` node            | ApprovalRecord  | an operator has approved or revoked the datanode (approvals.py) |
+| `sg` block          | 0               | garbage: the block has no live bytes and is deleted after a delay |
+| `sc` block          | 0               | sparse: 0 < live < half of its size, so it will be compacted |
+| `sf` ino chunk      | commit or empty | the chunk has extents, and may be worth defragmenting (blocks/fragments.py) |
+| `st` ino            | 0               | a detached directory: removed from the tree, its contents not yet freed |
+| `so` ino            | 0, 1 or 2       | an orphan: a file with nlink 0, kept while open; 1: part freed; 2: linkable |
+| `su` ino            | digest          | the orphan is an unfinished upload and must be kept (uploads.py) |
+| `sr` ino            | chunk           | the file's replication changed; queue its blocks in `u` from this chunk on |
+| `si` ino            | 0               | present exactly if the file is immutable |
+| `q` id              | Remembered      | the result of the request with this id (operations/once.py) |
+| `sq` stamp id       | 0               | when that request ran (runtime/stamps.py); one for each `q` |
+| `ss` id             | name            | a mount session that has not ended |
+| `sl` ino            | session id      | that session holds the directory's exclusive lease, or has just returned it |
+| `sw` ino token      | TreeLock        | a WebDAV lock; it may have expired, or its inode be gone (tree_locks.py) |
+| `o` ino             | ExportRecord    | an empty directory whose files are on another machine (exports.py) |
+| `j`                 | int             | the number of projects; absent if there is none (projects.py) |
+| `jp` ino            | ProjectRecord   | a project's usage and quota; present exactly if the directory has its own id |
+| `jd` ino            | Limits          | the quota of a deleted project, while history has a row of its directory |
+| `js` ino            | project ids     | the file has names in these projects, and on both sides of a border |
+| `jg` ino session    | Grant           | the part of the project's quota that a mount may use (quotas.py) |
+| `sj`                | (empty)         | present exactly if there is an `sj` ino key |
+| `sj` ino            | Phase           | the project is being created or removed |
+| `sj` ino directory  | name            | the directory's entries after this name may still have the wrong project id |
+| `t` id              | TokenRecord     | a client token or an S3 key |
+| `t`                 | (empty), `admin` | present once a bearer token was created; `admin` once an admin token was |
+| `L` id              | ShareRecord     | a share link; its token and its inode may be gone (shares.py) |
+| `M` parent name     | SharedName      | the file that links to this name give; `parent` may be gone |
+| `Bl` name           | inode number    | the directory that a bucket name is linked to; it may be gone (buckets.py) |
+| `Bc` ino            | BucketSettings  | a bucket's settings, unless they are the defaults; the directory may be gone |
+| `Sr` slot           | Snapshot        | a snapshot (history/table.py); its slot follows from its generation |
+| `Sn` name 0 slot    | (empty)         | present exactly if that snapshot has this name |
+| `H` key 0 tag       | Row             | an old value of an `i`, `d`, `m` or `x` key (history/rows.py) |
+| `D` group key       | (empty)         | one for each row; a snapshot sees it, unless an `shf` sweep has yet to pass |
+| `G` ino end         | start           | a range that was a hole, in a shadow file (history/shadows.py) |
+| `Ss` ino            | Schedule        | a directory's snapshot schedule; the directory may be gone (schedules/) |
+| `sha`               | State           | the switch, pins and clock of automatic snapshots (schedules/automatic.py) |
+| `shh`               | Head            | the counters of history |
+| `shn`               | map             | the newest snapshot of each project; absent if there are no snapshots |
+| `shf` generation    | position in `D` | a deleted snapshot whose rows are being freed |
+| `shp` ino           | (empty)         | a purged shadow file, which belongs to no row and is being freed |
+| `sk` `cluster`      | ClusterRecord   | the cluster's id, format version and epoch |
+| `sk` `totals`       | Totals          | sums over all inodes |
+| `sk` `inode`        | int             | the last allocated inode number |
+| `sk` `restored`     | RestoredRecord  | the last restore |
+| `sk` `restoring`    | RestoringRecord | present while the store is incomplete during a restore |
+| `sk` `index`        | IndexRecord     | how complete `h`, `p` and `u` are |
+| `sk` `reading`      | GenerationRecord | the generation of the read key that datanodes share |
+| `sk` `lineage`, `runs` | private      | the engine's hash chain and timelines (hash_chain.py) |
+
+A shard of a stripe needs a replica even without live bytes, is never in `sc`, and leaves `sg` without being deleted
+while another shard is in use.
+
+A shadow file has `i`, `e`, `f` and `r` keys like an orphan, but no `so` key, and it is not counted in the totals. Its
+`parent` is the file whose old bytes it holds.
+
+The cluster record states the format version of this schema. A change that an older release would misread needs a new
+format version and a migration (migrations/).
+"""
+
+from __future__ import annotations
+
+import struct
+from functools import lru_cache
+from hashlib import blake2b
+from typing import Final
+
+from dfslib.model import BLOCK_SIZE, BlockId, InodeId, NodeId
+from dfslib.tree.transactions.engine import FORMAT
+
+_ID = struct.Struct(">cQ")
+_ID2 = struct.Struct(">cQQ")
+_STATE = struct.Struct(">2sQ")
+_STATE2 = struct.Struct(">2sQQ")
+_IN_CHUNK = struct.Struct(">I")
+_COPIES = struct.Struct(">cBQ")
+_COPIES_MAX: Final = 255
+_NUMBER = struct.Struct(">Q")
+MAX_ID: Final = (1 << 64) - 1
+OWNER_END: Final = _ID.size
+"""The length of the prefix and first id of an `e`, `x` or `r` key, which is the part that `owner` reads."""
+
+CLUSTER: Final = FORMAT
+TOTALS: Final = b"sktotals"
+LAST_INODE: Final = b"skinode"
+INDEX: Final = b"skindex"
+RESTORED: Final = b"skrestored"
+RESTORING: Final = b"skrestoring"
+GENERATION: Final = b"skreading"
+HISTORY_HEAD: Final = b"shh"
+NEWEST_SNAPSHOTS: Final = b"shn"
+AUTOMATIC: Final = b"sha"
+
+INODES: Final = b"i"
+DENTRIES: Final = b"d"
+NAMES: Final = b"m"
+CHUNKS: Final = b"e"
+PAGE_LISTS: Final = b"f"
+BLOCKS: Final = b"b"
+DEFERRED: Final = b"w"
+REFERENCES: Final = b"r"
+HOLDINGS: Final = b"h"
+MISPLACED: Final = b"p"
+UNSETTLED: Final = b"u"
+STRIPES: Final = b"Es"
+ERASURE_POLICIES: Final = b"Ep"
+XATTRS: Final = b"x"
+NODES: Final = b"n"
+ADMITTED: Final = b"a"
+APPROVALS: Final = b"v"
+GARBAGE: Final = b"sg"
+SPARSE: Final = b"sc"
+FRAGMENTED: Final = b"sf"
+DETACHED: Final = b"st"
+ORPHANS: Final = b"so"
+UPLOADS: Final = b"su"
+RECOPIED: Final = b"sr"
+IMMUTABLES: Final = b"si"
+REQUESTS: Final = b"q"
+REQUEST_TIMES: Final = b"sq"
+SESSIONS: Final = b"ss"
+LEASES: Final = b"sl"
+TREE_LOCKS: Final = b"sw"
+TOKENS: Final = b"t"
+SHARES: Final = b"L"
+SHARED_NAMES: Final = b"M"
+BUCKET_LINKS: Final = b"Bl"
+BUCKET_SETTINGS: Final = b"Bc"
+EXPORTS: Final = b"o"
+PROJECT_COUNT: Final = b"j"
+PROJECTS: Final = b"jp"
+DELETED_PROJECTS: Final = b"jd"
+SHARED: Final = b"js"
+GRANTS: Final = b"jg"
+CHANGING: Final = b"sj"
+SNAPSHOTS: Final = b"Sr"
+SNAPSHOT_NAMES: Final = b"Sn"
+SCHEDULES: Final = b"Ss"
+ROWS: Final = b"H"
+ROW_INDEX: Final = b"D"
+HOLES: Final = b"G"
+UNFREED: Final = b"shf"
+PURGED: Final = b"shp"
+
+
+def inode(ino: InodeId) -> bytes:
+    return _ID.pack(b"i", ino)
+
+
+def inode_of(inode_key: bytes) -> InodeId:
+    return InodeId(_ID.unpack(inode_key)[1])
+
+
+def dentry(parent: InodeId, name: bytes) -> bytes:
+    return _ID.pack(b"d", parent) + name
+
+
+def dentries(parent: InodeId) -> bytes:
+    return _ID.pack(b"d", parent)
+
+
+def name_of(dentry_key: bytes) -> bytes:
+    return dentry_key[9:]
+
+
+def parent_of(dentry_key: bytes) -> InodeId:
+    return InodeId(_ID.unpack_from(dentry_key)[1])
+
+
+def name(ino: InodeId, parent: InodeId, entry: bytes) -> bytes:
+    return _ID2.pack(NAMES, ino, parent) + entry
+
+
+def names(ino: InodeId) -> bytes:
+    return _ID.pack(NAMES, ino)
+
+
+def place_of(name_key: bytes) -> tuple[InodeId, bytes]:
+    """Return the directory and the name in an `m` key."""
+    return InodeId(_ID2.unpack_from(name_key)[2]), name_key[_ID2.size :]
+
+
+def chunk_of(offset: int) -> int:
+    return offset // BLOCK_SIZE
+
+
+def chunk(ino: InodeId, index: int) -> bytes:
+    return _ID2.pack(b"e", ino, index)
+
+
+def chunks(ino: InodeId) -> bytes:
+    return _ID.pack(b"e", ino)
+
+
+def page(ino: InodeId, start: int) -> bytes:
+    """Return the key of the page that starts at this offset of the file."""
+    return _ID.pack(b"e", ino) + _page(start)
+
+
+def page_start(page_key: bytes) -> int:
+    return _page_at(page_key, _ID.size)
+
+
+def _page(start: int) -> bytes:
+    index, within = divmod(start, BLOCK_SIZE)
+    return _NUMBER.pack(index) + _IN_CHUNK.pack(within) if within else _NUMBER.pack(index)
+
+
+def _page_at(key: bytes, at: int) -> int:
+    return int(_NUMBER.unpack_from(key, at)[0]) * BLOCK_SIZE + int.from_bytes(key[at + _NUMBER.size :], "big")
+
+
+def page_list(ino: InodeId, index: int) -> bytes:
+    return _ID2.pack(PAGE_LISTS, ino, index)
+
+
+def fragmented(ino: InodeId, index: int) -> bytes:
+    return _STATE2.pack(FRAGMENTED, ino, index)
+
+
+def chunk_named(key: bytes) -> tuple[InodeId, int]:
+    """Return the inode and the chunk index in an `f` or `sf` key."""
+    _, ino, index = _ID2.unpack(key[-_ID2.size :])
+    return InodeId(ino), index
+
+
+def block(block_id: BlockId) -> bytes:
+    return _ID.pack(b"b", block_id)
+
+
+def block_of(block_key: bytes) -> BlockId:
+    """Return the block id in a `b` or `w` key."""
+    return BlockId(_ID.unpack(block_key)[1])
+
+
+def deferred(block_id: BlockId) -> bytes:
+    return _ID.pack(b"w", block_id)
+
+
+def reference(block_id: BlockId, ino: InodeId, start: int) -> bytes:
+    return _ID2.pack(b"r", block_id, ino) + _page(start)
+
+
+def references(block_id: BlockId) -> bytes:
+    return _ID.pack(b"r", block_id)
+
+
+def reference_target(reference_key: bytes) -> tuple[InodeId, int]:
+    """Return the inode and the start of the page in an `r` key."""
+    return InodeId(_ID2.unpack_from(reference_key)[2]), _page_at(reference_key, _ID2.size)
+
+
+@lru_cache(maxsize=4096)
+def node_number(node_id: NodeId) -> int:
+    """Return the 64-bit hash that identifies a datanode in `h` keys. Its 32-character id would dominate the index."""
+    return int.from_bytes(blake2b(node_id.encode(), digest_size=_NUMBER.size).digest(), "big")
+
+
+def holding(node_number: int, block_id: BlockId) -> bytes:
+    return _ID2.pack(HOLDINGS, node_number, block_id)
+
+
+def holdings(node_number: int) -> bytes:
+    return _ID.pack(HOLDINGS, node_number)
+
+
+def unsettled(copies: int, block_id: BlockId) -> bytes:
+    return _COPIES.pack(UNSETTLED, min(copies, _COPIES_MAX), block_id)
+
+
+def misplaced(block_id: BlockId) -> bytes:
+    return _ID.pack(MISPLACED, block_id)
+
+
+def last_number(key: bytes) -> BlockId:
+    """Return the number at the end of a key, such as the block id in `b`, `h`, `p` and `u`."""
+    return BlockId(_NUMBER.unpack_from(key, len(key) - _NUMBER.size)[0])
+
+
+def stripe(stripe_id: int) -> bytes:
+    return _STATE.pack(STRIPES, stripe_id)
+
+
+def erasure_policy(directory: InodeId) -> bytes:
+    return _STATE.pack(ERASURE_POLICIES, directory)
+
+
+def xattr(ino: InodeId, name: bytes) -> bytes:
+    return _ID.pack(b"x", ino) + name
+
+
+def xattrs(ino: InodeId) -> bytes:
+    return _ID.pack(b"x", ino)
+
+
+def node(node_id: NodeId) -> bytes:
+    return b"n" + node_id.encode()
+
+
+def admitted(node_id: NodeId) -> bytes:
+    return ADMITTED + node_id.encode()
+
+
+def approval(node_id: NodeId) -> bytes:
+    return APPROVALS + node_id.encode()
+
+
+def session(session_id: str) -> bytes:
+    return SESSIONS + session_id.encode()
+
+
+def session_of(session_key: bytes) -> str:
+    return session_key[len(SESSIONS) :].decode()
+
+
+def lease(directory: InodeId) -> bytes:
+    return _STATE.pack(LEASES, directory)
+
+
+def tree_locks(ino: InodeId) -> bytes:
+    return _STATE.pack(TREE_LOCKS, ino)
+
+
+def token(token_id: str) -> bytes:
+    return TOKENS + token_id.encode()
+
+
+def share(share_id: str) -> bytes:
+    return SHARES + share_id.encode()
+
+
+def shared_name(parent: InodeId, name: bytes) -> bytes:
+    return SHARED_NAMES + dentry(parent, name)[1:]
+
+
+def bucket_link(bucket: str) -> bytes:
+    return BUCKET_LINKS + bucket.encode()
+
+
+def bucket_of(link_key: bytes) -> str:
+    return link_key[len(BUCKET_LINKS) :].decode()
+
+
+def bucket_settings(ino: InodeId) -> bytes:
+    return _STATE.pack(BUCKET_SETTINGS, ino)
+
+
+def export(ino: InodeId) -> bytes:
+    return _ID.pack(EXPORTS, ino)
+
+
+def export_of(export_key: bytes) -> InodeId:
+    return InodeId(_ID.unpack(export_key)[1])
+
+
+def project(ino: InodeId) -> bytes:
+    return _STATE.pack(PROJECTS, ino)
+
+
+def shared(ino: InodeId) -> bytes:
+    return _STATE.pack(SHARED, ino)
+
+
+def deleted_project(ino: InodeId) -> bytes:
+    return _STATE.pack(DELETED_PROJECTS, ino)
+
+
+def grants(project_id: InodeId) -> bytes:
+    return _STATE.pack(GRANTS, project_id)
+
+
+def grant(project_id: InodeId, session_id: str) -> bytes:
+    return grants(project_id) + session_id.encode()
+
+
+def grant_of(grant_key: bytes) -> tuple[InodeId, str]:
+    """Return the project and the session id in a `jg` key."""
+    return InodeId(_STATE.unpack_from(grant_key)[1]), grant_key[_STATE.size :].decode()
+
+
+def phase(project_id: InodeId) -> bytes:
+    return _STATE.pack(CHANGING, project_id)
+
+
+def unmarked(project_id: InodeId, directory: InodeId) -> bytes:
+    return _STATE2.pack(CHANGING, project_id, directory)
+
+
+def snapshot(slot: int) -> bytes:
+    return SNAPSHOTS + _NUMBER.pack(slot)
+
+
+def snapshot_name(label: bytes, slot: int) -> bytes:
+    return snapshot_names(label) + _NUMBER.pack(slot)
+
+
+def snapshot_names(label: bytes) -> bytes:
+    return SNAPSHOT_NAMES + label + b"\0"
+
+
+def schedule(directory: InodeId) -> bytes:
+    return _STATE.pack(SCHEDULES, directory)
+
+
+def hole(shadow: InodeId, end: int) -> bytes:
+    return _ID2.pack(HOLES, shadow, end)
+
+
+def holes(shadow: InodeId) -> bytes:
+    return _ID.pack(HOLES, shadow)
+
+
+def unfreed(generation: int) -> bytes:
+    return UNFREED + _NUMBER.pack(generation)
+
+
+def purged(shadow: InodeId) -> bytes:
+    return PURGED + _NUMBER.pack(shadow)
+
+
+def owner(key: bytes) -> int:
+    """Return the first id in a key: the inode for `e` and `x`, the block for `r`, the datanode number for `h`."""
+    return int(_ID.unpack_from(key)[1])
+
+
+def garbage(block_id: BlockId) -> bytes:
+    return _STATE.pack(GARBAGE, block_id)
+
+
+def sparse(block_id: BlockId) -> bytes:
+    return _STATE.pack(SPARSE, block_id)
+
+
+def detached(ino: InodeId) -> bytes:
+    return _STATE.pack(DETACHED, ino)
+
+
+def orphan(ino: InodeId) -> bytes:
+    return _STATE.pack(ORPHANS, ino)
+
+
+def upload(ino: InodeId) -> bytes:
+    return _STATE.pack(UPLOADS, ino)
+
+
+def recopied(ino: InodeId) -> bytes:
+    return _STATE.pack(RECOPIED, ino)
+
+
+def immutable(ino: InodeId) -> bytes:
+    return _STATE.pack(IMMUTABLES, ino)
+
+
+def state_id(state_key: bytes) -> int:
+    """Return the block id or inode number in an `sg`, `sc`, `st`, `so`, `su`, `sr`, `si` or `sl` key."""
+    return int(_STATE.unpack(state_key)[1])
+
+
+def request(request_id: bytes) -> bytes:
+    return b"q" + request_id
+
+
+def request_time(time_ns: int, request_id: bytes) -> bytes:
+    return _STATE.pack(REQUEST_TIMES, time_ns) + request_id
+
+
+def request_stamp(request_time_key: bytes) -> int:
+    return int(_STATE.unpack_from(request_time_key)[1])
+
+
+def request_of(request_time_key: bytes) -> bytes:
+    return request_time_key[_STATE.size :]

@@ -1,0 +1,174 @@
+"""Operations that change a file's content by pointing it at data that is already stored."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from typing import NamedTuple
+
+from msgspec.structs import replace
+
+from dfslib.errors import ConditionFailed, DfsError, InvalidArgument, IsADirectory, NotFound
+from dfslib.model import Attr, BlockId, BlockRef, Extent, FileType, InodeId
+from dfslib.tree import content, extents, records
+from dfslib.tree.acls import limited_mode
+from dfslib.tree.attrs import AttrChange, kill_privileges, set_attrs
+from dfslib.tree.copy import copy
+from dfslib.tree.create import DEFAULT_FILE, create, make_directories
+from dfslib.tree.deferred import add_deferred
+from dfslib.tree.operations.operation import Done, Operation
+from dfslib.tree.operations.places import Inode, Place
+from dfslib.tree.transactions.engine import Txn
+
+
+class NotDeferred(Exception):
+    """The write cannot be deferred and changed nothing. Store its data on datanodes, then try again."""
+
+
+class Deferred(NamedTuple):
+    """A new block whose data is kept in the metadata store at first.
+
+    The metadata writer thread calls `may_stay` with the file's attributes after the write, to decide whether that is
+    allowed.
+    """
+
+    block: BlockId
+    data: bytes
+    may_stay: Callable[[Attr], bool] = lambda attr: True
+
+    def require(self, attr: Attr) -> None:
+        """Raise NotDeferred unless the data may stay in the metadata store for this file."""
+        if not self.may_stay(attr):
+            raise NotDeferred
+
+
+class Put(Operation, frozen=True):
+    """Create a file or replace its content. The directory path `parents` is created first if it is missing.
+
+    `umask` applies to the mode in `change` (`acls.limited_mode`). Raises NotDeferred if `deferred` is refused.
+    """
+
+    place: Place
+    size: int
+    pieces: Sequence[Extent]
+    blocks: Sequence[BlockRef]
+    replication: int | None = None
+    change: AttrChange = AttrChange()
+    parents: Sequence[bytes] = ()
+    deferred: Deferred | None = None
+    umask: int | None = None
+
+    def run(self, txn: Txn, now_ns: int) -> Done:
+        if self.parents:
+            make_directories(txn, self.parents, now_ns)
+        parent, name, attr = self.place.entry(txn)
+        created = attr is None
+        if attr is None:
+            attr = create(txn, parent, name, replace(DEFAULT_FILE, replication=self.replication), now_ns)
+        elif attr.type is not FileType.FILE:
+            raise not_a_file(attr)
+        elif self.replication is not None and attr.replication != self.replication:
+            attr = replace(attr, replication=self.replication)
+            records.put_attr(txn, attr)
+        if self.deferred is not None:
+            add_deferred(txn, self.deferred.block, self.deferred.data)
+        for block in self.blocks:
+            extents.add_block(txn, block)
+        if self.size or not created:
+            attr = content.replace_content(txn, attr.ino, self.size, self.pieces, now_ns)
+        if self.deferred is not None:
+            self.deferred.require(attr)
+        if self.change != AttrChange():
+            mode = limited_mode(txn, parent, self.change.mode, self.umask)
+            attr = set_attrs(txn, attr.ino, replace(self.change, mode=mode), now_ns)
+        return Done(attr, created)
+
+
+class Write(Operation, frozen=True):
+    """Write extents into a file. With `append`, their offsets are relative to its end.
+
+    If `size` is given, the file is first truncated or extended to it. If `version` is not 0 and the file has another,
+    this raises ConditionFailed. `mtime_ns` is the time of the write by the client's clock.
+    """
+
+    inode: Inode
+    pieces: Sequence[Extent]
+    blocks: Sequence[BlockRef] = ()
+    deferred: Deferred | None = None
+    append: bool = False
+    size: int | None = None
+    version: int = 0
+    kill_privileges: bool = False
+    mtime_ns: int | None = None
+
+    def run(self, txn: Txn, now_ns: int) -> Done:
+        ino = self.inode.number(txn)
+        if self.version and records.get_attr(txn, ino).version != self.version:
+            raise ConditionFailed
+        if self.size is not None:
+            content.truncate(txn, ino, self.size, now_ns)
+        if self.deferred is not None:
+            add_deferred(txn, self.deferred.block, self.deferred.data)
+        for ref in self.blocks:
+            extents.add_block(txn, ref)
+        if self.kill_privileges:
+            kill_privileges(txn, ino)
+        if self.append:
+            attr = content.append_content(txn, ino, self.pieces, now_ns)
+        else:
+            attr = content.write_content(txn, ino, 0, self.pieces, now_ns)
+        if self.deferred is not None:
+            self.deferred.require(attr)
+        if self.mtime_ns is not None:
+            attr = replace(attr, mtime_ns=self.mtime_ns, ctime_ns=self.mtime_ns)
+            records.put_attr(txn, attr)
+        return Done(attr)
+
+
+class Punch(Operation, frozen=True):
+    """Turn bytes [start, end) of a file into a hole."""
+
+    inode: Inode
+    start: int
+    end: int
+
+    def run(self, txn: Txn, now_ns: int) -> Done:
+        return Done(content.punch(txn, self.inode.number(txn), self.start, self.end, now_ns))
+
+
+class CopyRange(Operation, frozen=True):
+    """Copy a range of a file to `offset` in `target`.
+
+    If the source ends before the range does, raise ConditionFailed with `whole`, and otherwise copy what there is.
+    """
+
+    source: content.Range
+    target: InodeId
+    offset: int
+    whole: bool = False
+
+    def run(self, txn: Txn, now_ns: int) -> Done:
+        if self.whole and records.get_attr(txn, self.source.ino).size < self.source.end:
+            raise ConditionFailed
+        return Done(content.copy_range(txn, self.source, self.target, self.offset, now_ns))
+
+
+class Copy(Operation, frozen=True):
+    """Copy a file, creating or overwriting the target. The directory path `parents` is created first if missing."""
+
+    source: Place
+    target: Place
+    parents: Sequence[bytes] = ()
+
+    def run(self, txn: Txn, now_ns: int) -> Done:
+        source = self.source.entry(txn)
+        if source.attr is None:
+            raise NotFound
+        with self.target.naming():
+            make_directories(txn, self.parents, now_ns)
+            target = self.target.entry(txn)
+            return Done(copy(txn, source, target, now_ns), created=target.attr is None)
+
+
+def not_a_file(attr: Attr, path: str = "") -> DfsError:
+    """Return the error for using a directory or special file as a regular file."""
+    return IsADirectory(path=path) if attr.is_dir else InvalidArgument("not a regular file", path)

@@ -1,0 +1,132 @@
+"""Operations on directory entries: mkdir(2), symlink(2), mknod(2), link(2), rename(2), unlink(2)."""
+
+from __future__ import annotations
+
+import enum
+
+from dfslib.errors import Exists, NotADirectory
+from dfslib.tree.create import NewInode, create, create_unnamed, make_directories
+from dfslib.tree.link import link
+from dfslib.tree.lookup import Location
+from dfslib.tree.operations.operation import Done, Operation
+from dfslib.tree.operations.places import Inode, Named, Place, followed, name_itself
+from dfslib.tree.operations.targets import RequestPath
+from dfslib.tree.rename import Name, exchange, rename
+from dfslib.tree.transactions.engine import Txn
+from dfslib.tree.unlink import detach, rmdir, unlink
+
+
+class Create(Operation, frozen=True):
+    """Create an inode. If the name exists, raise Exists with `exclusive`, and otherwise return that inode unchanged."""
+
+    place: Place
+    new: NewInode
+    exclusive: bool = True
+
+    def run(self, txn: Txn, now_ns: int) -> Done:
+        parent, name, attr = self.place.entry(txn)
+        if attr is None:
+            return Done(create(txn, parent, name, self.new, now_ns), created=True)
+        if self.exclusive:
+            raise Exists
+        return Done(attr)
+
+
+class CreateUnnamed(Operation, frozen=True):
+    """Create a regular file without a name, for O_TMPFILE. `place` is its directory, with an empty name."""
+
+    place: Named
+    new: NewInode
+
+    def run(self, txn: Txn, now_ns: int) -> Done:
+        return Done(create_unnamed(txn, self.place.entry(txn).parent, self.new, now_ns), created=True)
+
+
+class MakeDirectories(Operation, frozen=True):
+    """Create a directory and its missing ancestors (mkdir -p). Raises Exists if the path is not a directory."""
+
+    target: RequestPath
+    new: NewInode
+
+    def run(self, txn: Txn, now_ns: int) -> Done:
+        make_directories(txn, self.target.path.names[:-1], now_ns)
+        parent, name, attr = name_itself(txn, self.target)
+        if attr is None:
+            return Done(create(txn, parent, name, self.new, now_ns), created=True)
+        found = followed(txn, self.target).attr
+        if found is None or not found.is_dir:
+            raise Exists
+        return Done(found)
+
+
+class RemovalKind(enum.Enum):
+    """The kinds of entry that `Remove` may remove."""
+
+    FILE = enum.auto()
+    EMPTY_DIRECTORY = enum.auto()
+    EITHER = enum.auto()
+    TREE = enum.auto()
+    """Any entry, recursively."""
+
+
+class Remove(Operation, frozen=True):
+    """Remove an entry. Raises NotFound, IsADirectory, NotADirectory, NotEmpty, InvalidArgument for the root."""
+
+    place: Place
+    what: RemovalKind
+
+    def run(self, txn: Txn, now_ns: int) -> Done:
+        if self.what is RemovalKind.FILE and isinstance(self.place, Named):  # no path to resolve
+            unlink(txn, self.place.parent, self.place.name, now_ns)
+            return Done(None)
+        parent, name, attr = self.place.entry(txn)
+        if self.what is RemovalKind.TREE:
+            detach(txn, parent, name, now_ns)
+        elif self.what is RemovalKind.EMPTY_DIRECTORY or (
+            self.what is RemovalKind.EITHER and attr is not None and attr.is_dir
+        ):
+            rmdir(txn, parent, name, now_ns)
+        else:
+            unlink(txn, parent, name, now_ns)
+        return Done(None)
+
+
+class Rename(Operation, frozen=True):
+    """Rename an entry, or swap two with `exchange`. tree/rename.py lists the errors."""
+
+    source: Place
+    target: Place
+    noreplace: bool = False
+    exchange: bool = False
+    whiteout: tuple[int, int] | None = None
+
+    def run(self, txn: Txn, now_ns: int) -> Done:
+        if isinstance(self.source, Named) and isinstance(self.target, Named):  # no path to resolve
+            return self._rename(txn, self.source, self.target, now_ns)
+        source = self.source.entry(txn)
+        with self.target.naming():
+            target = self.target.entry(txn)
+            if self.target.must_be_dir and not (source.attr and source.attr.is_dir):
+                raise NotADirectory
+        with (self.target if source.name else self.source).naming():
+            return self._rename(txn, source, target, now_ns)
+
+    def _rename(self, txn: Txn, source: Named | Location, target: Named | Location, now_ns: int) -> Done:
+        names = Name(source.parent, source.name), Name(target.parent, target.name)
+        if self.exchange:
+            exchange(txn, *names, now_ns)
+            return Done(None)
+        return Done(rename(txn, *names, now_ns, noreplace=self.noreplace, whiteout=self.whiteout))
+
+
+class Link(Operation, frozen=True):
+    """Create a hard link to `inode` at `place`."""
+
+    inode: Inode
+    place: Place
+
+    def run(self, txn: Txn, now_ns: int) -> Done:
+        ino = self.inode.number(txn)
+        with self.place.naming():
+            parent, name, _ = self.place.entry(txn)
+            return Done(link(txn, ino, parent, name, now_ns), created=True)

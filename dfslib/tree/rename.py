@@ -1,0 +1,129 @@
+"""rename(2), including RENAME_NOREPLACE, RENAME_EXCHANGE and RENAME_WHITEOUT."""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+from msgspec.structs import replace
+
+from dfslib.errors import Exists, InvalidArgument, IsADirectory, NotADirectory, NotEmpty, NotFound
+from dfslib.model import Attr, FileType, InodeId
+from dfslib.tree import keys, projects, records, shared_names
+from dfslib.tree.attrs import touch_parent
+from dfslib.tree.create import NewInode, create
+from dfslib.tree.immutable import require_mutable
+from dfslib.tree.lookup import is_in_tree, is_within
+from dfslib.tree.transactions.engine import Txn
+from dfslib.tree.unlink import rmdir, unlink
+
+
+class Name(NamedTuple):
+    """A name in a directory."""
+
+    parent: InodeId
+    name: bytes
+
+
+def rename(
+    txn: Txn, source: Name, target: Name, now_ns: int, *, noreplace: bool = False,
+    whiteout: tuple[int, int] | None = None,
+) -> Attr:  # fmt: skip
+    """Rename `source` to `target`, atomically replacing an existing target, and return the moved inode.
+
+    `whiteout` is the uid and gid of a whiteout to leave at `source`: the character device 0:0, with which overlayfs
+    hides a name of a lower layer.
+
+    Raises NotFound; InvalidArgument for the root or a directory moved into itself; Exists with `noreplace`;
+    CrossesProjects; and IsADirectory, NotADirectory or NotEmpty if the target cannot be replaced.
+    """
+    moved = _at(txn, source)
+    if moved is None:
+        raise NotFound
+    records.get_directory(txn, target.parent)
+    _require_attached_target(txn, source, target)
+    projects.require_same_project(txn, source.parent, target.parent)
+    replaced = _at(txn, target)
+    if replaced is not None and noreplace:
+        raise Exists
+    if moved.is_dir and is_within(txn, target.parent, moved.ino):
+        raise InvalidArgument("a directory cannot be moved below itself")
+    if replaced is not None:
+        if replaced.ino == moved.ino:
+            return moved
+        _remove_target(txn, target, moved, replaced, now_ns)
+    moved = _move(txn, moved, source, target, now_ns)
+    records.delete_dentry(txn, *source)
+    moved = projects.after_move(txn, moved, target.parent)
+    if whiteout is not None:
+        txn.end_step()  # a separate event
+        create(txn, *source, NewInode(type=FileType.CHARACTER, mode=0, uid=whiteout[0], gid=whiteout[1]), now_ns)
+    return moved
+
+
+def exchange(txn: Txn, one: Name, other: Name, now_ns: int) -> None:
+    """Swap two entries atomically (RENAME_EXCHANGE). Raises NotFound, InvalidArgument."""
+    first, second = _at(txn, one), _at(txn, other)
+    if first is None or second is None:
+        raise NotFound
+    _require_attached_target(txn, one, other)
+    _require_attached_target(txn, other, one)
+    projects.require_same_project(txn, one.parent, other.parent)
+    for attr, place in ((first, other), (second, one)):
+        if attr.is_dir and is_within(txn, place.parent, attr.ino):
+            raise InvalidArgument("a directory cannot be moved below itself")
+    if first.ino != second.ino:
+        first, second = _move(txn, first, one, other, now_ns), _move(txn, second, other, one, now_ns)
+        projects.after_move(txn, first, other.parent)
+        projects.after_move(txn, second, one.parent)
+
+
+def _require_attached_target(txn: Txn, source: Name, target: Name) -> None:
+    """Raise NotFound if the move leads from the tree into a detached tree, where the reaper would delete it.
+
+    This can happen because a program may still be working in a directory that was removed recursively.
+    """
+    if source.parent == target.parent or next(records.scan_state(txn, keys.DETACHED), None) is None:
+        return
+    if not is_in_tree(txn, target.parent) and is_in_tree(txn, source.parent):
+        raise NotFound("the target directory was removed")
+
+
+def _at(txn: Txn, place: Name) -> Attr | None:
+    if not place.name:
+        raise InvalidArgument("the root and '..' cannot be renamed")
+    dentry = records.get_dentry(txn, place.parent, place.name)
+    return records.named_attr(txn, dentry.ino) if dentry else None
+
+
+def _remove_target(txn: Txn, target: Name, moved: Attr, replaced: Attr, now_ns: int) -> None:
+    if moved.is_dir:
+        if not replaced.is_dir:
+            raise NotADirectory
+        if not records.is_empty(txn, replaced.ino):
+            raise NotEmpty
+        rmdir(txn, target.parent, target.name, now_ns)
+    elif replaced.is_dir:
+        raise IsADirectory
+    else:
+        unlink(txn, target.parent, target.name, now_ns)
+
+
+def _move(txn: Txn, attr: Attr, source: Name, target: Name, now_ns: int) -> Attr:
+    """Create the entry `target` for `attr` and update both directories. The caller removes the entry `source`.
+
+    Raises NotPermitted for an immutable file.
+    """
+    require_mutable(attr)
+    records.put_dentry(txn, target.parent, target.name, attr.ino, attr.type)
+    shared_names.after_move_away(txn, *source, attr.ino, now_ns)
+    shared_names.after_naming(txn, *target, attr, now_ns)
+    if source.parent == target.parent:
+        touch_parent(txn, source.parent, now_ns)
+        attr = replace(attr, ctime_ns=now_ns)
+    else:
+        links = int(attr.is_dir)
+        touch_parent(txn, source.parent, now_ns, subdirectories=-links)
+        touch_parent(txn, target.parent, now_ns, subdirectories=links)
+        attr = replace(attr, parent=target.parent if links else attr.parent, ctime_ns=now_ns)
+    records.put_attr(txn, attr)
+    return attr

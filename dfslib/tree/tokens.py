@@ -1,0 +1,75 @@
+"""Stored client tokens. The store holds only a digest of a bearer token, but the secret of an S3 key."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Final
+
+import msgspec
+
+from dfslib.model import Rights, User
+from dfslib.tree import keys
+from dfslib.tree.transactions.engine import ReadTxn, Txn, prefix_end
+
+_REQUIRED: Final = keys.TOKENS
+"""The key that marks tokens as required. It outlives the last token, so that the cluster does not become open."""
+_HAD_ADMIN: Final = b"admin"
+"""The value of that key once an admin token has been created."""
+
+
+class TokenRecord(msgspec.Struct, frozen=True, array_like=True):
+    """A client token.
+
+    `path` holds the components of the directory it is scoped to. `user` is the identity it acts as, or None for root.
+    Times are seconds since the epoch; if `expires_s` is None, it never expires.
+
+    An S3 key has an `s3_secret`, to verify signatures with. Its digest is empty, so no bearer token matches it.
+    """
+
+    id: str
+    digest: bytes
+    rights: Rights
+    path: tuple[bytes, ...]
+    created_s: int
+    expires_s: int | None = None
+    name: str = ""
+    user: User | None = None
+    s3_secret: str = ""
+
+    def __repr__(self) -> str:
+        return f"<token {self.id}>"  # keeps the secret out of logs and tracebacks
+
+
+_encode: Final = msgspec.msgpack.Encoder().encode
+_decode: Final = msgspec.msgpack.Decoder(TokenRecord).decode
+
+
+def are_required(txn: ReadTxn) -> bool:
+    """Return whether clients need a token, which is so once any token but an S3 key has been created."""
+    return txn.get(_REQUIRED) is not None
+
+
+def had_admin(txn: ReadTxn) -> bool:
+    """Return whether an admin token was ever created."""
+    return txn.get(_REQUIRED) == _HAD_ADMIN
+
+
+def find_token(txn: ReadTxn, token_id: str) -> TokenRecord | None:
+    data = txn.get(keys.token(token_id))
+    return None if data is None else _decode(data)
+
+
+def scan_tokens(txn: ReadTxn) -> Iterator[TokenRecord]:
+    for key, data in txn.scan(keys.TOKENS, prefix_end(keys.TOKENS)):
+        if key != _REQUIRED:
+            yield _decode(data)
+
+
+def put_token(txn: Txn, token: TokenRecord) -> None:
+    if not token.s3_secret:
+        txn.put(_REQUIRED, _HAD_ADMIN if token.rights is Rights.ADMIN or had_admin(txn) else b"")
+    txn.put(keys.token(token.id), _encode(token))
+
+
+def delete_token(txn: Txn, token_id: str) -> None:
+    txn.delete(keys.token(token_id))

@@ -1,0 +1,1 @@
+"""The transactions that the rules run on: their interface, their write buffer, and the hash chain of commits."""

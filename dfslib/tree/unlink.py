@@ -1,0 +1,169 @@
+"""Removal of files, directories and whole trees: unlink(2), rmdir(2) and recursive delete.
+
+A tree is first detached, in one small transaction whatever its size, and then reaped in batches. So a recursive delete
+is atomic and blocks nobody. A file that loses its last name becomes an orphan: programs that have it open keep using
+it, and it is freed after the last close.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Container
+from itertools import islice
+from typing import Final
+
+from msgspec.structs import replace
+
+from dfslib.errors import InvalidArgument, IsADirectory, NotADirectory, NotEmpty, NotFound
+from dfslib.model import Attr, FileType, InodeId
+from dfslib.tree import keys, projects, records, shared_names
+from dfslib.tree.attrs import touch_parent
+from dfslib.tree.content import release_content
+from dfslib.tree.immutable import require_mutable, require_none_below
+from dfslib.tree.transactions.engine import ReadTxn, Txn, prefix_end
+
+_WRITES_MAX: Final = 20_000
+"""A transaction that has written this many keys frees no further file. A thousand one-block files need fewer."""
+_EXTENTS_MAX: Final = 1000
+"""Extents of one file freed per transaction: about 30 ms of the writer thread if each has its own block."""
+
+
+def unlink(txn: Txn, parent: InodeId, name: bytes, now_ns: int) -> None:
+    """Remove a directory entry that is not a directory. Raises NotFound, IsADirectory, NotPermitted."""
+    attr = _named(txn, parent, name)
+    if attr.is_dir:
+        raise IsADirectory
+    require_mutable(attr)
+    records.delete_dentry(txn, parent, name)
+    shared_names.after_unlink(txn, parent, name, attr.ino, now_ns)
+    touch_parent(txn, parent, now_ns)
+    drop_link(txn, attr, now_ns)
+
+
+def rmdir(txn: Txn, parent: InodeId, name: bytes, now_ns: int) -> None:
+    """Remove an empty directory. Raises NotFound, NotADirectory, NotEmpty, InvalidArgument for the root."""
+    attr = _named(txn, parent, name)
+    if not attr.is_dir:
+        raise NotADirectory
+    if not records.is_empty(txn, attr.ino):
+        raise NotEmpty
+    records.delete_dentry(txn, parent, name)
+    touch_parent(txn, parent, now_ns, subdirectories=-1)
+    _delete_directory(txn, attr)
+
+
+def detach(txn: Txn, parent: InodeId, name: bytes, now_ns: int) -> None:
+    """Remove an entry recursively, leaving a non-empty directory for `reap` to free.
+
+    Raises NotFound, NotPermitted, and InvalidArgument for the root.
+    """
+    attr = _named(txn, parent, name)
+    if not attr.is_dir:
+        unlink(txn, parent, name, now_ns)
+    elif records.is_empty(txn, attr.ino):
+        rmdir(txn, parent, name, now_ns)
+    else:
+        require_none_below(txn, attr.ino)
+        projects.before_detach(txn, attr.ino, parent)
+        records.delete_dentry(txn, parent, name)
+        touch_parent(txn, parent, now_ns, subdirectories=-1)
+        records.put_state(txn, keys.detached(attr.ino))
+
+
+def reap(txn: Txn, limit: int, now_ns: int) -> int:
+    """Free up to `limit` entries of detached trees, and return how many were freed (0 if none are left)."""
+    done = 0
+    for number, _ in records.scan_state(txn, keys.DETACHED):
+        if done >= limit:
+            break
+        directory = records.get_attr(txn, InodeId(number))
+        moved = 0
+        for name, dentry in islice(records.scan_dentries(txn, directory.ino), limit - done):
+            records.delete_dentry(txn, directory.ino, name)
+            if dentry.type is FileType.DIRECTORY:
+                projects.before_detach(txn, dentry.ino, directory.ino)
+                records.put_state(txn, keys.detached(dentry.ino))
+                moved += 1
+            else:
+                drop_link(txn, records.named_attr(txn, dentry.ino), now_ns)
+            done += 1
+        if done < limit:
+            _delete_directory(txn, directory)
+            txn.delete(keys.detached(directory.ino))
+            done += 1
+        elif moved:
+            records.put_attr(txn, replace(directory, nlink=directory.nlink - moved))
+    return done
+
+
+def drop_link(txn: Txn, attr: Attr, now_ns: int) -> None:
+    """Decrement the link count of a non-directory. At zero, a regular file becomes an orphan; others are deleted."""
+    if attr.nlink > 1 or attr.type is FileType.FILE:
+        attr = replace(attr, nlink=attr.nlink - 1, ctime_ns=now_ns)
+        records.put_attr(txn, attr)
+        if attr.nlink:
+            projects.after_unlink(txn, attr)
+        else:
+            records.put_state(txn, keys.orphan(attr.ino))
+        return
+    _delete_file(txn, attr.ino)
+
+
+def closed_orphans(txn: ReadTxn, limit: int, is_open: Container[InodeId]) -> list[InodeId]:
+    """Return up to `limit` orphans that are neither open nor unfinished uploads."""
+    orphans = (InodeId(number) for number, _ in records.scan_state(txn, keys.ORPHANS))
+    return list(islice((ino for ino in orphans if ino not in is_open and txn.get(keys.upload(ino)) is None), limit))
+
+
+def free_orphans(txn: Txn, limit: int, is_open: Container[InodeId], among: Container[InodeId] | None = None) -> int:
+    """Free up to `limit` closed orphans, or fewer if they have many blocks, and return how many.
+
+    The count includes a file so large that part of it is left for the next call. If `among` is given, only those files
+    are freed.
+    """
+    done = 0
+    for ino in closed_orphans(txn, limit, is_open):
+        if len(txn.writes) > _WRITES_MAX:
+            break
+        if among is None or ino in among:
+            done += 1
+            if not free_orphan(txn, ino):
+                break
+    return done
+
+
+def free_orphan(txn: Txn, ino: InodeId) -> bool:
+    """Free a file that has no name. False if it is so large that a part is left for another transaction."""
+    if not release_content(txn, ino, _EXTENTS_MAX):
+        return False
+    _delete_file(txn, ino)
+    txn.delete(keys.orphan(ino))
+    return True
+
+
+def _delete_file(txn: Txn, ino: InodeId) -> None:
+    _delete_inode(txn, ino)
+    records.add_totals(txn, files=-1)
+
+
+def _delete_directory(txn: Txn, attr: Attr) -> None:
+    if txn.get(keys.export(attr.ino)) is not None:
+        txn.delete(keys.export(attr.ino))  # the files stay where they are
+    if attr.project == attr.ino:
+        projects.delete_project(txn, attr.ino)
+    _delete_inode(txn, attr.ino)
+    records.add_totals(txn, directories=-1)
+
+
+def _delete_inode(txn: Txn, ino: InodeId) -> None:
+    for key, _ in txn.scan(keys.xattrs(ino), prefix_end(keys.xattrs(ino))):
+        txn.delete(key)
+    records.delete_attr(txn, ino)
+
+
+def _named(txn: Txn, parent: InodeId, name: bytes) -> Attr:
+    if not name:
+        raise InvalidArgument("cannot remove the root or a path that ends in '..'")
+    dentry = records.get_dentry(txn, parent, name)
+    if dentry is None:
+        raise NotFound
+    return records.named_attr(txn, dentry.ino)
