@@ -5,8 +5,8 @@ from __future__ import annotations
 from pathlib import Path
 from random import SystemRandom
 
-from dfslib.datanode.store.key_ring import KeyRing
-from dfslib.datanode.store.volume import Volume
+from dfslib.peer.enrolment.key_ring import KeyRing
+from dfslib.peer.enrolment.volume import Volume
 from dfslib.runtime.system import DISK
 from dfslib.security import access_tokens
 from dfslib.security.key_file import Key

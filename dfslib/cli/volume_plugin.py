@@ -17,12 +17,12 @@ from dfslib.cli.invocation import Invocation, describe
 from dfslib.cli.paths import remote_path
 from dfslib.client.namenode import HttpNameNode
 from dfslib.errors import DfsError, InvalidArgument, Unavailable
-from dfslib.mount.volumes.catalog import WAIT_S
-from dfslib.mount.volumes.definitions import Definition
-from dfslib.mount.volumes.serving import PluginSettings, run_plugin
 from dfslib.runtime.checkout import command_of
 from dfslib.runtime.logs import configure_logging
 from dfslib.runtime.shown_token import token_of_file
+from dfslib.volumes.catalog import WAIT_S
+from dfslib.volumes.definitions import Definition
+from dfslib.volumes.serving import PluginSettings, run_plugin
 
 
 class _DefinitionsFile:

@@ -17,9 +17,9 @@ from typing import Final
 
 import msgspec
 
-from dfslib.datanode.namenode_client import NamenodeClient
 from dfslib.errors import InputOutput
 from dfslib.model import BLOCK_SIZE, SHORT_EXTENT_BYTES, TAIL_BYTES, Attr, BlockId, FileType, InodeId, format_etag
+from dfslib.peer.enrolment.namenode_client import NamenodeClient
 from dfslib.wire.inline_layouts import decode_inline
 from dfslib.wire.messages import LayoutBody
 

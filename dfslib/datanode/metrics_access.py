@@ -9,8 +9,8 @@ from __future__ import annotations
 import hmac
 from hashlib import sha256
 
-from dfslib.datanode.namenode_client import NamenodeClient
 from dfslib.errors import AccessDenied, NoToken, Unavailable
+from dfslib.peer.enrolment.namenode_client import NamenodeClient
 
 
 class MetricsAccess:

@@ -23,7 +23,6 @@ from dfslib.datanode.location import locate
 from dfslib.datanode.losses import Losses
 from dfslib.datanode.metrics import Metrics
 from dfslib.datanode.metrics_access import MetricsAccess
-from dfslib.datanode.namenode_client import NamenodeClient
 from dfslib.datanode.recheck import RECHECK_EVERY_S, QuarantineRecheck
 from dfslib.datanode.registration import Registration
 from dfslib.datanode.replication import Replication
@@ -31,15 +30,16 @@ from dfslib.datanode.scrub import CURSOR_FILE, Scrubber, ScrubTarget
 from dfslib.datanode.services import Services
 from dfslib.datanode.shard_reads import ShardReader
 from dfslib.datanode.store.block_store import BlockStore, Finding
-from dfslib.datanode.store.key_ring import KeyRing
 from dfslib.datanode.store.metadata_files import MetadataFiles
-from dfslib.datanode.store.mount_points import MountPoints
 from dfslib.datanode.store.standby_log import StandbyLog
-from dfslib.datanode.store.volume import Volume
 from dfslib.datanode.store.volume_sync import NOTE_EVERY_S, VolumeSync
-from dfslib.datanode.trust import Trust
 from dfslib.datanode.web.short_requests import ShortRequests
 from dfslib.model import BlockId
+from dfslib.peer.enrolment.key_ring import KeyRing
+from dfslib.peer.enrolment.mount_points import MountPoints
+from dfslib.peer.enrolment.namenode_client import NamenodeClient
+from dfslib.peer.enrolment.trust import Trust
+from dfslib.peer.enrolment.volume import Volume
 from dfslib.runtime.hangup import Rereads
 from dfslib.runtime.local_sockets import folder_of_datanode
 from dfslib.runtime.logs import event
@@ -91,7 +91,7 @@ class Settings:
     token: str | Path | None = field(default=None, repr=False)
     domain: str | None = None
     state_folder: Path | None = None
-    """Directory for state that must outlive the volume (store/mount_points.py)."""
+    """Directory for state that must outlive the volume (peer/enrolment/mount_points.py)."""
 
     @classmethod
     def from_env(cls, env: Mapping[str, str]) -> Settings:

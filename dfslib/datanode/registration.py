@@ -21,14 +21,14 @@ from typing import Final, TypeVar
 from dfslib.datanode.downloads import Downloads
 from dfslib.datanode.location import Location
 from dfslib.datanode.losses import Losses
-from dfslib.datanode.namenode_client import NamenodeClient
 from dfslib.datanode.replication import NO_OUTCOMES, Outcomes, Replication
-from dfslib.datanode.store import incarnation
 from dfslib.datanode.store.block_store import BlockStore
 from dfslib.datanode.store.listing import Listing
-from dfslib.datanode.store.volume import Volume
 from dfslib.errors import DfsError, Fenced, ForeignVolume, NotOpen, UnknownNode, VersionMismatch
 from dfslib.model import BlockId
+from dfslib.peer.enrolment import incarnation
+from dfslib.peer.enrolment.namenode_client import NamenodeClient
+from dfslib.peer.enrolment.volume import Volume
 from dfslib.runtime.logs import event
 from dfslib.runtime.own_address import Addresses
 from dfslib.runtime.tasks import HeldRequest

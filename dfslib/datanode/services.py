@@ -17,14 +17,14 @@ from dfslib.datanode.layouts import Layouts
 from dfslib.datanode.losses import Losses
 from dfslib.datanode.metrics import Metrics
 from dfslib.datanode.metrics_access import MetricsAccess
-from dfslib.datanode.namenode_client import NamenodeClient
 from dfslib.datanode.shard_reads import ShardReader
 from dfslib.datanode.store.block_store import BlockStore
 from dfslib.datanode.store.metadata_files import MetadataFiles
 from dfslib.datanode.store.standby_log import StandbyLog
 from dfslib.datanode.store.volume_sync import VolumeSync
-from dfslib.datanode.trust import Trust
 from dfslib.model import NodeId
+from dfslib.peer.enrolment.namenode_client import NamenodeClient
+from dfslib.peer.enrolment.trust import Trust
 from dfslib.runtime.worker_thread import WorkerThread
 from dfslib.transfer.block_client import BlockClient
 

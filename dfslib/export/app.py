@@ -11,7 +11,6 @@ from typing import Final
 
 from aiohttp import web
 
-from dfslib.datanode.web.whole_files import in_thread
 from dfslib.errors import AccessDenied, InvalidArgument, Unavailable
 from dfslib.export.archive import answer_archive
 from dfslib.export.connections import close_sockets_on_shutdown, serve_websocket
@@ -29,6 +28,7 @@ from dfslib.transfer.cors import Origins
 from dfslib.transfer.http_errors import error_middleware, error_response
 from dfslib.transfer.refusals import audit_refusals
 from dfslib.transfer.routing import add_routes
+from dfslib.transfer.whole_files import in_thread
 from dfslib.wire import exports as wire
 from dfslib.wire import messages, routes
 from dfslib.wire.content_types import sent_headers

@@ -15,10 +15,6 @@ from typing import ClassVar, Final, NamedTuple
 from aiohttp import web
 
 from dfslib.config import ConfigError, load_for
-from dfslib.datanode.namenode_client import NamenodeClient
-from dfslib.datanode.store.key_ring import KeyRing
-from dfslib.datanode.store.volume import Volume
-from dfslib.datanode.trust import Trust
 from dfslib.export.app import make_app
 from dfslib.export.changes import Changes
 from dfslib.export.deduplication import Deduplicator
@@ -31,6 +27,10 @@ from dfslib.export.services import Export, Services, Uploads
 from dfslib.export.tunnels import Tunnels
 from dfslib.export.watches import Watches
 from dfslib.model import ServerKind
+from dfslib.peer.enrolment.key_ring import KeyRing
+from dfslib.peer.enrolment.namenode_client import NamenodeClient
+from dfslib.peer.enrolment.trust import Trust
+from dfslib.peer.enrolment.volume import Volume
 from dfslib.runtime.hangup import Rereads
 from dfslib.runtime.own_address import Addresses
 from dfslib.runtime.ports import Ports

@@ -6,12 +6,12 @@ from collections.abc import Callable
 from functools import partial
 from typing import NamedTuple
 
-from dfslib.datanode.web.whole_files import in_thread
 from dfslib.errors import NotSupported
 from dfslib.export.folder import Folder, ignores_case
 from dfslib.export.locks import Locks
 from dfslib.export.services import Export, Services
 from dfslib.model import InodeId, User
+from dfslib.transfer.whole_files import in_thread
 from dfslib.wire import exports as wire
 
 _Work = (

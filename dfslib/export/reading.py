@@ -9,13 +9,13 @@ from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from typing import Final, NamedTuple
 
-from dfslib.datanode.web.whole_files import in_thread
 from dfslib.errors import InvalidArgument
 from dfslib.export.folder import Folder, OpenFile
 from dfslib.export.prefetch import Prefetcher
 from dfslib.export.quick_reads import QuickReads
 from dfslib.model import User
 from dfslib.runtime.disk import Disk
+from dfslib.transfer.whole_files import in_thread
 from dfslib.wire import exports as wire
 
 _KEPT_S: Final = 1.0

@@ -13,8 +13,6 @@ from collections.abc import Callable, Sequence
 from random import Random
 from typing import Final
 
-from dfslib.datanode.namenode_client import NamenodeClient
-from dfslib.datanode.store.volume import Volume
 from dfslib.errors import (
     DfsError,
     Exists,
@@ -26,6 +24,8 @@ from dfslib.errors import (
 )
 from dfslib.export.services import Export
 from dfslib.model import InodeId
+from dfslib.peer.enrolment.namenode_client import NamenodeClient
+from dfslib.peer.enrolment.volume import Volume
 from dfslib.runtime.logs import event
 from dfslib.runtime.own_address import Addresses
 from dfslib.runtime.tasks import HeldRequest

@@ -14,12 +14,12 @@ from typing import Final
 
 from aiohttp import web
 
-from dfslib.datanode.web.whole_files import STALL_S, in_thread
 from dfslib.errors import DfsError
 from dfslib.export.folder import OpenFile
 from dfslib.model import format_etag
 from dfslib.runtime.disk import Disk
 from dfslib.transfer.content_answer import Planned, plan
+from dfslib.transfer.whole_files import STALL_S, in_thread
 from dfslib.wire.conditions import Selected
 from dfslib.wire.ranges import ByteRange
 

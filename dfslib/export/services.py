@@ -9,7 +9,6 @@ from typing import Final, NamedTuple
 
 from aiohttp import web
 
-from dfslib.datanode.trust import Trust
 from dfslib.errors import ExporterAway, NotFound, ReadOnly
 from dfslib.export.changes import Changes
 from dfslib.export.deduplication import Deduplicator
@@ -19,6 +18,7 @@ from dfslib.export.readers import Readers
 from dfslib.export.reading import FileReader
 from dfslib.export.watches import Watches
 from dfslib.model import User
+from dfslib.peer.enrolment.trust import Trust
 from dfslib.runtime.disk import Disk
 from dfslib.runtime.executor import Executor
 

@@ -15,7 +15,6 @@ from typing import Final, NamedTuple
 from aiohttp import web
 from crc32c import crc32c
 
-from dfslib.datanode.web.whole_files import in_thread
 from dfslib.errors import IncompleteBody, InvalidArgument, IsADirectory
 from dfslib.export.changes import Changes, require_size
 from dfslib.export.folder import Folder, disk_errors
@@ -24,6 +23,7 @@ from dfslib.model import Attr, FileType, User, format_etag
 from dfslib.runtime.beneath import open_beneath
 from dfslib.security.modes import WRITE, require
 from dfslib.transfer.body import pieces
+from dfslib.transfer.whole_files import in_thread
 from dfslib.wire import exports as wire
 from dfslib.wire.conditions import NO_CONDITIONS, Conditions, Selected, parse_conditions
 

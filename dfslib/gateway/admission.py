@@ -8,9 +8,9 @@ from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from typing import Final
 
-from dfslib.datanode.namenode_client import NamenodeClient
-from dfslib.datanode.store.volume import Volume
 from dfslib.errors import DfsError, ForeignVolume
+from dfslib.peer.enrolment.namenode_client import NamenodeClient
+from dfslib.peer.enrolment.volume import Volume
 from dfslib.runtime.logs import event
 from dfslib.version import PROTOCOL_VERSION, VERSION
 from dfslib.wire.gateways import GatewayRequest

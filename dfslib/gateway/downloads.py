@@ -10,10 +10,10 @@ from typing import Final, NamedTuple, TypeVar
 from dfslib.errors import InputOutput, NotFound, SourceChanged
 from dfslib.gateway.namenode import Namenode
 from dfslib.model import BlockId, format_block
-from dfslib.vfs.data.block_cache import Fetching
-from dfslib.vfs.data.block_fetches import BlockFetches
-from dfslib.vfs.data.datanodes import Datanodes
-from dfslib.vfs.data.local import LocalReader
+from dfslib.peer.blocks.block_cache import Fetching
+from dfslib.peer.blocks.block_fetches import BlockFetches
+from dfslib.peer.blocks.datanodes import Datanodes
+from dfslib.peer.blocks.local import LocalReader
 from dfslib.wire.objects import Caller, Find, Found, Name
 
 _PIECE_BYTES: Final = 2 << 20

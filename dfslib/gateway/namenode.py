@@ -9,12 +9,12 @@ from msgspec.structs import replace
 
 from dfslib.errors import TokenRefused, Unavailable, UnknownKey
 from dfslib.gateway.admission import Admission
-from dfslib.mount.shortcircuit.reads import LocalBlocks
+from dfslib.peer.blocks.datanodes import Datanodes
+from dfslib.peer.session.client import Call as SessionCall
+from dfslib.peer.session.client import SessionClient
+from dfslib.peer.shortcircuit.reads import LocalBlocks
 from dfslib.runtime.ports import Ports
 from dfslib.runtime.tls import ClientTls
-from dfslib.vfs.data.datanodes import Datanodes
-from dfslib.vfs.session.client import Call as SessionCall
-from dfslib.vfs.session.client import SessionClient
 from dfslib.wire.objects import Call, Caller
 from dfslib.wire.open_modes import Probe
 from dfslib.wire.session import RENEW, ForClient, Node, Recall

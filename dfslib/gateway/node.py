@@ -14,17 +14,19 @@ from typing import Any, ClassVar, Final, NamedTuple, Self
 from aiohttp import web
 
 from dfslib.config import load_for
-from dfslib.datanode.namenode_client import NamenodeClient
-from dfslib.datanode.store.key_ring import KeyRing
-from dfslib.datanode.store.volume import Volume
-from dfslib.datanode.trust import Trust
 from dfslib.gateway.admission import Admission
 from dfslib.gateway.downloads import Downloads
 from dfslib.gateway.lookups import Lookups
 from dfslib.gateway.namenode import TIMEOUT_S, Listener, Namenode
 from dfslib.gateway.uploads import Uploads
 from dfslib.model import ServerKind
-from dfslib.mount.shortcircuit.reads import LocalBlocks
+from dfslib.peer.blocks.datanodes import Datanodes
+from dfslib.peer.blocks.parts import Parts
+from dfslib.peer.enrolment.key_ring import KeyRing
+from dfslib.peer.enrolment.namenode_client import NamenodeClient
+from dfslib.peer.enrolment.trust import Trust
+from dfslib.peer.enrolment.volume import Volume
+from dfslib.peer.shortcircuit.reads import LocalBlocks
 from dfslib.runtime.hangup import Rereads
 from dfslib.runtime.local_sockets import folders_of_mount
 from dfslib.runtime.ports import Ports
@@ -37,8 +39,6 @@ from dfslib.transfer.block_client import BlockClient
 from dfslib.transfer.http_errors import Handler
 from dfslib.transfer.peer_session import open_peer_session
 from dfslib.transfer.routing import decide_later
-from dfslib.vfs.data.datanodes import Datanodes
-from dfslib.vfs.data.parts import Parts
 
 
 class Cluster(NamedTuple):

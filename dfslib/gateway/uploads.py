@@ -16,9 +16,9 @@ from typing import Final
 from dfslib.errors import BlockGone, DfsError, NotEnoughDatanodes, Unavailable
 from dfslib.gateway.namenode import Namenode
 from dfslib.model import BlockRef
+from dfslib.peer.blocks.datanodes import Datanodes
+from dfslib.peer.blocks.grants import BlockGrants
 from dfslib.runtime.tasks import Tasks
-from dfslib.vfs.data.datanodes import Datanodes
-from dfslib.vfs.data.grants import BlockGrants
 from dfslib.wire import objects as wire
 from dfslib.wire.objects import Caller, Written
 from dfslib.wire.session import INLINE_MAX, NOTHING, Allocate

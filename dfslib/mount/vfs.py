@@ -26,8 +26,14 @@ from dfslib.model import ROOT, SNAPSHOTS, TYPE_BITS, Attr, FileType, InodeId, is
 from dfslib.mount.revalidate.path_calls import PathCalls
 from dfslib.mount.revalidate.reconnect import Revalidation
 from dfslib.mount.shortcircuit.passthrough import Passthrough, writes
-from dfslib.mount.shortcircuit.reads import LocalBlocks
 from dfslib.mount.shortcircuit.writes import LocalWrites
+from dfslib.peer.blocks.block_cache import BlockCache
+from dfslib.peer.blocks.block_fetches import BlockFetches
+from dfslib.peer.blocks.datanodes import Datanodes
+from dfslib.peer.blocks.parts import Parts
+from dfslib.peer.session.client import Call, SessionClient
+from dfslib.peer.session.dead_sessions import DeadSessions
+from dfslib.peer.shortcircuit.reads import LocalBlocks
 from dfslib.runtime.logs import event
 from dfslib.runtime.ports import Ports
 from dfslib.runtime.tasks import Tasks, run_forever
@@ -40,12 +46,8 @@ from dfslib.vfs.cache.kernel import CACHE_S, KernelCache
 from dfslib.vfs.cache.leases import LeaseTable
 from dfslib.vfs.cache.open_directories import OpenDirectories
 from dfslib.vfs.cache.snapshots import SnapshotCache
-from dfslib.vfs.data.block_cache import BlockCache
-from dfslib.vfs.data.block_fetches import BlockFetches
 from dfslib.vfs.data.budget import Budget
-from dfslib.vfs.data.datanodes import Datanodes
 from dfslib.vfs.data.open_files import OpenFiles
-from dfslib.vfs.data.parts import Parts
 from dfslib.vfs.data.prefetch import Prefetcher
 from dfslib.vfs.data.quota_grants import RETURN_EVERY_S, QuotaGrants
 from dfslib.vfs.data.reader import Reader
@@ -84,8 +86,6 @@ from dfslib.vfs.ops.setattr import AttributeSetter
 from dfslib.vfs.ops.syncfs import Syncer
 from dfslib.vfs.ops.xattrs import Xattrs
 from dfslib.vfs.options import Options
-from dfslib.vfs.session.client import Call, SessionClient
-from dfslib.vfs.session.dead_sessions import DeadSessions
 from dfslib.vfs.writeback.lost_found import look
 from dfslib.vfs.writeback.metadata import MetadataWriteback
 from dfslib.wire import session as wire

@@ -45,7 +45,7 @@ COMPOSED_IN = {
     "export/node.py": {"SYSTEM"},
     "gateway/node.py": {"SYSTEM"},
     "mount/process/lifecycle.py": {"SYSTEM"},
-    "mount/volumes/serving.py": {"CLOCK", "DISK"},
+    "volumes/serving.py": {"CLOCK", "DISK"},
     "namenode/store/check_process.py": {"DISK", "EXECUTOR"},
 }
 """Where a process begins, and which of the system's ports it hands on."""

@@ -9,9 +9,9 @@ import pytest
 
 from dfslib.cli.main import main
 from dfslib.errors import Unavailable
+from dfslib.peer.session.dialer import Dialer
 from dfslib.runtime.shown_token import ShownToken
 from dfslib.runtime.tls import ClientTls
-from dfslib.vfs.session.dialer import Dialer
 from tests.cluster.real_cluster import Cluster, MakeCluster, wait_until
 from tests.cluster.test_restore import detail
 

@@ -31,6 +31,8 @@ from dfslib.namenode.recovery.startup.comparison import Comparison
 from dfslib.namenode.sessions.lease_table import LEASE_WAIT_S, LeaseTable
 from dfslib.namenode.sessions.leases import Leases
 from dfslib.namenode.sessions.session import Session
+from dfslib.peer.blocks.layout import Layouts
+from dfslib.peer.session.client import SessionClient
 from dfslib.runtime.shared_syncs import FilesystemSync
 from dfslib.transfer import open_block
 from dfslib.tree import holders, records
@@ -39,11 +41,9 @@ from dfslib.tree.operations.operation import Done
 from dfslib.tree.transactions.engine import Txn
 from dfslib.tree.transactions.history import Relation
 from dfslib.vfs.cache.file import File
-from dfslib.vfs.cache.layout import Layouts
 from dfslib.vfs.data.file_states import FileStates
 from dfslib.vfs.data.writer import Writer
 from dfslib.vfs.locks.manager import Locks
-from dfslib.vfs.session.client import SessionClient
 from dfslib.vfs.writeback import metadata
 from dfslib.vfs.writeback.delegations import HeldDelegations
 from dfslib.vfs.writeback.replay import Replay

@@ -17,7 +17,7 @@ from unittest.mock import patch
 
 from dfslib.errors import DfsError, Unavailable
 from dfslib.model import ROOT, InodeId
-from dfslib.vfs.cache import layout
+from dfslib.peer.blocks import layout
 from dfslib.vfs.data import reader
 from dfslib.vfs.filesystem import AttrUpdate, Buffer, Handle, LockOwner
 from dfslib.wire import session as wire

@@ -12,9 +12,9 @@ from dfslib.errors import NoSpace
 from dfslib.namenode.operations.service import Service
 from dfslib.namenode.repair.scanner import Scanner
 from dfslib.namenode.store.lmdb_engine import LmdbEngine
+from dfslib.peer.blocks.grants import BlockGrants
 from dfslib.tree.operations.contents import Write
 from dfslib.vfs.data.delivery import Delivery
-from dfslib.vfs.data.grants import BlockGrants
 from tests.simulation.clients import MountFiles
 from tests.simulation.cluster import Mount, Server
 from tests.simulation.scenario import scenario

@@ -14,8 +14,8 @@ from dfslib.errors import DfsError
 from dfslib.model import ROOT, InodeId
 from dfslib.namenode.operations.queries import ReadDeferred
 from dfslib.namenode.sessions.session import Session
+from dfslib.peer.blocks.datanodes import Datanodes
 from dfslib.tree.transactions.engine import ReadTxn
-from dfslib.vfs.data.datanodes import Datanodes
 from dfslib.vfs.filesystem import AttrUpdate, LockOwner
 from dfslib.wire.session import STEP_BYTES_MAX
 from tests.simulation.cluster import Mount

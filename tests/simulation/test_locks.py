@@ -10,8 +10,8 @@ import pytest
 
 from dfslib.errors import LockLost, Unavailable, WouldBlock
 from dfslib.model import ROOT
+from dfslib.peer.session.client import Call
 from dfslib.vfs.filesystem import Handle, Lock, LockKind, LockOwner
-from dfslib.vfs.session.client import Call
 from dfslib.wire.session import LOCK_END
 from tests.simulation.cluster import Mount, Server
 from tests.simulation.kernel import caller

@@ -9,9 +9,9 @@ from unittest.mock import patch
 import aiohttp
 import pytest
 
-from dfslib.datanode.namenode_client import NamenodeClient
 from dfslib.namenode.blocks.fragments import Sweep
 from dfslib.namenode.http.files import locations
+from dfslib.peer.enrolment.namenode_client import NamenodeClient
 from tests.simulation.cluster import PORT
 from tests.simulation.scenario import scenario
 from tests.simulation.test_defragmentation import Image

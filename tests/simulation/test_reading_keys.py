@@ -12,9 +12,9 @@ from urllib.parse import urlsplit
 
 import aiohttp
 
-from dfslib.datanode.namenode_client import NamenodeClient
 from dfslib.errors import Unavailable
 from dfslib.namenode.repair.worker import Repair
+from dfslib.peer.enrolment.namenode_client import NamenodeClient
 from dfslib.wire import routes
 from tests.simulation.cluster import Server
 from tests.simulation.processes import CURRENT

@@ -10,7 +10,7 @@ from typing import Any
 from unittest.mock import patch
 
 from dfslib.errors import BlockGone
-from dfslib.vfs.cache.layout import WINDOW
+from dfslib.peer.blocks.layout import WINDOW
 from dfslib.vfs.data.reader import _ATTEMPTS
 from dfslib.vfs.filesystem import AttrUpdate
 from dfslib.wire import session as wire

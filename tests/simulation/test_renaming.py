@@ -14,8 +14,8 @@ import pytest
 from dfslib.errors import NotFound, Stale
 from dfslib.model import InodeId
 from dfslib.mount.vfs import VFS
+from dfslib.peer.session.client import SessionClient
 from dfslib.vfs.cache.dentries import _FORGOTTEN_S, SETTLING_S
-from dfslib.vfs.session.client import SessionClient
 from dfslib.wire import session as wire
 from tests.simulation.cluster import Mount
 from tests.simulation.held_changes import answered_late, done_late

@@ -10,11 +10,11 @@ from unittest.mock import patch
 
 import aiohttp
 
-from dfslib.datanode.namenode_client import NamenodeClient
 from dfslib.errors import DfsError, NoSpace
 from dfslib.model import BlockId
 from dfslib.namenode.heartbeats import reporting
 from dfslib.namenode.node import NameNode
+from dfslib.peer.enrolment.namenode_client import NamenodeClient
 from dfslib.wire import routes
 from tests.simulation.cluster import PORT, Server
 from tests.simulation.scenario import scenario

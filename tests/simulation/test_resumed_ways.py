@@ -10,8 +10,8 @@ import pytest
 
 from dfslib.errors import NotFound, Stale
 from dfslib.model import ROOT, InodeId
+from dfslib.peer.session.client import SessionClient
 from dfslib.vfs.ops.estale_retries import LOOK_S
-from dfslib.vfs.session.client import SessionClient
 from dfslib.wire import session as wire
 from tests.simulation.cluster import Mount
 from tests.simulation.kernel import caller

@@ -8,9 +8,9 @@ from typing import Final
 from aiohttp import web
 
 from dfslib.datanode.services import SERVICES
-from dfslib.datanode.trust import Trust
 from dfslib.errors import AccessDenied
 from dfslib.model import BlockId, parse_block
+from dfslib.peer.enrolment.trust import Trust
 from dfslib.security import access_tokens
 from dfslib.security.signatures import Message
 from dfslib.transfer.http_errors import Handler, error_response

@@ -19,10 +19,10 @@ from dfslib.datanode.layouts import BodyPiece, VersionLayout, collect, count_sho
 from dfslib.datanode.services import Services
 from dfslib.datanode.web.reads import read_together
 from dfslib.datanode.web.sending import SMALL_BYTES, Sender
-from dfslib.datanode.web.whole_files import in_thread
 from dfslib.errors import InputOutput, NotEnoughDatanodes, NotFound
 from dfslib.model import InodeId
 from dfslib.runtime.logs import event
+from dfslib.transfer.whole_files import in_thread
 from dfslib.wire import tar
 from dfslib.wire.reads import BlockRange
 

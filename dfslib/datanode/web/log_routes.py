@@ -11,10 +11,10 @@ from aiohttp import WSCloseCode, WSMsgType, web
 
 from dfslib.datanode.services import SERVICES
 from dfslib.datanode.store.disk_errors import disk_errors
-from dfslib.datanode.web.whole_files import in_thread, send_file
 from dfslib.errors import DfsError
 from dfslib.runtime.logs import event
 from dfslib.transfer.answers import answer_json
+from dfslib.transfer.whole_files import in_thread, send_file
 from dfslib.wire.log import MESSAGE_MAX, decode_batch
 from dfslib.wire.messages import LogFilesBody
 from dfslib.wire.undecodable import UNDECODABLE

@@ -10,10 +10,10 @@ from aiohttp import web
 from dfslib.datanode.services import SERVICES, Services
 from dfslib.datanode.store.metadata_files import MetadataFile, MetadataWriter, OpenMetadataFile, check_name
 from dfslib.datanode.web.receiving import parse_crc32c, receive
-from dfslib.datanode.web.whole_files import in_thread, send_file
 from dfslib.errors import InvalidArgument, NotFound
 from dfslib.transfer.answers import answer_json
 from dfslib.transfer.body import pieces
+from dfslib.transfer.whole_files import in_thread, send_file
 from dfslib.wire import routes
 from dfslib.wire.messages import MetadataFileBody, MetadataListBody
 from dfslib.wire.positions import parse_position

@@ -14,9 +14,9 @@ from contextlib import suppress
 from typing import Final, NamedTuple
 
 from dfslib.datanode.layouts import VersionLayout
-from dfslib.datanode.namenode_client import NamenodeClient
 from dfslib.errors import DfsError, NameTooLong, NotADirectory, NotFound, Stale, Unavailable
 from dfslib.model import InodeId
+from dfslib.peer.enrolment.namenode_client import NamenodeClient
 from dfslib.wire.attributes import name_of_body
 from dfslib.wire.entries import EntriesBody
 from dfslib.wire.messages import AttrBody, BatchPart, LayoutBody

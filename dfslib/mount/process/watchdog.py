@@ -19,13 +19,13 @@ from typing import Final
 import aiohttp
 
 from dfslib.errors import DfsError, Stale
+from dfslib.peer.session.dialer import CONNECT_TIMEOUT_S, Dialer
 from dfslib.runtime.checkout import command_of
 from dfslib.runtime.logs import event
 from dfslib.runtime.shown_token import ShownToken
 from dfslib.runtime.tls import ClientTls
 from dfslib.server_urls import full_urls
 from dfslib.version import PROTOCOL_VERSION
-from dfslib.vfs.session.dialer import CONNECT_TIMEOUT_S, Dialer
 from dfslib.wire.session import Failure, Hello, decode_from_namenode, encode
 
 log = logging.getLogger("dfs.mount")

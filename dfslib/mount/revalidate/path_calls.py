@@ -14,13 +14,13 @@ from typing import Final
 
 from dfslib.errors import NotFound, Stale
 from dfslib.model import FileType, InodeId
+from dfslib.peer.session.client import SessionClient
 from dfslib.vfs.cache.dentries import Dentries
 from dfslib.vfs.cache.open_directories import OpenDirectories
 from dfslib.vfs.data.open_files import OpenFiles
 from dfslib.vfs.filesystem import Caller
 from dfslib.vfs.ops.estale_retries import OPEN_S, Retries
 from dfslib.vfs.ops.lookup import Lookups
-from dfslib.vfs.session.client import SessionClient
 from dfslib.wire import session as wire
 
 _KNOWN_OPENS: Final = (FileType.FILE, FileType.DIRECTORY, FileType.SYMLINK)

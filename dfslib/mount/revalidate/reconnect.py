@@ -21,6 +21,7 @@ from typing import Final
 
 from dfslib.errors import DfsError, Exported, Stale
 from dfslib.model import ROOT, InodeId
+from dfslib.peer.session.client import SessionClient
 from dfslib.runtime.logs import event
 from dfslib.runtime.tasks import Tasks
 from dfslib.vfs.cache.dentries import Name
@@ -28,7 +29,6 @@ from dfslib.vfs.cache.kernel import CACHE_S, KernelCache
 from dfslib.vfs.filesystem import Caller
 from dfslib.vfs.ops.estale_retries import Retries
 from dfslib.vfs.ops.lookup import Lookups
-from dfslib.vfs.session.client import SessionClient
 from dfslib.wire.leases import RENEW, Level, Recall
 
 log = logging.getLogger("dfs.mount")

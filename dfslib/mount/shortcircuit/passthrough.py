@@ -23,16 +23,16 @@ from typing import Final, NamedTuple
 
 from dfslib.errors import DfsError, InUse, NotPermitted, ReadOnly
 from dfslib.model import BlockId, InodeId, NodeId
-from dfslib.mount.shortcircuit.reads import LocalBlocks
+from dfslib.peer.blocks.layout import REQUEST_EXTENTS, WINDOW, KnownExtents
+from dfslib.peer.blocks.parts import Parts
+from dfslib.peer.session.client import SessionClient
+from dfslib.peer.shortcircuit.reads import LocalBlocks
 from dfslib.runtime.logs import event
 from dfslib.runtime.tasks import Tasks
 from dfslib.vfs.cache.file import File, OpenFile
 from dfslib.vfs.cache.kernel import KernelCache
-from dfslib.vfs.cache.layout import REQUEST_EXTENTS, WINDOW, KnownExtents
 from dfslib.vfs.data.open_files import OpenFiles
-from dfslib.vfs.data.parts import Parts
 from dfslib.vfs.filesystem import Backings, Handle, Opened
-from dfslib.vfs.session.client import SessionClient
 from dfslib.wire import session as wire
 from dfslib.wire.local import BLOCKS_MAX, WholeBlock
 from dfslib.wire.open_modes import OpenMode

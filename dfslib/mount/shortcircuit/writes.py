@@ -10,7 +10,7 @@ from typing import Final
 
 from dfslib.errors import DfsError, Unavailable
 from dfslib.model import NodeId
-from dfslib.mount.shortcircuit.local_datanodes import LocalDatanodes
+from dfslib.peer.shortcircuit.local_datanodes import LocalDatanodes
 from dfslib.runtime.linux_calls import memfd_create
 from dfslib.vfs.filesystem import Buffer
 from dfslib.wire import local

@@ -9,7 +9,7 @@ from typing import Final, NamedTuple
 
 from dfslib.errors import DfsError, Stale
 from dfslib.model import Attr, InodeId, is_in_snapshot
-from dfslib.vfs.cache.layout import Layouts
+from dfslib.peer.blocks.layout import Layouts
 from dfslib.wire.open_modes import OpenMode
 
 SNAPSHOT_GONE: Final = "the snapshot was deleted, or the file was purged from it"

@@ -6,10 +6,10 @@ from collections.abc import Callable
 from typing import Final
 
 from dfslib.model import InodeId
+from dfslib.peer.session.client import SessionClient
 from dfslib.runtime.tasks import Tasks
 from dfslib.vfs.cache.kernel import KernelCache
 from dfslib.vfs.cache.leases import LeaseTable
-from dfslib.vfs.session.client import SessionClient
 from dfslib.wire import session as wire
 
 _FLUSH_AT: Final = 1000

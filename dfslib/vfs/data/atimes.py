@@ -12,11 +12,11 @@ from msgspec.structs import replace
 
 from dfslib.errors import DfsError
 from dfslib.model import Attr, InodeId
+from dfslib.peer.session.client import SessionClient
 from dfslib.runtime.clocks import Clock
 from dfslib.runtime.logs import event
 from dfslib.vfs.cache.file import File, OpenFile
 from dfslib.vfs.cache.leases import LeaseTable
-from dfslib.vfs.session.client import SessionClient
 from dfslib.wire import session as wire
 
 log = logging.getLogger("dfs.open_files")

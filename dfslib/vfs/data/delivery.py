@@ -21,14 +21,14 @@ from dfslib.errors import (
     SessionLost,
 )
 from dfslib.model import BlockRef, Extent, InodeId
+from dfslib.peer.blocks.datanodes import Datanodes
+from dfslib.peer.blocks.grants import BlockGrants
+from dfslib.peer.session.client import SessionClient
 from dfslib.runtime.clocks import Clock
 from dfslib.runtime.logs import event
 from dfslib.vfs.cache.file import File
 from dfslib.vfs.cache.leases import LeaseTable
 from dfslib.vfs.data.batch import Batch
-from dfslib.vfs.data.datanodes import Datanodes
-from dfslib.vfs.data.grants import BlockGrants
-from dfslib.vfs.session.client import SessionClient
 from dfslib.wire import session as wire
 
 log = logging.getLogger("dfs.writer")

@@ -12,13 +12,13 @@ from msgspec.structs import replace
 
 from dfslib.errors import NotFound, Stale
 from dfslib.model import Attr, InodeId, is_in_snapshot
+from dfslib.peer.session.client import SessionClient
 from dfslib.runtime.clocks import Clock
 from dfslib.vfs.cache.file import SNAPSHOT_GONE, File
 from dfslib.vfs.cache.kernel import KernelCache
 from dfslib.vfs.cache.leases import LeaseTable
 from dfslib.vfs.data.atimes import AccessTimes
 from dfslib.vfs.data.writer import Writer
-from dfslib.vfs.session.client import SessionClient
 from dfslib.wire import session as wire
 
 

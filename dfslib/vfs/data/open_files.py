@@ -13,6 +13,8 @@ from typing import Final
 
 from dfslib.errors import BadHandle, DfsError, InputOutput, InvalidArgument, LockLost, NotFound, Stale, Unavailable
 from dfslib.model import Attr, FileType, InodeId, is_in_snapshot
+from dfslib.peer.blocks.parts import Parts
+from dfslib.peer.session.client import Call, SessionClient
 from dfslib.runtime.clocks import Clock
 from dfslib.runtime.logs import event
 from dfslib.runtime.tasks import Tasks
@@ -21,13 +23,11 @@ from dfslib.vfs.cache.kernel import KernelCache
 from dfslib.vfs.cache.leases import LeaseTable
 from dfslib.vfs.capabilities import may_open
 from dfslib.vfs.data.file_states import FileStates
-from dfslib.vfs.data.parts import Parts
 from dfslib.vfs.data.reader import Reader
 from dfslib.vfs.data.reclaim_tokens import renew_some
 from dfslib.vfs.data.unreported_opens import UnreportedOpens
 from dfslib.vfs.data.writer import Writer, WriterContext
 from dfslib.vfs.filesystem import KERNEL_PID, Buffer, Caller, Handle, ReadDone
-from dfslib.vfs.session.client import Call, SessionClient
 from dfslib.vfs.writeback.metadata import MetadataWriteback
 from dfslib.vfs.writeback.unclaimed_opens import UnclaimedOpens, send_close
 from dfslib.wire import session as wire

@@ -12,10 +12,10 @@ from typing import Final
 
 from dfslib.errors import DfsError
 from dfslib.model import Attr, InodeId
+from dfslib.peer.blocks.layout import KnownExtents
 from dfslib.runtime.logs import event
 from dfslib.runtime.tasks import Tasks
 from dfslib.vfs.cache.dentries import Dentries
-from dfslib.vfs.cache.layout import KnownExtents
 from dfslib.vfs.data.reader import Reader
 from dfslib.wire.session import Content, Entries
 

@@ -13,11 +13,11 @@ from typing import Final
 
 from dfslib.errors import DfsError, QuotaExceeded, Unavailable
 from dfslib.model import InodeId
+from dfslib.peer.session.client import SessionClient
 from dfslib.runtime.logs import event
 from dfslib.runtime.tasks import Tasks
 from dfslib.vfs.cache.file import File
 from dfslib.vfs.data.open_files import OpenFiles
-from dfslib.vfs.session.client import SessionClient
 from dfslib.vfs.writeback.metadata import MetadataWriteback
 from dfslib.vfs.writeback.quota_shares import Share
 from dfslib.wire import session as wire

@@ -11,16 +11,16 @@ from typing import Final, NamedTuple
 
 from dfslib.errors import DfsError, InputOutput, NotEnoughDatanodes, NotFound, SessionLost, Unavailable
 from dfslib.model import Extent, InodeId
+from dfslib.peer.blocks.block_cache import PAGE, UNIT, BlockCache, CachedPiece
+from dfslib.peer.blocks.layout import WINDOW, KnownExtents, start_after, window_of
+from dfslib.peer.blocks.local import LocalReader
+from dfslib.peer.blocks.parts import Parts
+from dfslib.peer.session.client import SessionClient
 from dfslib.runtime.logs import event
 from dfslib.vfs.cache.file import File, OpenFile
-from dfslib.vfs.cache.layout import WINDOW, KnownExtents, start_after, window_of
 from dfslib.vfs.cache.leases import LeaseTable
-from dfslib.vfs.data.block_cache import PAGE, UNIT, BlockCache, CachedPiece
-from dfslib.vfs.data.local import LocalReader
-from dfslib.vfs.data.parts import Parts
 from dfslib.vfs.data.writer import Writer
 from dfslib.vfs.filesystem import Buffer, ReadDone
-from dfslib.vfs.session.client import SessionClient
 from dfslib.wire import session as wire
 
 log = logging.getLogger("dfs.reader")

@@ -8,9 +8,9 @@ from itertools import islice
 from typing import Final
 
 from dfslib.errors import DfsError
+from dfslib.peer.session.client import SessionClient
 from dfslib.runtime.logs import event
 from dfslib.vfs.cache.file import File
-from dfslib.vfs.session.client import SessionClient
 from dfslib.wire import session as wire
 
 log = logging.getLogger("dfs.open_files")

@@ -16,12 +16,12 @@ from typing import Final, NamedTuple, TypeVar
 
 from dfslib.errors import DfsError
 from dfslib.model import Attr, InodeId
+from dfslib.peer.session.client import SessionClient
 from dfslib.runtime.logs import event
 from dfslib.runtime.tasks import Tasks
 from dfslib.vfs.data.batch import Batch
 from dfslib.vfs.data.open_files import OpenFiles
 from dfslib.vfs.filesystem import KERNEL_PID, Caller
-from dfslib.vfs.session.client import SessionClient
 from dfslib.vfs.writeback.lost_found import LostFound
 from dfslib.wire import session as wire
 

@@ -11,9 +11,9 @@ from msgspec.structs import replace
 
 from dfslib.errors import Unavailable
 from dfslib.model import Attr, BlockRef, InodeId
-from dfslib.vfs.data.datanodes import Datanodes
-from dfslib.vfs.data.grants import BlockGrants
-from dfslib.vfs.session.client import SessionClient
+from dfslib.peer.blocks.datanodes import Datanodes
+from dfslib.peer.blocks.grants import BlockGrants
+from dfslib.peer.session.client import SessionClient
 from dfslib.wire import session as wire
 
 _UPLOAD_S: Final = 8.0

@@ -10,10 +10,10 @@ import math
 from contextlib import suppress
 
 from dfslib.errors import Unavailable
+from dfslib.peer.session.client import SessionClient
 from dfslib.vfs.data.budget import Budget
 from dfslib.vfs.data.open_files import OpenFiles
 from dfslib.vfs.filesystem import KERNEL_PID, Buffer, Caller, Handle
-from dfslib.vfs.session.client import SessionClient
 from dfslib.wire import session as wire
 
 

@@ -8,10 +8,10 @@ from collections.abc import Callable, Collection, Mapping
 
 from dfslib.errors import DfsError, NotFound, Stale
 from dfslib.model import InodeId
+from dfslib.peer.session.client import SessionClient
 from dfslib.runtime.logs import event
 from dfslib.runtime.tasks import Tasks
 from dfslib.vfs.cache.file import File
-from dfslib.vfs.session.client import SessionClient
 from dfslib.wire import session as wire
 
 log = logging.getLogger("dfs.open_files")

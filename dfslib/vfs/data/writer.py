@@ -28,17 +28,17 @@ from typing import Any, Final, NamedTuple
 
 from dfslib.errors import DfsError, FileTooLarge, InputOutput, Unavailable
 from dfslib.model import FILE_SIZE_MAX, Attr, BlockId, Extent, InodeId
+from dfslib.peer.blocks.datanodes import Datanodes
+from dfslib.peer.blocks.layout import KnownExtents
+from dfslib.peer.session.client import SessionClient
 from dfslib.runtime.clocks import Clock
 from dfslib.runtime.logs import event
 from dfslib.vfs.cache.file import File, Loss, OpenFile
-from dfslib.vfs.cache.layout import KnownExtents
 from dfslib.vfs.cache.leases import LeaseTable
 from dfslib.vfs.data.batch import Attempts, Batch
 from dfslib.vfs.data.budget import Budget
-from dfslib.vfs.data.datanodes import Datanodes
 from dfslib.vfs.data.delivery import Delivered, Delivery, Generations, OutcomeUnknown
 from dfslib.vfs.filesystem import Buffer
-from dfslib.vfs.session.client import SessionClient
 from dfslib.wire import session as wire
 
 log = logging.getLogger("dfs.writer")

@@ -27,12 +27,12 @@ from typing import Any, Final, Protocol
 
 from dfslib.errors import DfsError, LockLost, SessionLost, Unavailable, WouldBlock
 from dfslib.model import InodeId
+from dfslib.peer.session.client import Call, SessionClient
 from dfslib.runtime.logs import event
 from dfslib.runtime.tasks import Tasks
 from dfslib.vfs.filesystem import Handle, Lock, LockKind, LockOwner
 from dfslib.vfs.locks.calls import LockCall, LockCalls, LockRequest
 from dfslib.vfs.locks.held import HeldLocks, Holder, LockedThrough
-from dfslib.vfs.session.client import Call, SessionClient
 from dfslib.wire import session as wire
 
 log = logging.getLogger("dfs.locks")

@@ -13,12 +13,12 @@ from typing import Final
 
 from dfslib.errors import DfsError, Unavailable
 from dfslib.model import InodeId
+from dfslib.peer.session.client import SessionClient
 from dfslib.runtime.logs import event
 from dfslib.vfs.cache.file import OpenFile
 from dfslib.vfs.cache.kernel import KernelCache
 from dfslib.vfs.data.open_files import OpenFiles
 from dfslib.vfs.locks.manager import Locks
-from dfslib.vfs.session.client import SessionClient
 from dfslib.wire.open_modes import OpenMode, Probe, Probed
 
 log = logging.getLogger("dfs.sharing")

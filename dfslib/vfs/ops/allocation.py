@@ -19,14 +19,14 @@ from dfslib.errors import (
     QuotaExceeded,
 )
 from dfslib.model import FILE_SIZE_MAX, InodeId, is_in_snapshot
+from dfslib.peer.blocks.layout import REQUEST_EXTENTS, WINDOW, window_of
+from dfslib.peer.session.client import SessionClient
 from dfslib.vfs.cache.file import File
 from dfslib.vfs.cache.kernel import KernelCache
-from dfslib.vfs.cache.layout import REQUEST_EXTENTS, WINDOW, window_of
 from dfslib.vfs.cache.leases import LeaseTable
 from dfslib.vfs.capabilities import Capability, has_capability
 from dfslib.vfs.data.open_files import OpenFiles
 from dfslib.vfs.filesystem import Caller, Handle
-from dfslib.vfs.session.client import SessionClient
 from dfslib.wire import session as wire
 
 _KEEP_SIZE: Final = 0x01

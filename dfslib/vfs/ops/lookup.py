@@ -13,6 +13,7 @@ from msgspec.structs import replace
 
 from dfslib.errors import AccessDenied, InvalidArgument, NotFound, Stale, Unavailable
 from dfslib.model import NAME_MAX, SNAPSHOTS, Attr, Entry, FileType, InodeId, is_in_snapshot
+from dfslib.peer.session.client import SessionClient
 from dfslib.vfs.cache.dentries import Name, Walk
 from dfslib.vfs.cache.forget import ForgetQueue
 from dfslib.vfs.cache.kernel import KernelCache
@@ -22,7 +23,6 @@ from dfslib.vfs.cache.snapshots import SnapshotCache
 from dfslib.vfs.data.open_files import OpenFiles
 from dfslib.vfs.filesystem import Caller, Handle
 from dfslib.vfs.ops.estale_retries import LOOK_S, Found, Retries
-from dfslib.vfs.session.client import SessionClient
 from dfslib.wire import session as wire
 
 _KNOWN_ENTRIES: Final = 4096

@@ -6,13 +6,13 @@ from collections.abc import Callable, Iterable, Mapping
 
 from dfslib.errors import InvalidArgument, NameTooLong
 from dfslib.model import NAME_MAX, Attr, InodeId
+from dfslib.peer.session.client import SessionClient
 from dfslib.vfs.cache.dentries import Dentry, Name
 from dfslib.vfs.cache.kernel import KernelCache
 from dfslib.vfs.cache.leases import LeaseTable
 from dfslib.vfs.data.open_files import OpenFiles
 from dfslib.vfs.filesystem import RENAME_EXCHANGE, RENAME_NOREPLACE, RENAME_WHITEOUT, Caller
 from dfslib.vfs.ops.lookup import Lookups
-from dfslib.vfs.session.client import SessionClient
 from dfslib.vfs.writeback.metadata import MetadataWriteback
 from dfslib.wire import session as wire
 

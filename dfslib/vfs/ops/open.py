@@ -9,6 +9,7 @@ from typing import Protocol
 
 from dfslib.errors import NotFound, Stale
 from dfslib.model import Attr, InodeId
+from dfslib.peer.session.client import SessionClient
 from dfslib.vfs.cache.dentries import FreshNames
 from dfslib.vfs.cache.file import open_mode
 from dfslib.vfs.cache.kernel import KernelCache
@@ -17,7 +18,6 @@ from dfslib.vfs.data.prefetch import Prefetcher
 from dfslib.vfs.filesystem import Caller, Handle, Opened
 from dfslib.vfs.ops.estale_retries import OPEN_S, Retries
 from dfslib.vfs.ops.lookup import Lookups
-from dfslib.vfs.session.client import SessionClient
 from dfslib.wire.open_modes import OpenMode
 
 

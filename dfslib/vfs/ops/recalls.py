@@ -7,12 +7,12 @@ from collections.abc import Collection
 
 from dfslib.errors import DfsError
 from dfslib.model import InodeId
+from dfslib.peer.session.client import SessionClient
 from dfslib.runtime.logs import event
 from dfslib.runtime.tasks import Tasks
 from dfslib.vfs.cache.kernel import KernelCache
 from dfslib.vfs.cache.leases import LeaseTable
 from dfslib.vfs.data.open_files import OpenFiles
-from dfslib.vfs.session.client import SessionClient
 from dfslib.vfs.writeback.metadata import MetadataWriteback
 from dfslib.wire.leases import Level, Recall, Release
 

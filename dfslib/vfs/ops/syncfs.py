@@ -9,11 +9,11 @@ from typing import Final
 
 from dfslib.errors import DfsError, InputOutput, InUse, NotFound, Unavailable
 from dfslib.model import InodeId
+from dfslib.peer.session.client import SessionClient
 from dfslib.runtime.tasks import Tasks
 from dfslib.vfs.data.open_files import OpenFiles
 from dfslib.vfs.data.salvage import Salvage
 from dfslib.vfs.data.writer import sync_blocks
-from dfslib.vfs.session.client import SessionClient
 from dfslib.vfs.writeback.metadata import MetadataWriteback
 
 _UNSYNCED_MAX: Final = 1 << 16

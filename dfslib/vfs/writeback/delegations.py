@@ -15,10 +15,10 @@ from typing import Final
 
 from dfslib.errors import DfsError
 from dfslib.model import InodeId
+from dfslib.peer.session.client import SessionClient
 from dfslib.runtime.clocks import Clock
 from dfslib.runtime.logs import event
 from dfslib.runtime.tasks import Tasks
-from dfslib.vfs.session.client import SessionClient
 from dfslib.vfs.writeback.delegated_keys import DelegatedKeys, NotDelegated
 from dfslib.vfs.writeback.operation_queue import OperationQueue
 from dfslib.wire import session as wire

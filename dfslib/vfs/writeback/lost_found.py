@@ -11,9 +11,9 @@ from msgspec.structs import replace
 
 from dfslib.errors import AccessDenied, DfsError, Exists, NotFound, NotPermitted
 from dfslib.model import LOST_FOUND, NAME_MAX, ROOT, AclChange, Attr, FileType, InodeId, numbered
+from dfslib.peer.session.client import Call
 from dfslib.security.acl import ACCESS_XATTR, ACL_XATTRS, permission_xattr
 from dfslib.vfs.cache.dentries import Name
-from dfslib.vfs.session.client import Call
 from dfslib.wire import session as wire
 
 _ATTEMPTS: Final = 3

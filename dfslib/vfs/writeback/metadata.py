@@ -16,9 +16,9 @@ from msgspec.structs import replace
 
 from dfslib.errors import DfsError, InputOutput, NoSpace, NotFound, Unavailable
 from dfslib.model import SNAPSHOTS, Attr, InodeId, is_in_snapshot
+from dfslib.peer.session.client import Call, SessionClient
 from dfslib.runtime.clocks import Clock
 from dfslib.runtime.tasks import Tasks
-from dfslib.vfs.session.client import Call, SessionClient
 from dfslib.vfs.writeback.delegated_keys import DelegatedKeys, NotDelegated
 from dfslib.vfs.writeback.delegations import HeldDelegations
 from dfslib.vfs.writeback.operation_queue import UNFLUSHED_MAX, OperationQueue, Uploads

@@ -11,9 +11,9 @@ from typing import Final, Protocol
 
 from dfslib.errors import BlockGone, DfsError, InputOutput, NoSpace, SessionLost
 from dfslib.model import Attr, InodeId
+from dfslib.peer.session.client import SessionClient
 from dfslib.runtime.logs import event
 from dfslib.runtime.tasks import Tasks
-from dfslib.vfs.session.client import SessionClient
 from dfslib.vfs.writeback.replay import Replay, located, paths_of
 from dfslib.wire import session as wire
 from dfslib.wire.quotas import Amount

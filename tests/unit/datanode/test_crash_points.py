@@ -16,9 +16,9 @@ import pytest
 
 from dfslib.datanode.store.block_store import BlockStore
 from dfslib.datanode.store.block_writer import IncomingBlock, NewBlock, write_batch
-from dfslib.datanode.store.volume import Volume
 from dfslib.errors import NotFound
 from dfslib.model import BlockId
+from dfslib.peer.enrolment.volume import Volume
 from dfslib.runtime.system import CHANCE, CLOCK, DISK, EXECUTOR
 from dfslib.transfer.block_file import BadBlock
 

@@ -24,10 +24,10 @@ from dfslib.datanode.losses import Losses
 from dfslib.datanode.store import block_index, block_store, pinned_files, volume_sync
 from dfslib.datanode.store.block_store import BlockStore, Finding
 from dfslib.datanode.store.block_writer import IncomingBlock, NewBlock, Stored, write_batch
-from dfslib.datanode.store.volume import Volume
 from dfslib.datanode.store.volume_sync import GIVE_UP_S, VolumeSync, _is_on_disk
 from dfslib.errors import DfsError, Exists, InputOutput
 from dfslib.model import BlockId
+from dfslib.peer.enrolment.volume import Volume
 from dfslib.runtime.system import CHANCE, CLOCK, DISK, EXECUTOR
 from dfslib.transfer.block_file import BadBlock
 from tests.unit.datanode.failing_disk import FailingDisk

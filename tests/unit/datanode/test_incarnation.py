@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from dfslib.datanode.store import incarnation
-from dfslib.datanode.store.volume import Volume
+from dfslib.peer.enrolment import incarnation
+from dfslib.peer.enrolment.volume import Volume
 from dfslib.runtime.system import CHANCE, DISK
 
 

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from dfslib.datanode.store.key_ring import KeyRing
+from dfslib.peer.enrolment.key_ring import KeyRing
 from dfslib.runtime.system import DISK
 from dfslib.security.key_file import NAME, Key
 

@@ -7,9 +7,9 @@ from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
 
-from dfslib.datanode.store.key_ring import KeyRing
-from dfslib.datanode.trust import Trust
 from dfslib.model import BlockId
+from dfslib.peer.enrolment.key_ring import KeyRing
+from dfslib.peer.enrolment.trust import Trust
 from dfslib.runtime.system import DISK
 from dfslib.security import access_tokens
 from dfslib.security.keys import Root, RootKey, mask_key, root_key_of

@@ -9,9 +9,9 @@ from pathlib import Path
 
 import pytest
 
-from dfslib.datanode.store.mount_points import MountPoints
-from dfslib.datanode.store.volume import Volume
 from dfslib.errors import ForeignVolume, InputOutput, Unavailable
+from dfslib.peer.enrolment.mount_points import MountPoints
+from dfslib.peer.enrolment.volume import Volume
 from dfslib.runtime.logs import event
 from dfslib.runtime.system import CHANCE, DISK
 from dfslib.version import FORMAT_VERSION
@@ -64,7 +64,7 @@ def test_a_volume_from_before_epochs(tmp_path: Path) -> None:
 def test_in_use_by_another_process(tmp_path: Path) -> None:
     volume = Volume.open(tmp_path, CHANCE, DISK)
     script = (
-        "import pathlib, random, sys; from dfslib.datanode.store.volume import Volume; "
+        "import pathlib, random, sys; from dfslib.peer.enrolment.volume import Volume; "
         "from dfslib.runtime.system import DISK; Volume.open(pathlib.Path(sys.argv[1]), random.Random(), DISK)"
     )
     other = subprocess.run([sys.executable, "-c", script, str(tmp_path)], capture_output=True, text=True)

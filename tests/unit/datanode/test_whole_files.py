@@ -9,8 +9,8 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 from aiohttp import web
 
-from dfslib.datanode.web import whole_files
 from dfslib.errors import InputOutput
+from dfslib.transfer import whole_files
 
 
 class Client(web.StreamResponse):

@@ -25,8 +25,8 @@ from crc32c import crc32c
 
 from dfslib.errors import IncompleteBody, InvalidArgument, NotEnoughDatanodes, Unavailable
 from dfslib.model import BlockId, NodeId
-from dfslib.mount.shortcircuit.reads import LocalBlocks
 from dfslib.mount.shortcircuit.writes import LocalWrites
+from dfslib.peer.shortcircuit.reads import LocalBlocks
 from dfslib.runtime import local_sockets
 from dfslib.runtime.linux_calls import memfd_create
 from dfslib.runtime.system import DISK, EXECUTOR

@@ -8,11 +8,11 @@ from pathlib import Path
 import pytest
 
 from dfslib.errors import NotFound, Unavailable
-from dfslib.mount.volumes import driver as driver_module
-from dfslib.mount.volumes.catalog import Catalog
-from dfslib.mount.volumes.driver import Driver, PluginFolders
-from dfslib.mount.volumes.state import State
 from dfslib.runtime.system import CLOCK, DISK
+from dfslib.volumes import driver as driver_module
+from dfslib.volumes.catalog import Catalog
+from dfslib.volumes.driver import Driver, PluginFolders
+from dfslib.volumes.state import State
 
 
 class File:

@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 
 from dfslib.errors import InputOutput
 from dfslib.model import BlockId
-from dfslib.vfs.data.block_cache import PAGE, UNIT, BlockCache
+from dfslib.peer.blocks.block_cache import PAGE, UNIT, BlockCache
 from tests.unit.vfs.block_source import Source
 
 SIZE = 5 * UNIT + 1234

@@ -7,6 +7,7 @@ import os
 from typing import Any
 
 from dfslib.model import Attr, FileType, InodeId
+from dfslib.peer.blocks.parts import Parts
 from dfslib.runtime.clocks import Clock
 from dfslib.runtime.tasks import Tasks
 from dfslib.vfs.cache.inodes import InodeCache
@@ -14,7 +15,6 @@ from dfslib.vfs.cache.kernel import KernelCache
 from dfslib.vfs.cache.leases import LeaseTable
 from dfslib.vfs.data.budget import Budget
 from dfslib.vfs.data.open_files import OpenFiles
-from dfslib.vfs.data.parts import Parts
 from dfslib.vfs.data.writer import WriterContext
 from dfslib.vfs.filesystem import Caller, Handle
 from dfslib.wire import session as wire

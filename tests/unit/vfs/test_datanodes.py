@@ -13,9 +13,9 @@ import pytest
 
 from dfslib.errors import DfsError, InputOutput, NotFound
 from dfslib.model import BlockId, NodeId
+from dfslib.peer.blocks.datanodes import Datanodes
+from dfslib.peer.blocks.parts import Parts
 from dfslib.transfer.block_client import BlockClient
-from dfslib.vfs.data.datanodes import Datanodes
-from dfslib.vfs.data.parts import Parts
 from dfslib.wire import messages
 from dfslib.wire.reads import encode_answer, parse_reads
 from dfslib.wire.session import Node

@@ -6,14 +6,14 @@ import subprocess
 import sys
 from pathlib import Path
 
-from dfslib.vfs.session.dead_sessions import DeadSessions
+from dfslib.peer.session.dead_sessions import DeadSessions
 from dfslib.wire.session import DEAD_MAX
 
 URL = "http://namenode:8180/"
 KILLED = """
 import os, signal, sys
 from pathlib import Path
-from dfslib.vfs.session.dead_sessions import DeadSessions
+from dfslib.peer.session.dead_sessions import DeadSessions
 kept = [DeadSessions([Path(sys.argv[1])], sys.argv[2]) for _ in range(int(sys.argv[3]))]
 for number, one in enumerate(kept):
     one.note(str(number))

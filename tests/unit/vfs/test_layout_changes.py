@@ -6,7 +6,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from dfslib.model import Attr, Extent, FileType
-from dfslib.vfs.cache.layout import KnownExtents, Layouts
+from dfslib.peer.blocks.layout import KnownExtents, Layouts
 
 SIZE = 40
 

@@ -15,11 +15,11 @@ import pytest
 from dfslib.errors import InputOutput, NoSuchOffset, Unavailable
 from dfslib.model import ROOT, BlockId, Extent, FileType, InodeId
 from dfslib.namenode.sessions import reading
+from dfslib.peer.blocks.layout import WINDOW
 from dfslib.tree import content
 from dfslib.tree.create import NewInode, create
 from dfslib.tree.deferred import add_deferred
 from dfslib.tree.transactions.engine import Txn
-from dfslib.vfs.cache.layout import WINDOW
 from dfslib.vfs.filesystem import Caller, Handle
 from dfslib.wire import session as wire
 from tests.deadline import DEADLINE_S

@@ -15,8 +15,8 @@ from msgspec.structs import replace
 
 from dfslib.errors import ConditionFailed
 from dfslib.model import ROOT
+from dfslib.peer.session.client import SessionClient
 from dfslib.vfs.filesystem import Caller, LockOwner
-from dfslib.vfs.session.client import SessionClient
 from dfslib.wire import session as wire
 from tests.deadline import DEADLINE_S
 from tests.unit.vfs.in_process import InProcess

@@ -13,17 +13,17 @@ from hypothesis import strategies as st
 
 from dfslib.errors import DfsError, InputOutput, NotFound, Unavailable
 from dfslib.model import Attr, BlockId, Extent, FileType, InodeId
-from dfslib.mount.shortcircuit.reads import LocalBlocks
+from dfslib.peer.blocks.block_cache import PAGE, BlockCache
+from dfslib.peer.blocks.layout import KnownExtents
+from dfslib.peer.blocks.parts import Parts
+from dfslib.peer.session.client import SessionClient
+from dfslib.peer.shortcircuit.reads import LocalBlocks
 from dfslib.runtime.system import DISK, EXECUTOR
 from dfslib.vfs.cache.file import File, OpenFile
 from dfslib.vfs.cache.inodes import InodeCache
-from dfslib.vfs.cache.layout import KnownExtents
 from dfslib.vfs.cache.leases import LeaseTable
-from dfslib.vfs.data.block_cache import PAGE, BlockCache
-from dfslib.vfs.data.parts import Parts
 from dfslib.vfs.data.reader import Reader
 from dfslib.vfs.filesystem import Buffer
-from dfslib.vfs.session.client import SessionClient
 from tests.unit.vfs.block_source import Source
 
 MIB = 1 << 20

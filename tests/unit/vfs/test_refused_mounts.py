@@ -15,9 +15,9 @@ from aiohttp import web
 from aiohttp.test_utils import TestServer
 
 from dfslib.errors import AccessDenied, DfsError, NoToken, TokenRefused
+from dfslib.peer.session.client import SessionClient
 from dfslib.runtime.shown_token import TokenSource
 from dfslib.runtime.system import CHANCE, CLOCK
-from dfslib.vfs.session.client import SessionClient
 from dfslib.wire import routes
 from dfslib.wire import session as wire
 from tests.deadline import DEADLINE_S

@@ -12,9 +12,9 @@ from aiohttp.test_utils import TestServer
 
 from dfslib.errors import DfsError, InvalidArgument, LockLost, SessionLost, TokenRefused
 from dfslib.model import InodeId
+from dfslib.peer.session.client import Call, SessionClient
 from dfslib.runtime.system import CHANCE, CLOCK
 from dfslib.transfer.http_errors import error_response
-from dfslib.vfs.session.client import Call, SessionClient
 from dfslib.wire import routes
 from dfslib.wire import session as wire
 from tests.deadline import DEADLINE_S

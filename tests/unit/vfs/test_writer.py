@@ -27,6 +27,7 @@ from dfslib.errors import (
     Unavailable,
 )
 from dfslib.model import FILE_SIZE_MAX
+from dfslib.peer.blocks.parts import Parts
 from dfslib.runtime.clocks import Clock
 from dfslib.runtime.tasks import Tasks
 from dfslib.vfs.cache.inodes import InodeCache
@@ -35,7 +36,6 @@ from dfslib.vfs.cache.leases import LeaseTable
 from dfslib.vfs.data import delivery, writer
 from dfslib.vfs.data.budget import Budget
 from dfslib.vfs.data.open_files import OpenFiles
-from dfslib.vfs.data.parts import Parts
 from dfslib.vfs.data.reader import Reader
 from dfslib.vfs.data.writer import WriterContext
 from dfslib.vfs.filesystem import KERNEL_PID, Caller, Handle

@@ -10,10 +10,10 @@ import msgspec
 from aiohttp import web
 
 from dfslib.errors import DfsError
-from dfslib.mount.volumes.catalog import Catalog
-from dfslib.mount.volumes.driver import Driver
-from dfslib.mount.volumes.state import DockerVolume
 from dfslib.runtime.logs import event
+from dfslib.volumes.catalog import Catalog
+from dfslib.volumes.driver import Driver
+from dfslib.volumes.state import DockerVolume
 from dfslib.wire.undecodable import UNDECODABLE
 
 log = logging.getLogger("dfs.volumes")

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 
 from dfslib.model import BlockId, NodeId
-from dfslib.vfs.data.block_cache import Fetching
-from dfslib.vfs.data.datanodes import Datanodes
-from dfslib.vfs.data.local import LocalReader
+from dfslib.peer.blocks.block_cache import Fetching
+from dfslib.peer.blocks.datanodes import Datanodes
+from dfslib.peer.blocks.local import LocalReader
 from dfslib.vfs.filesystem import Buffer
 
 Done = Callable[[Buffer | Exception], None]

@@ -16,14 +16,14 @@ from typing import Final
 
 from dfslib.errors import InputOutput
 from dfslib.model import BlockId, NodeId, format_block
-from dfslib.mount.shortcircuit.block_files import LocalFile, LocalFiles
+from dfslib.peer.blocks.local import Found
+from dfslib.peer.blocks.parts import is_part
+from dfslib.peer.shortcircuit.block_files import LocalFile, LocalFiles
 from dfslib.runtime.disk import Disk
 from dfslib.runtime.executor import Executor
 from dfslib.runtime.logs import event
 from dfslib.transfer.block_file import BadBlock
 from dfslib.transfer.open_block import OpenBlock
-from dfslib.vfs.data.local import Found
-from dfslib.vfs.data.parts import is_part
 from dfslib.vfs.filesystem import Buffer
 from dfslib.wire.session import Node
 

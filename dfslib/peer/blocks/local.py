@@ -6,7 +6,7 @@ from collections.abc import Callable, Sequence
 from typing import Protocol
 
 from dfslib.model import BlockId, NodeId
-from dfslib.vfs.data.block_cache import Fetching
+from dfslib.peer.blocks.block_cache import Fetching
 from dfslib.vfs.filesystem import Buffer
 from dfslib.wire.messages import GrantedBody
 from dfslib.wire.session import BlockGrant

@@ -11,14 +11,14 @@ from pathlib import Path
 from typing import NamedTuple
 
 from dfslib.errors import Unavailable
-from dfslib.mount.volumes.app import make_app
-from dfslib.mount.volumes.catalog import Catalog
-from dfslib.mount.volumes.definitions import SharedFile
-from dfslib.mount.volumes.driver import Driver, PluginFolders
-from dfslib.mount.volumes.state import State
 from dfslib.runtime.logs import event
 from dfslib.runtime.serving import serve_unix
 from dfslib.runtime.system import CLOCK, DISK
+from dfslib.volumes.app import make_app
+from dfslib.volumes.catalog import Catalog
+from dfslib.volumes.definitions import SharedFile
+from dfslib.volumes.driver import Driver, PluginFolders
+from dfslib.volumes.state import State
 
 log = logging.getLogger("dfs.volumes")
 

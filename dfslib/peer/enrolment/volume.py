@@ -29,12 +29,12 @@ from typing import Final
 
 import msgspec
 
-from dfslib.datanode.store import incarnation
-from dfslib.datanode.store.incarnation import Incarnation
-from dfslib.datanode.store.mount_points import MountPoints
 from dfslib.errors import ForeignVolume, InputOutput, Unavailable
 from dfslib.migrations import FIRST_FORMAT, too_new
 from dfslib.model import ID_SUFFIXES, NodeId, ServerKind
+from dfslib.peer.enrolment import incarnation
+from dfslib.peer.enrolment.incarnation import Incarnation
+from dfslib.peer.enrolment.mount_points import MountPoints
 from dfslib.runtime.disk import Disk
 from dfslib.runtime.logs import event
 from dfslib.runtime.pinned_folders import real_names_in_errors

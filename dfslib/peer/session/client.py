@@ -32,16 +32,16 @@ from dfslib.errors import (
     from_code,
 )
 from dfslib.model import InodeId, Rights
+from dfslib.peer.session.abandoned_requests import AbandonedRequests
+from dfslib.peer.session.dead_sessions import DeadSessions
+from dfslib.peer.session.deadlines import Deadlines
+from dfslib.peer.session.dialer import CONNECT_TIMEOUT_S, Dialer
+from dfslib.peer.session.outbox import Outbox, Pending
 from dfslib.runtime.logs import event
 from dfslib.runtime.shown_token import ShownToken, TokenSource
 from dfslib.runtime.tls import ClientTls
 from dfslib.server_urls import full_urls
 from dfslib.version import PROTOCOL_VERSION, VERSION
-from dfslib.vfs.session.abandoned_requests import AbandonedRequests
-from dfslib.vfs.session.dead_sessions import DeadSessions
-from dfslib.vfs.session.deadlines import Deadlines
-from dfslib.vfs.session.dialer import CONNECT_TIMEOUT_S, Dialer
-from dfslib.vfs.session.outbox import Outbox, Pending
 from dfslib.wire.open_modes import Probe
 from dfslib.wire.quotas import QuotasChanged
 from dfslib.wire.session import (

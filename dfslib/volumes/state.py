@@ -7,8 +7,8 @@ from pathlib import Path
 import msgspec
 
 from dfslib.errors import InputOutput
-from dfslib.mount.volumes.definitions import Definition
 from dfslib.runtime.disk import Disk
+from dfslib.volumes.definitions import Definition
 from dfslib.wire.undecodable import UNDECODABLE
 
 

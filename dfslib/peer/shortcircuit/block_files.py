@@ -13,7 +13,7 @@ from typing import Any, Final, TypeVar
 
 from dfslib.errors import DfsError, InputOutput
 from dfslib.model import BlockId, NodeId
-from dfslib.mount.shortcircuit.local_datanodes import LocalDatanodes
+from dfslib.peer.shortcircuit.local_datanodes import LocalDatanodes
 from dfslib.runtime.disk import Disk
 from dfslib.runtime.executor import Executor
 from dfslib.transfer.block_file import BadBlock

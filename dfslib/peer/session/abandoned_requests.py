@@ -19,8 +19,8 @@ from typing import Final
 
 from dfslib.errors import Unavailable
 from dfslib.model import InodeId
-from dfslib.vfs.session.deadlines import Deadlines
-from dfslib.vfs.session.outbox import Pending
+from dfslib.peer.session.deadlines import Deadlines
+from dfslib.peer.session.outbox import Pending
 from dfslib.wire import session as wire
 
 _ORDERED: Final = (wire.Write, wire.Commit, wire.SetLock, wire.Lookup, wire.ReadDirectory)

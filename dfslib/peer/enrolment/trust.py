@@ -1,6 +1,6 @@
 """Authentication on a datanode: signatures to and from the namenode, and the access tokens that it issues.
 
-The datanode's keys are stored in keys.json (store/key_ring.py).
+The datanode's keys are stored in keys.json (peer/enrolment/key_ring.py).
 """
 
 from __future__ import annotations
@@ -11,11 +11,11 @@ from itertools import chain, count
 from random import Random
 from typing import Final, NamedTuple
 
-from dfslib.datanode.reading_keys import ReadingKeys
-from dfslib.datanode.store.key_ring import KeyRing
-from dfslib.datanode.store.volume import Volume
 from dfslib.errors import AccessDenied, Unavailable
 from dfslib.model import BlockId
+from dfslib.peer.enrolment.key_ring import KeyRing
+from dfslib.peer.enrolment.reading_keys import ReadingKeys
+from dfslib.peer.enrolment.volume import Volume
 from dfslib.security import access_tokens
 from dfslib.security.access_tokens import ReadingKey
 from dfslib.security.key_file import Key

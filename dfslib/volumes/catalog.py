@@ -17,10 +17,10 @@ from typing import Final
 from msgspec.structs import replace
 
 from dfslib.errors import Exists, InputOutput, NotFound, Unavailable
-from dfslib.mount.volumes.definitions import Definition, Definitions, SharedFile, check_name, define, size_of, update
-from dfslib.mount.volumes.state import DockerVolume, State
 from dfslib.runtime.clocks import Clock, format_utc
 from dfslib.runtime.logs import event
+from dfslib.volumes.definitions import Definition, Definitions, SharedFile, check_name, define, size_of, update
+from dfslib.volumes.state import DockerVolume, State
 
 log = logging.getLogger("dfs.volumes")
 

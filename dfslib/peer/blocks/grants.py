@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from dfslib.errors import BlockGone, DfsError, InputOutput, NoSpace
 from dfslib.model import BlockId, BlockRef, NodeId, parse_block
-from dfslib.vfs.data.datanodes import Datanodes
+from dfslib.peer.blocks.datanodes import Datanodes
 from dfslib.vfs.filesystem import Buffer
 from dfslib.wire import session as wire
 

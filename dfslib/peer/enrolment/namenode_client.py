@@ -18,9 +18,9 @@ import msgspec
 from msgspec.structs import replace
 from yarl import URL
 
-from dfslib.datanode.trust import Signed, Trust
 from dfslib.errors import InvalidArgument, Unavailable, UnknownNode, Unproven, VersionMismatch
 from dfslib.model import BlockId, InodeId
+from dfslib.peer.enrolment.trust import Signed, Trust
 from dfslib.runtime.logs import event
 from dfslib.runtime.shown_token import authorization, token_of_file
 from dfslib.security.signatures import Message

@@ -17,10 +17,10 @@ from typing import Final, NamedTuple
 from dfslib.errors import InvalidArgument, NotFound, Unavailable
 from dfslib.mount.fuse.mounting import unmount
 from dfslib.mount.mount_table import Flushed, Life, is_mounted, life_of, mounted
-from dfslib.mount.volumes.binding import bind, current, release
-from dfslib.mount.volumes.catalog import Catalog
-from dfslib.mount.volumes.state import DockerVolume, State
 from dfslib.runtime.logs import event
+from dfslib.volumes.binding import bind, current, release
+from dfslib.volumes.catalog import Catalog
+from dfslib.volumes.state import DockerVolume, State
 
 log = logging.getLogger("dfs.volumes")
 

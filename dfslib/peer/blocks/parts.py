@@ -11,7 +11,7 @@ from itertools import count
 from typing import Final, NamedTuple
 
 from dfslib.model import BlockId, Extent
-from dfslib.vfs.cache.layout import KnownExtents
+from dfslib.peer.blocks.layout import KnownExtents
 from dfslib.wire import routes
 from dfslib.wire import session as wire
 

@@ -1,0 +1,1 @@
+"""Reads and writes blocks at the datanodes, for mounts and gateways."""

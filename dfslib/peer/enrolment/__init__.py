@@ -1,0 +1,1 @@
+"""How a datanode, gateway or exporter gets its identity and keys, stores them, and signs its requests."""

@@ -1,0 +1,1 @@
+"""Reads block files directly from a datanode on the same host."""
