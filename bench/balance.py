@@ -19,15 +19,15 @@ from typing import Final
 
 from bench.blocks import COPIES, NODES, Loop, fill
 from dfslib.model import BLOCK_SIZE, REPLICATION_ALL, NodeId
-from dfslib.namenode.membership.orders import Orders
-from dfslib.namenode.membership.registry import Registry
-from dfslib.namenode.repair.balancer import Balancer
-from dfslib.namenode.repair.levels import Levels
-from dfslib.namenode.repair.scanner import Finding, settle
-from dfslib.namenode.repair.selection import Selection
-from dfslib.namenode.repair.survey import Survey
-from dfslib.namenode.repair.throttle import Throttle
-from dfslib.namenode.repair.worker import Repair
+from dfslib.namenode.blocks.repair.balancer import Balancer
+from dfslib.namenode.blocks.repair.levels import Levels
+from dfslib.namenode.blocks.repair.scanner import Finding, settle
+from dfslib.namenode.blocks.repair.selection import Selection
+from dfslib.namenode.blocks.repair.survey import Survey
+from dfslib.namenode.blocks.repair.throttle import Throttle
+from dfslib.namenode.blocks.repair.worker import Repair
+from dfslib.namenode.cluster.membership.orders import Orders
+from dfslib.namenode.cluster.membership.registry import Registry
 from dfslib.namenode.store.lmdb_engine import LmdbEngine
 from dfslib.runtime.serving import tune_interpreter
 from dfslib.runtime.system import SYSTEM

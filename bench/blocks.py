@@ -21,10 +21,10 @@ import lmdb
 from dfslib.model import BLOCK_SIZE, ROOT, Attr, BlockId, Extent, FileType, InodeId, NodeId
 from dfslib.namenode.blocks.in_flight import InFlight
 from dfslib.namenode.blocks.reconcile import Page, reconcile
-from dfslib.namenode.membership.orders import Orders
-from dfslib.namenode.membership.registry import Registry
-from dfslib.namenode.repair.survey import Survey
-from dfslib.namenode.repair.worker import Repair
+from dfslib.namenode.blocks.repair.survey import Survey
+from dfslib.namenode.blocks.repair.worker import Repair
+from dfslib.namenode.cluster.membership.orders import Orders
+from dfslib.namenode.cluster.membership.registry import Registry
 from dfslib.namenode.store.lmdb_engine import LmdbEngine
 from dfslib.runtime.system import SYSTEM
 from dfslib.tree import holders, keys

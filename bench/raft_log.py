@@ -20,11 +20,11 @@ import uvloop
 from aiohttp import web
 
 from bench.groups import VALUE
-from dfslib.namenode.group.replica import StoreReplica
-from dfslib.namenode.log.raft.driver import RaftLog
-from dfslib.namenode.log.raft.log import begin
-from dfslib.namenode.log.raft.members import Peer
-from dfslib.namenode.log.shared import SharedCommitLog
+from dfslib.namenode.replication.group.replica import StoreReplica
+from dfslib.namenode.replication.log.shared import SharedCommitLog
+from dfslib.namenode.replication.raft.driver import RaftLog
+from dfslib.namenode.replication.raft.log import begin
+from dfslib.namenode.replication.raft.members import Peer
 from dfslib.namenode.store.lmdb_engine import Leader, LmdbEngine
 from dfslib.runtime.checkout import command_of
 from dfslib.runtime.system import CLOCK, DISK, EXECUTOR, SYSTEM

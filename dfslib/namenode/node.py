@@ -27,27 +27,27 @@ from dfslib.namenode.access.clients import Clients
 from dfslib.namenode.access.credentials import Credentials
 from dfslib.namenode.access.limits import Limits
 from dfslib.namenode.access.policy import Policy
-from dfslib.namenode.cluster import Cluster, State
-from dfslib.namenode.group.app import NamenodeRoutes
-from dfslib.namenode.group.arrivals import came_within_lease
-from dfslib.namenode.group.by_database import ByDatabase
-from dfslib.namenode.group.by_raft import ByRaft
-from dfslib.namenode.group.directory import remove_id
-from dfslib.namenode.group.follower_disks import FollowerDisks
-from dfslib.namenode.group.leading import Leadership, forget_other_leaders
-from dfslib.namenode.group.leaving import leave_group, require_no_database
-from dfslib.namenode.group.member import GroupMember
-from dfslib.namenode.http.app import make_app
-from dfslib.namenode.membership.trust import Trust
+from dfslib.namenode.api.http.app import make_app
+from dfslib.namenode.cluster.identity import Cluster, State
+from dfslib.namenode.cluster.membership.trust import Trust
 from dfslib.namenode.operations.once import KEEP_S
-from dfslib.namenode.parts.blocks import Blocks
-from dfslib.namenode.parts.context import NodeContext, PeriodicTask
-from dfslib.namenode.parts.control_plane import ControlPlane
-from dfslib.namenode.parts.durability import Durability
-from dfslib.namenode.parts.files import Files
-from dfslib.namenode.parts.peers import Peers
-from dfslib.namenode.parts.store import Store
 from dfslib.namenode.recovery.startup.lifecycle import Recovery
+from dfslib.namenode.replication.group.app import NamenodeRoutes
+from dfslib.namenode.replication.group.arrivals import came_within_lease
+from dfslib.namenode.replication.group.by_database import ByDatabase
+from dfslib.namenode.replication.group.by_raft import ByRaft
+from dfslib.namenode.replication.group.directory import remove_id
+from dfslib.namenode.replication.group.follower_disks import FollowerDisks
+from dfslib.namenode.replication.group.leading import Leadership, forget_other_leaders
+from dfslib.namenode.replication.group.leaving import leave_group, require_no_database
+from dfslib.namenode.replication.group.member import GroupMember
+from dfslib.namenode.wiring.blocks import Blocks
+from dfslib.namenode.wiring.context import NodeContext, PeriodicTask
+from dfslib.namenode.wiring.control_plane import ControlPlane
+from dfslib.namenode.wiring.durability import Durability
+from dfslib.namenode.wiring.files import Files
+from dfslib.namenode.wiring.peers import Peers
+from dfslib.namenode.wiring.store import Store
 from dfslib.runtime.hangup import Rereads
 from dfslib.runtime.ports import Ports
 from dfslib.runtime.serving import RestartProcess

@@ -1,4 +1,4 @@
-"""JSON messages with which namenodes form a group, before they share a log (namenode/group/forming.py)."""
+"""JSON messages with which namenodes form a group, before they share a log (namenode/replication/group/forming.py)."""
 
 from __future__ import annotations
 

@@ -18,16 +18,19 @@ EXCEPTIONS = {
     ("dfslib/gateway/uploads.py", "_Body._until_storing"): "others only append, and only its own request removes",
     ("dfslib/mount/exports/connection.py", "ExporterConnection._connected"): "it has the connection's turn",
     ("dfslib/volumes/driver.py", "Driver.mount"): "whoever changes a volume has the driver's lock",
-    ("dfslib/namenode/log/database/postgres.py", "_Connection.query"): "it has the connection's turn",
+    ("dfslib/namenode/replication/database/postgres.py", "_Connection.query"): "it has the connection's turn",
     ("dfslib/volumes/driver.py", "Driver.remove"): "the catalog removes only the definition that was seen",
-    ("dfslib/namenode/gateways/webdav/locks.py", "Locker.run_once"): "others only append, and one task calls it",
-    ("dfslib/namenode/log/raft/store.py", "Store._apply"): "its caller has the store's lock",
-    ("dfslib/namenode/content/receive.py", "_Upload.write"): "only its request's task uses an upload",
-    ("dfslib/namenode/erasure/decoder.py", "Decoder.run_once"): "only one periodic task calls it",
+    ("dfslib/namenode/api/webdav/locks.py", "Locker.run_once"): "others only append, and one task calls it",
+    ("dfslib/namenode/replication/raft/store.py", "Store._apply"): "its caller has the store's lock",
+    ("dfslib/namenode/blocks/receive.py", "_Upload.write"): "only its request's task uses an upload",
+    ("dfslib/namenode/blocks/erasure/decoder.py", "Decoder.run_once"): "only one periodic task calls it",
     ("dfslib/namenode/recovery/restore/lost_blocks.py", "Finder._recover_stripes"): "only one periodic task calls it",
-    ("dfslib/namenode/history/measuring.py", "Meter.advance"): "it holds the meter's lock",
-    ("dfslib/namenode/group/follower_disks.py", "FollowerDisks.steps_left"): "only one periodic task calls it",
-    ("dfslib/namenode/schedules/own_disk.py", "OwnDisk.run_once"): "only one periodic task calls it",
+    ("dfslib/namenode/history/snapshots/measuring.py", "Meter.advance"): "it holds the meter's lock",
+    (
+        "dfslib/namenode/replication/group/follower_disks.py",
+        "FollowerDisks.steps_left",
+    ): "only one periodic task calls it",
+    ("dfslib/namenode/history/space/own_disk.py", "OwnDisk.run_once"): "only one periodic task calls it",
 }
 """Functions that are right all the same, and why."""
 

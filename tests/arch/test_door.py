@@ -7,7 +7,7 @@ from pathlib import Path
 
 NAMENODE = Path(__file__).resolve().parents[2] / "dfslib/namenode"
 ITS_OWN = {
-    "content/uploads.py",
+    "api/bodies/uploads.py",
     "sessions/delegated.py",
     "sessions/leases.py",
     "sessions/quota_grants.py",

@@ -16,9 +16,9 @@ import pytest
 import requests
 from aiohttp import WSMsgType
 
-from dfslib.namenode.log.raft.members import Peer
-from dfslib.namenode.log.raft.messages import AskVote
-from dfslib.namenode.log.raft.sealing import Hello, Purpose, Secret, decode_greeting, encode
+from dfslib.namenode.replication.raft.members import Peer
+from dfslib.namenode.replication.raft.messages import AskVote
+from dfslib.namenode.replication.raft.sealing import Hello, Purpose, Secret, decode_greeting, encode
 from dfslib.security.keys import root_of
 from dfslib.wire import routes
 from dfslib.wire.api import GROUP, INTERNAL_ENDPOINTS, Endpoint, Who

@@ -17,7 +17,7 @@ from urllib.parse import parse_qsl, urlsplit
 import pytest
 
 from dfs import AsyncNameNode, HttpNameNode
-from dfslib.namenode.http.shares.managing import LINKS_PER_TOKEN_MAX
+from dfslib.namenode.api.http.shares.managing import LINKS_PER_TOKEN_MAX
 from dfslib.wire import routes
 from tests.cluster.admin_token import make_admin
 from tests.cluster.exporter import Exporter

@@ -9,7 +9,7 @@ import random
 import pytest
 
 from dfslib.model import FIRST_SNAPSHOT_INODE, SNAPSHOTS, FileType, InodeId, is_in_snapshot
-from dfslib.namenode.history import numbers
+from dfslib.namenode.history.snapshots import numbers
 from dfslib.wire import session as wire
 from dfslib.wire.answers import attrs_in
 from dfslib.wire.open_modes import OpenMode

@@ -17,9 +17,9 @@ from typing import Final, Protocol
 import psycopg
 import redis
 
-from dfslib.namenode.log.database.backend import Database
-from dfslib.namenode.log.database.postgres import PostgresDatabase
-from dfslib.namenode.log.database.redis import RedisDatabase
+from dfslib.namenode.replication.database.backend import Database
+from dfslib.namenode.replication.database.postgres import PostgresDatabase
+from dfslib.namenode.replication.database.redis import RedisDatabase
 from tests.cluster.real_cluster import free_ports, wait_until
 from tests.suites import require
 

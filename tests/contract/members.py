@@ -7,10 +7,10 @@ from collections.abc import Callable
 from pathlib import Path
 from types import TracebackType
 
-from dfslib.namenode.group.replica import StoreReplica
-from dfslib.namenode.log.database.backend import Database
-from dfslib.namenode.log.database.driver import DatabaseLog
-from dfslib.namenode.log.shared import SharedCommitLog
+from dfslib.namenode.replication.database.backend import Database
+from dfslib.namenode.replication.database.driver import DatabaseLog
+from dfslib.namenode.replication.group.replica import StoreReplica
+from dfslib.namenode.replication.log.shared import SharedCommitLog
 from dfslib.namenode.store.lmdb_engine import Leader, LmdbEngine
 from dfslib.runtime.system import CHANCE, CLOCK, DISK, EXECUTOR, SYSTEM
 from dfslib.tree.transactions.engine import KEY_MAX

@@ -14,11 +14,11 @@ import pytest
 import redis
 
 from dfslib.errors import InputOutput
-from dfslib.namenode.log.database import driver
-from dfslib.namenode.log.database import redis as redis_log
-from dfslib.namenode.log.database.backend import DatabaseUnavailable
-from dfslib.namenode.log.database.postgres import PostgresDatabase
-from dfslib.namenode.log.database.redis import RedisDatabase
+from dfslib.namenode.replication.database import driver
+from dfslib.namenode.replication.database import redis as redis_log
+from dfslib.namenode.replication.database.backend import DatabaseUnavailable
+from dfslib.namenode.replication.database.postgres import PostgresDatabase
+from dfslib.namenode.replication.database.redis import RedisDatabase
 from dfslib.tree.transactions.engine import DamagedMetadata
 from tests.contract.databases import PostgresServer, RedisServer
 from tests.contract.members import Member, keys, keys_of, put, until

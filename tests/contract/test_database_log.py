@@ -15,10 +15,10 @@ import pytest
 import redis
 
 from dfslib.errors import InputOutput, Unavailable
-from dfslib.namenode.log.database import driver
-from dfslib.namenode.log.database.backend import Checkpoint, DatabaseUnavailable, LogState
-from dfslib.namenode.log.database.redis import RedisDatabase
-from dfslib.namenode.log.port import Deposed
+from dfslib.namenode.replication.database import driver
+from dfslib.namenode.replication.database.backend import Checkpoint, DatabaseUnavailable, LogState
+from dfslib.namenode.replication.database.redis import RedisDatabase
+from dfslib.namenode.replication.log.port import Deposed
 from tests.cluster.real_cluster import free_ports
 from tests.contract.databases import DatabaseServer, PostgresServer, RedisServer
 from tests.contract.members import Member, keys, keys_of, put, until

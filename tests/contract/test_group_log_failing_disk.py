@@ -7,10 +7,10 @@ import os
 
 import pytest
 
-from dfslib.namenode.log.raft.core import HardState, Write
-from dfslib.namenode.log.raft.entries import Entry
-from dfslib.namenode.log.raft.log import LogFiles, begin
-from dfslib.namenode.log.raft.members import Peer
+from dfslib.namenode.replication.raft.core import HardState, Write
+from dfslib.namenode.replication.raft.entries import Entry
+from dfslib.namenode.replication.raft.log import LogFiles, begin
+from dfslib.namenode.replication.raft.members import Peer
 from dfslib.runtime.system import DISK
 from tests.cluster.sick_disk import AVAILABLE, SickDisk
 

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from dfslib.errors import InvalidArgument, Unavailable
-from dfslib.namenode.log.port import Deposed
+from dfslib.namenode.replication.log.port import Deposed
 from dfslib.namenode.store.lmdb_engine import LmdbEngine
 from dfslib.runtime.system import SYSTEM
 from dfslib.tree.transactions.engine import KEY_MAX, ReadTxn, Txn, Writes

@@ -18,9 +18,9 @@ import lmdb
 import pytest
 
 from dfslib.errors import InputOutput, NoSpace, Unavailable
-from dfslib.namenode.log import segments
-from dfslib.namenode.log.local import FOLDER as LOG
-from dfslib.namenode.log.local import read_log
+from dfslib.namenode.replication.log import segments
+from dfslib.namenode.replication.log.local import FOLDER as LOG
+from dfslib.namenode.replication.log.local import read_log
 from dfslib.namenode.store import applier, committer
 from dfslib.namenode.store.environment import DATA
 from dfslib.namenode.store.follower import FollowerStore

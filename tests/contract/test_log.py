@@ -1,4 +1,4 @@
-"""The contract of the log port (namenode/log/port.py), on local segments, Raft, Redis and PostgreSQL.
+"""The contract of the log port (namenode/replication/log/port.py), on local segments, Raft, Redis and PostgreSQL.
 
 The stores are lists of commits in memory, so everything that a store has after a restart has come from the log.
 """
@@ -17,14 +17,14 @@ import msgspec
 import pytest
 
 from dfslib.errors import Unavailable
-from dfslib.namenode.log import segments
-from dfslib.namenode.log.database import driver as database_driver
-from dfslib.namenode.log.encoding import decode_writes, encode_writes
-from dfslib.namenode.log.local import LocalLog, read_log
-from dfslib.namenode.log.port import Commit, Deposed, Record
-from dfslib.namenode.log.raft import driver as raft_driver
-from dfslib.namenode.log.raft.log import begin, is_begun
-from dfslib.namenode.log.shared import SharedCommitLog
+from dfslib.namenode.replication.database import driver as database_driver
+from dfslib.namenode.replication.log import segments
+from dfslib.namenode.replication.log.encoding import decode_writes, encode_writes
+from dfslib.namenode.replication.log.local import LocalLog, read_log
+from dfslib.namenode.replication.log.port import Commit, Deposed, Record
+from dfslib.namenode.replication.log.shared import SharedCommitLog
+from dfslib.namenode.replication.raft import driver as raft_driver
+from dfslib.namenode.replication.raft.log import begin, is_begun
 from dfslib.namenode.store.environment import own_folder
 from dfslib.runtime.system import CHANCE, CLOCK, DISK, EXECUTOR
 from dfslib.tree.transactions.hash_chain import LINEAGE, decode_lineage

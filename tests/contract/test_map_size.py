@@ -8,7 +8,7 @@ from threading import Event
 
 import pytest
 
-from dfslib.namenode.events.event_store import EventStore
+from dfslib.namenode.api.events.event_store import EventStore
 from dfslib.namenode.store import map_size
 from dfslib.namenode.store.environment import DATA, Syncs
 from dfslib.namenode.store.follower import FollowerStore
@@ -100,7 +100,7 @@ def test_a_child_keeps_its_snapshot_when_the_store_outgrows_its_map(tmp_path):
 
 
 def test_the_event_index_grows(tmp_path, monkeypatch):
-    monkeypatch.setattr("dfslib.namenode.events.event_store._FILL_NAMES", 1000)
+    monkeypatch.setattr("dfslib.namenode.api.events.event_store._FILL_NAMES", 1000)
     kept = EventStore(tmp_path, SYSTEM.disk, SYSTEM.executor)
     kept.fill(((ino, (1, b"n" * 200)) for ino in range(2, 80_000)), 7, b"chain")
     assert kept.done == 7

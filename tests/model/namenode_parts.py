@@ -1,4 +1,4 @@
-"""The namenode's parts around its metadata, put together as `namenode/parts/` does, over a memory engine and datanodes
+"""The namenode's parts around its metadata, put together as `namenode/wiring/` does, over a memory engine and datanodes
 that yield. Nothing is left to threads and clocks, so that a seed repeats a whole run."""
 
 from __future__ import annotations
@@ -16,6 +16,7 @@ from dfslib.errors import NotFound, Unavailable
 from dfslib.model import BlockId, NodeId, format_block
 from dfslib.namenode.access.entries import Entries
 from dfslib.namenode.access.reclaim_tokens import ReclaimTokens
+from dfslib.namenode.api.bodies.storing import BodyStore
 from dfslib.namenode.blocks import tails
 from dfslib.namenode.blocks.compaction import Compaction
 from dfslib.namenode.blocks.deferral import Deferral
@@ -23,18 +24,17 @@ from dfslib.namenode.blocks.discarding import BlockDiscarder
 from dfslib.namenode.blocks.garbage import GarbageCollector
 from dfslib.namenode.blocks.in_flight import InFlight
 from dfslib.namenode.blocks.moving import Mover
+from dfslib.namenode.blocks.pack import Packer
+from dfslib.namenode.blocks.receive import Receiver
 from dfslib.namenode.blocks.reconcile import Page, deletable, reconcile
+from dfslib.namenode.blocks.repair.survey import Survey
 from dfslib.namenode.blocks.unsynced import Unsynced
 from dfslib.namenode.blocks.write import BlockWriter
-from dfslib.namenode.content.pack import Packer
-from dfslib.namenode.content.receive import Receiver
-from dfslib.namenode.content.storing import BodyStore
-from dfslib.namenode.membership.orders import Orders
-from dfslib.namenode.membership.registry import Registry
+from dfslib.namenode.cluster.membership.orders import Orders
+from dfslib.namenode.cluster.membership.registry import Registry
 from dfslib.namenode.operations.service import Service
 from dfslib.namenode.operations.steps import Steps
-from dfslib.namenode.projects.room import Room
-from dfslib.namenode.repair.survey import Survey
+from dfslib.namenode.quotas.room import Room
 from dfslib.namenode.sessions.contexts import Contexts
 from dfslib.namenode.sessions.delegated import Delegated
 from dfslib.namenode.sessions.quota_grants import QuotaGrants

@@ -12,8 +12,8 @@ from random import Random
 import pytest
 
 from dfslib.model import REPLICATION_ALL, BlockId, NodeId
-from dfslib.namenode.membership.registry import NodeState
-from dfslib.namenode.repair import scanner
+from dfslib.namenode.blocks.repair import scanner
+from dfslib.namenode.cluster.membership.registry import NodeState
 from dfslib.tree import records
 from dfslib.tree.copies import wanted_copies
 from dfslib.tree.transactions.engine import ReadTxn

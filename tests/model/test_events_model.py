@@ -12,10 +12,10 @@ import pytest
 
 from dfslib.errors import DfsError
 from dfslib.model import ROOT, Attr, FileType, InodeId
-from dfslib.namenode.events.app import concerns
-from dfslib.namenode.events.changes import decode_changes, encode_changes
-from dfslib.namenode.events.deriving import Event, Kind
-from dfslib.namenode.events.event_store import LAST, EventCursor, EventStore
+from dfslib.namenode.api.events.app import concerns
+from dfslib.namenode.api.events.changes import decode_changes, encode_changes
+from dfslib.namenode.api.events.deriving import Event, Kind
+from dfslib.namenode.api.events.event_store import LAST, EventCursor, EventStore
 from dfslib.namenode.store.lmdb_engine import LmdbEngine
 from dfslib.runtime.system import DISK, EXECUTOR, SYSTEM
 from dfslib.tree import content, records

@@ -16,7 +16,7 @@ from msgspec.structs import replace
 from dfslib.model import REPLICATION_ALL, ROOT, BlockId, BlockRef, Extent, FileType, InodeId, NodeId
 from dfslib.namenode.blocks.in_flight import InFlight
 from dfslib.namenode.blocks.reconcile import Page, reconcile
-from dfslib.namenode.repair.survey import Survey
+from dfslib.namenode.blocks.repair.survey import Survey
 from dfslib.namenode.store.lmdb_engine import LmdbEngine
 from dfslib.runtime.system import EXECUTOR, SYSTEM
 from dfslib.tree import content, extents, holders, keys, records

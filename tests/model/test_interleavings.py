@@ -15,7 +15,7 @@ from dfslib.errors import NotEnoughDatanodes
 from dfslib.model import ROOT, BlockRef, Extent, FileType, InodeId, Origin
 from dfslib.namenode.blocks import deferral as deferral_module
 from dfslib.namenode.blocks import fragments
-from dfslib.namenode.content.receive import ReceivedBody
+from dfslib.namenode.blocks.receive import ReceivedBody
 from dfslib.namenode.operations.context import Context
 from dfslib.namenode.operations.fingerprints import IdentifiedRequest
 from dfslib.namenode.sessions.session import Session

@@ -7,9 +7,9 @@ from functools import partial
 import pytest
 
 from dfslib.model import ROOT
-from dfslib.namenode.history import differences, purging, restoring, table
-from dfslib.namenode.history.past import Past
-from dfslib.namenode.history.view import SnapshotView
+from dfslib.namenode.history.snapshots import differences, purging, restoring, table
+from dfslib.namenode.history.snapshots.past import Past
+from dfslib.namenode.history.snapshots.view import SnapshotView
 from dfslib.namenode.operations.projects import RemoveProject
 from dfslib.tree import keys, records
 from dfslib.tree.create import DEFAULT_DIRECTORY, create

@@ -9,7 +9,7 @@ import pytest
 from msgspec.structs import replace
 
 from dfslib.model import FIRST_SNAPSHOT_INODE
-from dfslib.namenode.history import freeing, measuring, table
+from dfslib.namenode.history.snapshots import freeing, measuring, table
 from dfslib.transfer import block_source
 from dfslib.tree import keys, records
 from dfslib.tree.transactions.engine import prefix_end

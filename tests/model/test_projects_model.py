@@ -12,10 +12,10 @@ import pytest
 
 from dfslib.errors import CrossesProjects, DfsError, QuotaExceeded
 from dfslib.model import ROOT, Attr, BlockId, BlockRef, Extent, FileType, InodeId, NodeId
-from dfslib.namenode.history.engine import change_tree
+from dfslib.namenode.history.snapshots.engine import change_tree
 from dfslib.namenode.operations.context import Context
 from dfslib.namenode.operations.projects import Limit, RemoveProject, SetProject, check_change
-from dfslib.namenode.projects.marking import step
+from dfslib.namenode.quotas.marking import step
 from dfslib.tree import content, extents, keys, projects, quotas, records
 from dfslib.tree.create import DEFAULT_DIRECTORY, DEFAULT_FILE, create, create_unnamed, make_root
 from dfslib.tree.fsck.check import check

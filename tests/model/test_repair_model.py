@@ -16,13 +16,13 @@ from msgspec.structs import replace
 
 from dfslib.errors import NoSpace
 from dfslib.model import REPLICATION_ALL, ROOT, BlockId, BlockRef, Extent, FileType, NodeId
-from dfslib.namenode.membership.orders import Orders
-from dfslib.namenode.membership.registry import NodeState, Registry
-from dfslib.namenode.repair import scanner
-from dfslib.namenode.repair.planner import Drop
-from dfslib.namenode.repair.scanner import settle
-from dfslib.namenode.repair.survey import Survey
-from dfslib.namenode.repair.worker import Repair
+from dfslib.namenode.blocks.repair import scanner
+from dfslib.namenode.blocks.repair.planner import Drop
+from dfslib.namenode.blocks.repair.scanner import settle
+from dfslib.namenode.blocks.repair.survey import Survey
+from dfslib.namenode.blocks.repair.worker import Repair
+from dfslib.namenode.cluster.membership.orders import Orders
+from dfslib.namenode.cluster.membership.registry import NodeState, Registry
 from dfslib.runtime.system import EXECUTOR
 from dfslib.tree import content, extents, holders, keys, records
 from dfslib.tree.copies import wanted_copies

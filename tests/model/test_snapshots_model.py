@@ -17,14 +17,14 @@ from msgspec.structs import replace
 from dfslib.errors import DfsError, NotPermitted
 from dfslib.model import BLOCK_SIZE, ROOT, SNAPSHOTS, Extent, FileType
 from dfslib.namenode.blocks import fragments
-from dfslib.namenode.history import differences, freeing, numbers, purging, restoring, shadows, table
-from dfslib.namenode.history.check import check
-from dfslib.namenode.history.differences import Comparison
-from dfslib.namenode.history.engine import TreeEngine
-from dfslib.namenode.history.restoring import Restore, Stage
+from dfslib.namenode.history.snapshots import differences, freeing, numbers, purging, restoring, shadows, table
+from dfslib.namenode.history.snapshots.check import check
+from dfslib.namenode.history.snapshots.differences import Comparison
+from dfslib.namenode.history.snapshots.engine import TreeEngine
+from dfslib.namenode.history.snapshots.restoring import Restore, Stage
 from dfslib.namenode.operations.context import Context
 from dfslib.namenode.operations.projects import RemoveProject, SetProject, check_change
-from dfslib.namenode.projects import marking
+from dfslib.namenode.quotas import marking
 from dfslib.transfer import block_source
 from dfslib.tree import content, extents, keys, projects, records, unlink, xattr
 from dfslib.tree.attrs import AttrChange, set_attrs

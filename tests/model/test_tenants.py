@@ -52,7 +52,7 @@ def somewhere(random: Random) -> RequestPath:
 
 
 def any_operation(random: Random) -> Operation | Query[object]:
-    """As the routes of `/fs` make them (namenode/http/files/changes.py)."""
+    """As the routes of `/fs` make them (namenode/api/http/files/changes.py)."""
     one, other = somewhere(random), somewhere(random)
     to = ("/yours", "/yours/a/b", "../yours/b", "../..", "a", "/mine/b", "/mine/../yours")
     link = NewInode(type=FileType.SYMLINK, mode=0o777, target=random.choice(to).encode())

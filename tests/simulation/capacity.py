@@ -10,10 +10,10 @@ from typing import Final
 from unittest.mock import patch
 
 from dfslib.model import BlockId, NodeId, format_block
-from dfslib.namenode.membership.orders import Orders
-from dfslib.namenode.repair import surplus
-from dfslib.namenode.repair.planner import Drop
-from dfslib.namenode.repair.scanner import Finding, settle
+from dfslib.namenode.blocks.repair import surplus
+from dfslib.namenode.blocks.repair.planner import Drop
+from dfslib.namenode.blocks.repair.scanner import Finding, settle
+from dfslib.namenode.cluster.membership.orders import Orders
 from dfslib.tree import records
 from dfslib.tree.transactions.engine import Txn
 from dfslib.wire.balance import BalanceBody

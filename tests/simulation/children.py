@@ -16,7 +16,7 @@ from typing import Final
 
 import msgspec
 
-from dfslib.namenode.log.local import FOLDER as LOG
+from dfslib.namenode.replication.log.local import FOLDER as LOG
 from dfslib.namenode.store import check_process as child
 from dfslib.namenode.store.environment import DATA
 from tests.simulation import threads

@@ -19,8 +19,8 @@ from dfslib.datanode.node import DataNode
 from dfslib.errors import DfsError, Fenced, InputOutput, NoSpace
 from dfslib.mount.process.watchdog import report_death
 from dfslib.mount.vfs import VFS
-from dfslib.namenode.group.member import GroupMember
 from dfslib.namenode.node import NameNode
+from dfslib.namenode.replication.group.member import GroupMember
 from dfslib.namenode.sessions.lease_table import LEASE_WAIT_S
 from dfslib.namenode.sessions.session import Session
 from dfslib.namenode.sessions.table import Sessions

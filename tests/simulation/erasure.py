@@ -11,9 +11,9 @@ from unittest.mock import patch
 import aiohttp
 
 from dfslib.errors import InvalidArgument
-from dfslib.namenode.erasure import survey
-from dfslib.namenode.erasure.decoder import Decoder
-from dfslib.namenode.erasure.encoder import Encoder
+from dfslib.namenode.blocks.erasure import survey
+from dfslib.namenode.blocks.erasure.decoder import Decoder
+from dfslib.namenode.blocks.erasure.encoder import Encoder
 from dfslib.transfer.block_file import Footer, decode_footer
 from dfslib.wire.erasure import ErasureBody
 from dfslib.wire.messages import decode

@@ -17,7 +17,7 @@ from random import Random
 from typing import Final
 from unittest.mock import patch
 
-from dfslib.namenode.log import segments
+from dfslib.namenode.replication.log import segments
 from dfslib.runtime.disk import write_at
 from tests.simulation.clients import Broken, HttpFiles, Missing, Unknown
 from tests.simulation.cluster import World

@@ -22,11 +22,11 @@ from typing import Final
 from unittest.mock import patch
 
 from dfslib.errors import InvalidArgument
-from dfslib.namenode.group import replica
-from dfslib.namenode.log import segments
-from dfslib.namenode.log.raft import driver, log
-from dfslib.namenode.log.raft.core import Core
 from dfslib.namenode.recovery.startup.verifier import SMALL_BYTES
+from dfslib.namenode.replication.group import replica
+from dfslib.namenode.replication.log import segments
+from dfslib.namenode.replication.raft import driver, log
+from dfslib.namenode.replication.raft.core import Core
 from dfslib.wire.frames import read_frames
 from tests.simulation.clients import HttpFiles, Missing, MountFiles, Unknown
 from tests.simulation.cluster import Cluster, Mount, Server

@@ -67,13 +67,13 @@ def _patch_parts(chance: random.Random) -> None:
     from dfslib.datanode import location, scrub
     from dfslib.datanode.store import block_index, block_store
     from dfslib.datanode.web import sending
+    from dfslib.namenode.api.events import feed
     from dfslib.namenode.blocks import fragments, tails
-    from dfslib.namenode.events import feed
-    from dfslib.namenode.log import segments
-    from dfslib.namenode.parts import blocks
-    from dfslib.namenode.repair import worker
+    from dfslib.namenode.blocks.repair import worker
+    from dfslib.namenode.replication.log import segments
     from dfslib.namenode.store.applier import Applier
     from dfslib.namenode.store.watchers import Watchers
+    from dfslib.namenode.wiring import blocks
     from dfslib.tree import extents
 
     vars(sending)["_CHECK_HOLDS_S"] = _CHECK_HOLDS_S

@@ -1,6 +1,6 @@
 """What the tree was at each commit, and what a watcher makes of events: for watchers.py.
 
-The trees are read from the namenodes' stores as they commit. Nothing of `namenode/events` has a part in that.
+The trees are read from the namenodes' stores as they commit. Nothing of `namenode/api/events` has a part in that.
 """
 
 from __future__ import annotations
@@ -12,8 +12,8 @@ from typing import Final, NamedTuple
 import msgspec
 
 from dfslib.model import ROOT, Attr, InodeId
-from dfslib.namenode.events.event_store import LAST
-from dfslib.namenode.events.positions import Position, parse_position
+from dfslib.namenode.api.events.event_store import LAST
+from dfslib.namenode.api.events.positions import Position, parse_position
 from dfslib.namenode.store.applier import Applier, Prepared
 from dfslib.namenode.store.draft import Draft
 from dfslib.namenode.store.lmdb_txn import LmdbTxn

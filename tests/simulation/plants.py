@@ -13,21 +13,21 @@ from msgspec.structs import replace
 from dfslib.datanode.store.block_writer import IncomingBlock
 from dfslib.errors import DfsError
 from dfslib.model import BlockId, InodeId, is_in_snapshot
+from dfslib.namenode.api.events.event_store import EventStore
+from dfslib.namenode.api.events.feed import Feed
 from dfslib.namenode.blocks.deferral import Deferral, _count_bytes, _Counted
+from dfslib.namenode.blocks.erasure.encoder import Encoder
 from dfslib.namenode.blocks.garbage import GarbageCollector
 from dfslib.namenode.blocks.in_flight import InFlight
-from dfslib.namenode.erasure.encoder import Encoder
-from dfslib.namenode.events.event_store import EventStore
-from dfslib.namenode.events.feed import Feed
-from dfslib.namenode.heartbeats import joining
-from dfslib.namenode.history import shadows
-from dfslib.namenode.log.raft import leading
-from dfslib.namenode.log.raft.driver import RaftLog
-from dfslib.namenode.log.segments import SegmentWriter
-from dfslib.namenode.membership.incarnations import Admitted, Decision, Verdict
-from dfslib.namenode.recovery.standby import Standby
+from dfslib.namenode.cluster.heartbeats import joining
+from dfslib.namenode.cluster.membership.incarnations import Admitted, Decision, Verdict
+from dfslib.namenode.history.snapshots import shadows
 from dfslib.namenode.recovery.startup import decision
 from dfslib.namenode.recovery.startup.comparison import Comparison
+from dfslib.namenode.replication.log.segments import SegmentWriter
+from dfslib.namenode.replication.raft import leading
+from dfslib.namenode.replication.raft.driver import RaftLog
+from dfslib.namenode.replication.standby.sender import Standby
 from dfslib.namenode.sessions.lease_table import LEASE_WAIT_S, LeaseTable
 from dfslib.namenode.sessions.leases import Leases
 from dfslib.namenode.sessions.session import Session

@@ -20,7 +20,7 @@ from unittest.mock import patch
 from dfslib.errors import InputOutput, NoSpace, Unavailable
 from dfslib.model import ROOT
 from dfslib.mount.vfs import VFS
-from dfslib.namenode.parts import blocks, files
+from dfslib.namenode.wiring import blocks, files
 from dfslib.vfs.filesystem import Handle
 from dfslib.wire.messages import ClusterBody, decode
 from tests.simulation.clients import Broken, HttpFiles, Missing, MountFiles, Unknown, close

@@ -18,7 +18,7 @@ from typing import Any, Final, NoReturn, TextIO
 
 import msgspec
 
-from dfslib.namenode.page import app as page
+from dfslib.namenode.api.page import app as page
 from dfslib.wire import messages, session
 from tests.simulation import patches
 from tests.simulation.children import Child

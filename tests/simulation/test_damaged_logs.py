@@ -9,7 +9,7 @@ from unittest.mock import patch
 
 import pytest
 
-from dfslib.namenode.log.raft.log import WITHOUT_LOG
+from dfslib.namenode.replication.raft.log import WITHOUT_LOG
 from tests.simulation.cluster import PORT, Server
 from tests.simulation.scenario import scenario
 from tests.simulation.scene import Scene, blocks

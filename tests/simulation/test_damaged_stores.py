@@ -12,8 +12,8 @@ from unittest.mock import patch
 
 import pytest
 
-from dfslib.namenode.log.local import LocalLog
 from dfslib.namenode.recovery.startup import verifier
+from dfslib.namenode.replication.log.local import LocalLog
 from dfslib.namenode.store.checker import Checker
 from dfslib.namenode.store.store_check import Verdict
 from tests.cluster.store_harms import HARMS, Harm, hide_last_entries, lower_the_newer, raise_the_older

@@ -5,7 +5,7 @@ from __future__ import annotations
 from asyncio import Event, create_task, gather, sleep
 from unittest.mock import patch
 
-from dfslib.namenode.log.raft.timing import ALONE_S, LEASE_S
+from dfslib.namenode.replication.raft.timing import ALONE_S, LEASE_S
 from dfslib.namenode.sessions.session import Session
 from dfslib.namenode.sessions.table import Sessions
 from tests.simulation.cluster import Server

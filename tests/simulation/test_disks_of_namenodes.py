@@ -14,8 +14,8 @@ from typing import Any
 from unittest.mock import AsyncMock, patch
 
 from dfslib.model import ROOT
-from dfslib.namenode.group import disk_probe, disk_watch
-from dfslib.namenode.group.disk_probe import HANGS_S
+from dfslib.namenode.replication.group import disk_probe, disk_watch
+from dfslib.namenode.replication.group.disk_probe import HANGS_S
 from tests.simulation.cluster import Mount, Server
 from tests.simulation.kernel import caller
 from tests.simulation.own_directories import Program

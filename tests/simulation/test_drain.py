@@ -9,8 +9,8 @@ from typing import Any
 from unittest.mock import patch
 
 from dfslib.errors import NoSpace
+from dfslib.namenode.blocks.repair.scanner import Scanner
 from dfslib.namenode.operations.service import Service
-from dfslib.namenode.repair.scanner import Scanner
 from dfslib.namenode.store.lmdb_engine import LmdbEngine
 from dfslib.peer.blocks.grants import BlockGrants
 from dfslib.tree.operations.contents import Write

@@ -12,9 +12,9 @@ import pytest
 
 from dfslib.datanode.web import stripe_routes
 from dfslib.errors import NoSpace
-from dfslib.namenode.erasure.decoder import Decoder
-from dfslib.namenode.erasure.encoder import Encoder
-from dfslib.namenode.repair.worker import Repair
+from dfslib.namenode.blocks.erasure.decoder import Decoder
+from dfslib.namenode.blocks.erasure.encoder import Encoder
+from dfslib.namenode.blocks.repair.worker import Repair
 from dfslib.transfer.block_file import Checksums, encode_footer
 from tests.simulation.clients import MountFiles
 from tests.simulation.cluster import Mount

@@ -9,8 +9,8 @@ from unittest.mock import patch
 import pytest
 
 from dfslib.errors import Unavailable
-from dfslib.namenode.erasure import decoder
-from dfslib.namenode.erasure.encoder import Encoder
+from dfslib.namenode.blocks.erasure import decoder
+from dfslib.namenode.blocks.erasure.encoder import Encoder
 from tests.simulation.erasure import SETTINGS, begin, settle, status, stripes_on_disk
 from tests.simulation.scenario import scenario
 from tests.simulation.scene import Scene, blocks

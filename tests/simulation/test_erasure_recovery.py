@@ -9,8 +9,8 @@ from unittest.mock import patch
 import pytest
 
 from dfslib.datanode.web import stripe_routes
-from dfslib.namenode.erasure.decoder import Decoder
-from dfslib.namenode.erasure.encoder import Encoder
+from dfslib.namenode.blocks.erasure.decoder import Decoder
+from dfslib.namenode.blocks.erasure.encoder import Encoder
 from tests.simulation.cluster import Server
 from tests.simulation.erasure import SETTINGS, begin, settle, status
 from tests.simulation.scenario import scenario

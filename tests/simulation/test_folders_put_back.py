@@ -7,11 +7,11 @@ from asyncio import sleep
 from pathlib import Path
 from unittest.mock import patch
 
-from dfslib.namenode.membership.registry import Datanode
-from dfslib.namenode.recovery.archive.shipper import Shipper
+from dfslib.namenode.cluster.membership.registry import Datanode
 from dfslib.namenode.recovery.joiner import Joiner
-from dfslib.namenode.recovery.standby import Standby
 from dfslib.namenode.recovery.startup.lifecycle import Recovery
+from dfslib.namenode.replication.archive.shipper import Shipper
+from dfslib.namenode.replication.standby.sender import Standby
 from tests.simulation.scenario import scenario
 from tests.simulation.scene import Scene
 from tests.simulation.test_second_log import followed, make

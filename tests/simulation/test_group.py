@@ -14,8 +14,8 @@ from pathlib import Path
 from unittest.mock import patch
 
 from dfslib.model import ROOT
-from dfslib.namenode.log.raft import driver
-from dfslib.namenode.log.raft.timing import ALONE_S, GRACE_S, LEASE_S, SILENCE_MAX_S, SILENCE_S
+from dfslib.namenode.replication.raft import driver
+from dfslib.namenode.replication.raft.timing import ALONE_S, GRACE_S, LEASE_S, SILENCE_MAX_S, SILENCE_S
 from dfslib.namenode.store.follower import FollowerStore
 from tests.simulation.cluster import PORT, Mount, Server
 from tests.simulation.kernel import caller

@@ -9,8 +9,8 @@ from contextlib import asynccontextmanager
 from unittest.mock import patch
 
 from dfslib.model import NodeId
-from dfslib.namenode.repair.scanner import Finding
-from dfslib.namenode.repair.surplus import Surplus
+from dfslib.namenode.blocks.repair.scanner import Finding
+from dfslib.namenode.blocks.repair.surplus import Surplus
 from tests.simulation.scenario import scenario
 from tests.simulation.scene import Scene, blocks
 

@@ -9,8 +9,8 @@ from unittest.mock import patch
 import aiohttp
 import pytest
 
+from dfslib.namenode.api.http.files import locations
 from dfslib.namenode.blocks.fragments import Sweep
-from dfslib.namenode.http.files import locations
 from dfslib.peer.enrolment.namenode_client import NamenodeClient
 from tests.simulation.cluster import PORT
 from tests.simulation.scenario import scenario

@@ -14,8 +14,8 @@ from dfslib.errors import InputOutput, NoSpace
 from dfslib.model import ROOT, InodeId
 from dfslib.mount.vfs import VFS
 from dfslib.namenode.blocks.deferral import Deferral
+from dfslib.namenode.blocks.pack import Packed, Packer
 from dfslib.namenode.blocks.write import BlockWriter
-from dfslib.namenode.content.pack import Packed, Packer
 from dfslib.namenode.operations.context import Context
 from dfslib.namenode.operations.service import Service
 from dfslib.tree.operations.contents import Write

@@ -13,7 +13,7 @@ from urllib.parse import urlsplit
 import aiohttp
 
 from dfslib.errors import Unavailable
-from dfslib.namenode.repair.worker import Repair
+from dfslib.namenode.blocks.repair.worker import Repair
 from dfslib.peer.enrolment.namenode_client import NamenodeClient
 from dfslib.wire import routes
 from tests.simulation.cluster import Server

@@ -17,8 +17,8 @@ import pytest
 
 from dfslib.datanode.registration import Registration
 from dfslib.model import ROOT
-from dfslib.namenode.content import receive
-from dfslib.namenode.repair.scanner import Scanner
+from dfslib.namenode.blocks import receive
+from dfslib.namenode.blocks.repair.scanner import Scanner
 from dfslib.transfer.block_file import BadBlock
 from dfslib.transfer.open_block import OpenBlock
 from dfslib.vfs.filesystem import LockOwner

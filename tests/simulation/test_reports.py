@@ -12,7 +12,7 @@ import aiohttp
 
 from dfslib.errors import DfsError, NoSpace
 from dfslib.model import BlockId
-from dfslib.namenode.heartbeats import reporting
+from dfslib.namenode.cluster.heartbeats import reporting
 from dfslib.namenode.node import NameNode
 from dfslib.peer.enrolment.namenode_client import NamenodeClient
 from dfslib.wire import routes

@@ -18,15 +18,16 @@ import pytest
 from dfslib.errors import Unavailable
 from dfslib.model import ROOT
 from dfslib.mount.vfs import VFS
-from dfslib.namenode.heartbeats.reporting import ReportHandler
-from dfslib.namenode.log import tail
-from dfslib.namenode.log.local import LocalLog
-from dfslib.namenode.log.tail import LogTail
-from dfslib.namenode.membership.signed_requests import SignedRequest
-from dfslib.namenode.recovery import standby_files, standby_stream
-from dfslib.namenode.recovery.archive import sender
+from dfslib.namenode.cluster.heartbeats.reporting import ReportHandler
+from dfslib.namenode.cluster.membership.signed_requests import SignedRequest
+from dfslib.namenode.recovery import standby_files
 from dfslib.namenode.recovery.restore import batches, fetching
 from dfslib.namenode.recovery.startup.verifier import Verifier
+from dfslib.namenode.replication.archive import sender
+from dfslib.namenode.replication.log import tail
+from dfslib.namenode.replication.log.local import LocalLog
+from dfslib.namenode.replication.log.tail import LogTail
+from dfslib.namenode.replication.standby import stream as standby_stream
 from dfslib.transfer.log_connection import LogConnection
 from dfslib.transfer.metadata_files import get_log, list_files, put_file
 from dfslib.wire.frames import read_frames

@@ -14,10 +14,10 @@ import aiohttp
 import lmdb
 import pytest
 
-from dfslib.namenode.log.segments import SegmentWriter
 from dfslib.namenode.recovery.standby_files import Logged, look_at_log
 from dfslib.namenode.recovery.startup import comparison
 from dfslib.namenode.recovery.startup.lifecycle import Recovery
+from dfslib.namenode.replication.log.segments import SegmentWriter
 from dfslib.namenode.store.applier import Applier
 from dfslib.wire.positions import parse_position
 from tests.cluster.store_harms import go_back_one_commit

@@ -7,8 +7,8 @@ from collections.abc import Sequence
 from unittest.mock import patch
 
 from dfslib.model import BlockId, NodeId
-from dfslib.namenode.membership.orders import Orders
-from dfslib.namenode.repair.surplus import Surplus
+from dfslib.namenode.blocks.repair.surplus import Surplus
+from dfslib.namenode.cluster.membership.orders import Orders
 from dfslib.transfer.block_file import Checksums, encode_footer
 from dfslib.tree.records import BlockRecord
 from tests.simulation.scenario import scenario

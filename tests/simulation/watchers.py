@@ -25,9 +25,9 @@ import aiohttp
 from dfslib.errors import DfsError, InvalidArgument
 from dfslib.model import ROOT, InodeId
 from dfslib.mount.vfs import VFS
-from dfslib.namenode.events import app, event_store
-from dfslib.namenode.events.event_store import EventStore
-from dfslib.namenode.log import tail
+from dfslib.namenode.api.events import app, event_store
+from dfslib.namenode.api.events.event_store import EventStore
+from dfslib.namenode.replication.log import tail
 from dfslib.wire.events import RESET, Message, Parser, PositionBody
 from dfslib.wire.messages import ListingBody, decode
 from tests.simulation import threads

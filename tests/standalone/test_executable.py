@@ -109,7 +109,7 @@ def test_it_exports_a_folder_and_serves_the_page(executable: Path, make_cluster:
     cluster.namenode.start()
     cluster.wait_alive()
     assert b"main.js" in call(cluster.url, "GET", "/", Accept="text/html").body
-    for asset in (ROOT / "dfslib/namenode/page/assets").glob("*.*s"):  # scripts and styles
+    for asset in (ROOT / "dfslib/namenode/api/page/assets").glob("*.*s"):  # scripts and styles
         assert call(cluster.url, "GET", f"{routes.PAGE}/{asset.name}").body == asset.read_bytes()
     (own := tmp_path / "own").mkdir()
     (own / "file").write_text("mine")

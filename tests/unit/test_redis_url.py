@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from dfslib.namenode.log.database.redis import RedisDatabase
+from dfslib.namenode.replication.database.redis import RedisDatabase
 
 
 def test_an_unknown_option_is_refused() -> None:

@@ -18,7 +18,7 @@ from dfslib.namenode.access.cookies import token_in_cookie
 from dfslib.namenode.access.limits import Limits
 from dfslib.namenode.access.policy import Policy
 from dfslib.namenode.access.setup import SetupCode
-from dfslib.namenode.cluster import Cluster, State
+from dfslib.namenode.cluster.identity import Cluster, State
 from dfslib.namenode.operations.principal import ANYBODY, THE_CLUSTER, Principal
 from dfslib.runtime.audit import ANONYMOUS, log_request
 from dfslib.runtime.rates import rate_limit_key

@@ -21,8 +21,8 @@ from dfslib.namenode.access.admission import not_open, shown_token
 from dfslib.namenode.access.clients import Clients
 from dfslib.namenode.access.cookies import answer_with_cookies, log_out, page_path
 from dfslib.namenode.access.setup import USED, SetupCode
-from dfslib.namenode.cluster import Cluster, State
-from dfslib.namenode.history.engine import change_tree
+from dfslib.namenode.cluster.identity import Cluster, State
+from dfslib.namenode.history.snapshots.engine import change_tree
 from dfslib.runtime.logs import event
 from dfslib.security.s3_keys import S3_KEY_BYTES, access_key_of, new_s3_key
 from dfslib.security.tokens import TOKEN_BYTES, is_token, new_token, read_token

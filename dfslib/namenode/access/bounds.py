@@ -11,7 +11,7 @@ from typing import Final
 
 from dfslib.errors import AccessDenied, DfsError, Exported, NotFound
 from dfslib.model import ROOT, Entry, InodeId
-from dfslib.namenode.objects.places import Confined
+from dfslib.namenode.operations.objects.places import Confined
 from dfslib.namenode.operations.queries import FindWritable, GetAttr
 from dfslib.namenode.operations.snapshots import RestorePart
 from dfslib.tree import keys, records

@@ -12,12 +12,12 @@ from msgspec.structs import asdict, replace
 from dfslib.errors import DfsError
 from dfslib.model import Attr, Entry, FileType, InodeId
 from dfslib.namenode.access.known_names import KnownNames
-from dfslib.namenode.objects.changes import ObjectOperation
+from dfslib.namenode.history.schedules import schedule
 from dfslib.namenode.operations import erasure, projects, snapshots, uploads
 from dfslib.namenode.operations.context import Context
+from dfslib.namenode.operations.objects.changes import ObjectOperation
 from dfslib.namenode.operations.queries import GetAttr, Page, ReadDirectory
 from dfslib.namenode.operations.trees import ApplyBatch
-from dfslib.namenode.schedules import schedule
 from dfslib.runtime.audit import ANONYMOUS, audit
 from dfslib.runtime.logs import Event, event
 from dfslib.tree.operations import attributes, contents, names

@@ -16,7 +16,7 @@ from typing import Final
 
 from dfslib.errors import LimitReached, NoToken
 from dfslib.namenode.access.clients import Clients
-from dfslib.namenode.cluster import Cluster, State
+from dfslib.namenode.cluster.identity import Cluster, State
 from dfslib.runtime.logs import event
 from dfslib.runtime.rates import Rate, rate_limit_key
 from dfslib.security.setup_codes import CODE_BYTES, new_setup_code, read_setup_code

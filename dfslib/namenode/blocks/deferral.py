@@ -20,7 +20,7 @@ from typing import Final, NamedTuple
 from dfslib.errors import DfsError, NoSpace, NotEnoughDatanodes, Unavailable
 from dfslib.model import REPLICATION_ALL, Attr, BlockId, InodeId, format_block
 from dfslib.namenode.blocks.moving import Mover, UsedPiece, Writer, pieces_of
-from dfslib.namenode.history.view import SnapshotView
+from dfslib.namenode.history.snapshots.view import SnapshotView
 from dfslib.runtime.logs import event
 from dfslib.tree import records
 from dfslib.tree.deferred import drop_unused, find_deferred, scan_deferred

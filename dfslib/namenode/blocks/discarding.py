@@ -8,7 +8,7 @@ from collections.abc import Iterable
 from dfslib.errors import Unavailable
 from dfslib.model import BlockId, NodeId
 from dfslib.namenode.blocks.in_flight import InFlight
-from dfslib.namenode.membership.orders import Orders
+from dfslib.namenode.cluster.membership.orders import Orders
 from dfslib.runtime.logs import event
 from dfslib.tree import records
 from dfslib.tree.transactions.engine import MetadataEngine

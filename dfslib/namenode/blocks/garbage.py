@@ -15,7 +15,7 @@ from typing import Final, NamedTuple
 from dfslib.model import BlockId, InodeId, NodeId
 from dfslib.namenode.blocks.in_flight import InFlight
 from dfslib.namenode.blocks.reclaiming import Reclaimable
-from dfslib.namenode.membership.orders import Orders
+from dfslib.namenode.cluster.membership.orders import Orders
 from dfslib.namenode.operations.once import KEEP_S, expire
 from dfslib.runtime.clocks import Clocks
 from dfslib.runtime.logs import event

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final, NamedTuple
 
-from dfslib.namenode.membership.registry import Registry
+from dfslib.namenode.cluster.membership.registry import Registry
 
 ARRIVAL_S: Final = 2.0
 """While space is short, a client that was redirected has this long to reach the datanode."""

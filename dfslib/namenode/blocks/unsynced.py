@@ -21,7 +21,7 @@ from typing import Final, NamedTuple
 from dfslib.errors import DfsError, InputOutput, NotFound, Unavailable
 from dfslib.model import BlockId, BlockRef, InodeId, NodeId, format_block
 from dfslib.namenode.blocks.in_flight import InFlight
-from dfslib.namenode.membership.registry import Registry
+from dfslib.namenode.cluster.membership.registry import Registry
 from dfslib.runtime.logs import event
 from dfslib.transfer.peer_session import PeerSession, sync_datanode
 from dfslib.transfer.proofs import has_block

@@ -16,7 +16,7 @@ from typing import Final, NamedTuple
 from dfslib.errors import DfsError, NoSpace, NotEnoughDatanodes
 from dfslib.model import BLOCK_SIZE, REPLICATION_ALL, BlockId, NodeId
 from dfslib.namenode.blocks.held_space import SLACK_BYTES, Demand, HeldSpace
-from dfslib.namenode.membership.registry import Datanode, Registry
+from dfslib.namenode.cluster.membership.registry import Datanode, Registry
 
 _ANY_SIZE: Final = 1
 """The size to use if only the number of datanodes matters."""

@@ -13,7 +13,7 @@ from dfslib.namenode.blocks.discarding import BlockDiscarder
 from dfslib.namenode.blocks.in_flight import InFlight
 from dfslib.namenode.blocks.placement import Candidate, place
 from dfslib.namenode.blocks.writable import WritableNodes
-from dfslib.namenode.membership.registry import Datanode, NodeState, Registry
+from dfslib.namenode.cluster.membership.registry import Datanode, NodeState, Registry
 from dfslib.runtime.tasks import Tasks
 from dfslib.runtime.tls import ClientTls
 from dfslib.transfer.block_client import BlockClient

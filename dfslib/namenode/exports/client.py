@@ -13,9 +13,9 @@ from yarl import URL
 from dfslib.errors import DfsError, ExporterAway, InvalidArgument, Stale
 from dfslib.model import Attr, Entry, InodeId
 from dfslib.namenode.access.aliases import alias_of
+from dfslib.namenode.cluster.membership.trust import Trust
 from dfslib.namenode.exports.exporters import Exporter, Exporters
 from dfslib.namenode.exports.shares import TUNNEL_WAIT_S, TunnelShares
-from dfslib.namenode.membership.trust import Trust
 from dfslib.namenode.operations.by_path.exported import ExportPath, ExportUpload
 from dfslib.namenode.operations.principal import Principal
 from dfslib.transfer.peer_session import PeerSession, read_limited, why_no_answer

@@ -17,8 +17,8 @@ from yarl import URL
 from dfslib.errors import AccessDenied, ExporterAway, from_code
 from dfslib.model import FIRST_EXPORT_INODE, InodeId
 from dfslib.namenode.access.admission import payer_of
+from dfslib.namenode.cluster.membership.trust import Trust
 from dfslib.namenode.exports.client import READING, ExportedFiles, Route, exporter_errors
-from dfslib.namenode.membership.trust import Trust
 from dfslib.security import access_tokens
 from dfslib.transfer.websockets import carry_frames, hang_up
 from dfslib.wire import routes

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from dfslib.errors import Exists, InvalidArgument, NoSpace, NotADirectory, NotPermitted, ReadOnly
 from dfslib.model import ROOT, Attr, InodeId, is_in_snapshot
-from dfslib.namenode.history.table import has_snapshots
+from dfslib.namenode.history.snapshots.table import has_snapshots
 from dfslib.namenode.operations.context import Context
 from dfslib.namenode.operations.recalls import Held
 from dfslib.tree import keys, projects, records

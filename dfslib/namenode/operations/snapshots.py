@@ -11,9 +11,9 @@ import msgspec
 
 from dfslib.errors import DfsError, Exists, InvalidArgument, NoSpace, NotADirectory, NotFound, NotPermitted, Stale
 from dfslib.model import Attr, Rights, is_in_snapshot
-from dfslib.namenode.history import numbers, table
-from dfslib.namenode.history.restoring import Position, Restore, Stage
-from dfslib.namenode.history.table import Kind, Snapshot
+from dfslib.namenode.history.snapshots import numbers, table
+from dfslib.namenode.history.snapshots.restoring import Position, Restore, Stage
+from dfslib.namenode.history.snapshots.table import Kind, Snapshot
 from dfslib.namenode.operations.principal import Principal
 from dfslib.tree.create import make_directories
 from dfslib.tree.exports import require_entries

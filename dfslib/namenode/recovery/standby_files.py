@@ -12,8 +12,8 @@ from pathlib import Path
 from typing import BinaryIO, Final, NamedTuple
 
 from dfslib.errors import DfsError, InputOutput, NotFound
-from dfslib.namenode.recovery.archive.stretches import Commits, from_standby, write_archived
 from dfslib.namenode.recovery.joiner import Joiner
+from dfslib.namenode.replication.archive.stretches import Commits, from_standby, write_archived
 from dfslib.namenode.store.checkpoint_format import Commit, FileName, Header, lineage_in
 from dfslib.runtime.logs import event
 from dfslib.transfer.metadata_files import get_log, get_log_head, list_log

@@ -24,7 +24,7 @@ from dfslib.errors import (
 from dfslib.model import NAME_MAX, InodeId
 from dfslib.namenode.access.admission import payer_of, principal_of
 from dfslib.namenode.access.limits import Limits
-from dfslib.namenode.cluster import Cluster
+from dfslib.namenode.cluster.identity import Cluster
 from dfslib.namenode.sessions.connection import Connection
 from dfslib.namenode.sessions.lease_table import LEASE_S
 from dfslib.namenode.sessions.locking.waits import UNLOCK

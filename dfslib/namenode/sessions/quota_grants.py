@@ -9,7 +9,7 @@ from dfslib.model import InodeId
 from dfslib.namenode.access.clients import require_writing
 from dfslib.namenode.operations.queries import GetAttr
 from dfslib.namenode.operations.service import Service
-from dfslib.namenode.projects.room import Room
+from dfslib.namenode.quotas.room import Room
 from dfslib.namenode.sessions.session import Session
 from dfslib.tree import keys
 from dfslib.tree.operations.places import ByNumber

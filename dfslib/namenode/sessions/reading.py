@@ -14,7 +14,7 @@ from dfslib.errors import AccessDenied, InputOutput, NoAttribute, NotFound
 from dfslib.model import Attr, BlockId, Entry, Extent, FileType, InodeId
 from dfslib.namenode.access.entries import Entries
 from dfslib.namenode.access.permissions import SEARCH, WRITE, may, may_read_open_file, require
-from dfslib.namenode.health.status import ClusterStatus
+from dfslib.namenode.cluster.health.status import ClusterStatus
 from dfslib.namenode.operations.principal import Principal
 from dfslib.namenode.operations.queries import (
     FindUsable,

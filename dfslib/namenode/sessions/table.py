@@ -20,7 +20,7 @@ from dfslib.errors import NotFound, Stale, Unavailable
 from dfslib.model import BlockId, InodeId
 from dfslib.namenode.blocks.moving import MOVING
 from dfslib.namenode.blocks.write import BlockWriter
-from dfslib.namenode.membership.registry import Registry
+from dfslib.namenode.cluster.membership.registry import Registry
 from dfslib.namenode.operations.principal import Principal
 from dfslib.namenode.sessions.connection import Connection
 from dfslib.namenode.sessions.evictions import Evictions

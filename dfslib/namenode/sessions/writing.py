@@ -13,10 +13,10 @@ from dfslib.errors import BlockGone, FileTooLarge, InvalidArgument, Stale
 from dfslib.model import BLOCK_SIZE, BlockId, InodeId, Origin
 from dfslib.namenode.access.clients import require_writing
 from dfslib.namenode.blocks.deferral import Deferral
+from dfslib.namenode.blocks.pack import Packer
 from dfslib.namenode.blocks.unsynced import Unsynced
 from dfslib.namenode.blocks.write import BlockWriter
-from dfslib.namenode.content.pack import Packer
-from dfslib.namenode.history import numbers
+from dfslib.namenode.history.snapshots import numbers
 from dfslib.namenode.operations.context import Context
 from dfslib.namenode.operations.queries import FindUsable
 from dfslib.namenode.operations.service import Service

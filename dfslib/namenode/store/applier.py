@@ -14,7 +14,7 @@ from typing import Final, NamedTuple, TypeVar
 import lmdb
 
 from dfslib.errors import InputOutput, NoSpace
-from dfslib.namenode.log.local import LogContents
+from dfslib.namenode.replication.log.local import LogContents
 from dfslib.namenode.store.draft import Draft
 from dfslib.namenode.store.environment import Syncs, open_durably
 from dfslib.namenode.store.failures import FULL_BYTES, free_bytes

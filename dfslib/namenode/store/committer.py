@@ -16,9 +16,9 @@ from typing import Final, NamedTuple
 import lmdb
 
 from dfslib.errors import InputOutput, NoSpace
-from dfslib.namenode.log.encoding import encode_writes
-from dfslib.namenode.log.port import CommitLog, Record
-from dfslib.namenode.log.tail import LogTail
+from dfslib.namenode.replication.log.encoding import encode_writes
+from dfslib.namenode.replication.log.port import CommitLog, Record
+from dfslib.namenode.replication.log.tail import LogTail
 from dfslib.namenode.store.applier import Applier, Prepared
 from dfslib.namenode.store.draft import Draft
 from dfslib.namenode.store.sequencer import InThread

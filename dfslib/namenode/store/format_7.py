@@ -19,9 +19,9 @@ from typing import Final
 
 import msgspec
 
-from dfslib.namenode.log.encoding import encode_writes
-from dfslib.namenode.log.local import LogContents, Stretch
-from dfslib.namenode.log.port import Record
+from dfslib.namenode.replication.log.encoding import encode_writes
+from dfslib.namenode.replication.log.local import LogContents, Stretch
+from dfslib.namenode.replication.log.port import Record
 from dfslib.runtime.disk import Disk
 from dfslib.tree.transactions.engine import DamagedMetadata, Writes
 from dfslib.tree.transactions.hash_chain import LINEAGE, decode_lineage

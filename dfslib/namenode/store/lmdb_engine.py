@@ -21,9 +21,9 @@ from typing import Final, NamedTuple, TypeVar
 import lmdb
 
 from dfslib.errors import InputOutput, NoSpace, Unavailable
-from dfslib.namenode.log.local import LocalLog, LogContents, remove_log
-from dfslib.namenode.log.port import CommitLog
-from dfslib.namenode.log.tail import LogTail
+from dfslib.namenode.replication.log.local import LocalLog, LogContents, remove_log
+from dfslib.namenode.replication.log.port import CommitLog
+from dfslib.namenode.replication.log.tail import LogTail
 from dfslib.namenode.store.applier import DISK_ERRORS, Applier
 from dfslib.namenode.store.committer import Committer, Schema
 from dfslib.namenode.store.draft import Draft, TooLong

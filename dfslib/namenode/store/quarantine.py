@@ -10,7 +10,7 @@ import time
 from pathlib import Path
 from typing import Final
 
-from dfslib.namenode.log.local import FOLDER as LOG
+from dfslib.namenode.replication.log.local import FOLDER as LOG
 from dfslib.namenode.store.environment import DATA, LOCKS
 from dfslib.namenode.store.format_7 import OLD_FILES
 from dfslib.runtime.disk import Disk

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from dfslib.namenode.log.encoding import decode_writes
-from dfslib.namenode.log.local import LogContents, read_log
+from dfslib.namenode.replication.log.encoding import decode_writes
+from dfslib.namenode.replication.log.local import LogContents, read_log
 from dfslib.namenode.store.format_7 import has_old_log, read_old_log
 from dfslib.tree.transactions.engine import DamagedMetadata, ReadTxn
 from dfslib.tree.transactions.hash_chain import LINEAGE, lineage_of

@@ -19,7 +19,7 @@ from msgspec.structs import replace
 from dfslib.errors import DfsError, Unavailable
 from dfslib.migrations import too_new
 from dfslib.model import ROOT
-from dfslib.namenode.history.check import check
+from dfslib.namenode.history.snapshots.check import check
 from dfslib.namenode.store.checkpoint import write_snapshot
 from dfslib.namenode.store.checkpoint_format import Header
 from dfslib.namenode.store.environment import DATA

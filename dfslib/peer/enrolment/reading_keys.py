@@ -1,7 +1,7 @@
 """The keys with which a datanode verifies access tokens for reading, as received from the namenode.
 
 They are kept only in memory, so a stolen disk reveals none. Several are valid during a key rotation
-(namenode/membership/reading_keys.py).
+(namenode/cluster/membership/reading_keys.py).
 """
 
 from __future__ import annotations

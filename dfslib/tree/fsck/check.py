@@ -1,6 +1,6 @@
 """Checks the invariants that keys.py lists for the live tree and the blocks. It only reads and repairs nothing.
 
-history/check.py adds those of snapshots.
+history/snapshots/check.py adds those of snapshots.
 """
 
 from __future__ import annotations

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from dfslib.namenode.objects import changes
-from dfslib.namenode.objects.multipart import find_expired
+from dfslib.namenode.operations.objects import changes
+from dfslib.namenode.operations.objects.multipart import find_expired
 from dfslib.tree.create import make_root
 from dfslib.tree.transactions.write_buffer import WriteBuffer
 from dfslib.wire.objects import Multipart, Name

@@ -17,10 +17,10 @@ from msgspec.structs import replace
 from dfslib.errors import Exists, NotADirectory
 from dfslib.gateway.s3.listing import list_objects, list_versions
 from dfslib.gateway.s3.request import Request
-from dfslib.namenode.objects import changes, listing
-from dfslib.namenode.objects.contents import Content
-from dfslib.namenode.objects.descriptions import EMPTY_ETAG, OBJECT, describe, encode_description
-from dfslib.namenode.objects.places import locate
+from dfslib.namenode.operations.objects import changes, listing
+from dfslib.namenode.operations.objects.contents import Content
+from dfslib.namenode.operations.objects.descriptions import EMPTY_ETAG, OBJECT, describe, encode_description
+from dfslib.namenode.operations.objects.places import locate
 from dfslib.tree.create import make_root
 from dfslib.tree.keys import xattr
 from dfslib.tree.transactions.engine import Txn

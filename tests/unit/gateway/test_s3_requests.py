@@ -166,7 +166,11 @@ def test_the_crcs_of_parts_combine_to_that_of_the_whole(algorithm: str, pieces: 
 
 def test_every_error_that_the_object_layer_names_has_an_s3_code() -> None:
     top = Path(s3.__file__).parents[2]
-    files = [*top.glob("gateway/**/*.py"), *top.glob("namenode/objects/*.py"), *top.glob("namenode/gateways/*.py")]
+    files = [
+        *top.glob("gateway/**/*.py"),
+        *top.glob("namenode/operations/objects/*.py"),
+        *top.glob("namenode/api/s3/*.py"),
+    ]
     raised = {name for file in files for name in re.findall(r"raise (\w+)", file.read_text())}
     kinds = [kind for name in raised if isinstance(kind := getattr(errors, name, None), type)]
     assert {kind for kind in kinds if s3_error(kind()).status == 500} == {errors.InputOutput, errors.ForeignVolume}

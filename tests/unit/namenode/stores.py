@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import BinaryIO
 
 from dfslib.model import ROOT, BlockId, Extent, FileType, InodeId, NodeId
-from dfslib.namenode.recovery.archive.stretches import describe
+from dfslib.namenode.replication.archive.stretches import describe
 from dfslib.namenode.store.checkpoint_format import read_commits
 from dfslib.namenode.store.committer import Schema
 from dfslib.namenode.store.environment import DATA

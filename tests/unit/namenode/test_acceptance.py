@@ -11,11 +11,11 @@ import pytest
 from dfslib.errors import Unproven
 from dfslib.model import NodeId
 from dfslib.namenode.access.policy import Policy
-from dfslib.namenode.cluster import Cluster, State
-from dfslib.namenode.membership.acceptance import Acceptance
-from dfslib.namenode.membership.orders import Orders
-from dfslib.namenode.membership.registry import Registry
-from dfslib.namenode.membership.trust import Trust
+from dfslib.namenode.cluster.identity import Cluster, State
+from dfslib.namenode.cluster.membership.acceptance import Acceptance
+from dfslib.namenode.cluster.membership.orders import Orders
+from dfslib.namenode.cluster.membership.registry import Registry
+from dfslib.namenode.cluster.membership.trust import Trust
 from dfslib.runtime.system import CLOCK, EXECUTOR
 from dfslib.security.keys import root_of
 from tests.fixtures.memory_engine import MemoryEngine

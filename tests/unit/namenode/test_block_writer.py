@@ -11,8 +11,8 @@ from dfslib.model import BlockId, NodeId
 from dfslib.namenode.blocks.discarding import BlockDiscarder
 from dfslib.namenode.blocks.in_flight import InFlight
 from dfslib.namenode.blocks.write import BlockWriter
-from dfslib.namenode.membership.orders import Orders
-from dfslib.namenode.membership.registry import Registry
+from dfslib.namenode.cluster.membership.orders import Orders
+from dfslib.namenode.cluster.membership.registry import Registry
 from dfslib.runtime.system import EXECUTOR
 from dfslib.runtime.tasks import Tasks
 from dfslib.transfer.fan_out import FanOutResult

@@ -7,10 +7,10 @@ from collections import Counter
 from functools import partial
 
 from dfslib.model import BlockId, NodeId
-from dfslib.namenode.health import census as module
-from dfslib.namenode.health.census import Census
-from dfslib.namenode.health.facts import BlockCounts
-from dfslib.namenode.membership.registry import Registry
+from dfslib.namenode.cluster.health import census as module
+from dfslib.namenode.cluster.health.census import Census
+from dfslib.namenode.cluster.health.facts import BlockCounts
+from dfslib.namenode.cluster.membership.registry import Registry
 from dfslib.tree import holders, records
 from dfslib.tree.records import BlockRecord, IndexRecord
 from dfslib.wire.messages import JoinRequest

@@ -7,8 +7,8 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 
 from dfslib.model import NodeId
-from dfslib.namenode.membership.deaths import Deaths, newly_dead
-from dfslib.namenode.membership.registry import NodeState, Registry
+from dfslib.namenode.cluster.membership.deaths import Deaths, newly_dead
+from dfslib.namenode.cluster.membership.registry import NodeState, Registry
 from dfslib.runtime.system import EXECUTOR
 from dfslib.tree import holders, records
 from dfslib.wire.messages import HeartbeatRequest, JoinRequest

@@ -15,14 +15,14 @@ import pytest
 
 from dfslib.errors import InvalidArgument, NoSpace, Unavailable
 from dfslib.model import ROOT, FileType, InodeId
-from dfslib.namenode.events import app, event_store, feed
-from dfslib.namenode.events.deriving import Event, Kind
-from dfslib.namenode.events.event_store import LAST, EventCursor
-from dfslib.namenode.events.feed import Feed
-from dfslib.namenode.events.positions import parse_position, position_of
-from dfslib.namenode.log import tail
-from dfslib.namenode.log.local import LocalLog
+from dfslib.namenode.api.events import app, event_store, feed
+from dfslib.namenode.api.events.deriving import Event, Kind
+from dfslib.namenode.api.events.event_store import LAST, EventCursor
+from dfslib.namenode.api.events.feed import Feed
+from dfslib.namenode.api.events.positions import parse_position, position_of
 from dfslib.namenode.recovery.restore.filling import clear, mark
+from dfslib.namenode.replication.log import tail
+from dfslib.namenode.replication.log.local import LocalLog
 from dfslib.namenode.store.lmdb_engine import LmdbEngine
 from dfslib.runtime.system import CLOCK, DISK, EXECUTOR, SYSTEM
 from dfslib.tree.create import NewInode, create, make_root

@@ -12,10 +12,10 @@ from aiohttp import web
 from aiohttp.test_utils import TestServer
 from msgspec.structs import replace
 
-from dfslib.namenode.health import rules
-from dfslib.namenode.health.facts import Facts, Skew, Snapshots, Space
-from dfslib.namenode.health.follower_clocks import FollowerClocks
-from dfslib.namenode.health.rules import assess
+from dfslib.namenode.cluster.health import rules
+from dfslib.namenode.cluster.health.facts import Facts, Skew, Snapshots, Space
+from dfslib.namenode.cluster.health.follower_clocks import FollowerClocks
+from dfslib.namenode.cluster.health.rules import assess
 from dfslib.runtime.clock_offset import ClockOffset
 from dfslib.runtime.tls import ClientTls
 from dfslib.wire.group import GroupBody, NamenodeBody, WarningBody

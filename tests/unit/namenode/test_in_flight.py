@@ -10,7 +10,7 @@ from dfslib.model import BlockId, BlockRef, NodeId
 from dfslib.namenode.blocks.discarding import BlockDiscarder
 from dfslib.namenode.blocks.in_flight import InFlight
 from dfslib.namenode.blocks.reconcile import Page, reconcile
-from dfslib.namenode.membership.orders import Orders
+from dfslib.namenode.cluster.membership.orders import Orders
 from dfslib.runtime.system import EXECUTOR
 from dfslib.tree import extents, records
 from dfslib.tree.transactions.engine import MetadataEngine, Txn

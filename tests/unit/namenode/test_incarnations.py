@@ -18,8 +18,8 @@ from msgspec.structs import replace
 
 from dfslib.errors import Fenced, InvalidArgument, UnknownNode
 from dfslib.model import NodeId
-from dfslib.namenode.membership.incarnations import GONE_S, Verdict, admit_new, decide
-from dfslib.namenode.membership.registry import Datanode, NodeState, Registry
+from dfslib.namenode.cluster.membership.incarnations import GONE_S, Verdict, admit_new, decide
+from dfslib.namenode.cluster.membership.registry import Datanode, NodeState, Registry
 from dfslib.tree.records import AdmittedRecord, NodeRecord
 from dfslib.wire import messages
 from dfslib.wire.messages import HeartbeatRequest, JoinRequest

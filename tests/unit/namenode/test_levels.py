@@ -10,10 +10,10 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from dfslib.model import REPLICATION_ALL, BlockId, NodeId
-from dfslib.namenode.repair.levels import TOLERANCE, Levels
-from dfslib.namenode.repair.planner import BlockState, Drop, Member, make_plan
-from dfslib.namenode.repair.selection import Selection
-from dfslib.namenode.repair.throttle import Throttle
+from dfslib.namenode.blocks.repair.levels import TOLERANCE, Levels
+from dfslib.namenode.blocks.repair.planner import BlockState, Drop, Member, make_plan
+from dfslib.namenode.blocks.repair.selection import Selection
+from dfslib.namenode.blocks.repair.throttle import Throttle
 from dfslib.runtime.system import EXECUTOR
 from dfslib.tree import holders
 from dfslib.tree.records import BlockRecord

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 
 from dfslib.model import BlockId, NodeId
-from dfslib.namenode.membership.orders import Batch, Orders
+from dfslib.namenode.cluster.membership.orders import Batch, Orders
 
 ONE, OTHER = NodeId("one"), NodeId("other")
 

@@ -7,7 +7,7 @@ from typing import Any
 
 from dfslib.errors import NoSpace
 from dfslib.model import InodeId, Origin
-from dfslib.namenode.content.pack import Packer
+from dfslib.namenode.blocks.pack import Packer
 from dfslib.runtime.tasks import Tasks
 from dfslib.tree.operations.targets import naming
 

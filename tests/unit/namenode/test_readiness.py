@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from dfslib.namenode.membership.readiness import Other, is_ready
-from dfslib.namenode.membership.registry import NodeState
+from dfslib.namenode.cluster.membership.readiness import Other, is_ready
+from dfslib.namenode.cluster.membership.registry import NodeState
 
 READY = Other(NodeState.ALIVE, leaving=False, ready=True)
 STARTING = Other(NodeState.ALIVE, leaving=False, ready=False)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from dfslib.model import NodeId
-from dfslib.namenode.membership.reading_keys import ReadingKeys
+from dfslib.namenode.cluster.membership.reading_keys import ReadingKeys
 from dfslib.security.access_tokens import LONGEST_S
 from dfslib.security.keys import root_of
 from dfslib.tree.approvals import GenerationRecord

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from dfslib.namenode.blocks.reclaiming import ReclaimPolicy
-from dfslib.namenode.membership.registry import Registry
+from dfslib.namenode.cluster.membership.registry import Registry
 from dfslib.tree.records import NodeRecord
 from dfslib.wire.messages import HeartbeatRequest, JoinRequest
 

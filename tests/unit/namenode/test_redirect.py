@@ -9,8 +9,8 @@ from functools import partial
 from pathlib import Path
 
 from dfslib.model import ROOT, Attr, BlockId, Extent, FileType
-from dfslib.namenode.content.redirect import choose_source, read_start
-from dfslib.namenode.membership.registry import Datanode
+from dfslib.namenode.api.bodies.redirect import choose_source, read_start
+from dfslib.namenode.cluster.membership.registry import Datanode
 from dfslib.tree import holders, keys, records
 from dfslib.tree.content import replace_content
 from dfslib.tree.create import NewInode, create

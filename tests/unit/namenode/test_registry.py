@@ -6,7 +6,7 @@ import pytest
 
 from dfslib.errors import UnknownNode
 from dfslib.model import NodeId
-from dfslib.namenode.membership.registry import Datanode, NodeState, Registry
+from dfslib.namenode.cluster.membership.registry import Datanode, NodeState, Registry
 from dfslib.tree.records import NodeRecord
 from dfslib.wire.messages import HeartbeatRequest, JoinRequest
 

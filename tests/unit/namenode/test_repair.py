@@ -6,9 +6,9 @@ import asyncio
 import itertools
 
 from dfslib.model import BlockId, NodeId
-from dfslib.namenode.membership.orders import Orders
-from dfslib.namenode.membership.registry import Registry
-from dfslib.namenode.repair.worker import Repair
+from dfslib.namenode.blocks.repair.worker import Repair
+from dfslib.namenode.cluster.membership.orders import Orders
+from dfslib.namenode.cluster.membership.registry import Registry
 from dfslib.runtime.system import EXECUTOR
 from dfslib.tree import holders
 from dfslib.tree.records import BlockRecord

@@ -8,17 +8,26 @@ from datetime import UTC, datetime
 from functools import wraps
 
 from dfslib.model import ROOT, FileType
-from dfslib.namenode.history import freeing, table
-from dfslib.namenode.history.check import check
-from dfslib.namenode.history.engine import TreeEngine
-from dfslib.namenode.history.table import Kind
-from dfslib.namenode.http.history.versions import by_names
+from dfslib.namenode.api.http.history.versions import by_names
+from dfslib.namenode.history.schedules import automatic, schedule
+from dfslib.namenode.history.schedules.retention import (
+    DAY_NS,
+    HOUR_NS,
+    MINUTE_NS,
+    PINS_MAX,
+    WEEK_NS,
+    Pin,
+    is_kept,
+    kept_pins,
+)
+from dfslib.namenode.history.schedules.undo import Undo
+from dfslib.namenode.history.snapshots import freeing, table
+from dfslib.namenode.history.snapshots.check import check
+from dfslib.namenode.history.snapshots.engine import TreeEngine
+from dfslib.namenode.history.snapshots.table import Kind
+from dfslib.namenode.history.space.own_disk import OwnDisk
 from dfslib.namenode.operations.context import Context
 from dfslib.namenode.operations.principal import Principal
-from dfslib.namenode.schedules import automatic, schedule
-from dfslib.namenode.schedules.own_disk import OwnDisk
-from dfslib.namenode.schedules.retention import DAY_NS, HOUR_NS, MINUTE_NS, PINS_MAX, WEEK_NS, Pin, is_kept, kept_pins
-from dfslib.namenode.schedules.undo import Undo
 from dfslib.tree import records, unlink
 from dfslib.tree.attrs import AttrChange, set_attrs
 from dfslib.tree.create import NewInode, create

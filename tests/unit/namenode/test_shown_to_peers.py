@@ -5,7 +5,7 @@ from __future__ import annotations
 import random
 
 from dfslib.model import ID_SUFFIXES, ServerKind
-from dfslib.namenode.membership.trust import Signed, Trust
+from dfslib.namenode.cluster.membership.trust import Signed, Trust
 from dfslib.runtime.system import CLOCK
 from dfslib.security.keys import root_of
 from dfslib.security.signatures import Signature

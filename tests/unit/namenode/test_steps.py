@@ -11,7 +11,7 @@ import pytest
 
 from dfslib.model import ROOT, BlockId, BlockRef, Extent, FileType, InodeId, NodeId
 from dfslib.namenode.access.entries import Entries
-from dfslib.namenode.health.status import ClusterStatus
+from dfslib.namenode.cluster.health.status import ClusterStatus
 from dfslib.namenode.operations.principal import Principal
 from dfslib.namenode.operations.service import Service
 from dfslib.namenode.operations.steps import LIMITS, Steps

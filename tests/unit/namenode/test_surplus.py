@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from dfslib.model import NodeId
-from dfslib.namenode.repair.surplus import judge
+from dfslib.namenode.blocks.repair.surplus import judge
 
 A, B, C, D = map(NodeId, "abcd")
 

@@ -17,7 +17,7 @@ from dfslib.errors import InputOutput, Unavailable
 from dfslib.model import BlockId, BlockRef, Extent, InodeId, NodeId
 from dfslib.namenode.blocks.in_flight import InFlight
 from dfslib.namenode.blocks.unsynced import Unsynced
-from dfslib.namenode.membership.registry import Registry
+from dfslib.namenode.cluster.membership.registry import Registry
 from dfslib.runtime.system import EXECUTOR
 from dfslib.transfer.peer_session import PeerSession, open_peer_session
 from dfslib.tree import holders, records

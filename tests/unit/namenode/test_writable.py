@@ -9,7 +9,7 @@ import pytest
 from dfslib.errors import DfsError, NoSpace, NotEnoughDatanodes
 from dfslib.model import BLOCK_SIZE, REPLICATION_ALL, BlockId, NodeId
 from dfslib.namenode.blocks.writable import WritableNodes
-from dfslib.namenode.membership.registry import Datanode, Registry
+from dfslib.namenode.cluster.membership.registry import Datanode, Registry
 from dfslib.wire.messages import JoinRequest
 
 

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from dfslib.errors import CrossesSnapshot, NotFound, ReadOnly, Stale
 from dfslib.model import ROOT, SNAPSHOTS
 from dfslib.mount.fuse.protocol import pack_entry
-from dfslib.namenode.history import table
+from dfslib.namenode.history.snapshots import table
 from dfslib.namenode.sessions import delegated
 from dfslib.namenode.sessions.lease_table import Holder
 from dfslib.tree import records

@@ -19,9 +19,9 @@ from urllib.parse import unquote_to_bytes, urlsplit
 from dfslib.errors import DfsError, InputOutput, InvalidArgument, NotFound, Unavailable
 from dfslib.migrations import too_new
 from dfslib.model import NodeId
-from dfslib.namenode.recovery.archive.branches import Branch, branches, describe_diverged, described, is_past, joins
-from dfslib.namenode.recovery.archive.chains import Chain, best_chain
 from dfslib.namenode.recovery.joiner import Joiner
+from dfslib.namenode.replication.archive.branches import Branch, branches, describe_diverged, described, is_past, joins
+from dfslib.namenode.replication.archive.chains import Chain, best_chain
 from dfslib.namenode.store import checkpoint_format as files
 from dfslib.namenode.store.checkpoint_check import check_file
 from dfslib.namenode.store.checkpoint_format import Damaged, FileName, Header, TooNew

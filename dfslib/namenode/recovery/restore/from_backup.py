@@ -15,12 +15,12 @@ import msgspec
 
 from dfslib.errors import InputOutput, InvalidArgument
 from dfslib.model import InodeId
-from dfslib.namenode.recovery.archive.branches import Branch, described, is_past
-from dfslib.namenode.recovery.archive.chains import Chain
 from dfslib.namenode.recovery.joiner import Joiner
 from dfslib.namenode.recovery.restore.batches import WrongCheckpoint
 from dfslib.namenode.recovery.restore.fetching import Fetched, address_here
 from dfslib.namenode.recovery.restore.filling import NotAsWritten, apply, clear, mark
+from dfslib.namenode.replication.archive.branches import Branch, described, is_past
+from dfslib.namenode.replication.archive.chains import Chain
 from dfslib.namenode.store.checkpoint_check import summed_frames
 from dfslib.namenode.store.checkpoint_format import Damaged, Header, name_of, read_header, records_in, unpacked
 from dfslib.tree import keys, records

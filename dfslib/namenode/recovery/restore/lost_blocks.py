@@ -18,7 +18,7 @@ from msgspec.structs import replace
 
 from dfslib.errors import InputOutput
 from dfslib.model import BlockId, BlockRef, NodeId, format_block
-from dfslib.namenode.history.engine import change_tree
+from dfslib.namenode.history.snapshots.engine import change_tree
 from dfslib.namenode.recovery.restore import lost_shards
 from dfslib.namenode.recovery.restore.lost_shards import GATHER_S, FoundStripe
 from dfslib.runtime.logs import event

@@ -12,7 +12,7 @@ from typing import Final, NamedTuple
 
 from dfslib.model import BlockRef, NodeId
 from dfslib.namenode.blocks.moving import move_to_shards
-from dfslib.namenode.history.engine import change_tree
+from dfslib.namenode.history.snapshots.engine import change_tree
 from dfslib.tree import extents, records, stripes
 from dfslib.tree.fsck.lost_found import FoundBlock, adopt
 from dfslib.tree.transactions.engine import ReadTxn, Txn

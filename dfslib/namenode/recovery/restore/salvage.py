@@ -15,8 +15,8 @@ from itertools import islice
 from typing import Final
 
 from dfslib.model import InodeId
-from dfslib.namenode.history.check import check
-from dfslib.namenode.history.engine import change_tree
+from dfslib.namenode.history.snapshots.check import check
+from dfslib.namenode.history.snapshots.engine import change_tree
 from dfslib.namenode.store.store_check import UNREADABLE_RECORD
 from dfslib.runtime.logs import event
 from dfslib.tree.fsck.check import missing_names

@@ -14,13 +14,13 @@ from typing import Final, NamedTuple
 
 from dfslib.errors import DfsError, Unavailable
 from dfslib.model import NodeId
-from dfslib.namenode.cluster import Cluster, State
-from dfslib.namenode.log.tail import LogTail
-from dfslib.namenode.recovery.archive.branches import described, described_commit
+from dfslib.namenode.cluster.identity import Cluster, State
 from dfslib.namenode.recovery.joiner import Joiner
 from dfslib.namenode.recovery.restore.fetching import newest_header
 from dfslib.namenode.recovery.standby_files import Logged, fetch_commit, look_at_log
 from dfslib.namenode.recovery.startup.decision import Report
+from dfslib.namenode.replication.archive.branches import described, described_commit
+from dfslib.namenode.replication.log.tail import LogTail
 from dfslib.namenode.store.checkpoint_format import FileName, Header, parse_name
 from dfslib.runtime.logs import event
 from dfslib.transfer.metadata_files import list_files

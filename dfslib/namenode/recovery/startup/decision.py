@@ -21,8 +21,8 @@ from typing import Final, NamedTuple
 
 from dfslib.migrations import too_new
 from dfslib.model import NodeId
-from dfslib.namenode.recovery.archive.branches import Branch, describe_diverged
 from dfslib.namenode.recovery.joiner import Joiner
+from dfslib.namenode.replication.archive.branches import Branch, describe_diverged
 from dfslib.tree.transactions.history import Relation
 from dfslib.version import FORMAT_VERSION
 

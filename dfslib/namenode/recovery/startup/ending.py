@@ -7,7 +7,7 @@ import logging
 from pathlib import Path
 
 from dfslib.errors import InputOutput
-from dfslib.namenode.cluster import Cluster, State
+from dfslib.namenode.cluster.identity import Cluster, State
 from dfslib.namenode.recovery.restore.filling import mark
 from dfslib.namenode.recovery.startup.gate import Gate
 from dfslib.runtime.logs import event

@@ -20,9 +20,8 @@ from typing import Final, NamedTuple
 
 from dfslib.errors import DfsError, InputOutput, InvalidArgument, Unavailable
 from dfslib.model import NodeId
-from dfslib.namenode.cluster import Cluster, State
-from dfslib.namenode.log.tail import LogTail
-from dfslib.namenode.membership.registry import Registry
+from dfslib.namenode.cluster.identity import Cluster, State
+from dfslib.namenode.cluster.membership.registry import Registry
 from dfslib.namenode.recovery.joiner import Joiner
 from dfslib.namenode.recovery.restore.fetching import survey
 from dfslib.namenode.recovery.restore.filling import begin_epoch, clear, mark, save_outdated
@@ -48,6 +47,7 @@ from dfslib.namenode.recovery.startup.decision import (
 )
 from dfslib.namenode.recovery.startup.ending import Ending
 from dfslib.namenode.recovery.startup.gate import Gate
+from dfslib.namenode.replication.log.tail import LogTail
 from dfslib.namenode.store.checker import CheckFailed
 from dfslib.namenode.store.checkpoint_format import FileName, Header, name_of
 from dfslib.runtime.clocks import Clock, format_utc

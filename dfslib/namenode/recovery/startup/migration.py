@@ -17,7 +17,7 @@ from msgspec.structs import replace
 from dfslib.errors import NoSpace
 from dfslib.migrations import steps_from
 from dfslib.migrations.step import Step
-from dfslib.namenode.recovery.archive.shipper import WriteCheckpoint
+from dfslib.namenode.replication.archive.shipper import WriteCheckpoint
 from dfslib.namenode.store.checkpoint_format import Header
 from dfslib.namenode.store.environment import DATA
 from dfslib.namenode.store.failures import FULL_BYTES, free_bytes

@@ -21,9 +21,9 @@ from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
-from dfslib.namenode.log.local import FOLDER as LOG
-from dfslib.namenode.log.local import read_log
-from dfslib.namenode.recovery.archive.stretches import from_local, write_archived
+from dfslib.namenode.replication.archive.stretches import from_local, write_archived
+from dfslib.namenode.replication.log.local import FOLDER as LOG
+from dfslib.namenode.replication.log.local import read_log
 from dfslib.namenode.store.checker import Checker, CheckFailed
 from dfslib.namenode.store.checkpoint_format import Damaged, FileName, Header, parse_name, read_header
 from dfslib.namenode.store.environment import DATA, LOCKS

@@ -10,13 +10,13 @@ from typing import Any
 
 import pytest
 
-from dfslib.namenode.group import alone
-from dfslib.namenode.group.alone import go_on_alone
-from dfslib.namenode.group.directory import Directory
-from dfslib.namenode.log.raft.core import HardState, Write
-from dfslib.namenode.log.raft.entries import Entry
-from dfslib.namenode.log.raft.log import LogFiles, begin
-from dfslib.namenode.log.raft.members import Peer
+from dfslib.namenode.replication.group import alone
+from dfslib.namenode.replication.group.alone import go_on_alone
+from dfslib.namenode.replication.group.directory import Directory
+from dfslib.namenode.replication.raft.core import HardState, Write
+from dfslib.namenode.replication.raft.entries import Entry
+from dfslib.namenode.replication.raft.log import LogFiles, begin
+from dfslib.namenode.replication.raft.members import Peer
 from dfslib.namenode.store.lmdb_engine import Leader, LmdbEngine
 from dfslib.runtime.system import CHANCE, DISK, SYSTEM
 from dfslib.tree import records

@@ -13,7 +13,7 @@ from psycopg.conninfo import conninfo_to_dict
 from redis.asyncio.connection import parse_url
 
 from dfslib.config import ConfigError, load
-from dfslib.namenode.group.by_database import _database_at, _hosts_in
+from dfslib.namenode.replication.group.by_database import _database_at, _hosts_in
 
 MARK = "zqz"
 PARTS = st.sampled_from([*string.punctuation, *" \t\n1ä\N{ACCOUNT OF}", "%00", "%ff"]) | st.sampled_from("/?#@:&=[]")

@@ -10,8 +10,8 @@ import pytest
 from aiohttp import web
 
 from dfslib.errors import AccessDenied
-from dfslib.namenode.group.directory import Directory
-from dfslib.namenode.group.forming import Forming
+from dfslib.namenode.replication.group.directory import Directory
+from dfslib.namenode.replication.group.forming import Forming
 from dfslib.runtime.system import DISK
 from dfslib.runtime.tls import ClientTls
 from dfslib.wire import routes

@@ -6,7 +6,7 @@ import asyncio
 
 import pytest
 
-from dfslib.namenode.group.handover import Handover
+from dfslib.namenode.replication.group.handover import Handover
 from tests.deadline import DEADLINE_S
 
 SHORT_S = 0.01

@@ -8,10 +8,10 @@ import os
 import pytest
 
 from dfslib.errors import InputOutput, Unavailable
-from dfslib.namenode.group.leaving import give_up_log, leave_group
-from dfslib.namenode.log.raft.core import HardState, Write
-from dfslib.namenode.log.raft.entries import Base
-from dfslib.namenode.log.raft.log import LogFiles
+from dfslib.namenode.replication.group.leaving import give_up_log, leave_group
+from dfslib.namenode.replication.raft.core import HardState, Write
+from dfslib.namenode.replication.raft.entries import Base
+from dfslib.namenode.replication.raft.log import LogFiles
 from dfslib.namenode.store.environment import DATA, own_folder
 from dfslib.namenode.store.follower import FollowerStore
 from dfslib.namenode.store.lmdb_engine import LmdbEngine

@@ -13,9 +13,9 @@ import aiohttp
 import pytest
 from aiohttp import web
 
-from dfslib.namenode.group import relay as relay_module
-from dfslib.namenode.group import relay as relaying
-from dfslib.namenode.group.relay import Relay
+from dfslib.namenode.replication.group import relay as relay_module
+from dfslib.namenode.replication.group import relay as relaying
+from dfslib.namenode.replication.group.relay import Relay
 from dfslib.runtime.tls import ClientTls, TlsFiles
 from dfslib.transfer.http_errors import Handler, errors_as_json
 from tests.deadline import DEADLINE_S

@@ -14,10 +14,10 @@ from unittest.mock import patch
 import pytest
 
 from dfslib.errors import InputOutput, Unavailable
-from dfslib.namenode.group.replica import StoreReplica
-from dfslib.namenode.log.encoding import decode_writes, encode_writes
-from dfslib.namenode.log.port import Commit
-from dfslib.namenode.log.segments import segment_paths
+from dfslib.namenode.replication.group.replica import StoreReplica
+from dfslib.namenode.replication.log.encoding import decode_writes, encode_writes
+from dfslib.namenode.replication.log.port import Commit
+from dfslib.namenode.replication.log.segments import segment_paths
 from dfslib.namenode.store.checker import Checker
 from dfslib.namenode.store.checkpoint import write_snapshot
 from dfslib.namenode.store.checkpoint_check import check_file
@@ -362,7 +362,7 @@ def state_of_last(leader: Leader) -> State:
 def test_a_large_store_that_is_suspect_is_checked_whole_before_it_follows(
     leader: Leader, folder: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("dfslib.namenode.group.replica.SMALL_BYTES", 0)
+    monkeypatch.setattr("dfslib.namenode.replication.group.replica.SMALL_BYTES", 0)
     asyncio.run(leader.engine.transact(lambda txn: txn.put(b"key", b"as written")))
     replica = replica_of(folder)
     asyncio.run(replica.apply(leader.commits))

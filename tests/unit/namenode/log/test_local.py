@@ -9,10 +9,10 @@ from pathlib import Path
 
 import pytest
 
-from dfslib.namenode.log import segments
-from dfslib.namenode.log.local import FOLDER, LocalLog, read_log, remove_log
-from dfslib.namenode.log.port import Record
-from dfslib.namenode.log.segments import read_segment, segment_paths
+from dfslib.namenode.replication.log import segments
+from dfslib.namenode.replication.log.local import FOLDER, LocalLog, read_log, remove_log
+from dfslib.namenode.replication.log.port import Record
+from dfslib.namenode.replication.log.segments import read_segment, segment_paths
 from dfslib.runtime.system import SystemDisk
 from dfslib.tree.transactions.history import Lineage
 

@@ -4,9 +4,9 @@ import random
 
 import pytest
 
-from dfslib.namenode.log import tail as tail_module
-from dfslib.namenode.log.port import Record
-from dfslib.namenode.log.tail import LogTail, Trimmed
+from dfslib.namenode.replication.log import tail as tail_module
+from dfslib.namenode.replication.log.port import Record
+from dfslib.namenode.replication.log.tail import LogTail, Trimmed
 from dfslib.runtime.system import EXECUTOR
 from dfslib.tree.transactions.history import Lineage
 

@@ -11,9 +11,9 @@ import pytest
 
 from dfslib.errors import NoSpace, NotPermitted, Unavailable
 from dfslib.model import ROOT, BlockId, BlockRef, Extent, FileType, InodeId, NodeId
-from dfslib.namenode.history.engine import TreeEngine
-from dfslib.namenode.history.restoring import Stage
-from dfslib.namenode.history.table import Kind, Snapshot
+from dfslib.namenode.history.snapshots.engine import TreeEngine
+from dfslib.namenode.history.snapshots.restoring import Stage
+from dfslib.namenode.history.snapshots.table import Kind, Snapshot
 from dfslib.namenode.operations.context import Context
 from dfslib.namenode.operations.erasure import DisableErasure, EnableErasure
 from dfslib.namenode.operations.fingerprints import Identity

@@ -11,14 +11,14 @@ from msgspec.structs import replace
 
 from dfslib.errors import IncompleteBody, InputOutput, InvalidArgument, Unavailable
 from dfslib.model import NodeId
-from dfslib.namenode.cluster import State
+from dfslib.namenode.cluster.identity import State
 from dfslib.namenode.recovery import backup_files as files_module
-from dfslib.namenode.recovery.archive.branches import Branch
 from dfslib.namenode.recovery.backup_files import AT_ONCE, BackupFiles
 from dfslib.namenode.recovery.joiner import Joiner
 from dfslib.namenode.recovery.restore import batches, filling
 from dfslib.namenode.recovery.restore.from_backup import Backup, examine, lacking
 from dfslib.namenode.recovery.startup.verifier import Written
+from dfslib.namenode.replication.archive.branches import Branch
 from dfslib.namenode.store.checker import CheckFailed
 from dfslib.namenode.store.checkpoint import write_snapshot
 from dfslib.namenode.store.checkpoint_format import HEADER_BYTES, Header

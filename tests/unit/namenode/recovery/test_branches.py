@@ -7,7 +7,7 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 
 from dfslib.model import NodeId
-from dfslib.namenode.recovery.archive.branches import branches, is_past, joins
+from dfslib.namenode.replication.archive.branches import branches, is_past, joins
 from dfslib.namenode.store.checkpoint_format import Header
 from tests.unit.namenode.test_history import Store
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from hypothesis import given
 from hypothesis import strategies as st
 
-from dfslib.namenode.recovery.archive.chains import best_chain
+from dfslib.namenode.replication.archive.chains import best_chain
 from dfslib.namenode.store.checkpoint_format import FileName
 
 NUMBER = st.integers(1, 12)

@@ -7,7 +7,6 @@ from collections.abc import Collection, Sequence
 import pytest
 
 from dfslib.model import NodeId
-from dfslib.namenode.recovery.archive.branches import Branch
 from dfslib.namenode.recovery.joiner import Joiner
 from dfslib.namenode.recovery.startup.decision import (
     GATHER_S,
@@ -21,6 +20,7 @@ from dfslib.namenode.recovery.startup.decision import (
     Wait,
     decide,
 )
+from dfslib.namenode.replication.archive.branches import Branch
 from dfslib.namenode.store.checkpoint_format import Header
 
 

@@ -12,16 +12,16 @@ import pytest
 
 from dfslib.errors import Unavailable
 from dfslib.model import ROOT, FileType, NodeId
-from dfslib.namenode.cluster import State
-from dfslib.namenode.membership.registry import Registry
-from dfslib.namenode.recovery.archive.chains import Chain
-from dfslib.namenode.recovery.archive.stretches import decode_commit
+from dfslib.namenode.cluster.identity import State
+from dfslib.namenode.cluster.membership.registry import Registry
 from dfslib.namenode.recovery.joiner import Joiner
 from dfslib.namenode.recovery.restore import batches, filling
 from dfslib.namenode.recovery.restore import from_archive as recovery_module
 from dfslib.namenode.recovery.restore.fetching import Fetched
 from dfslib.namenode.recovery.restore.filling import apply, clear, mark
 from dfslib.namenode.recovery.startup.lifecycle import Recovery
+from dfslib.namenode.replication.archive.chains import Chain
+from dfslib.namenode.replication.archive.stretches import decode_commit
 from dfslib.namenode.store.checkpoint import write_snapshot
 from dfslib.namenode.store.checkpoint_format import (
     Encoder,

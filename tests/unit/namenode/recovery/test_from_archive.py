@@ -15,12 +15,12 @@ from msgspec.structs import replace
 
 from dfslib.errors import InvalidArgument, Unavailable
 from dfslib.model import ROOT, FileType, NodeId
-from dfslib.namenode.recovery.archive.branches import Branch
-from dfslib.namenode.recovery.archive.stretches import decode_commit
 from dfslib.namenode.recovery.joiner import Joiner
 from dfslib.namenode.recovery.restore import batches
 from dfslib.namenode.recovery.restore.fetching import survey
 from dfslib.namenode.recovery.restore.from_archive import recover
+from dfslib.namenode.replication.archive.branches import Branch
+from dfslib.namenode.replication.archive.stretches import decode_commit
 from dfslib.namenode.store import checkpoint_check as checking
 from dfslib.namenode.store.checkpoint import write_snapshot
 from dfslib.namenode.store.checkpoint_format import (

@@ -13,8 +13,8 @@ import pytest
 
 from dfslib.errors import InvalidArgument, Unavailable
 from dfslib.model import ROOT, BlockId, FileType, NodeId
-from dfslib.namenode.cluster import State
-from dfslib.namenode.membership.registry import Registry
+from dfslib.namenode.cluster.identity import State
+from dfslib.namenode.cluster.membership.registry import Registry
 from dfslib.namenode.recovery.joiner import Joiner
 from dfslib.namenode.recovery.startup import comparison
 from dfslib.namenode.recovery.startup.lifecycle import Recovery

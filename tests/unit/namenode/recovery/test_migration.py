@@ -12,8 +12,8 @@ import pytest
 from dfslib.errors import Unavailable
 from dfslib.migrations import FIRST_FORMAT
 from dfslib.model import NodeId
-from dfslib.namenode.cluster import State
-from dfslib.namenode.membership.registry import Registry
+from dfslib.namenode.cluster.identity import State
+from dfslib.namenode.cluster.membership.registry import Registry
 from dfslib.namenode.recovery.joiner import Joiner
 from dfslib.namenode.recovery.restore.from_backup import examine
 from dfslib.namenode.recovery.startup import lifecycle

@@ -5,8 +5,8 @@ from __future__ import annotations
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
-from dfslib.namenode.recovery.archive.chains import best_chain
-from dfslib.namenode.recovery.archive.retention import AGES_NS, HOUR_NS, to_keep
+from dfslib.namenode.replication.archive.chains import best_chain
+from dfslib.namenode.replication.archive.retention import AGES_NS, HOUR_NS, to_keep
 from dfslib.namenode.store.checkpoint_format import FileName
 from tests.unit.namenode.recovery.test_chains import CHECKPOINTS, JOURNALS
 

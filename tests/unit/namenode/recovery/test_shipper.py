@@ -15,15 +15,15 @@ import pytest
 
 from dfslib.errors import Unavailable
 from dfslib.model import NodeId
-from dfslib.namenode.cluster import Cluster
-from dfslib.namenode.log import tail
-from dfslib.namenode.membership.registry import Registry
-from dfslib.namenode.recovery.archive import sender as sender_module
-from dfslib.namenode.recovery.archive import shipper as shipper_module
-from dfslib.namenode.recovery.archive.chains import best_chain
-from dfslib.namenode.recovery.archive.cursor import ArchiveCursor
-from dfslib.namenode.recovery.archive.retention import AGES_NS, HOUR_NS
-from dfslib.namenode.recovery.archive.shipper import Shipper
+from dfslib.namenode.cluster.identity import Cluster
+from dfslib.namenode.cluster.membership.registry import Registry
+from dfslib.namenode.replication.archive import sender as sender_module
+from dfslib.namenode.replication.archive import shipper as shipper_module
+from dfslib.namenode.replication.archive.chains import best_chain
+from dfslib.namenode.replication.archive.cursor import ArchiveCursor
+from dfslib.namenode.replication.archive.retention import AGES_NS, HOUR_NS
+from dfslib.namenode.replication.archive.shipper import Shipper
+from dfslib.namenode.replication.log import tail
 from dfslib.namenode.store import committer
 from dfslib.namenode.store.checkpoint import write_snapshot
 from dfslib.namenode.store.checkpoint_check import check

@@ -17,8 +17,8 @@ from msgspec.structs import replace
 
 from dfslib.model import InodeId
 from dfslib.namenode.blocks.write import BlockWriter
-from dfslib.namenode.cluster import Cluster
-from dfslib.namenode.membership.registry import Registry
+from dfslib.namenode.cluster.identity import Cluster
+from dfslib.namenode.cluster.membership.registry import Registry
 from dfslib.namenode.sessions.app import SessionRoutes
 from dfslib.namenode.sessions.requests import Requests
 from dfslib.namenode.sessions.session import Session

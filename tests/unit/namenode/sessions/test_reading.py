@@ -9,7 +9,7 @@ from unittest.mock import patch
 
 from dfslib.model import REPLICATION_MAX, ROOT, BlockId, BlockRef, Extent, FileType, NodeId
 from dfslib.namenode.access.entries import Entries
-from dfslib.namenode.health.status import ClusterStatus
+from dfslib.namenode.cluster.health.status import ClusterStatus
 from dfslib.namenode.operations.service import Service
 from dfslib.namenode.operations.steps import Steps
 from dfslib.namenode.sessions.reading import Reading

@@ -22,12 +22,12 @@ from dfslib.namenode.blocks.deferral import Deferral
 from dfslib.namenode.blocks.discarding import BlockDiscarder
 from dfslib.namenode.blocks.in_flight import InFlight
 from dfslib.namenode.blocks.write import BlockWriter
-from dfslib.namenode.cluster import Cluster
-from dfslib.namenode.membership.orders import Orders
-from dfslib.namenode.membership.registry import Registry
+from dfslib.namenode.cluster.identity import Cluster
+from dfslib.namenode.cluster.membership.orders import Orders
+from dfslib.namenode.cluster.membership.registry import Registry
 from dfslib.namenode.operations.service import Service
 from dfslib.namenode.operations.steps import Steps
-from dfslib.namenode.projects.room import Room
+from dfslib.namenode.quotas.room import Room
 from dfslib.namenode.sessions.app import SessionRoutes
 from dfslib.namenode.sessions.connection import Connection
 from dfslib.namenode.sessions.contexts import Contexts

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 
-from dfslib.namenode.log.raft.core import Core, HardState, Write
-from dfslib.namenode.log.raft.entries import Base, Entries
-from dfslib.namenode.log.raft.members import Member, Members, Peer
+from dfslib.namenode.replication.raft.core import Core, HardState, Write
+from dfslib.namenode.replication.raft.entries import Base, Entries
+from dfslib.namenode.replication.raft.members import Member, Members, Peer
 
 
 def member(name: str, *, votes: bool = True) -> Member:

@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from dfslib.errors import InputOutput
-from dfslib.namenode.log.port import Commit
+from dfslib.namenode.replication.log.port import Commit
 
 
 class MemoryReplica:

@@ -14,11 +14,11 @@ from collections.abc import Callable
 from random import Random
 from typing import Final
 
-from dfslib.namenode.log.raft.core import Core, Write
-from dfslib.namenode.log.raft.entries import Entry
-from dfslib.namenode.log.raft.members import Member, voters
-from dfslib.namenode.log.raft.messages import AnyMessage
-from dfslib.namenode.log.raft.timing import BEAT_S, SILENCE_MAX_S, SILENCE_S
+from dfslib.namenode.replication.raft.core import Core, Write
+from dfslib.namenode.replication.raft.entries import Entry
+from dfslib.namenode.replication.raft.members import Member, voters
+from dfslib.namenode.replication.raft.messages import AnyMessage
+from dfslib.namenode.replication.raft.timing import BEAT_S, SILENCE_MAX_S, SILENCE_S
 from tests.unit.namenode.group.raft.members import Disk, group_of, member
 
 FAULTS_S: Final = 3.0

@@ -11,15 +11,15 @@ import pytest
 from aiohttp import web
 
 from dfslib.errors import InvalidArgument
-from dfslib.namenode.log import segments
-from dfslib.namenode.log.port import Commit, Deposed
-from dfslib.namenode.log.raft import driver
-from dfslib.namenode.log.raft.core import Stage
-from dfslib.namenode.log.raft.driver import RaftLog
-from dfslib.namenode.log.raft.entries import Entry
-from dfslib.namenode.log.raft.log import begin
-from dfslib.namenode.log.raft.members import Peer
-from dfslib.namenode.log.raft.messages import Append
+from dfslib.namenode.replication.log import segments
+from dfslib.namenode.replication.log.port import Commit, Deposed
+from dfslib.namenode.replication.raft import driver
+from dfslib.namenode.replication.raft.core import Stage
+from dfslib.namenode.replication.raft.driver import RaftLog
+from dfslib.namenode.replication.raft.entries import Entry
+from dfslib.namenode.replication.raft.log import begin
+from dfslib.namenode.replication.raft.members import Peer
+from dfslib.namenode.replication.raft.messages import Append
 from dfslib.runtime.system import DISK, SYSTEM
 from tests.deadline import DEADLINE_S, until
 from tests.unit.namenode.group.raft.memory_replica import MemoryReplica

@@ -7,10 +7,10 @@ from unittest.mock import Mock
 import pytest
 
 from dfslib.errors import InputOutput
-from dfslib.namenode.log.raft.core import Core, HardState
-from dfslib.namenode.log.raft.entries import Base, Entries
-from dfslib.namenode.log.raft.members import Member, Peer
-from dfslib.namenode.log.raft.store import Store
+from dfslib.namenode.replication.raft.core import Core, HardState
+from dfslib.namenode.replication.raft.entries import Base, Entries
+from dfslib.namenode.replication.raft.members import Member, Peer
+from dfslib.namenode.replication.raft.store import Store
 
 
 def alone_without_a_store(*, is_damaged: bool) -> Core:

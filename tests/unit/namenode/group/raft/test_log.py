@@ -9,11 +9,11 @@ import msgspec
 import pytest
 
 from dfslib.errors import InputOutput
-from dfslib.namenode.log import segments
-from dfslib.namenode.log.raft.core import HardState, Write
-from dfslib.namenode.log.raft.entries import Base, Entry
-from dfslib.namenode.log.raft.log import LogFiles, begin, is_begun
-from dfslib.namenode.log.raft.members import Peer
+from dfslib.namenode.replication.log import segments
+from dfslib.namenode.replication.raft.core import HardState, Write
+from dfslib.namenode.replication.raft.entries import Base, Entry
+from dfslib.namenode.replication.raft.log import LogFiles, begin, is_begun
+from dfslib.namenode.replication.raft.members import Peer
 from dfslib.runtime.system import DISK
 from dfslib.wire.frames import frame, read_frames
 

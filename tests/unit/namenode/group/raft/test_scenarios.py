@@ -30,11 +30,11 @@ from pathlib import Path
 
 import pytest
 
-from dfslib.namenode.log.raft.core import Core, Write
-from dfslib.namenode.log.raft.entries import Entry
-from dfslib.namenode.log.raft.members import with_peer, without
-from dfslib.namenode.log.raft.messages import AnyMessage, Beat, BeatReply, described
-from dfslib.namenode.log.raft.timing import BEAT_S, SILENCE_MAX_S, SILENCE_S
+from dfslib.namenode.replication.raft.core import Core, Write
+from dfslib.namenode.replication.raft.entries import Entry
+from dfslib.namenode.replication.raft.members import with_peer, without
+from dfslib.namenode.replication.raft.messages import AnyMessage, Beat, BeatReply, described
+from dfslib.namenode.replication.raft.timing import BEAT_S, SILENCE_MAX_S, SILENCE_S
 from tests.unit.namenode.group.raft.members import Disk, group_of, member
 
 SCENARIOS = sorted((Path(__file__).parent / "scenarios").glob("*.txt"))

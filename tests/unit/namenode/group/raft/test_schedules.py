@@ -5,9 +5,9 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from dfslib.namenode.log.raft import leading
-from dfslib.namenode.log.raft.core import Core, HardState, Write
-from dfslib.namenode.log.raft.messages import AskVote
+from dfslib.namenode.replication.raft import leading
+from dfslib.namenode.replication.raft.core import Core, HardState, Write
+from dfslib.namenode.replication.raft.messages import AskVote
 from tests.interleaving import chance
 from tests.unit.namenode.group.raft.members import Disk
 from tests.unit.namenode.group.raft.schedules import run

@@ -7,11 +7,11 @@ from typing import cast
 
 import pytest
 
-from dfslib.namenode.log.raft.core import Core, HardState
-from dfslib.namenode.log.raft.entries import Base, Entries, Entry
-from dfslib.namenode.log.raft.members import Member, Peer
-from dfslib.namenode.log.raft.store import Store
-from dfslib.namenode.log.shared import Replica
+from dfslib.namenode.replication.log.shared import Replica
+from dfslib.namenode.replication.raft.core import Core, HardState
+from dfslib.namenode.replication.raft.entries import Base, Entries, Entry
+from dfslib.namenode.replication.raft.members import Member, Peer
+from dfslib.namenode.replication.raft.store import Store
 
 
 @pytest.mark.parametrize(("number", "lacks"), [(0, True), (6, True), (7, False), (8, False)])

@@ -1,0 +1,1 @@
+"""The interfaces that clients call. Each parses a request, calls an operation, and formats the answer."""

@@ -1,0 +1,226 @@
+"""The `/cluster` routes: joins, reports and heartbeats from datanodes, and status and commands for operators."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from functools import partial
+from typing import Final
+
+import msgspec
+from aiohttp import web
+
+from dfslib.errors import InvalidArgument, NotFound
+from dfslib.model import NodeId
+from dfslib.namenode.access.admission import Authenticator, principal_of
+from dfslib.namenode.blocks.in_flight import InFlight
+from dfslib.namenode.blocks.repair.survey import Survey
+from dfslib.namenode.blocks.repair.worker import Repair
+from dfslib.namenode.cluster.health.status import ClusterStatus
+from dfslib.namenode.cluster.heartbeats.joining import JoinHandler
+from dfslib.namenode.cluster.heartbeats.reporting import ReportHandler
+from dfslib.namenode.cluster.membership.acceptance import LETTERS_MIN, Acceptance
+from dfslib.namenode.cluster.membership.orders import Orders
+from dfslib.namenode.cluster.membership.registry import Datanode, NodeState, Registry
+from dfslib.namenode.cluster.membership.signed_requests import MESSAGE_MAX, SignedRequest, signed_handler
+from dfslib.namenode.cluster.membership.trust import Trust
+from dfslib.namenode.recovery.restore.lost_blocks import Finder
+from dfslib.namenode.recovery.startup.lifecycle import Recovery
+from dfslib.runtime.logs import event
+from dfslib.transfer.answers import answer_json
+from dfslib.transfer.body import whole_body
+from dfslib.tree import holders
+from dfslib.tree.transactions.engine import MetadataEngine
+from dfslib.wire import routes
+from dfslib.wire.api import allowed
+from dfslib.wire.members import MembersBody
+from dfslib.wire.messages import ClusterBody, EnrolRequest, decode
+from dfslib.wire.params import Params
+
+log = logging.getLogger("dfs.membership")
+
+_STOPPING_S: Final = 10.0
+"""How long `forget` waits for a datanode that has announced its stop to count as down."""
+
+
+class ClusterRoutes:
+    def __init__(
+        self,
+        engine: MetadataEngine,
+        trust: Trust,
+        acceptance: Acceptance,
+        authenticator: Authenticator,
+        recovery: Recovery,
+        finder: Finder,
+        registry: Registry,
+        orders: Orders,
+        in_flight: InFlight,
+        status: ClusterStatus,
+        describe: Callable[[bool], ClusterBody],
+        repair: Repair,
+        survey: Survey,
+        monotonic: Callable[[], float],
+        now_ns: Callable[[], int],
+        on_joined: Callable[[NodeId], None],
+        on_alive: Callable[[], None],
+        on_drain: Callable[[], object],
+        on_lost: Callable[[NodeId, Sequence[int]], None],
+        on_downloads: Callable[[Mapping[str, int]], None],
+    ) -> None:
+        """Set up the handlers of the `/cluster` routes.
+
+        `on_joined` is called when a datanode joins or rejoins, which invalidates what was known about it. `on_drain` is
+        called when a drain starts or is cancelled, before the response is sent. `on_alive` is called when a datanode
+        has completed a block report, and `on_lost` with the blocks that it has lost. `describe` returns the cluster's
+        status with its health.
+        """
+        self._on_drain = on_drain
+        self._engine = engine
+        self._trust = trust
+        self._acceptance = acceptance
+        self._authenticator = authenticator
+        self._recovery = recovery
+        self._registry = registry
+        self._status = status
+        self._describe = describe
+        self._repair = repair
+        self._monotonic = monotonic
+        self._joining = JoinHandler(
+            engine, trust, acceptance, recovery, registry, orders, repair, monotonic, now_ns, on_joined
+        )
+        self._reporting = ReportHandler(
+            engine, trust, acceptance, recovery, finder, registry, orders, in_flight, repair, survey, monotonic, now_ns,
+            on_alive, on_lost, on_downloads,
+        )  # fmt: skip
+
+    def routes(self) -> list[web.RouteDef]:
+        trust, joining = self._trust, self._joining
+        return [
+            web.get(routes.CLUSTER, self.cluster),
+            web.get(routes.CLUSTER_DF, self.df),
+            web.get(routes.CLUSTER_FSCK, self.fsck),
+            web.post(routes.CLUSTER_ENROL, self.enrol),
+            web.post(
+                routes.CLUSTER_JOIN,
+                signed_handler(trust, _answering(joining.join), check_version=joining.check_version),
+            ),
+            web.post(routes.CLUSTER_REPORT, signed_handler(trust, _answering(self._reporting.report))),
+            web.post(routes.CLUSTER_HEARTBEAT, signed_handler(trust, _answering(self._reporting.heartbeat))),
+            web.post(routes.CLUSTER_DRAIN, self.drain),
+            web.post(routes.CLUSTER_FORGET, self.forget),
+            web.get(routes.CLUSTER_NODES, self.nodes),
+            web.post(routes.CLUSTER_APPROVE, self.approve),
+            web.post(routes.CLUSTER_REVOKE, self.revoke),
+            web.post(routes.CLUSTER_RESTORE, self.restore),
+            web.post(routes.CLUSTER_OPEN, self.open),
+            web.post(routes.CLUSTER_RELEASE, self.release),
+        ]
+
+    async def enrol(self, request: web.Request) -> web.Response:
+        message = decode(await whole_body(request, MESSAGE_MAX), EnrolRequest)
+        vouches = partial(self._authenticator.vouches, request)
+        return answer_json(await self._joining.enrol(message, request.remote or "", vouches))
+
+    async def cluster(self, request: web.Request) -> web.Response:
+        return answer_json(self._describe(principal_of(request).is_bound))
+
+    async def df(self, _: web.Request) -> web.Response:
+        return answer_json(self._status.df())
+
+    async def fsck(self, _: web.Request) -> web.Response:
+        """Check all metadata in one snapshot. This is slow, so it runs in a thread."""
+        return answer_json(await asyncio.to_thread(self._status.fsck))
+
+    async def drain(self, request: web.Request) -> web.Response:
+        """Start copying a datanode's blocks elsewhere so that it can be removed. `cancel=true` stops the drain."""
+        params = Params(request.rel_url.raw_query_string, allowed("POST", routes.CLUSTER_DRAIN))
+        node = self._registry.drain(self._named(params), not params.flag("cancel"))
+        record = node.record()
+        self._repair.changed()  # or a status request during the commit would report nothing left to move
+        self._on_drain()  # its notifications go out during the commit, and thus before the response
+        await self._engine.transact(lambda txn: holders.drain_node(txn, record))
+        self._repair.changed()
+        log.info(event("datanode drained" if node.drained else "drain cancelled", node=node.id, url=node.url))
+        return await self.cluster(request)
+
+    async def forget(self, request: web.Request) -> web.Response:
+        """Remove a datanode that is down and will not return."""
+        node_id = self._named(Params(request.rel_url.raw_query_string, allowed("POST", routes.CLUSTER_FORGET)))
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(_STOPPING_S):
+                while (node := self._registry.get(node_id)) and node.leaving and not self._is_down(node):  # noqa: ASYNC110
+                    await asyncio.sleep(_STOPPING_S / 100)
+        node = self._registry.get(node_id)
+        if node is None or not self._is_down(node):
+            raise InvalidArgument("cannot forget a datanode that is still running: stop it first")
+        await self._acceptance.forget(node_id)
+        self._repair.changed()
+        log.info(event("datanode forgotten", node=node_id, url=node.url))
+        return await self.cluster(request)
+
+    def _is_down(self, node: Datanode) -> bool:
+        return self._registry.state(node, self._monotonic()) in (NodeState.DEAD, NodeState.SUSPECT)
+
+    async def nodes(self, _: web.Request) -> web.Response:
+        return answer_json(MembersBody(self._acceptance.members()))
+
+    async def approve(self, request: web.Request) -> web.Response:
+        params = Params(request.rel_url.raw_query_string, allowed("POST", routes.CLUSTER_APPROVE))
+        await self._acceptance.approve(params.required("node").decode("utf-8", "replace"))
+        return await self.nodes(request)
+
+    async def revoke(self, request: web.Request) -> web.Response:
+        """Remove a datanode and reject all its future requests."""
+        params = Params(request.rel_url.raw_query_string, allowed("POST", routes.CLUSTER_REVOKE))
+        await self._acceptance.revoke(self._named(params, also_away=True), by_force=params.flag("force"))
+        self._repair.changed()
+        return await self.nodes(request)
+
+    async def restore(self, request: web.Request) -> web.Response:
+        """Restore an empty namenode now, from all datanodes that have registered or from the one at the URL `from`."""
+        source = Params(request.rel_url.raw_query_string, allowed("POST", routes.CLUSTER_RESTORE)).raw("from")
+        await self._recovery.restore(source.decode("utf-8", "replace").rstrip("/") if source else None)
+        return await self.cluster(request)
+
+    async def open(self, request: web.Request) -> web.Response:
+        """With `force=true`, serve the local metadata even if datanodes have not confirmed that it is the newest.
+        Otherwise only check that the metadata is open.
+        """
+        if not Params(request.rel_url.raw_query_string, allowed("POST", routes.CLUSTER_OPEN)).flag("force"):
+            self._recovery.cluster.require_open()
+        else:
+            await self._recovery.open_by_force()
+        return await self.cluster(request)
+
+    async def release(self, request: web.Request) -> web.Response:
+        """End the safe mode that follows a restore early, so that unused blocks are deleted again."""
+        Params(request.rel_url.raw_query_string, allowed("POST", routes.CLUSTER_RELEASE))
+        await self._recovery.safe_mode.release()
+        return await self.cluster(request)
+
+    def _named(self, params: Params, *, also_away: bool = False) -> NodeId:
+        """Return the datanode that the parameter `node` names by its id, an id prefix of 8 or more characters, or its
+        URL. `also_away` includes exporters, and approved or revoked servers that are not members now.
+        """
+        wanted = params.required("node").decode("utf-8", "replace")
+        known = {node.id: node.url for node in self._registry.all()}
+        if also_away:
+            known = {one.node_id: one.address for one in self._registry.approvals.all()} | known
+            known = dict.fromkeys(self._registry.other_servers(), "") | known
+        found = [id for id, url in known.items() if id.startswith(wanted) or url.rstrip("/") == wanted.rstrip("/")]
+        if len(found) == 1 and len(wanted) < LETTERS_MIN and found[0] != wanted:
+            raise InvalidArgument(f"give at least {LETTERS_MIN} characters of the datanode's id", wanted)
+        if len(found) != 1:
+            raise NotFound("no datanode has this id or URL" if not found else "several datanodes match", wanted)
+        return found[0]
+
+
+def _answering(
+    handler: Callable[[SignedRequest], Awaitable[msgspec.Struct]],
+) -> Callable[[SignedRequest], Awaitable[web.Response]]:
+    async def answer(signed: SignedRequest) -> web.Response:
+        return answer_json(await handler(signed))
+
+    return answer

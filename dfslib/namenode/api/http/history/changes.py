@@ -1,0 +1,200 @@
+"""`POST /history` restores and rolls back, and `DELETE /history` purges. Each request works for a bounded time."""
+
+from __future__ import annotations
+
+import asyncio
+from base64 import urlsafe_b64decode, urlsafe_b64encode
+from collections.abc import Callable
+from functools import partial
+from typing import Final
+
+import msgspec
+from aiohttp import web
+
+from dfslib.errors import DfsError, InvalidArgument, NotADirectory, NotFound, QuotaExceeded, Stale
+from dfslib.namenode.api.http.files.parsing import open_path, to_of
+from dfslib.namenode.api.http.history.versions import Version, Versions, by_names
+from dfslib.namenode.history.schedules.retention import WEEK_NS, dated_name
+from dfslib.namenode.history.schedules.undo import Undo
+from dfslib.namenode.history.snapshots import purging, table
+from dfslib.namenode.history.snapshots.restoring import Position, Stage
+from dfslib.namenode.operations.by_path.paths import ClientPath, Paths
+from dfslib.namenode.operations.context import Context
+from dfslib.namenode.operations.service import Service
+from dfslib.namenode.operations.snapshots import Progress, RestorePart, TakeSnapshot
+from dfslib.transfer.answers import answer_json
+from dfslib.tree.operations.targets import naming
+from dfslib.tree.transactions.engine import MetadataEngine
+from dfslib.wire import routes
+from dfslib.wire.api import allowed
+from dfslib.wire.params import Params
+from dfslib.wire.paths import check_name
+from dfslib.wire.snapshots import PurgeBody, RestoreBody, RestoreMode
+from dfslib.wire.undecodable import UNDECODABLE
+
+_REQUEST_S: Final = 2.0
+"""A request starts no further transaction after this time, so that no client or proxy times out."""
+_RESUME_S: Final = 10.0
+_PURGES_MAX: Final = 16
+"""Unfinished purges are remembered for this long, and up to this many. Others start again from the beginning."""
+
+
+class _Token(msgspec.Struct, frozen=True, array_like=True):
+    """The parameter `after`. A forged one achieves nothing that its sender may not do anyway."""
+
+    generation: int
+    position: Position | None
+    stage: Stage
+
+
+class _Purge(msgspec.Struct):
+    search: purging.Search
+    files: int = 0
+
+    def record(self, count: int, rest: list[purging.File]) -> None:
+        self.files += count
+        self.search.put_back(rest)
+
+
+class HistoryChangeRoutes:
+    def __init__(
+        self, engine: MetadataEngine, paths: Paths, service: Service, undo: Undo, monotonic: Callable[[], float]
+    ) -> None:
+        self._undo = undo
+        self._engine = engine
+        self._paths = paths
+        self._service = service
+        self._monotonic = monotonic
+        self._purges: dict[bytes, tuple[float, _Purge]] = {}
+        """The unfinished purges by path, each with the time at which its last request ended."""
+
+    def routes(self) -> list[web.RouteDef]:
+        path = routes.HISTORY + r"{path:(?:/[\s\S]*)?}"
+        return [web.post(path, self.post), web.delete(path, self.purge)]
+
+    async def post(self, request: web.Request) -> web.Response:
+        path, query = await open_path(self._paths, request, is_deep=True)
+        with naming(path.target.text):
+            if (op := request.query.get("op", "")) not in ("restore", "rollback"):
+                raise InvalidArgument(f"unknown op {op!r}; known: restore, rollback")
+            params = Params(query, allowed("POST", routes.HISTORY, op) | {"op"})
+            versions, token = Versions(self._engine, path), _parse_token(params)
+            mode = RestoreMode.OVERWRITE if params.flag("force") else RestoreMode.KEEP
+            if op == "rollback":
+                mode = RestoreMode.MIRROR
+                params.required("snapshot")
+            source = await self._choose(versions, params, token)
+            saved_as = None
+            if op == "rollback" and token is None:
+                saved_as = await self._save(request, path, versions, source)
+            try:
+                body = await self._restore(request, path, params, source, mode, token)
+            except DfsError as error:
+                if saved_as is not None:
+                    error.message += (
+                        f"; the rollback is incomplete, and the snapshot {saved_as} has the state before it"
+                    )
+                raise
+        return answer_json(msgspec.structs.replace(body, saved_as=saved_as))
+
+    async def _choose(self, versions: Versions, params: Params, token: _Token | None) -> Version:
+        """Return the version that a request restores."""
+        label, at_ns = params.raw("snapshot"), params.time_ns("at")
+        if label is not None and at_ns is not None:
+            raise InvalidArgument("give either 'snapshot' or 'at', not both")
+        if token is not None:
+            if (snapshot := self._engine.read(partial(table.find, generation=token.generation))) is None:
+                raise Stale("the snapshot was deleted while it was being restored")
+            return versions.get(snapshot)
+        if label is not None:
+            return versions.get(versions.snapshot(label))
+        if at_ns is not None:
+            return versions.get(await versions.snapshot_at(at_ns))
+        if not (found := await versions.all()):
+            raise NotFound("no snapshot has this path")
+        return found[-1]
+
+    async def _save(self, request: web.Request, path: ClientPath, versions: Versions, source: Version) -> str | None:
+        """Take the snapshot that precedes a rollback, and return its name. A directory that is gone needs none."""
+        if not source.attr.is_dir:
+            raise NotADirectory("only a directory can be rolled back; restore a file by force")
+        if versions.live is None:
+            return None
+        generation = self._engine.read(table.get_head).generation + 1
+        name = b"%b-%d" % (dated_name("before-rollback", self._service.now_ns()), generation)
+        take = TakeSnapshot(by_names(versions.names), name, WEEK_NS, path.who)  # as long as automatic ones
+        await self._service.run(take, Context(who=path.who, address=request.remote or ""))
+        return name.decode()
+
+    async def _restore(
+        self, request: web.Request, path: ClientPath, params: Params, source: Version, mode: RestoreMode,
+        token: _Token | None,
+    ) -> RestoreBody:  # fmt: skip
+        own = path.target.path.names
+        to = own if params.raw("to") is None else to_of(params).path.names
+        if b".." in to:
+            raise InvalidArgument("the destination must not contain '..'")
+        context, until_s = Context(who=path.who, address=request.remote or ""), self._monotonic() + _REQUEST_S
+        restored = kept = removed = 0
+        token = token or _Token(source.snapshot.generation, None, Stage.NORMAL)
+        while token is not None:
+            (_, position, stage), done = msgspec.structs.astuple(token), Progress()
+            part = RestorePart(
+                source.place, source.snapshot, by_names(to), to == own, mode, position, path.who, done, stage
+            )
+            is_first_overwrite = mode is RestoreMode.OVERWRITE and position is None
+            snapshot_first = partial(self._undo.before_overwrite, context, part.place, source.snapshot)
+            prepare = snapshot_first if is_first_overwrite else None
+            try:
+                await self._service.run(part, msgspec.structs.replace(context, prepare=prepare))
+            except QuotaExceeded:
+                if stage is not Stage.NORMAL or mode is RestoreMode.KEEP:
+                    raise
+                is_mirror = mode is RestoreMode.MIRROR
+                token = _Token(token.generation, *((None, Stage.FREEING) if is_mirror else (position, Stage.TIGHT)))
+                continue
+            restored, kept, removed = restored + done.restored, kept + done.kept, removed + done.removed
+            if done.position is not None:
+                token = _Token(token.generation, done.position, stage)
+            else:
+                token = _Token(token.generation, None, Stage.TIGHT) if stage is Stage.FREEING else None
+            if token is None or self._monotonic() >= until_s:
+                break
+            await self._paths.recall([part.place.target.path], is_deep=True)
+        after = None if token is None else urlsafe_b64encode(msgspec.msgpack.encode(token)).decode()
+        return RestoreBody(snapshot=source.label.decode(), restored=restored, kept=kept, removed=removed, after=after)
+
+    async def purge(self, request: web.Request) -> web.Response:
+        path, query = await open_path(self._paths, request, is_deep=True)
+        Params(query, allowed("DELETE", routes.HISTORY))
+        raw, now_s = path.target.raw, self._monotonic()
+        with naming(path.target.text):
+            ended_s, purge = self._purges.pop(raw, (now_s, None))
+            if purge is None or now_s - ended_s > _RESUME_S:
+                purge = _Purge(self._engine.read(partial(purging.Search, names=path.target.path.names)))
+            while not purge.search.is_done and self._monotonic() < now_s + _REQUEST_S:
+                if files := self._engine.read(purge.search.step):
+                    purge.record(*await self._engine.transact(partial(purging.purge, files=files)))
+                await asyncio.sleep(0)
+        if not purge.search.is_done:
+            self._suspend(raw, purge)
+        else:
+            await self._paths.until_snapshots_expire()
+        return answer_json(PurgeBody(purge.files, purge.search.is_done))
+
+    def _suspend(self, path: bytes, purge: _Purge) -> None:
+        self._purges[path] = self._monotonic(), purge
+        if len(self._purges) > _PURGES_MAX:
+            del self._purges[next(iter(self._purges))]
+
+
+def _parse_token(params: Params) -> _Token | None:
+    if (text := params.raw("after")) is None:
+        return None
+    try:
+        token = msgspec.msgpack.decode(urlsafe_b64decode(text), type=_Token)
+        for name in filter(None, (*token.position.directory, token.position.after) if token.position else ()):
+            check_name(name)
+    except (ValueError, *UNDECODABLE):
+        raise InvalidArgument("the parameter 'after' must be the value that the previous step returned") from None
+    return token

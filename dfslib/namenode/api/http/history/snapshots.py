@@ -1,0 +1,170 @@
+"""`/snapshots`: creates, lists and deletes snapshots."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Mapping
+from functools import partial
+from typing import Final
+
+from aiohttp import web
+
+from dfslib.errors import AccessDenied, NotADirectory, NotFound
+from dfslib.model import Attr, InodeId
+from dfslib.namenode.api.http.files.parsing import open_path
+from dfslib.namenode.api.http.history.versions import Versions, by_names
+from dfslib.namenode.history.snapshots import table
+from dfslib.namenode.history.snapshots.shown import Shown
+from dfslib.namenode.history.snapshots.table import Snapshot
+from dfslib.namenode.operations.by_path.paths import ClientPath, Paths
+from dfslib.namenode.operations.context import Context
+from dfslib.namenode.operations.fingerprints import IdentifiedRequest, digest_head
+from dfslib.namenode.operations.once import check_request_id
+from dfslib.namenode.operations.queries import FindUsable
+from dfslib.namenode.operations.service import Service
+from dfslib.namenode.operations.snapshots import DeleteSnapshot, TakeSnapshot, check_snapshot_name
+from dfslib.transfer.answers import answer_json
+from dfslib.tree import keys, records
+from dfslib.tree.exports import scan_exports
+from dfslib.tree.lookup import path_of
+from dfslib.tree.operations.places import ByPath, followed
+from dfslib.tree.operations.targets import naming
+from dfslib.tree.transactions.engine import MetadataEngine, ReadTxn
+from dfslib.tree.unlink import reap
+from dfslib.wire import routes
+from dfslib.wire.api import allowed
+from dfslib.wire.attributes import exact_text
+from dfslib.wire.params import Params
+from dfslib.wire.paths import is_at_or_below
+from dfslib.wire.snapshots import NewSnapshotBody, SnapshotBody, SnapshotsBody
+
+_TTL_MAX_S: Final = 100 * 365 * 86_400
+_REAP_ENTRIES: Final = 200
+_REAPS_MAX: Final = 250
+"""A request waits for this much of a recursive delete: a few seconds."""
+
+Sizes = Callable[[], Awaitable[Mapping[int, int]]]
+"""Returns the bytes that deleting each snapshot would free, by generation, as far as that is known."""
+
+
+async def _no_sizes() -> Mapping[int, int]:
+    return {}
+
+
+def context_of(request: web.Request, path: ClientPath, params: Params) -> Context:
+    """Return the context in which a request without a body is applied once."""
+    request_id = check_request_id(request.headers.get(routes.HEADER_REQUEST_ID))
+    head = digest_head(f"{request.method} {request.path.split('/')[1]}", path.target.raw, params.values, ())
+    identity = None if request_id is None else IdentifiedRequest(request_id, head)
+    return Context(who=path.who, identity=identity, address=request.remote or "")
+
+
+class SnapshotRoutes:
+    def __init__(self, engine: MetadataEngine, paths: Paths, service: Service, sizes: Sizes = _no_sizes) -> None:
+        self._engine = engine
+        self._paths = paths
+        self._service = service
+        self._sizes = sizes
+
+    def routes(self) -> list[web.RouteDef]:
+        path = routes.SNAPSHOTS + r"{path:(?:/[\s\S]*)?}"
+        return [web.get(path, self.list_all), web.post(path, self.create), web.delete(path, self.delete)]
+
+    async def create(self, request: web.Request) -> web.Response:
+        path, query = await open_path(self._paths, request, is_deep=True)
+        params = Params(query, allowed("POST", routes.SNAPSHOTS))
+        name, ttl_s = params.required("name"), params.number("ttl", 1, _TTL_MAX_S) or 0
+        check_snapshot_name(name)
+        await self._finish_deletes()
+        with naming(path.target.text):
+            take = TakeSnapshot(ByPath(path.target, followed), name, ttl_s * 10**9, path.who)
+            directory = (await self._service.run(take, context_of(request, path, params))).done.attr
+            assert directory is not None
+            body = self._engine.read(partial(_describe_new, directory.ino, name))
+            if self._engine.read(partial(_hides_another, directory, name)):
+                await self._paths.until_snapshots_expire()
+            return answer_json(body, 201)
+
+    async def _finish_deletes(self) -> None:
+        """Free trees that were just deleted recursively. A snapshot would keep their data without showing it."""
+        for _ in range(_REAPS_MAX):
+            if not self._engine.read(lambda txn: any(records.scan_state(txn, keys.DETACHED))):
+                return
+            await self._engine.transact(lambda txn: reap(txn, _REAP_ENTRIES, self._service.now_ns()))
+
+    async def delete(self, request: web.Request) -> web.Response:
+        path, query = await open_path(self._paths, request)
+        params = Params(query, allowed("DELETE", routes.SNAPSHOTS))
+        with naming(path.target.text):
+            await self._service.run(
+                DeleteSnapshot(path.target, params.required("name")), context_of(request, path, params)
+            )
+        await self._paths.until_snapshots_expire()
+        return web.Response(status=204)
+
+    async def list_all(self, request: web.Request) -> web.Response:
+        path, query = await open_path(self._paths, request)
+        params = Params(query, allowed("GET", routes.SNAPSHOTS))
+        with naming(path.target.text):
+            versions = Versions(self._engine, path)
+            containing = {one.snapshot.generation for one in await versions.all()}
+            top = self._engine.read(partial(canonical, versions.live, path.target.raw))
+            sizes = await self._sizes() if params.flag("sizes") and not path.who.is_bound else {}
+            found: list[SnapshotBody] = []
+            for snapshot in self._engine.read(table.read_all):
+                where = self._engine.read(partial(table.current_path, snapshot=snapshot))
+                if snapshot.generation in containing or (is_at_or_below(where, top) and may_reach(path, where)):
+                    found.append(self._engine.read(partial(_body, snapshot, sizes.get(snapshot.generation))))
+                await asyncio.sleep(0)
+            if not found and versions.live is None:
+                raise NotFound
+        return answer_json(SnapshotsBody(found))
+
+
+def canonical(live: Attr | None, requested: bytes, txn: ReadTxn) -> bytes:
+    """Return a directory's path without symbolic links."""
+    found = path_of(txn, live.ino) if live is not None and live.is_dir else None
+    return requested if found is None else found
+
+
+def may_reach(client: ClientPath, path: bytes) -> bool:
+    try:
+        client.look(FindUsable(by_names(path.split(b"/")[1:])))
+    except AccessDenied:
+        return False
+    except (NotFound, NotADirectory):  # the directory was removed, so nothing says who may know of it
+        return client.who.user is None
+    return True
+
+
+def _body(snapshot: Snapshot, frees: int | None, txn: ReadTxn) -> SnapshotBody:
+    path, path_bytes = exact_text(table.current_path(txn, snapshot))
+    retains = path_of(txn, snapshot.project) if snapshot.project else None
+    return SnapshotBody(
+        id=snapshot.generation,
+        name=snapshot.name.decode(),
+        path=path,
+        path_bytes=path_bytes,
+        kind=snapshot.kind,
+        created_ns=snapshot.created_ns,
+        expires_ns=snapshot.expires_ns or None,
+        retains=exact_text(retains or b"/")[0],
+        frees=frees,
+        revision=table.get_head(txn).purges,
+    )
+
+
+def _hides_another(directory: Attr, name: bytes, txn: ReadTxn) -> bool:
+    """Return whether a directory's new snapshot hides an ancestor's of the same name, which mounts may have cached."""
+    return sum(map(Shown(txn, directory).has, table.find_labelled(txn, name))) > 1
+
+
+def _describe_new(directory: InodeId, name: bytes, txn: ReadTxn) -> NewSnapshotBody:
+    snapshot = next((one for one in table.find_labelled(txn, name) if one.root == directory), None)
+    if snapshot is None:
+        raise NotFound("the snapshot was taken, and has already been deleted")
+    top = table.current_path(txn, snapshot)
+    exports = (path_of(txn, ino) for ino, _ in scan_exports(txn))
+    return NewSnapshotBody(
+        _body(snapshot, 0, txn), [exact_text(one)[0] for one in exports if one and is_at_or_below(one, top)]
+    )

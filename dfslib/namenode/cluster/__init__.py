@@ -1,0 +1,1 @@
+"""The cluster's identity, its members and its health."""

@@ -1,0 +1,70 @@
+"""The cluster's health as Prometheus metrics."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from prometheus_client.core import GaugeMetricFamily
+
+from dfslib.namenode.cluster.health.facts import Facts
+from dfslib.namenode.cluster.health.rules import assess
+from dfslib.wire.health import LEVELS, ClusterHealthBody
+from dfslib.wire.projects import ProjectBody
+
+
+def state_metrics(health: ClusterHealthBody) -> list[GaugeMetricFamily]:
+    state = GaugeMetricFamily("dfs_health", "0: ok, 1: degraded, 2: critical", value=LEVELS[health.state])
+    findings = GaugeMetricFamily("dfs_health_finding", "1 for each current finding", labels=["code", "severity"])
+    for finding in health.findings:
+        findings.add_metric([finding.code, finding.severity], 1)
+    return [state, findings]
+
+
+def _snapshot_metrics(facts: Facts) -> list[GaugeMetricFamily]:
+    counts = GaugeMetricFamily("dfs_snapshots", "Snapshots by kind", labels=["kind"])
+    ages = GaugeMetricFamily("dfs_snapshot_age_seconds", "Age of the newest snapshot of each kind", labels=["kind"])
+    for family, values in ((counts, facts.snapshots.counts), (ages, facts.snapshots.ages_s)):
+        for kind, value in values.items():
+            family.add_metric([kind], value)
+    held = GaugeMetricFamily("dfs_snapshot_bytes", "Data that only snapshots hold", value=facts.cluster.snapshot_bytes)
+    freeing = GaugeMetricFamily("dfs_snapshots_freeing", "Deleted snapshots not yet freed", facts.snapshots.freeing)
+    return [counts, ages, held, freeing]
+
+
+def health_metrics(facts: Facts) -> list[GaugeMetricFamily]:
+    """Return the Prometheus gauges for the cluster's health state, findings and block counts.
+
+    The block counts are left out while the metadata is not open: they are unknown, not zero.
+    """
+    found = state_metrics(assess(facts))
+    if facts.cluster.metadata.state != "open":
+        return found
+    counts = (
+        ("unavailable", "Blocks without a replica on a reachable datanode", facts.blocks.unavailable),
+        ("under_replicated", "Readable blocks with too few reachable replicas", facts.blocks.under_replicated),
+        ("misplaced", "Blocks with replicas in too few failure domains", facts.blocks.misplaced),
+        ("missing_shards", "Unreachable shards that can be computed", sum(facts.blocks.missing_shards.values())),
+    )
+    found += _snapshot_metrics(facts)
+    found.append(
+        GaugeMetricFamily("dfs_erasure_bytes", "Erasure-coded data by state, and the space saved", labels=["state"])
+    )
+    for state, size in facts.erasure_bytes.items():
+        found[-1].add_metric([state], size)
+    return [*found, *(GaugeMetricFamily(f"dfs_blocks_{name}", text, value=n) for name, text, n in counts)]
+
+
+def project_metrics(projects: Sequence[ProjectBody]) -> list[GaugeMetricFamily]:
+    """Return the usage and limits of each project. A limit that is not set has no sample."""
+    found = []
+    for name, text, field in (
+        ("bytes", "Bytes of file data in a project", "bytes"),
+        ("files", "Inodes in a project, including directories", "files"),
+        ("quota_bytes", "A project's limit on bytes", "max_bytes"),
+        ("quota_files", "A project's limit on inodes", "max_files"),
+    ):
+        found.append(GaugeMetricFamily(f"dfs_project_{name}", text, labels=["path"]))
+        for project in projects:
+            if (value := getattr(project, field)) is not None:
+                found[-1].add_metric([project.path_bytes or project.path], value)
+    return found

@@ -1,0 +1,95 @@
+"""Takes automatic snapshots, periodically and before destructive requests, and deletes expired snapshots."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable
+from typing import Final
+
+from dfslib.errors import DfsError
+from dfslib.model import Attr
+from dfslib.namenode.history.schedules import automatic
+from dfslib.namenode.history.snapshots import table
+from dfslib.namenode.operations.context import Context
+from dfslib.runtime.logs import event
+from dfslib.tree import records
+from dfslib.tree.operations.places import ByPath
+from dfslib.tree.transactions.engine import MetadataEngine, ReadTxn, Txn
+
+log = logging.getLogger("dfs.snapshots")
+
+_EVERY_S: Final = 300.0
+
+
+class Undo:
+    def __init__(
+        self,
+        engine: MetadataEngine,
+        wall_ns: Callable[[], int],
+        monotonic: Callable[[], float],
+        has_space: Callable[[], bool],
+        *,
+        default: bool,
+    ) -> None:
+        """Set up automatic snapshots. `default` says whether they are on until an administrator has chosen.
+
+        `has_space` returns whether the namenode's disk can take more history. Any thread may call it.
+        """
+        self._engine = engine
+        self._wall_ns = wall_ns
+        self._monotonic = monotonic
+        self._has_space = has_space
+        self._default = default
+        self._due_s: float | None = None
+
+    def is_on(self, txn: ReadTxn) -> bool:
+        return automatic.is_on(txn, self._default)
+
+    async def take_periodic(self) -> None:
+        """Take a snapshot if one is due. Only the first wait of a process depends on the wall clock."""
+        now_s = self._monotonic()
+        if self._due_s is None:
+            self._due_s = now_s + self._engine.read(self._first_wait_s)
+        if now_s < self._due_s:
+            return
+        self._due_s = now_s + _EVERY_S
+        if self._engine.read(lambda txn: self._may_take(txn) and automatic.has_changed(txn)):
+            await self._engine.transact(lambda txn: self.is_on(txn) and automatic.take_periodic(txn, self._wall_ns()))
+
+    async def expire(self) -> None:
+        """Delete the snapshots that are due."""
+        if self._engine.read(lambda txn: automatic.plan_expiry(txn, self._wall_ns(), self._default)) is None:
+            return
+        for one in await self._engine.transact(lambda txn: automatic.expire(txn, self._wall_ns(), self._default)):
+            level = logging.DEBUG if one.is_automatic else logging.INFO
+            log.log(level, event("snapshot expired", name=one.name.decode(), id=one.generation))
+
+    def before_delete(self, context: Context, place: ByPath, txn: Txn) -> None:
+        """Take a snapshot if `place`, which the transaction will remove, is a directory that is not empty."""
+        attr = _find(txn, place)
+        if attr is not None and attr.is_dir and not records.is_empty(txn, attr.ino) and self._may_take(txn):
+            automatic.take_before_delete(txn, self._wall_ns(), _client(context))
+
+    def before_overwrite(self, context: Context, place: ByPath, source: table.Snapshot, txn: Txn) -> None:
+        """Take a snapshot if `place` exists, which the transaction will overwrite from `source`."""
+        if _find(txn, place) is not None and self._may_take(txn):
+            automatic.take_before_delete(txn, self._wall_ns(), _client(context), source.generation)
+
+    def _may_take(self, txn: ReadTxn) -> bool:
+        return self.is_on(txn) and self._has_space()
+
+    def _first_wait_s(self, txn: ReadTxn) -> float:
+        last = automatic.newest_periodic(table.read_all(txn)) or records.get_cluster(txn)
+        return 0.0 if last is None else _EVERY_S - abs(self._wall_ns() - last.created_ns) / 1e9
+
+
+def _client(context: Context) -> str:
+    """Return what identifies a client: the token, or the address if there is none."""
+    return context.who.token or context.address
+
+
+def _find(txn: ReadTxn, place: ByPath) -> Attr | None:
+    try:
+        return place.entry(txn).attr
+    except DfsError:  # the operation reports it, as far as its client may know
+        return None

@@ -1,0 +1,73 @@
+"""The metadata engine as seen by everything that reads or changes the tree for a client."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import TypeVar
+
+from dfslib.namenode.history.snapshots.saving import save_old_values
+from dfslib.namenode.history.snapshots.view import SnapshotView, TreeTxn
+from dfslib.tree.quotas import count_usage
+from dfslib.tree.transactions.engine import MetadataEngine, ReadTxn, Short, Txn, Watch, Writes
+from dfslib.tree.transactions.history import History
+
+T = TypeVar("T")
+
+
+def change_tree(fn: Callable[[Txn], T], txn: Txn, by_path: bool = False) -> T:
+    """Run a transaction that may change the tree, and then the steps that follow from what it has written.
+
+    It sees the entries named `.snapshots` only if it works `by_path`, where they can lead to the source of a copy. A
+    mount may already have acknowledged the creation of an entry with that name.
+    """
+    result = fn(TreeTxn(txn, by_path))
+    save_old_values(txn)
+    count_usage(txn)
+    return result
+
+
+class TreeEngine:
+    """A `MetadataEngine` whose reads see `.snapshots`, and whose transactions run through `change_tree`.
+
+    Work that only moves data between blocks, or fills the store from a checkpoint, uses the engine below it.
+    """
+
+    def __init__(self, engine: MetadataEngine) -> None:
+        self._engine = engine
+
+    def read(self, fn: Callable[[ReadTxn], T]) -> T:
+        return self._engine.read(lambda txn: fn(SnapshotView(txn)))
+
+    def read_long(self, fn: Callable[[ReadTxn], T]) -> T:
+        return self._engine.read_long(lambda txn: fn(SnapshotView(txn)))
+
+    async def transact(self, fn: Callable[[Txn], T], by: object = None) -> T:
+        def change(txn: Txn) -> T:
+            return change_tree(fn, txn, by is None)
+
+        return await self._engine.transact(Short(change) if isinstance(fn, Short) else change, by)
+
+    async def adopt(self, number: int, writes: Writes) -> None:
+        await self._engine.adopt(number, writes)
+
+    def watch(self, listener: Watch) -> None:
+        self._engine.watch(listener)
+
+    @property
+    def history(self) -> History:
+        return self._engine.history
+
+    @property
+    def positions(self) -> tuple[int, int]:
+        return self._engine.positions
+
+    @property
+    def is_shared(self) -> bool:
+        return self._engine.is_shared
+
+    @property
+    def run(self) -> bytes:
+        return self._engine.run
+
+    def close(self) -> None:
+        self._engine.close()

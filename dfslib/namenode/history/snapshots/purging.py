@@ -1,0 +1,189 @@
+"""Removes files from every snapshot. The live tree does not change."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from itertools import islice
+from typing import Final, NamedTuple
+
+from msgspec.structs import replace
+
+from dfslib.model import ROOT, FileType, InodeId
+from dfslib.namenode.history.snapshots import rows, table
+from dfslib.namenode.history.snapshots.locating import live_directories
+from dfslib.namenode.history.snapshots.past import Past
+from dfslib.namenode.history.snapshots.rows import Row, Versions
+from dfslib.tree import keys, records
+from dfslib.tree.lookup import is_within
+from dfslib.tree.transactions.engine import ReadTxn, Txn, prefix_end
+
+_STEP: Final = 32
+"""Entries per step. Each takes about ten lookups and writes for every snapshot in which it has changed."""
+_NAMES_MAX: Final = 100
+"""Names hidden per transaction. One file can have 65,000."""
+_LIVE: Final = keys.MAX_ID
+"""The generation that stands for the live tree."""
+
+
+class _Directory(NamedTuple):
+    """A directory whose entries after the name `after` are still to be purged, as it is in these `generations`."""
+
+    ino: InodeId
+    generations: Sequence[int]
+    after: bytes = b""
+
+
+class File(NamedTuple):
+    """A non-directory to purge. `entry` is the key of the directory entry by which it was found.
+
+    If its names take several transactions, `next_name` is the key of the next one. `generation` is then the newest
+    snapshot when the first was hidden, or 0 if the file had no live name that a later snapshot could see.
+    """
+
+    ino: InodeId
+    entry: bytes
+    next_name: bytes = b""
+    generation: int = 0
+
+
+class _Entry(NamedTuple):
+    key: bytes
+    dentry: records.Dentry
+
+
+class Search:
+    """Finds the files that are at or below a path, now or in any snapshot. Raises as `live_directories`."""
+
+    def __init__(self, txn: ReadTxn, names: Sequence[bytes]) -> None:
+        self._files: list[File] = []
+        self._waiting: list[_Directory] = []
+        found: dict[_Entry, set[int]] = {}
+        for generation, entry in _entries_at(txn, names):
+            found.setdefault(entry, set()).add(generation)
+        for entry, generations in found.items():
+            self._add(entry, sorted(generations))
+
+    @property
+    def is_done(self) -> bool:
+        return not self._files and not self._waiting
+
+    def step(self, txn: ReadTxn) -> list[File]:
+        """Return the next files, possibly none. A file with several names is returned for each."""
+        if not self._files:
+            self._list_some(txn, self._waiting.pop())
+        files, self._files = self._files[:_STEP], self._files[_STEP:]
+        return files
+
+    def put_back(self, files: Sequence[File]) -> None:
+        """Make these files the next ones."""
+        self._files[:0] = files
+
+    def _list_some(self, txn: ReadTxn, directory: _Directory) -> None:
+        ino, generations, after = directory
+        start = keys.dentry(ino, after + b"\0")
+        for count, versions in enumerate(rows.scan_versions(txn, start, prefix_end(keys.dentries(ino)))):
+            if count == _STEP:
+                self._waiting.append(_Directory(ino, generations, after))
+                return
+            after = keys.name_of(versions.key)
+            seen_in: dict[bytes | None, list[int]] = {}
+            for generation in generations:
+                seen_in.setdefault(versions.at(generation), []).append(generation)
+            for value, some in seen_in.items():
+                if value is not None:
+                    self._add(_Entry(versions.key, records.decode_dentry(value)), some)
+
+    def _add(self, entry: _Entry, generations: Sequence[int]) -> None:
+        key, dentry = entry
+        if dentry.type is FileType.DIRECTORY:
+            self._waiting.append(_Directory(dentry.ino, generations))
+        else:
+            self._files.append(File(dentry.ino, key))
+
+
+def _entries_at(txn: ReadTxn, names: Sequence[bytes]) -> Iterator[tuple[int, _Entry]]:
+    """Yield what each generation has at a path, starting from each of its live directories, which may have moved."""
+    directories = live_directories(txn, names)
+    if (live := _walk(txn, directories[-1].ino, names[len(directories) - 1 :])) is not None:
+        yield _LIVE, live
+    for snapshot in table.read_all(txn):
+        past, project = Past(txn, snapshot), snapshot.project or ROOT
+        for depth, directory in enumerate(directories):
+            is_covered = snapshot.covers(directory.project) and records.find_attr(past, directory.ino) is not None
+            if is_covered and (found := _walk(past, directory.ino, names[depth:])) is not None:
+                yield snapshot.generation, found
+        if live is not None and live.dentry.type is FileType.DIRECTORY and is_within(txn, project, live.dentry.ino):
+            yield snapshot.generation, _Entry(b"", records.Dentry(project, FileType.DIRECTORY))
+
+
+def _walk(txn: ReadTxn, directory: InodeId, names: Sequence[bytes]) -> _Entry | None:
+    key, found = b"", records.Dentry(directory, FileType.DIRECTORY)
+    for name in names:
+        if found.type is not FileType.DIRECTORY or (below := records.get_dentry(txn, found.ino, name)) is None:
+            return None
+        key, found = keys.dentry(found.ino, name), below
+    return _Entry(b"" if found.type is FileType.DIRECTORY else key, found)
+
+
+def purge(txn: Txn, files: Sequence[File]) -> tuple[int, list[File]]:
+    """Remove files from all snapshots, under all their names. Return how many were in any, and those left to do.
+
+    A file's inode and the entry that led to it go last, so that an interrupted purge can find it again.
+    """
+    head, count, left = table.get_head(txn), 0, _NAMES_MAX
+    rest: list[File] = []
+    for index, file in enumerate(files):
+        inode = _versions(txn, keys.inode(file.ino))
+        saved = [row for row in inode.rows if row.value is not None]
+        if not saved and (inode.live is None or _absence(txn, inode) is None):
+            continue
+        if not file.next_name or file.generation not in (0, head.generation):
+            is_named = inode.live is not None and records.decode_attr(inode.live).nlink > 0
+            file = File(file.ino, file.entry, keys.names(file.ino), head.generation if is_named else 0)
+        names = list(islice(rows.scan_versions(txn, file.next_name, prefix_end(keys.names(file.ino))), left + 1))
+        for name in names[:left]:
+            if (key := keys.dentry(*keys.place_of(name.key))) != file.entry:
+                _hide_entry(txn, key, file.ino)
+        if len(names) > left:
+            rest = [file._replace(next_name=names[left].key), *files[index + 1 :]]
+            break
+        left -= len(names)
+        _hide_entry(txn, file.entry, file.ino)
+        _hide(txn, inode, saved, inode.live is not None)
+        for xattr in list(rows.scan_versions(txn, keys.xattrs(file.ino), prefix_end(keys.xattrs(file.ino)))):
+            _hide(txn, xattr, xattr.rows, is_live_hidden=False)
+        count += 1
+    if count or rest:
+        table.put_head(txn, replace(head, purges=head.purges + 1))
+    return count, rest
+
+
+def _hide_entry(txn: Txn, key: bytes, ino: InodeId) -> None:
+    entry = _versions(txn, key)
+    _hide(txn, entry, [row for row in entry.rows if _leads_to(row.value, ino)], _leads_to(entry.live, ino))
+
+
+def _versions(txn: ReadTxn, key: bytes) -> Versions:
+    return Versions(key, list(rows.scan(txn, key)), txn.get(key))
+
+
+def _leads_to(dentry: bytes | None, ino: InodeId) -> bool:
+    return dentry is not None and records.decode_dentry(dentry).ino == ino
+
+
+def _hide(txn: Txn, versions: Versions, hidden: Sequence[Row], is_live_hidden: bool) -> None:
+    """Make a key absent in the snapshots that see these rows, and its live value too if that is hidden."""
+    for row in hidden:
+        rows.update(txn, versions.key, replace(row, value=None, reach=0, shadow=InodeId(0)))
+        if row.shadow:
+            txn.put(keys.purged(row.shadow), b"")
+    if is_live_hidden and (absence := _absence(txn, versions)) is not None:
+        rows.add(txn, versions.key, absence)
+
+
+def _absence(txn: ReadTxn, versions: Versions) -> Row | None:
+    """Return the row that hides a key's live value, or None if no snapshot sees that."""
+    owner = records.named_attr(txn, InodeId(keys.owner(versions.key)))
+    tag, last_inode = table.newest_covering(table.get_newest(txn), owner.project)
+    since = versions.rows[-1].tag if versions.rows else 0
+    return Row(tag, owner.project, since, None) if owner.nlink and owner.ino <= last_inode and since < tag else None

@@ -1,0 +1,1 @@
+"""Deletes automatic snapshots when the datanodes or the namenode run out of space."""

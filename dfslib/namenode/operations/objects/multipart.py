@@ -1,0 +1,104 @@
+"""The stored form of multipart uploads.
+
+Each is an unfinished upload (tree/uploads.py): a file without a name, in which every part number has a slot of its
+own. Its extended attributes hold its key and settings and one record for each part, so they are freed with it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Final
+
+import msgspec
+
+from dfslib.errors import NoSuchUpload, Stale
+from dfslib.model import Attr, InodeId
+from dfslib.namenode.operations.objects.places import Place
+from dfslib.tree import keys, records
+from dfslib.tree.lookup import is_in_tree
+from dfslib.tree.transactions.engine import ReadTxn, Txn, prefix_end
+from dfslib.tree.uploads import Upload, get_upload, scan_uploads
+from dfslib.wire.objects import Multipart, Name, Part, UploadId
+
+SLOT_BYTES: Final = 8 << 30
+"""More than the largest part, and a multiple of the chunk size."""
+KEPT_NS: Final = 7 * 86400 * 10**9
+_TARGET: Final = b"user.dfs.upload"
+_SETTINGS: Final = b"user.dfs.settings"
+_PART: Final = b"user.dfs.part."
+
+
+class Target(msgspec.Struct, frozen=True, array_like=True):
+    """The object that a multipart upload will become: its bucket's directory and its key."""
+
+    bucket: InodeId
+    key: bytes
+    nonce: bytes
+
+
+_decode_target: Final = msgspec.msgpack.Decoder(Target).decode
+_decode_settings: Final = msgspec.msgpack.Decoder(Multipart).decode
+_decode_part: Final = msgspec.msgpack.Decoder(Part).decode
+
+
+def put_multipart(txn: Txn, ino: InodeId, target: Target, settings: Multipart) -> None:
+    txn.put(keys.xattr(ino, _TARGET), records.encode(target))
+    txn.put(keys.xattr(ino, _SETTINGS), records.encode(settings))
+
+
+def find_target(txn: ReadTxn, ino: InodeId) -> Target | None:
+    """Return the target of an upload, or None if it is not a multipart upload."""
+    data = txn.get(keys.xattr(ino, _TARGET))
+    return None if data is None else _decode_target(data)
+
+
+def get_settings(txn: ReadTxn, ino: InodeId) -> Multipart:
+    return _decode_settings(txn.get(keys.xattr(ino, _SETTINGS)) or b"")
+
+
+def get_multipart(txn: ReadTxn, place: Place, name: Name, upload: UploadId) -> Attr:
+    """Return the file that holds the parts of a multipart upload to this key. Raises NoSuchUpload."""
+    try:
+        attr = get_upload(txn, Upload(upload.ino, upload.nonce))
+    except Stale:
+        attr = None
+    if attr is None or find_target(txn, upload.ino) != Target(place.bucket.attr.ino, name.key, upload.nonce):
+        raise NoSuchUpload("no such upload for this key: it has been completed or aborted, or has expired")
+    return attr
+
+
+def slot_of(number: int) -> int:
+    return (number - 1) * SLOT_BYTES
+
+
+def put_part(txn: Txn, ino: InodeId, part: Part) -> None:
+    txn.put(_part_key(ino, part.number), records.encode(part))
+
+
+def find_part(txn: ReadTxn, ino: InodeId, number: int) -> Part | None:
+    data = txn.get(_part_key(ino, number))
+    return None if data is None else _decode_part(data)
+
+
+def scan_parts(txn: ReadTxn, ino: InodeId, after: int) -> Iterator[Part]:
+    for _, data in txn.scan(_part_key(ino, after + 1), prefix_end(keys.xattr(ino, _PART))):
+        yield _decode_part(data)
+
+
+def _part_key(ino: InodeId, number: int) -> bytes:
+    return keys.xattr(ino, b"%b%05d" % (_PART, number))
+
+
+def scan_multipart(txn: ReadTxn) -> Iterator[tuple[InodeId, Target]]:
+    for ino in scan_uploads(txn):
+        if (target := find_target(txn, ino)) is not None:
+            yield ino, target
+
+
+def find_expired(txn: ReadTxn, now_ns: int) -> list[InodeId]:
+    """Return the multipart uploads that are a week old, or whose bucket has been removed."""
+    return [
+        ino
+        for ino, target in scan_multipart(txn)
+        if now_ns - records.get_attr(txn, ino).btime_ns >= KEPT_NS or not is_in_tree(txn, target.bucket)
+    ]

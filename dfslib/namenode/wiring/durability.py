@@ -1,0 +1,108 @@
+"""Builds metadata recovery, the metadata archive, the standby log, backups and the event feed."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Final
+
+from dfslib.namenode.api.events.feed import FOLDER as EVENTS
+from dfslib.namenode.api.events.feed import Feed
+from dfslib.namenode.operations.once import last_stamp
+from dfslib.namenode.recovery.backup_files import FOLDER as BACKUPS
+from dfslib.namenode.recovery.backup_files import BackupFiles
+from dfslib.namenode.recovery.restore.safe_mode import COUNT_EVERY_S
+from dfslib.namenode.recovery.startup.lifecycle import Recovery
+from dfslib.namenode.recovery.startup.migration import Migration
+from dfslib.namenode.recovery.startup.verifier import COPIES
+from dfslib.namenode.replication.archive.cursor import FILE as ARCHIVED
+from dfslib.namenode.replication.archive.cursor import ArchiveCursor
+from dfslib.namenode.replication.archive.shipper import Shipper
+from dfslib.namenode.replication.log.local import FOLDER as LOG
+from dfslib.namenode.replication.standby.sender import Standby
+from dfslib.namenode.replication.standby.stream import StandbyStream
+from dfslib.namenode.store.format_7 import remove_old_log
+from dfslib.namenode.wiring.context import NodeContext, PeriodicTask
+from dfslib.namenode.wiring.peers import Peers
+from dfslib.namenode.wiring.store import Store
+from dfslib.tree import records
+from dfslib.tree.approvals import get_generation
+
+_EVENTS_EVERY_S: Final = 60
+
+
+class Durability:
+    def __init__(self, context: NodeContext, store: Store, peers: Peers, on_open: Callable[[], None]) -> None:
+        """Build the parts that protect the metadata. `on_open` is called once it is open, just before it is served."""
+        settings, folder, clock, shared = context.settings, context.folder, context.ports.clock, context.shared
+        disk, executor = context.ports.disk, context.ports.executor
+        engine, registry = store.engine, peers.registry
+        has_log_copy = context.log_copies != 0
+        archive = ArchiveCursor(engine.tail, folder / LOG / ARCHIVED if shared is None else None, disk)
+        self.feed: Final = Feed(engine, engine.tail, folder / EVENTS, clock.monotonic_s, disk, executor)
+        self.feed.resume()
+
+        def after_open() -> None:
+            context.stamps.advance_past(engine.read(lambda txn: last_stamp(txn, clock.wall_ns())))
+            record = engine.read(records.get_cluster)
+            assert record is not None
+            remove_old_log(folder, disk)
+            archive.opened(record.epoch)
+            self.shipper.opened()
+            peers.trust.readings.opened(engine.read(get_generation))
+            self.feed.opened()
+            self.standby.opened()
+            if has_log_copy and archive.needed_after is None:
+                self.standby.await_checkpoint(self.shipper.run_once)
+            on_open()
+
+        def is_newest() -> bool:
+            """Return whether the shared log can be trusted to hold the latest commits.
+
+            A Raft log is always trusted. If every member's directory was rolled back, the first datanode to register
+            reveals that and the group stops serving.
+            """
+            return shared is not None and (shared.is_newest or not settings["DFS_LOG_URL"])
+
+        self.recovery: Final = Recovery(
+            peers.session,
+            engine,
+            engine.tail,
+            store.verifier,
+            registry,
+            folder,
+            clock,
+            context.ports.chance,
+            disk,
+            Migration(engine, folder, store.verifier.write_checkpoint, disk, clock.wall_ns).run,
+            # An empty shared log means a new cluster, unless the operator has declared the log lost.
+            new_cluster=settings["DFS_NEW_CLUSTER"] or (shared is not None and not settings["DFS_LOG_BEGIN_ANEW"]),
+            has_others=shared is not None,
+            is_newest=is_newest,
+            has_log_copy=has_log_copy,
+            on_open=after_open,
+        )
+        self.shipper: Final = Shipper(
+            peers.session,
+            engine,
+            registry,
+            self.recovery.cluster,
+            archive,
+            store.verifier.write_checkpoint,
+            folder / COPIES,
+            clock.wall_ns,
+            clock.monotonic_s,
+        )
+        self.backups: Final = BackupFiles(folder / BACKUPS, self.shipper.about, store.verifier.write_counted)
+        self.standby: Final = Standby(
+            peers.session,
+            lambda name, wake: StandbyStream(engine, engine.tail, archive, self.recovery.cluster.id, name, wake),
+            registry,
+            clock.monotonic_s,
+            context.ports.chance,
+            copies=context.log_copies,
+        )
+        self.periodic_tasks: Final = (
+            PeriodicTask(self.feed.run_once, _EVENTS_EVERY_S, "events"),
+            PeriodicTask(self.recovery.safe_mode.run_once, COUNT_EVERY_S, "safe mode"),
+            PeriodicTask(self.shipper.run_once, settings["DFS_CHECKPOINT_EVERY"], "checkpoint"),
+        )

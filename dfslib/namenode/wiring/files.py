@@ -1,0 +1,225 @@
+"""Builds the client-facing services: the HTTP file API and mount sessions."""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import Final
+
+from dfslib.namenode.access.change_audit import ChangeAudit
+from dfslib.namenode.access.clients import Clients
+from dfslib.namenode.access.entries import Entries
+from dfslib.namenode.access.limits import Limits
+from dfslib.namenode.access.reclaim_tokens import ReclaimTokens
+from dfslib.namenode.api.bodies.fetching import Fetcher
+from dfslib.namenode.api.bodies.redirect import Readers
+from dfslib.namenode.api.bodies.storing import BodyStore
+from dfslib.namenode.api.bodies.uploads import Uploads
+from dfslib.namenode.api.http.buckets import BucketRoutes
+from dfslib.namenode.api.http.erasure import ErasureRoutes
+from dfslib.namenode.api.http.files.app import FileRoutes
+from dfslib.namenode.api.http.files.changes import ChangeRoutes
+from dfslib.namenode.api.http.files.deferred import DeferredFiles
+from dfslib.namenode.api.http.files.locations import LocationRoutes
+from dfslib.namenode.api.http.files.trees import TreeRoutes
+from dfslib.namenode.api.http.history.changes import HistoryChangeRoutes
+from dfslib.namenode.api.http.history.reading import HistoryReadRoutes
+from dfslib.namenode.api.http.history.schedules import ScheduleRoutes
+from dfslib.namenode.api.http.history.snapshots import SnapshotRoutes
+from dfslib.namenode.api.http.projects import ProjectRoutes
+from dfslib.namenode.api.http.shares.drop_boxes import DropBoxes
+from dfslib.namenode.api.http.shares.managing import ShareRoutes
+from dfslib.namenode.api.http.shares.serving import LinkRoutes
+from dfslib.namenode.api.http.traffic import Traffic
+from dfslib.namenode.api.s3.callers import Callers
+from dfslib.namenode.api.s3.calls import GatewayCalls
+from dfslib.namenode.api.s3.contents import Contents
+from dfslib.namenode.api.webdav.calls import Spaces, WebDavCalls
+from dfslib.namenode.api.webdav.locks import Locker
+from dfslib.namenode.blocks.garbage import GarbageCollector
+from dfslib.namenode.blocks.pack import Packer
+from dfslib.namenode.blocks.receive import Receiver
+from dfslib.namenode.blocks.reclaiming import ARRIVAL_S, ReclaimPolicy
+from dfslib.namenode.cluster.identity import State
+from dfslib.namenode.exports.client import ExportedFiles
+from dfslib.namenode.exports.relaying import RelayRoutes
+from dfslib.namenode.history.schedules.scheduler import Scheduler
+from dfslib.namenode.history.schedules.undo import Undo
+from dfslib.namenode.history.snapshots.engine import TreeEngine
+from dfslib.namenode.history.snapshots.freeing import free_all
+from dfslib.namenode.history.space.own_disk import OwnDisk
+from dfslib.namenode.operations.by_path.paths import Paths
+from dfslib.namenode.operations.service import Service
+from dfslib.namenode.operations.steps import Steps
+from dfslib.namenode.quotas.marking import Marker
+from dfslib.namenode.quotas.room import Room
+from dfslib.namenode.sessions.app import SessionRoutes
+from dfslib.namenode.sessions.contexts import Contexts
+from dfslib.namenode.sessions.delegated import Delegated
+from dfslib.namenode.sessions.quota_grants import QuotaGrants
+from dfslib.namenode.sessions.reading import Reading
+from dfslib.namenode.sessions.requests import Requests
+from dfslib.namenode.sessions.table import Sessions
+from dfslib.namenode.sessions.writing import Writing
+from dfslib.namenode.wiring.blocks import Blocks
+from dfslib.namenode.wiring.context import NodeContext, PeriodicTask
+from dfslib.namenode.wiring.durability import Durability
+from dfslib.namenode.wiring.peers import Peers
+from dfslib.namenode.wiring.store import Store
+from dfslib.runtime.clocks import Clocks
+
+_COLLECT_EVERY_S: Final = 2
+_FREE_HISTORY_EVERY_S: Final = 0.5
+_SNAPSHOTS_EVERY_S: Final = 2
+_SESSIONS_EVERY_S: Final = 0.5
+_UPLOADS_EVERY_S: Final = 60
+_LOCKS_EVERY_S: Final = 1
+_MARK_EVERY_S: Final = 0.5
+
+
+class Files:
+    def __init__(
+        self,
+        context: NodeContext,
+        store: Store,
+        peers: Peers,
+        durability: Durability,
+        blocks: Blocks,
+        clients: Clients,
+        limits: Limits,
+    ) -> None:
+        settings, chance, stamp = context.settings, context.ports.chance, context.stamps.now
+        wall_ns, monotonic_s = context.ports.clock
+        engine = TreeEngine(store.engine)
+        registry, trust, cluster = peers.registry, peers.trust, durability.recovery.cluster
+        writer, deferral, status = blocks.writer, blocks.deferral, blocks.status
+        self.sessions: Final = Sessions(
+            engine,
+            writer,
+            registry,
+            settings["DFS_SESSION_GRACE"],
+            monotonic_s,
+            stamp,
+            chance,
+            context.ports.executor,
+            trust.reading,
+            clients.is_valid,
+            clients.visible_names,
+            # deferred bytes are stored twice: in the metadata archive, then in blocks
+            lambda: writer.writable_bytes(2 * deferral.size_bytes),
+        )
+        self.traffic: Final = Traffic(engine, self.sessions, lambda: cluster.state is State.OPEN, monotonic_s)
+        delay_s = settings["DFS_GARBAGE_DELAY"]
+        reclaiming = ReclaimPolicy(registry, lambda: cluster.copied, monotonic_s)
+        readers = Readers(
+            self.sessions, lambda: min(delay_s, ARRIVAL_S) if reclaiming.is_urgent else delay_s, monotonic_s
+        )
+        collector = GarbageCollector(
+            engine,
+            blocks.orders,
+            blocks.in_flight,
+            Clocks(wall_ns, monotonic_s, context.stamps),
+            delay_s,
+            readers,
+            lambda: durability.recovery.safe_mode.held,
+            reclaiming.assess,
+        )
+        audit = ChangeAudit() if settings["DFS_AUDIT"] == "changes" else None
+        room = Room(engine, self.sessions, wall_ns)
+        service = Service(
+            engine, wall_ns, stamp, clients, self.sessions.leases, self.sessions.sharing, audit, room.reclaim
+        )
+        self.service = service
+        exported = ExportedFiles(engine, peers.to_exporters, peers.tunnels.session, peers.exporters, trust, monotonic_s)
+        packer, contexts, entries = (
+            Packer(writer, context.tasks),
+            Contexts(self.sessions.locks.check),
+            Entries(engine, Steps(engine)),
+        )
+        writing = Writing(service, contexts, self.sessions, writer, packer, deferral, blocks.unsynced, trust.sending)
+        receiver = Receiver(writer, packer)
+        uploads = Uploads(engine, context.ports.clock, lambda: chance.randbytes(16).hex())
+
+        def is_log_enough() -> bool:
+            is_one_disk_enough = context.relies_on_own_disk and context.settings["DFS_MIN_REPLICAS"] is None
+            return context.works_without_datanodes or is_one_disk_enough or durability.standby.node is not None
+
+        paths = Paths(engine, service, self.sessions.leases, exported, entries)
+        bodies = BodyStore(service, writer, receiver, deferral, is_log_enough)
+        gateway_contents = Contents(service, writer, bodies, writing, uploads)
+        own_disk = OwnDisk(store.engine, partial(context.ports.disk.space, context.folder), context.follower_space)
+        undo = Undo(
+            store.engine, wall_ns, monotonic_s, lambda: own_disk.has_space, default=settings["DFS_AUTO_SNAPSHOTS"]
+        )
+        callers, locker = Callers(engine, clients, wall_ns), Locker(engine, service, self.sessions)
+        webdav = WebDavCalls(service, paths, gateway_contents, locker, Spaces(engine, room, status.df), undo)
+        session_routes = SessionRoutes(
+            self.sessions,
+            Requests(
+                service,
+                self.sessions,
+                contexts,
+                Reading(service, entries, Steps(engine), status, trust.part, exported.connection),
+                writing,
+                ReclaimTokens(peers.root),
+                Delegated(engine, service, self.sessions, contexts, deferral, writing),
+                QuotaGrants(engine, service, room),
+                GatewayCalls(engine, service, callers, paths, gateway_contents, room, limits, webdav),
+            ),
+            cluster,
+            context.tasks,
+            limits,
+            context.may_answer,
+            context.ports.clock,
+            count=self.traffic.count_mount,
+        )
+        self.scheduler: Final = Scheduler(store.engine, paths, context.tasks, wall_ns, monotonic_s)
+        changes = ChangeRoutes(
+            service,
+            paths,
+            bodies,
+            writer,
+            limits,
+            settings["DFS_BODY_TIMEOUT"],
+            Fetcher(exported, service, receiver, writer, room),
+            uploads,
+            undo,
+            room,
+        )
+        deferred = DeferredFiles(engine, deferral, lambda: chance.randbytes(16).hex())
+        file_routes = FileRoutes(
+            engine, paths, changes, deferred, registry, monotonic_s, chance, readers, trust, limits, exported
+        )
+        drop_boxes = DropBoxes(paths, bodies, writer, room, changes.body_of, lambda: chance.randbytes(4).hex())
+        locations = LocationRoutes(engine, paths, clients, trust, registry, status, deferral, monotonic_s)
+        marker = Marker(engine, service, self.sessions.quotas_changed)
+        self.routes: Final = [
+            *file_routes.routes(),
+            *TreeRoutes(paths, service, writer, packer, limits, settings["DFS_BODY_TIMEOUT"]).routes(),
+            *SnapshotRoutes(engine, paths, service, blocks.meter.sizes).routes(),
+            *ScheduleRoutes(engine, paths, service, self.scheduler, undo).routes(),
+            *ErasureRoutes(engine, paths, service, blocks.erasure).routes(),
+            *HistoryReadRoutes(engine, paths).routes(),
+            *HistoryChangeRoutes(engine, paths, service, undo, monotonic_s).routes(),
+            *ShareRoutes(engine, paths, clients, wall_ns, chance).routes(),
+            *LinkRoutes(engine, paths, clients, file_routes, drop_boxes).routes(),
+            *BucketRoutes(store.engine, paths).routes(),
+            *ProjectRoutes(
+                engine, service, paths, self.sessions.leases, marker, room, self.sessions.quotas_changed
+            ).routes(),
+            *session_routes.routes(),
+            *locations.routes(),
+            *self.traffic.routes(),
+            *RelayRoutes(exported, trust).routes(),
+        ]
+        self.periodic_tasks: Final = (
+            PeriodicTask(collector.run_once, _COLLECT_EVERY_S, "garbage"),
+            PeriodicTask(partial(free_all, store.engine), _FREE_HISTORY_EVERY_S, "history"),
+            PeriodicTask(own_disk.run_once, _FREE_HISTORY_EVERY_S, "metadata space"),
+            PeriodicTask(undo.take_periodic, _SNAPSHOTS_EVERY_S, "automatic snapshots"),
+            PeriodicTask(undo.expire, _SNAPSHOTS_EVERY_S, "snapshot expiry"),
+            PeriodicTask(self.scheduler.run_once, _SNAPSHOTS_EVERY_S, "schedules"),
+            PeriodicTask(self.sessions.tick, _SESSIONS_EVERY_S, "sessions"),
+            PeriodicTask(locker.run_once, _LOCKS_EVERY_S, "WebDAV locks"),
+            PeriodicTask(uploads.expire, _UPLOADS_EVERY_S, "uploads"),
+            PeriodicTask(marker.run_once, _MARK_EVERY_S, "projects"),
+        )

@@ -1,0 +1,175 @@
+"""Gathers the facts for the health model from a running namenode."""
+
+from __future__ import annotations
+
+from collections import Counter, deque
+from collections.abc import Callable
+from typing import Final
+
+from msgspec.structs import replace
+
+from dfslib.errors import NoSpace, NotEnoughDatanodes
+from dfslib.namenode.cluster.health.census import Census
+from dfslib.namenode.cluster.health.facts import Facts, Skew, Snapshots, Space
+from dfslib.namenode.cluster.health.follower_clocks import FollowerClocks
+from dfslib.namenode.cluster.health.rules import assess
+from dfslib.namenode.history.snapshots import freeing, table
+from dfslib.namenode.quotas.listing import RecentProjects
+from dfslib.namenode.sessions.mounts import mounts_of
+from dfslib.namenode.store.failures import FULL_BYTES
+from dfslib.namenode.wiring.blocks import Blocks
+from dfslib.namenode.wiring.context import NodeContext, PeriodicTask
+from dfslib.namenode.wiring.durability import Durability
+from dfslib.namenode.wiring.files import Files
+from dfslib.namenode.wiring.peers import Peers
+from dfslib.namenode.wiring.store import Store
+from dfslib.tree.transactions.engine import ReadTxn
+from dfslib.wire.group import GroupBody
+from dfslib.wire.messages import ClusterBody, MetadataBody
+
+_EVERY_S: Final = 0.5
+_CLOCKS_EVERY_S: Final = 10
+_PROJECTS_EVERY_S: Final = 5
+_SPEED_SAMPLES: Final = 60
+"""The repair rate is averaged over about half a minute."""
+_COMMIT_BYTES: Final = 64 << 20
+"""With this much free again, a commit that found the disk full is expected to fit."""
+_ARCHIVE_SLACK_S: Final = 120.0
+"""How late the archive may be, beyond DFS_CHECKPOINT_EVERY. The first checkpoint of a large store is slow."""
+
+
+class Monitor:
+    def __init__(
+        self,
+        context: NodeContext,
+        store: Store,
+        peers: Peers,
+        durability: Durability,
+        blocks: Blocks,
+        files: Files,
+        count_waiting: Callable[[], int],
+        group: Callable[[], GroupBody],
+    ) -> None:
+        self._context = context
+        self._engine = store.engine
+        self._registry = peers.registry
+        self._recovery = durability.recovery
+        self._blocks = blocks
+        self._sessions = files.sessions
+        self._scheduler = files.scheduler
+        self._count_waiting = count_waiting
+        self._monotonic = context.ports.clock.monotonic_s
+        self._census = Census(
+            store.engine, peers.registry, context.replication, self._monotonic, lambda: blocks.repair.progress
+        )
+        self._erasure = blocks.erasure.survey
+        self._projects = RecentProjects(store.engine)
+        self._followers = FollowerClocks(group, peers.tls, context.ports.clock.wall_ns)
+        self._copied: deque[tuple[float, int]] = deque(maxlen=_SPEED_SAMPLES)
+        """Samples of (time, total replicas made), taken while repair is busy."""
+        self._archived: tuple[int | None, float] | None = None
+        """The last archived commit, and when the archive was last seen to advance or to be complete."""
+        self.periodic_tasks: Final = (
+            PeriodicTask(self._census.run_once, _EVERY_S, "census"),
+            PeriodicTask(self._sample, _EVERY_S, "health"),
+            PeriodicTask(self._followers.run_once, _CLOCKS_EVERY_S, "clocks"),
+            PeriodicTask(self._projects.run_once, _PROJECTS_EVERY_S, "project usage"),
+        )
+
+    async def _sample(self) -> None:
+        """Record the progress of repair and of the metadata archive."""
+        now_s, progress = self._monotonic(), self._blocks.repair.progress
+        if progress.waiting or progress.running:
+            self._copied.append((now_s, progress.done))
+        else:
+            self._copied.clear()
+        copied = self._recovery.cluster.copied
+        if self._archived is None or copied != self._archived[0] or copied == self._engine.history.head.number:
+            self._archived = (copied, now_s)
+
+    def cluster(self, is_scoped: bool = False) -> ClusterBody:
+        """Return the cluster's status, including its health.
+
+        Set `is_scoped` for a token that is limited to a path or a user. Exports, mounts, projects and schedules
+        are then left out, and do not affect the health state.
+        """
+        facts = self.facts()
+        if is_scoped:
+            servers = [skew for skew in facts.skews if skew.role != "mount"]
+            facts = facts._replace(cluster=replace(facts.cluster, exports=[]), mounts=(), skews=servers, projects=())
+            facts = facts._replace(snapshots=Snapshots())
+        return replace(facts.cluster, health=assess(facts))
+
+    def facts(self) -> Facts:
+        cluster = self._blocks.status.cluster()
+        if cluster.metadata.state != "open":
+            return Facts(cluster, waiting=self._count_waiting())
+        space = self._metadata_space()
+        return Facts(
+            cluster,
+            drained={node.id for node in self._registry.all() if node.drained},
+            blocks=self._census.counts(),
+            copies_per_s=self._copies_per_s(),
+            write_refusal=self._write_refusal(space),
+            metadata_space=space,
+            archive_overdue_s=self._archive_overdue_s(cluster.metadata),
+            refused=self._refused(),
+            waiting=self._count_waiting(),
+            mounts=mounts_of(self._sessions, None).mounts,
+            skews=self._skews(),
+            projects=self._projects.projects,
+            erasure_bytes=self._erasure.last.bytes_by_state(),
+            snapshots=self._engine.read(self._snapshots),
+        )
+
+    def _snapshots(self, txn: ReadTxn) -> Snapshots:
+        snapshots, now_ns = table.read_all(txn), self._context.ports.clock.wall_ns()
+        counts = Counter(one.kind for one in snapshots)
+        overdue = (one for one in self._scheduler.statuses(txn) if one.is_overdue)
+        return Snapshots(
+            {kind.value: counts[kind] for kind in table.Kind},
+            {one.kind.value: max(0, now_ns - one.created_ns) / 1e9 for one in snapshots},
+            [(one.path.decode("utf-8", "replace"), one.problem) for one in overdue],
+            freeing.count_queued(txn),
+        )
+
+    def _copies_per_s(self) -> float:
+        if not self._copied:
+            return 0.0
+        (first_s, first), (last_s, last) = self._copied[0], self._copied[-1]
+        return (last - first) / (last_s - first_s) if last_s > first_s else 0.0
+
+    def _metadata_space(self) -> Space | None:
+        """Return the free and total space of the metadata's disk, or None if they cannot be read."""
+        try:
+            space = self._context.ports.disk.space(self._context.folder)
+        except OSError:
+            return None
+        return Space(space.f_bavail * space.f_frsize, space.f_blocks * space.f_frsize)
+
+    def _write_refusal(self, space: Space | None) -> str:
+        if space is None:
+            return "the namenode's disk reports errors"
+        if space.free_bytes < (_COMMIT_BYTES if self._engine.was_full else FULL_BYTES):
+            return "the namenode's disk is full"
+        try:
+            self._blocks.deferral.check_space(self._context.replication)
+        except (NoSpace, NotEnoughDatanodes) as error:
+            return error.message
+        return ""
+
+    def _archive_overdue_s(self, metadata: MetadataBody) -> float:
+        if self._archived is None or metadata.small_files is not None:
+            return 0.0
+        age_s = self._monotonic() - self._archived[1]
+        return age_s if age_s > self._context.settings["DFS_CHECKPOINT_EVERY"] + _ARCHIVE_SLACK_S else 0.0
+
+    def _refused(self) -> str:
+        now_s = self._monotonic()
+        return self._recovery.detail or next(filter(None, (one.refusal_at(now_s) for one in self._registry.all())), "")
+
+    def _skews(self) -> list[Skew]:
+        now_s = self._monotonic()
+        nodes = [Skew("datanode", one.id[:8], one.clock.ahead_s(now_s)) for one in self._registry.readable(now_s)]
+        mounts = [Skew("mount", one.name, one.clock.ahead_s(now_s)) for one in self._sessions.all() if one.connection]
+        return [*nodes, *self._followers.skews, *mounts]
