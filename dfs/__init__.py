@@ -15,8 +15,8 @@ __version__ = VERSION
 
 if TYPE_CHECKING:
     from dfslib.client.api import *  # noqa: F403
-    from dfslib.client.api import __all__
-    from dfslib.client.async_namenode import AsyncNameNode
+    from dfslib.client.api import __all__ as __all__
+    from dfslib.client.async_namenode import AsyncNameNode as AsyncNameNode
 
 
 def __getattr__(name: str) -> Any:

@@ -24,7 +24,8 @@ NodeId = NewType("NodeId", str)
 
 ROOT: Final = InodeId(1)
 INODES_END: Final = 1 << 40
-"""The live tree's inode numbers are lower, so that a snapshot can number its version of each (history/snapshots/numbers.py)."""
+"""The live tree's inode numbers are lower, so that a snapshot can number its version of each
+(namenode/history/snapshots/numbers.py)."""
 FIRST_SNAPSHOT_INODE: Final = 1 << 60
 """Inode numbers from here up to those of exports belong to snapshots, and are read-only."""
 FIRST_EXPORT_INODE: Final = 1 << 62

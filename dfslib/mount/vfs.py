@@ -289,7 +289,7 @@ class VFS:
 
     def nodes_changed(self, nodes: list[wire.Node]) -> None:
         self._revalidation.connected()
-        self._tasks.spawn(self._writeback.connected(), "return all delegations")
+        self._tasks.spawn(self._writeback.connected(), "return all exclusive leases")
         self._reserve.renew(self._session.reserve)
         self._datanodes.use(nodes)
         self._local.use(nodes)

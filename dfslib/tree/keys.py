@@ -54,7 +54,7 @@ have entries.
 | `M` parent name     | SharedName      | the file that links to this name give; `parent` may be gone |
 | `Bl` name           | inode number    | the directory that a bucket name is linked to; it may be gone (buckets.py) |
 | `Bc` ino            | BucketSettings  | a bucket's settings, unless they are the defaults; the directory may be gone |
-| `Sr` slot           | Snapshot        | a snapshot (history/snapshots/table.py); its slot follows from its generation |
+| `Sr` slot           | Snapshot        | a snapshot (snapshots/table.py); its slot follows from its generation |
 | `Sn` name 0 slot    | (empty)         | present exactly if that snapshot has this name |
 | `H` key 0 tag       | Row             | an old value of an `i`, `d`, `m` or `x` key (history/snapshots/rows.py) |
 | `D` group key       | (empty)         | one for each row; a snapshot sees it, unless an `shf` sweep has yet to pass |

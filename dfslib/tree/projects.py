@@ -6,7 +6,7 @@ show whether they are in the same project.
 While a project is being created or removed, it is *changing*: a background walk (quotas/marking.py) sets the ids
 below it. The border is then found by walking up to the top directory, which has the id from the first transaction to
 the last. An entry that moves meanwhile is given its id at once, so it cannot escape the walk. No directory of a
-changing project is delegated, so a mount that runs these rules can trust the ids.
+changing project is leased, so a mount that runs these rules can trust the ids.
 
 A *shared* file had hard links on both sides of the border before the project was created. It carries the id of one of
 the projects in which it has a name.
@@ -55,7 +55,7 @@ class Limits(msgspec.Struct, frozen=True, array_like=True):
 class ProjectRecord(msgspec.Struct, frozen=True, array_like=True):
     """A project's usage and quota. A limit of None is no limit. `shared` counts the shared files with a name in it.
 
-    `postponed` is the quota of a project that is being restored from a snapshot (history/snapshots/restored_projects.py).
+    `postponed` is the quota of a project that is being restored from a snapshot (snapshots/restored_projects.py).
     """
 
     usage: Usage = Usage()

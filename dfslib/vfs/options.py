@@ -23,7 +23,7 @@ class Options(NamedTuple):
     unchanging: bool = False
     """The mount is read-only, and no client changes a file that is open here (mount/shortcircuit/passthrough.py)."""
     completes: bool = False
-    """Enables metadata write-back in delegated directories (writeback/metadata.py)."""
+    """Enables metadata write-back in leased directories (writeback/metadata.py)."""
     notes_accesses: bool = True
     """Reading a file updates its access time."""
     stable_cookies: bool = False

@@ -36,11 +36,11 @@ from dfslib.namenode.operations.service import Service
 from dfslib.namenode.operations.steps import Steps
 from dfslib.namenode.quotas.room import Room
 from dfslib.namenode.sessions.contexts import Contexts
-from dfslib.namenode.sessions.delegated import Delegated
 from dfslib.namenode.sessions.quota_grants import QuotaGrants
 from dfslib.namenode.sessions.reading import Reading
 from dfslib.namenode.sessions.requests import Requests
 from dfslib.namenode.sessions.table import Sessions
+from dfslib.namenode.sessions.writeback import WritebackRequests
 from dfslib.namenode.sessions.writing import Writing
 from dfslib.runtime.clocks import Clocks
 from dfslib.runtime.stamps import Stamps
@@ -114,11 +114,11 @@ class Parts:
             ),
         )  # fmt: skip
         reading = Reading(self.service, Entries(self.engine, Steps(self.engine)), Steps(self.engine), stand_in)
-        delegated = Delegated(self.engine, self.service, self.sessions, asking, self.deferral, self.writing)
+        writeback = WritebackRequests(self.engine, self.service, self.sessions, asking, self.deferral, self.writing)
         receipts = ReclaimTokens(root_of(b""))
         quotas = QuotaGrants(self.engine, self.service, Room(self.engine, self.sessions, self.now_ns))
         self.requests = Requests(
-            self.service, self.sessions, asking, reading, self.writing, receipts, delegated, quotas, NO_GATEWAYS
+            self.service, self.sessions, asking, reading, self.writing, receipts, writeback, quotas, NO_GATEWAYS
         )
 
     def now_ns(self) -> int:

@@ -70,7 +70,7 @@ def test_another_mount_follows_changes_of_an_acl_that_leave_the_mode(folder, the
         wait_until(lambda may_read=may_read: (attempt(f"{AS_ANN} cat f", there).returncode == 0) == may_read, "the ACL")
 
 
-def test_a_default_acl_from_another_host_reaches_a_delegated_directory(folder, there):
+def test_a_default_acl_from_another_host_reaches_a_leased_directory(folder, there):
     run("mkdir d; for n in $(seq 20); do touch d/$n; done", folder)
     os.setxattr(there / "d", DEFAULT, SHARED)
     run("umask 077; for n in $(seq 20); do mkdir d/s$n; touch d/s$n/f; done", folder)

@@ -40,7 +40,7 @@ def test_root_on_a_mount_with_a_write_token_cannot_clear_the_immutable_flag(make
     with HttpNameNode(cluster.url, token=make_admin(cluster)) as admin:
         (tmp_path / "token").write_text(admin.create_token().token)
         mount = make_mount(cluster.url, "-o", f"token_file={tmp_path}/token")
-        (mount.path / "own").mkdir()  # delegated to the mount
+        (mount.path / "own").mkdir()  # leased to the mount
         file, other = mount.path / "own/f", mount.path / "own/g"
         file.write_bytes(b"kept")
         other.write_bytes(b"lost")

@@ -47,7 +47,7 @@ def test_a_handle_shows_what_another_host_has_not_flushed_yet(folder, other_moun
         os.chdir("{other_mount.path}")
         for turn in range(5):
             os.mkdir(directory := f"{folder}/{{turn}}")
-            for name in range(20):  # until the directory is delegated
+            for name in range(20):  # until the directory is leased
                 with open(path := f"{{directory}}/{{name}}", "w") as file: file.write("first")
             handle = handle_of(path)
             print(read_handle(handle))

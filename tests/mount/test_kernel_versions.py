@@ -30,7 +30,7 @@ def minor(request, monkeypatch):
 
 @pytest.fixture
 def top(cluster, request):
-    """The name of a directory for this test. No mount has a delegation for it."""
+    """The name of a directory for this test. No mount has an exclusive lease for it."""
     name = re.sub(r"\W", "_", request.node.name)
     with HttpNameNode(cluster.url) as tree:
         tree.mkdir(f"/{name}")
@@ -97,7 +97,7 @@ def test_nested_mounts_and_working_directories_survive(cluster, make_mount, top,
         for turn in range(2):
             restart_namenode(cluster)
             run("ls -lR", here)
-            run(f"for n in $(seq 8); do touch app/{turn}-$n; done", there)  # asks for a delegation
+            run(f"for n in $(seq 8); do touch app/{turn}-$n; done", there)  # asks for an exclusive lease
             assert run("cat app/cache/item app/conf", here) == "cached\nlocal\n"
             assert run(["readlink", f"/proc/{worker.pid}/cwd"]) == f"{here}/app\n"
     finally:

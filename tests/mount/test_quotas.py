@@ -75,7 +75,7 @@ def test_many_mounts_overshoot_by_at_most_one_percent(
     assert limit - size < sum(written) <= limit * 1.01
 
 
-def test_small_files_in_delegated_directories(client: HttpNameNode, mount: Mount, other_mount: Mount) -> None:
+def test_small_files_in_leased_directories(client: HttpNameNode, mount: Mount, other_mount: Mount) -> None:
     for name, limits, size in (("inodes", (None, 1000), 10), ("small", (MIB, None), 2048)):
         client.set_quota(f"/{name}", *limits, parents=True)
         with ThreadPoolExecutor(2) as pool:

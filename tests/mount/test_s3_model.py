@@ -105,7 +105,7 @@ def test_one_of_two_gateways_and_a_mount_creates_a_name(pair: list[Bucket], moun
 
     with ThreadPoolExecutor(3) as pool:
         for number in range(30):
-            (top / f"race{number}").mkdir()  # the mount holds a delegation for a directory that it has just made
+            (top / f"race{number}").mkdir()  # the mount holds an exclusive lease for a directory that it has just made
             key = f"race{number}/key"
             won = list(pool.map(create, [key] * 3, range(3)))
             assert sum(won) == 1

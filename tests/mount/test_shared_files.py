@@ -112,7 +112,7 @@ def test_one_host_at_a_time_maps_a_file_for_writing(hosts):
         assert host(f"{MAP}; result = mapping[0]; mapping[0] += 1; mapping.close(); os.close(fd)") == str(turn)
 
 
-def test_a_file_that_is_still_open_in_a_delegated_directory_is_mapped_by_its_creator_only(folder, other_mount, start):
+def test_a_file_that_is_still_open_in_a_leased_directory_is_mapped_by_its_creator_only(folder, other_mount, start):
     a = start(folder)
     assert a("os.mkdir('d'); os.chdir('d'); [os.mkdir(str(n)) for n in range(20)]") == "ok"
     assert a("fd = os.open('f', os.O_RDWR | os.O_CREAT); os.write(fd, bytes(4096))") == "ok"
@@ -182,7 +182,7 @@ def test_a_wal_database_stays_with_its_host_across_a_pause_and_a_restart(make_cl
     a, b = start(first.path), start(second.path)
     intrude = f"db = connect('db'); {INSERT}"
     assert a(f"{WAL}; {INSERT}") == "ok"
-    assert b("os.listdir()") == "ok"  # so that nothing is delegated
+    assert b("os.listdir()") == "ok"  # so that nothing is leased
 
     first.pause()
     assert b(intrude) == "database error"

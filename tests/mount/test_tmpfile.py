@@ -52,7 +52,7 @@ def test_it_is_invisible_until_it_is_linked(folder, other_mount):
     assert calls(code, folder) == ["0", "0o100640", "content", "1", "content", "b'1'"]
 
 
-def test_it_can_be_linked_in_a_delegated_directory(folder, other_mount):
+def test_it_can_be_linked_in_a_leased_directory(folder, other_mount):
     code = """
         for number in range(20):
             open(f"plain{number}", "w").close()

@@ -1,4 +1,4 @@
-"""A directory is delegated to one mount while another has cached names in it. The other must not read its old cache."""
+"""A directory is leased to one mount while another has cached names in it. The other must not read its old cache."""
 
 from __future__ import annotations
 
@@ -47,4 +47,4 @@ async def read_after_grants(simulation: Simulation) -> None:
         await writer.remove(b"name")
         with suppress(Missing):
             await reader.get(path)
-            raise Broken(f"{other.name} reads its cache of a directory that is delegated to {holder.name}")
+            raise Broken(f"{other.name} reads its cache of a directory that is leased to {holder.name}")

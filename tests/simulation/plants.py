@@ -45,7 +45,7 @@ from dfslib.vfs.data.file_states import FileStates
 from dfslib.vfs.data.writer import Writer
 from dfslib.vfs.locks.manager import Locks
 from dfslib.vfs.writeback import metadata
-from dfslib.vfs.writeback.delegations import HeldDelegations
+from dfslib.vfs.writeback.exclusive_leases import ExclusiveLeases
 from dfslib.vfs.writeback.replay import Replay
 from dfslib.wire.messages import JoinRequest
 from dfslib.wire.session import Attributes, Level, Recall, Release
@@ -146,13 +146,13 @@ def early_grant() -> None:
 
 def early_return() -> None:
     """A mount gives a directory back before it has told all that it did there."""
-    tell_all = HeldDelegations._flush_and_return
+    tell_all = ExclusiveLeases._flush_and_return
 
-    async def tell_late(owner: HeldDelegations, directories: Collection[InodeId]) -> None:
+    async def tell_late(owner: ExclusiveLeases, directories: Collection[InodeId]) -> None:
         await owner._session.ask(Release(Level.READ, list(directories)))
         await tell_all(owner, directories)
 
-    HeldDelegations._flush_and_return = tell_late  # type: ignore[method-assign,assignment]
+    ExclusiveLeases._flush_and_return = tell_late  # type: ignore[method-assign,assignment]
 
 
 def early_fence() -> None:

@@ -1,4 +1,4 @@
-"""Files of up to 1 MiB in a delegated directory are closed without waiting, and uploaded with the next flush."""
+"""Files of up to 1 MiB in a leased directory are closed without waiting, and uploaded with the next flush."""
 
 from __future__ import annotations
 

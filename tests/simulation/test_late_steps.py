@@ -38,7 +38,7 @@ async def take(scene: Scene, own: Mount, directory: InodeId) -> None:
 
 
 async def old_file(scene: Scene, *, looked_up: bool = True) -> tuple[Mount, Mount, InodeId, InodeId]:
-    """As `own_directory`, and the number of /own/3, which is older than the delegation. `looked_up`: by the mount."""
+    """As `own_directory`, and the number of /own/3, which is older than the lease. `looked_up`: by the mount."""
     own, other, directory = await own_directory(scene)
     await Program(scene.world, other, directory).replace(b"3", 2)
     for mount in (other, own) if looked_up else (other,):

@@ -10,8 +10,8 @@ import pytest
 from dfslib.errors import Exists, NotEmpty
 from dfslib.model import ROOT
 from dfslib.vfs.filesystem import AttrUpdate
-from dfslib.vfs.writeback import delegations
-from dfslib.vfs.writeback.delegations import HeldDelegations
+from dfslib.vfs.writeback import exclusive_leases
+from dfslib.vfs.writeback.exclusive_leases import ExclusiveLeases
 from tests.simulation.clients import close
 from tests.simulation.cluster import Mount
 from tests.simulation.kernel import caller
@@ -180,8 +180,8 @@ async def test_an_operator_evicts_a_mount(scene):
 async def test_a_connected_mount_that_ignores_a_recall_is_evicted(scene):
     own, other, directory = await own_directory(scene)
     with (
-        patch.object(HeldDelegations, "release", lambda *_: create_task(sleep(0))),
-        patch.object(delegations, "_IDLE_S", 1000),
+        patch.object(ExclusiveLeases, "release", lambda *_: create_task(sleep(0))),
+        patch.object(exclusive_leases, "_IDLE_S", 1000),
     ):
         assert 19 < await seconds_for(scene, Program(scene.world, other, directory).make(b"new", 2)) < 23
     assert "recall" in (await listed(scene, own))["evicted"]

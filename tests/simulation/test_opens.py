@@ -196,7 +196,9 @@ async def open_beside_a_change(scene: Scene) -> tuple[Mount, Task[tuple[OpenFile
     world, vfs = scene.world, mount.vfs
     ino, handle = await world.run(mount.process, write_new(vfs, directory, b"new"))
     await world.run(mount.process, close(vfs, handle))
-    with patch("dfslib.vfs.writeback.delegations._IDLE_S", 60):  # only an exclusive lease lets it complete the chmod
+    with patch(
+        "dfslib.vfs.writeback.exclusive_leases._IDLE_S", 60
+    ):  # only an exclusive lease lets it complete the chmod
         await sleep(2)  # its read lease expires, so the open goes to the namenode
         with answers_held_back():
             opening = world.start(mount.process, vfs._files.open(ino, os.O_RDWR, kill_privileges=False))

@@ -213,7 +213,7 @@ async def test_steps_that_are_told_again_to_a_full_disk_are_not_done_again(scene
 
 @scenario(1)
 async def test_a_write_beside_a_rename_that_replaces_its_file_is_no_conflict(scene: Scene) -> None:
-    """The rename comes from a directory that is not delegated, so the namenode applies it."""
+    """The rename comes from a directory that is not leased, so the namenode applies it."""
     world, (own, other, directory) = scene.world, await own_directory(scene)
     source = (await world.run(other.process, other.vfs.mkdir(caller(), ROOT, b"source", 0o777))).ino
     await Program(world, other, source).make(b"theirs", 2)

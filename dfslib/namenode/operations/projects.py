@@ -22,8 +22,8 @@ from dfslib.tree.projects import PROJECTS_MAX, Phase, ProjectRecord
 from dfslib.tree.quotas import enforce_quotas
 from dfslib.tree.transactions.engine import ReadTxn, Txn, prefix_end
 
-Delegations = Callable[[Iterable[InodeId]], list[InodeId]]
-"""Returns those of the directories that are delegated to a mount."""
+LeasedAmong = Callable[[Iterable[InodeId]], list[InodeId]]
+"""Returns those of the directories that are leased to a mount."""
 
 
 class Limit(NamedTuple):
@@ -39,7 +39,7 @@ class SetProject(Operation, frozen=True):
     """
 
     place: ByPath
-    delegations: Delegations
+    leased_among: LeasedAmong
     parents: bool = False
     max_bytes: Limit | None = None
     max_files: Limit | None = None
@@ -51,7 +51,7 @@ class SetProject(Operation, frozen=True):
         record = projects.find_project(txn, top.ino)
         is_new = record is None
         if record is None:
-            top, record = _begin(txn, top, self.delegations, PROJECTS_MAX), ProjectRecord()
+            top, record = _begin(txn, top, self.leased_among, PROJECTS_MAX), ProjectRecord()
         elif projects.find_phase(txn, top.ino) is Phase.REMOVING:
             raise InvalidArgument("this project is being removed: wait until `dfs project ls` no longer lists it")
         if (due := record.postponed) is not None:
@@ -99,7 +99,7 @@ class RemoveProject(Operation, frozen=True):
     """Remove a project's quota, and begin to make it a plain directory. Raises InvalidArgument, NotPermitted."""
 
     place: ByPath
-    delegations: Delegations
+    leased_among: LeasedAmong
 
     def run(self, txn: Txn, now_ns: int) -> Done:
         top, record = _project_at(txn, self.place)
@@ -108,7 +108,7 @@ class RemoveProject(Operation, frozen=True):
             raise InvalidArgument("this project is still being created: wait until `dfs project ls` shows it as ready")
         if phase is None:
             _require_no_snapshots(txn, top.ino)
-            _require_undelegated(txn, top.ino, self.delegations)
+            _require_not_leased(txn, top.ino, self.leased_among)
             projects.put_project(txn, top.ino, replace(record, max_bytes=None, max_files=None, postponed=None))
             projects.begin_change(txn, top.ino, Phase.REMOVING)
         return Done(top)
@@ -146,7 +146,7 @@ def _project_at(txn: ReadTxn, place: ByPath) -> tuple[Attr, ProjectRecord]:
     return top, record
 
 
-def _begin(txn: Txn, top: Attr, delegations: Delegations, count_max: int) -> Attr:
+def _begin(txn: Txn, top: Attr, leased_among: LeasedAmong, count_max: int) -> Attr:
     """Give a directory its own project id, and start marking its entries. The caller stores the project's record."""
     if top.ino == ROOT:
         raise InvalidArgument("the root cannot be a project: choose a directory below it")
@@ -161,7 +161,7 @@ def _begin(txn: Txn, top: Attr, delegations: Delegations, count_max: int) -> Att
             raise InvalidArgument(
                 "projects do not nest, and this directory contains one: `dfs project ls PATH` lists them"
             )
-        _require_undelegated(txn, top.ino, delegations)
+        _require_not_leased(txn, top.ino, leased_among)
         projects.begin_change(txn, top.ino, Phase.MARKING)
     top = replace(top, project=top.ino)
     records.put_attr(txn, top)
@@ -180,10 +180,10 @@ def _below(txn: ReadTxn, top: InodeId, directories: Iterable[InodeId]) -> list[I
     return [one for one in directories if is_below(txn, one, known)]
 
 
-def _require_undelegated(txn: ReadTxn, top: InodeId, delegations: Delegations) -> None:
+def _require_not_leased(txn: ReadTxn, top: InodeId, leased_among: LeasedAmong) -> None:
     """Raise Held if a mount may change a directory below `top` locally, where it would not see the new border."""
     leased = (InodeId(keys.state_id(key)) for key, _ in txn.scan(keys.LEASES, prefix_end(keys.LEASES)))
-    if held := _below(txn, top, delegations(leased)):
+    if held := _below(txn, top, leased_among(leased)):
         raise Held({}, held)
 
 

@@ -29,7 +29,7 @@ class Change:
 class Held(Exception):
     """Aborts a transaction that conflicts with leases.
 
-    `holders` maps session ids to their conflicting read leases. `directories` are delegated to other mounts.
+    `holders` maps session ids to their conflicting read leases. `directories` are leased to other mounts.
     """
 
     def __init__(self, holders: Mapping[str, Sequence[Leased]], directories: Sequence[InodeId] = ()) -> None:

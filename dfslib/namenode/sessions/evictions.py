@@ -11,7 +11,7 @@ _KEPT_MAX: Final = 100
 
 
 class Eviction(NamedTuple):
-    """The record of an evicted mount. `directories` counts its revoked delegations, over all its evictions."""
+    """The record of an evicted mount. `directories` counts its revoked exclusive leases, over all its evictions."""
 
     reason: str
     version: str

@@ -31,7 +31,7 @@ from dfslib.tree.transactions.engine import MetadataEngine, ReadTxn, Txn, Writes
 from dfslib.wire.leases import ALL_OF_THEM, Level, Recall, Release
 from dfslib.wire.pushes import Waiting
 
-log = logging.getLogger("dfs.delegations")
+log = logging.getLogger("dfs.leases")
 
 HTTP_WAIT_S: Final = 10.0
 """A request without a session waits this long, which is less than the timeouts of common clients and proxies."""
@@ -44,7 +44,7 @@ _CLEARED_MAX: Final = 4096
 
 
 class Leases:
-    """Implements `recalls.Recalls` and `by_path.delegated.DirectoryLeases`. `sessions` is keyed by session id."""
+    """Implements `Recalls` and `DirectoryLeases` of operations/. `sessions` is keyed by session id."""
 
     def __init__(
         self, table: LeaseTable, engine: MetadataEngine, sessions: Mapping[str, Session], opens: UnreportedOpens,

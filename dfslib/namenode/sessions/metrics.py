@@ -1,4 +1,4 @@
-"""Metrics of delegated directories, in total and per mount."""
+"""Metrics of leased directories, in total and per mount."""
 
 from __future__ import annotations
 
@@ -17,8 +17,8 @@ MOUNTS_MAX: Final = 500
 _LABELS: Final = ("mount", "id")
 
 
-class DelegationsCollector(Collector):
-    """Exports Prometheus metrics of directory delegations and unflushed operations, summed over all mounts."""
+class ExclusiveLeasesCollector(Collector):
+    """Exports Prometheus metrics of exclusive leases and unflushed operations, summed over all mounts."""
 
     def __init__(self, sessions: Sessions) -> None:
         self._sessions = sessions
@@ -28,8 +28,8 @@ class DelegationsCollector(Collector):
 
     def collect(self) -> list[GaugeMetricFamily | CounterMetricFamily]:
         leases, mounts = self._sessions.leases, self._sessions.all()
-        recalls = "Recalls of delegated directories"
-        fences = "Directory delegations revoked from evicted mounts"
+        recalls = "Recalls of leased directories"
+        fences = "Directory exclusive leases revoked from evicted mounts"
         unflushed = "Operations that mounts have applied locally and not yet flushed"
         lost = "Files with write-back errors not yet reported to any program"
         return [
@@ -53,9 +53,9 @@ class MountsCollector(Collector):
     def collect(self) -> list[GaugeMetricFamily | CounterMetricFamily]:
         families: list[GaugeMetricFamily | CounterMetricFamily] = [
             GaugeMetricFamily("dfs_mount_connected", "1 while the mount has a connection", labels=_LABELS),
-            GaugeMetricFamily("dfs_mount_delegations", "Directories delegated to the mount", labels=_LABELS),
+            GaugeMetricFamily("dfs_mount_delegations", "Directories leased to the mount", labels=_LABELS),
             CounterMetricFamily("dfs_mount_recalls", "Directories recalled from the mount", labels=_LABELS),
-            CounterMetricFamily("dfs_mount_fences", "Delegations revoked by evicting the mount", labels=_LABELS),
+            CounterMetricFamily("dfs_mount_fences", "Exclusive leases revoked by evicting the mount", labels=_LABELS),
             GaugeMetricFamily("dfs_mount_untold", "Operations that the mount has not flushed", labels=_LABELS),
             GaugeMetricFamily("dfs_mount_lost", "The mount's files with unreported write-back errors", labels=_LABELS),
         ]

@@ -13,12 +13,12 @@ from dfslib.model import Attr, FileType, InodeId, is_in_snapshot
 from dfslib.namenode.access.reclaim_tokens import ReclaimTokens
 from dfslib.namenode.operations.service import Service
 from dfslib.namenode.sessions.contexts import Contexts, Fence
-from dfslib.namenode.sessions.delegated import Delegated
 from dfslib.namenode.sessions.locking.waits import UNLOCK, WRITE
 from dfslib.namenode.sessions.quota_grants import QuotaGrants
 from dfslib.namenode.sessions.reading import Reading
 from dfslib.namenode.sessions.session import Session
 from dfslib.namenode.sessions.table import Sessions
+from dfslib.namenode.sessions.writeback import WritebackRequests
 from dfslib.namenode.sessions.writing import Writing
 from dfslib.tree.operations import attributes
 from dfslib.tree.operations.contents import Punch
@@ -56,7 +56,7 @@ class Requests:
         reading: Reading,
         writing: Writing,
         reclaim_tokens: ReclaimTokens,
-        delegated: Delegated,
+        writeback: WritebackRequests,
         quotas: QuotaGrants,
         gateways: GatewayCalls,
     ) -> None:
@@ -66,7 +66,7 @@ class Requests:
         self._reading = reading
         self._writing = writing
         self._reclaim_tokens = reclaim_tokens
-        self._delegated = delegated
+        self._writeback = writeback
         self._looks: Mapping[type, Callable[[Session, Any], wire.Result | None]] = {
             wire.Lookup: self._lookup,
             wire.GetAttr: self._get_attr,
@@ -110,9 +110,9 @@ class Requests:
             wire.Sync: self._sync,
             wire.GetLock: self._get_lock,
             wire.SetLock: self._set_lock,
-            wire.Acquire: self._delegated.acquire,
-            wire.Reserve: self._delegated.reserve,
-            wire.Follow: self._delegated.follow,
+            wire.Acquire: self._writeback.acquire,
+            wire.Reserve: self._writeback.reserve,
+            wire.Follow: self._writeback.follow,
             ClaimQuota: quotas.claim,
             wire.ForClient: gateways.change,
         }
@@ -128,7 +128,7 @@ class Requests:
             self._sessions.send_invalidations()
 
     def blocking_directories(self, session: Session, operation: wire.Operation) -> list[InodeId]:
-        """Return the directories delegated to other mounts that must be recalled before this operation can run.
+        """Return the directories leased to other mounts that must be recalled before this operation can run.
 
         Directories outside the session's scope are omitted.
         """

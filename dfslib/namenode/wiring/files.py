@@ -54,11 +54,11 @@ from dfslib.namenode.quotas.marking import Marker
 from dfslib.namenode.quotas.room import Room
 from dfslib.namenode.sessions.app import SessionRoutes
 from dfslib.namenode.sessions.contexts import Contexts
-from dfslib.namenode.sessions.delegated import Delegated
 from dfslib.namenode.sessions.quota_grants import QuotaGrants
 from dfslib.namenode.sessions.reading import Reading
 from dfslib.namenode.sessions.requests import Requests
 from dfslib.namenode.sessions.table import Sessions
+from dfslib.namenode.sessions.writeback import WritebackRequests
 from dfslib.namenode.sessions.writing import Writing
 from dfslib.namenode.wiring.blocks import Blocks
 from dfslib.namenode.wiring.context import NodeContext, PeriodicTask
@@ -161,7 +161,7 @@ class Files:
                 Reading(service, entries, Steps(engine), status, trust.part, exported.connection),
                 writing,
                 ReclaimTokens(peers.root),
-                Delegated(engine, service, self.sessions, contexts, deferral, writing),
+                WritebackRequests(engine, service, self.sessions, contexts, deferral, writing),
                 QuotaGrants(engine, service, room),
                 GatewayCalls(engine, service, callers, paths, gateway_contents, room, limits, webdav),
             ),

@@ -94,7 +94,7 @@ class Writeback(Protocol):
         ...
 
     def is_missing(self, parent: InodeId, name: bytes) -> bool:
-        """Return whether the directory is delegated to this mount and is known not to contain the name."""
+        """Return whether the directory is leased to this mount and is known not to contain the name."""
         ...
 
 

@@ -33,7 +33,7 @@ class Recalls:
 
     def handle(self, recall: Recall) -> None:
         if recall.to is Level.READ:
-            self._tasks.spawn(self._writeback.return_delegations(recall.directories), "release exclusive leases")
+            self._tasks.spawn(self._writeback.release_directories(recall.directories), "release exclusive leases")
         elif recall.to is Level.NOTIFY:
             to_report = self._leases.recall(recall)
             if recall.number:

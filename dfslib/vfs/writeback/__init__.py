@@ -1,1 +1,1 @@
-"""Metadata write-back: operations in delegated directories are applied locally and flushed later."""
+"""Metadata write-back: operations in leased directories are applied locally and flushed later."""

@@ -1,6 +1,6 @@
-"""Metadata write-back: applies operations in delegated directories locally, and flushes them to the namenode later.
+"""Metadata write-back: applies operations in leased directories locally, and flushes them to the namenode later.
 
-The namespace rules run here on the delegated state (delegated_keys.py), so a result is the one that the namenode would
+The namespace rules run here on the leased state (leased_keys.py), so a result is the one that the namenode would
 return. An operation that needs other state goes to the namenode, after the queued operations that it depends on.
 """
 
@@ -19,8 +19,8 @@ from dfslib.model import SNAPSHOTS, Attr, InodeId, is_in_snapshot
 from dfslib.peer.session.client import Call, SessionClient
 from dfslib.runtime.clocks import Clock
 from dfslib.runtime.tasks import Tasks
-from dfslib.vfs.writeback.delegated_keys import DelegatedKeys, NotDelegated
-from dfslib.vfs.writeback.delegations import HeldDelegations
+from dfslib.vfs.writeback.exclusive_leases import ExclusiveLeases
+from dfslib.vfs.writeback.leased_keys import LeasedKeys, NotLeased
 from dfslib.vfs.writeback.operation_queue import UNFLUSHED_MAX, OperationQueue, Uploads
 from dfslib.vfs.writeback.quota_shares import QuotaShares
 from dfslib.vfs.writeback.small_files import SmallFiles
@@ -29,7 +29,7 @@ from dfslib.wire import session as wire
 from dfslib.wire.answers import attrs_in
 from dfslib.wire.open_modes import OpenMode
 
-log = logging.getLogger("dfs.delegation")
+log = logging.getLogger("dfs.leases")
 
 _WIDE: Final = (wire.Lookup, wire.ReadDirectory, wire.Rmdir, wire.Rename)
 """Requests that return or depend on more inodes than they name."""
@@ -59,15 +59,15 @@ class MetadataWriteback:
         self._session = session
         self._clock = clock
         self._unclaimed = unclaimed
-        self._keys = DelegatedKeys(UNFLUSHED_MAX)
+        self._keys = LeasedKeys(UNFLUSHED_MAX)
         self._contents = SmallFiles()
         self._steps = OperationQueue(session, tasks, uploads, path_to, mount)
-        self._directories = HeldDelegations(session, clock, tasks, self._keys, self._steps, forget)
+        self._directories = ExclusiveLeases(session, clock, tasks, self._keys, self._steps, forget)
         self.quotas: Final = QuotaShares()
         self.unflushed: Final = self._steps.growth
         self.completed = 0
         """The number of operations applied locally."""
-        self.return_delegations: Final = self._directories.return_delegations
+        self.release_directories: Final = self._directories.release_directories
         self.others_changed: Final = self._directories.others_changed
         self.downgrade_idle: Final = self._directories.downgrade_idle
         self.connected: Final = self._directories.connected
@@ -84,7 +84,7 @@ class MetadataWriteback:
             wire.Rmdir: self._remove_or_rename,
             wire.Rename: self._remove_or_rename,
         }
-        """The local implementation of each operation. It raises NotDelegated if the namenode must decide."""
+        """The local implementation of each operation. It raises NotLeased if the namenode must decide."""
 
     # Operations that go to the namenode.
 
@@ -102,7 +102,7 @@ class MetadataWriteback:
         if isinstance(operation, _NameChange):
             self._directories.expect(operation)
             self._directories.resume(self._leases_for(operation))
-        if isinstance(operation, wire.Release):  # inodes that are cached under a delegation keep their leases
+        if isinstance(operation, wire.Release):  # inodes that are cached under an exclusive lease keep their leases
             operation = replace(operation, inodes=self._directories.forgotten(operation.inodes))
         if isinstance(operation, wire.NoteAccess):
             return await self._note_access(operation, ask, limit_s)
@@ -174,14 +174,14 @@ class MetadataWriteback:
         """
         directories = _directories(operation)
         if isinstance(operation, wire.Rmdir | wire.Rename) and all(map(self._keys.has_names, directories)):
-            with suppress(NotDelegated):
+            with suppress(NotLeased):
                 named = [self._keys.find(*name) for name in _names(operation)]
                 directories += [ino for ino in named if ino is not None and self._keys.has_names(ino)]
         return directories
 
     async def _prepare(self, operation: _NameChange, ask: Call, limit_s: float | None) -> bool:
-        """Try to get the delegations and names needed to apply it locally. Return whether anything was waited for."""
-        has_waited = await self._until_delegated(self._leases_for(operation), limit_s)
+        """Try to get the leases and names needed to apply it locally. Return whether anything was waited for."""
+        has_waited = await self._until_leased(self._leases_for(operation), limit_s)
         unknown = [one for one in _names(operation) if self._keys.is_unknown(*one)]
         for parent, name in unknown:
             with suppress(NotFound):
@@ -202,7 +202,7 @@ class MetadataWriteback:
         return None if any(self._steps.have_touched(ino, mark) for ino in listed) else answer
 
     async def _look_up_unknown(self, operation: wire.Lookup, ask: Call, limit_s: float | None) -> wire.Result:
-        """Look up an uncached name of a delegated directory at the namenode, and cache the result."""
+        """Look up an uncached name of a leased directory at the namenode, and cache the result."""
         doubts, mark = self._directories.doubts, self._steps.mark()
         is_quiet = self._directories.is_quiet(operation.parent)
 
@@ -218,7 +218,7 @@ class MetadataWriteback:
             remember(None)
             raise
         assert isinstance(answer, wire.Attributes)
-        remember(None if is_in_snapshot(answer.attr.ino) else answer.attr)  # only stored entries are delegated
+        remember(None if is_in_snapshot(answer.attr.ino) else answer.attr)  # only stored entries are leased
         if self._steps.have_touched(answer.attr.ino, mark):  # it has another name, too
             return wire.Attributes(await self._current_attr(answer.attr, ask, limit_s))
         return answer
@@ -233,8 +233,8 @@ class MetadataWriteback:
 
     async def _current_attr(self, attr: Attr, ask: Call, limit_s: float | None) -> Attr:
         """Return the current attributes of an inode that was changed locally during or just before a request."""
-        if self._keys.has_names(attr.ino):  # a delegated directory is current here
-            with suppress(NotDelegated):
+        if self._keys.has_names(attr.ino):  # a leased directory is current here
+            with suppress(NotLeased):
                 return self._keys.attr(attr.ino)
         self._keys.forget(attr.ino)
         async with self._within(limit_s):
@@ -252,7 +252,7 @@ class MetadataWriteback:
         """
         named = wire.named_in(operation)
         async with self._within(limit_s):
-            await self._until_delegated(named, None)
+            await self._until_leased(named, None)
             # writes keep waiting, since their program may have closed the file
             fail_if_full = isinstance(operation, _NameChange)
             await self._steps.until_flushed(None if isinstance(operation, _WIDE) else named, fail_if_full=fail_if_full)
@@ -260,7 +260,7 @@ class MetadataWriteback:
                 with suppress(NoSpace):  # the change may free space
                     await self._steps.until_changes_flushed()
 
-    async def _until_delegated(self, directories: Sequence[InodeId], limit_s: float | None) -> bool:
+    async def _until_leased(self, directories: Sequence[InodeId], limit_s: float | None) -> bool:
         """Wait for the lease requests in flight for these directories. Return whether there were any.
 
         Raises Unavailable after `limit_s`.
@@ -300,7 +300,7 @@ class MetadataWriteback:
         return answer
 
     def _mirror(self, operation: _NameChange, answer: wire.Result) -> bool:
-        """Mirror a name change made by the namenode in the delegated state. Return False if that is impossible."""
+        """Mirror a name change made by the namenode in the leased state. Return False if that is impossible."""
         directories = [one for one in _directories(operation) if self._keys.has_names(one)]
         if not directories:
             return True
@@ -387,7 +387,7 @@ class MetadataWriteback:
             return None
         try:
             return complete(operation)
-        except NotDelegated:
+        except NotLeased:
             return None
 
     def is_missing(self, parent: InodeId, name: bytes) -> bool:
@@ -395,7 +395,7 @@ class MetadataWriteback:
         return self._keys.lacks(parent, name) and self._directories.is_quiet(parent) and self._session.has_lease
 
     def lacks(self, parent: InodeId, name: bytes) -> bool:
-        """Return whether the directory is delegated but the name would need a lookup at the namenode."""
+        """Return whether the directory is leased but the name would need a lookup at the namenode."""
         return self._keys.is_unknown(parent, name) and self._directories.is_quiet(parent)
 
     def learn(self, parent: InodeId, name: bytes, attr: Attr) -> None:
@@ -414,7 +414,7 @@ class MetadataWriteback:
         self._directories.require_quiet([request.parent])
         if (ino := self._keys.find(request.parent, request.name)) is None:
             if request.name == SNAPSHOTS and request.parent not in self._steps.made():
-                raise NotDelegated  # only the namenode knows whether the directory shows snapshots
+                raise NotLeased  # only the namenode knows whether the directory shows snapshots
             raise NotFound
         return wire.Attributes(self._keys.attr(ino))
 
@@ -428,7 +428,7 @@ class MetadataWriteback:
     def _set_attributes(self, request: wire.SetAttr) -> wire.Result:
         self._directories.require_quiet_file(request.ino)
         if request.size is not None:
-            raise NotDelegated
+            raise NotLeased
         self._keys.require_changeable(request.ino)
         done = self._run(request, request.ino, self._clock.wall_ns())
         assert done is not None
@@ -442,7 +442,7 @@ class MetadataWriteback:
             not 0 < request.size <= self._steps.write_bytes_max
             or request.generation or request.repeats or request.version
         ):  # fmt: skip
-            raise NotDelegated
+            raise NotLeased
         before, now_ns = self._keys.attr(request.ino), self._clock.wall_ns()
         attr = self._keys.write(request, now_ns)
         overwrites = not request.append and request.pieces[0].offset < before.size
@@ -466,7 +466,7 @@ class MetadataWriteback:
         """Return a private file's attributes and content, or None if they are not cached."""
         if not self.is_private(ino):
             return None
-        with suppress(NotDelegated):
+        with suppress(NotLeased):
             attr = self._keys.attr(ino)
             if (content := self._contents.find(attr)) is not None:
                 return wire.Attributes(attr, extents=content.extents, deferred=content.deferred)
@@ -476,7 +476,7 @@ class MetadataWriteback:
         """Open a private file. The reply has no layout unless the content is cached; a read then requests it."""
         self._directories.require_quiet_file(request.ino)
         if not self.is_private(request.ino):
-            raise NotDelegated
+            raise NotLeased
         if request.open_mode is not OpenMode.READ:  # others must not open it in a conflicting mode meanwhile
             self._keys.require_changeable(request.ino)
         found = self.find(request.ino) or wire.Attributes(self._keys.attr(request.ino))
@@ -501,7 +501,7 @@ class MetadataWriteback:
 
     def _remove_or_rename(self, request: wire.Unlink | wire.Rmdir | wire.Rename) -> wire.Result:
         if isinstance(request, wire.Rename) and request.whiteout is not None:
-            raise NotDelegated  # a queued operation carries only one new inode number
+            raise NotLeased  # a queued operation carries only one new inode number
         directories = _directories(request)
         self._directories.require_quiet(directories)
         self._keys.require_exclusive(directories)
@@ -529,10 +529,10 @@ class MetadataWriteback:
         self._directories.require_quiet([request.parent])
         self._keys.require_exclusive([request.parent])
         if self._keys.find(request.parent, request.name) is not None and not request.exclusive:
-            raise NotDelegated  # the reply needs the existing file's layout
+            raise NotLeased  # the reply needs the existing file's layout
         now_ns, ino = self._now_ns([request.parent]), self._keys.next_number()
         if (project := self._keys.attr(request.parent).project) and not self.quotas.take_file(project):
-            raise NotDelegated  # the namenode checks the quota
+            raise NotLeased  # the namenode checks the quota
         attr = self._keys.run(request, ino, now_ns)
         assert attr is not None
         self._directories.expect(request)

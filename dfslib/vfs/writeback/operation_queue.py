@@ -18,7 +18,7 @@ from dfslib.vfs.writeback.replay import Replay, located, paths_of
 from dfslib.wire import session as wire
 from dfslib.wire.quotas import Amount
 
-log = logging.getLogger("dfs.delegation")
+log = logging.getLogger("dfs.leases")
 
 UNFLUSHED_MAX: Final = 1024
 """Programs wait when this many operations are queued."""

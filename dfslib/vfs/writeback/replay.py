@@ -31,7 +31,7 @@ from dfslib.vfs.cache.dentries import Name
 from dfslib.vfs.writeback.lost_found import LostFound, look, permissions
 from dfslib.wire import session as wire
 
-log = logging.getLogger("dfs.delegation")
+log = logging.getLogger("dfs.leases")
 
 _PAGE: Final = 256
 

@@ -29,11 +29,11 @@ from dfslib.namenode.operations.steps import Steps
 from dfslib.namenode.quotas.room import Room
 from dfslib.namenode.sessions.app import SessionRoutes
 from dfslib.namenode.sessions.contexts import Contexts
-from dfslib.namenode.sessions.delegated import Delegated
 from dfslib.namenode.sessions.quota_grants import QuotaGrants
 from dfslib.namenode.sessions.reading import Reading
 from dfslib.namenode.sessions.requests import Requests
 from dfslib.namenode.sessions.table import Sessions
+from dfslib.namenode.sessions.writeback import WritebackRequests
 from dfslib.namenode.sessions.writing import Writing
 from dfslib.runtime.system import CHANCE, EXECUTOR, SYSTEM
 from dfslib.runtime.tasks import Tasks
@@ -156,7 +156,7 @@ class InProcess:
         reading = Reading(
             service, Entries(self.engine, Steps(self.engine)), Steps(self.engine), cast(ClusterStatus, None)
         )
-        delegated = Delegated(self.engine, service, self.sessions, asking, self._deferral, writing)
+        writeback = WritebackRequests(self.engine, service, self.sessions, asking, self._deferral, writing)
         quotas = QuotaGrants(self.engine, service, Room(self.engine, self.sessions, time.time_ns))
         requests = Requests(
             service,
@@ -165,7 +165,7 @@ class InProcess:
             reading,
             writing,
             ReclaimTokens(root_of(b"")),
-            delegated,
+            writeback,
             quotas,
             NO_GATEWAYS,
         )

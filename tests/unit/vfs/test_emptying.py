@@ -7,7 +7,8 @@ import pytest
 from dfslib.errors import NotFound
 from dfslib.model import ROOT, InodeId
 from dfslib.mount.vfs import VFS
-from dfslib.namenode.sessions import delegated, lease_table
+from dfslib.namenode.sessions import lease_table
+from dfslib.namenode.sessions import writeback as session_writeback
 from dfslib.vfs.writeback import operation_queue
 from tests.deadline import DEADLINE_S
 from tests.unit.vfs.in_process import InProcess
@@ -23,7 +24,7 @@ async def fill(vfs: VFS, directories: int, files: int) -> None:
         await vfs.symlink(PROGRAM, directory, b"link", b"0")
         for name in range(files):
             await make(vfs, directory, b"%d" % name, b"x")
-    await vfs._writeback.return_delegations(vfs._writeback._keys.directories)
+    await vfs._writeback.release_directories(vfs._writeback._keys.directories)
 
 
 async def entries(vfs: VFS, directory: InodeId) -> dict[bytes, tuple[InodeId, int]]:
@@ -53,7 +54,7 @@ def test_the_namenode_is_asked_for_few_of_the_names(
 
     async def run(namenode: InProcess, one: VFS, other: VFS) -> None:
         await fill(other, directories, files)
-        monkeypatch.setattr(delegated, "_NAMES_MAX", names_max)
+        monkeypatch.setattr(session_writeback, "_NAMES_MAX", names_max)
         monkeypatch.setattr(operation_queue, "_COLLECT_S", DEADLINE_S)
         asked = counted(one)
         await remove_tree(one, ROOT, b"top")
@@ -84,7 +85,7 @@ def test_a_listing_shows_that_a_file_has_lost_its_other_name_to_a_rename(monkeyp
         directory = await own_directory(one)
         ino = await make(one, directory, b"old", b"")
         await one.link(PROGRAM, ino, shared, b"link")
-        await one._writeback.return_delegations([shared, directory])
+        await one._writeback.release_directories([shared, directory])
         while not one._writeback._keys.has_names(directory):  # again, with all that is in it
             await make(one, directory, b"new", b"")
         monkeypatch.setattr(operation_queue, "_COLLECT_S", DEADLINE_S)

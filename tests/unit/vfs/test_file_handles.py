@@ -6,7 +6,7 @@ from types import SimpleNamespace
 import pytest
 
 from dfslib.namenode.operations.service import Service
-from dfslib.vfs.writeback import delegations, operation_queue
+from dfslib.vfs.writeback import exclusive_leases, operation_queue
 from dfslib.wire import session as wire
 from tests.deadline import DEADLINE_S, until
 from tests.unit.vfs.test_operation_queue import session_of
@@ -16,7 +16,7 @@ from tests.unit.vfs.test_writeback import make, own_directory
 
 @pytest.fixture(autouse=True)
 def _never_idle(monkeypatch):
-    monkeypatch.setattr(delegations, "_IDLE_S", DEADLINE_S)
+    monkeypatch.setattr(exclusive_leases, "_IDLE_S", DEADLINE_S)
 
 
 def test_right_after_the_commit_of_its_creation(monkeypatch):

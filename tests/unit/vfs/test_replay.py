@@ -12,7 +12,7 @@ from dfslib.model import ROOT, AclChange
 from dfslib.tree import records
 from dfslib.tree.unlink import detach, free_orphans
 from dfslib.vfs.filesystem import AttrUpdate, Caller
-from dfslib.vfs.writeback import delegations, operation_queue
+from dfslib.vfs.writeback import exclusive_leases, operation_queue
 from tests.acls import acl_value
 from tests.cluster.vfs_and_directory import OWNER
 from tests.deadline import DEADLINE_S
@@ -90,7 +90,7 @@ async def empty_own_directory(vfs):
 @pytest.fixture
 def evicted(monkeypatch):
     """Runs `flushed` and `unflushed` on a mount, evicts it, and calls `then` with its shell and another mount's."""
-    monkeypatch.setattr(delegations, "_IDLE_S", DEADLINE_S)
+    monkeypatch.setattr(exclusive_leases, "_IDLE_S", DEADLINE_S)
 
     def start(flushed: str, unflushed: str, then: Callable[..., Awaitable[None]]) -> None:
         async def run(namenode, one, other):
@@ -226,7 +226,7 @@ def test_what_passes_through_lost_found_inherits_from_its_own_directory(monkeypa
             attr = namenode.engine.read(partial(records.get_attr, ino=seen.ino))
             assert (attr.mode, attr.gid, attr.acl, attr.default_acl) == (seen.mode, 99, seen.acl, seen.default_acl)
 
-    monkeypatch.setattr(delegations, "_IDLE_S", DEADLINE_S)
+    monkeypatch.setattr(exclusive_leases, "_IDLE_S", DEADLINE_S)
     with_mounts(2, run, completes=True)
 
 
@@ -246,7 +246,7 @@ def test_the_copy_of_a_written_file_keeps_its_acl(monkeypatch):
         attr = await other.getattr(PROGRAM, await Shell(other, ROOT).ino(f"{KEPT[1:]}/a"), None)
         assert (attr.mode, attr.acl) == (seen.mode, seen.acl)
 
-    monkeypatch.setattr(delegations, "_IDLE_S", DEADLINE_S)
+    monkeypatch.setattr(exclusive_leases, "_IDLE_S", DEADLINE_S)
     with_mounts(2, run, completes=True)
 
 

@@ -12,7 +12,7 @@ from dfslib.errors import CrossesSnapshot, NotFound, ReadOnly, Stale
 from dfslib.model import ROOT, SNAPSHOTS
 from dfslib.mount.fuse.protocol import pack_entry
 from dfslib.namenode.history.snapshots import table
-from dfslib.namenode.sessions import delegated
+from dfslib.namenode.sessions import writeback as session_writeback
 from dfslib.namenode.sessions.lease_table import Holder
 from dfslib.tree import records
 from dfslib.vfs.cache.snapshots import SnapshotCache
@@ -62,13 +62,13 @@ def test_a_new_snapshot_is_found_despite_cached_listings_and_misses():
 
 
 @pytest.mark.parametrize("names_max", [1024, 0])
-def test_a_delegated_directory_shows_snapshots_and_stays_delegated(monkeypatch, names_max):
-    monkeypatch.setattr(delegated, "_NAMES_MAX", names_max)
+def test_a_leased_directory_shows_snapshots_and_stays_leased(monkeypatch, names_max):
+    monkeypatch.setattr(session_writeback, "_NAMES_MAX", names_max)
 
     async def run(namenode, vfs):
         directory = (await vfs.mkdir(PROGRAM, ROOT, b"d", 0o755)).ino
         await make(vfs, directory, b"f", b"old")
-        await vfs._writeback.return_delegations([directory])
+        await vfs._writeback.release_directories([directory])
         while not vfs._writeback._keys.has_names(directory):
             await make(vfs, directory, b"other", b"")
         await vfs.syncfs()

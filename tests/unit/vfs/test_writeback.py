@@ -15,11 +15,12 @@ from msgspec.structs import replace
 from dfslib.errors import DfsError, Exists, IsADirectory, NotADirectory, NotEmpty, NotFound, Stale
 from dfslib.model import ROOT, InodeId
 from dfslib.mount.vfs import VFS
-from dfslib.namenode.sessions import delegated, lease_table
+from dfslib.namenode.sessions import lease_table
+from dfslib.namenode.sessions import writeback as session_writeback
 from dfslib.tree import records
 from dfslib.vfs.filesystem import AttrUpdate
-from dfslib.vfs.writeback import delegated_keys, operation_queue
-from dfslib.vfs.writeback.delegated_keys import NotDelegated
+from dfslib.vfs.writeback import leased_keys, operation_queue
+from dfslib.vfs.writeback.leased_keys import NotLeased
 from tests.cluster.vfs_and_directory import OWNER
 from tests.stale import again_where_stale
 from tests.unit.vfs.in_process import InProcess
@@ -74,9 +75,9 @@ def test_files_are_made_without_asking() -> None:
 
 
 def test_a_large_directory_is_given_without_its_names(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(delegated, "_NAMES_MAX", 3)
+    monkeypatch.setattr(session_writeback, "_NAMES_MAX", 3)
     monkeypatch.setattr(lease_table, "_COOLDOWN_S", 0.0)
-    monkeypatch.setattr("dfslib.vfs.writeback.delegations._REFUSED_S", 0.0)
+    monkeypatch.setattr("dfslib.vfs.writeback.exclusive_leases._REFUSED_S", 0.0)
 
     async def run(namenode: InProcess, one: VFS, other: VFS) -> None:
         directory = (await other.mkdir(PROGRAM, ROOT, b"d", 0o755)).ino
@@ -105,8 +106,8 @@ def test_a_large_directory_is_given_without_its_names(monkeypatch: pytest.Monkey
 
 def test_names_that_were_removed_from_a_large_directory_stay_away(monkeypatch: pytest.MonkeyPatch) -> None:
     """Also where more are missing than are remembered, and the namenode has not been told."""
-    monkeypatch.setattr(delegated, "_NAMES_MAX", 0)
-    monkeypatch.setattr(delegated_keys, "_MISSING_MAX", 2)
+    monkeypatch.setattr(session_writeback, "_NAMES_MAX", 0)
+    monkeypatch.setattr(leased_keys, "_MISSING_MAX", 2)
     monkeypatch.setattr(operation_queue, "_COLLECT_S", 3600.0)
 
     async def run(namenode: InProcess, one: VFS) -> None:
@@ -194,7 +195,7 @@ def compare(namenode: InProcess, vfs: VFS) -> None:
     assert given._parents.keys() == given._names.keys()
     for ino in given._private | given._names.keys():
         attr = namenode.engine.read(partial(records.find_attr, ino=ino))
-        with suppress(NotDelegated):
+        with suppress(NotLeased):
             if attr is None:  # it was open when it was removed
                 assert given.attr(ino).nlink == 0
                 continue
@@ -352,10 +353,10 @@ class Programs:
 @pytest.mark.parametrize("count", [1, 2])
 def test_mounts_are_as_one_local_disk(seed: int, count: int, monkeypatch: pytest.MonkeyPatch) -> None:
     """Directories are given at once, and at once again; in every other trial names are told only of those with one."""
-    monkeypatch.setattr(delegated, "_NAMES_MAX", 1 if seed % 2 else 1024)
+    monkeypatch.setattr(session_writeback, "_NAMES_MAX", 1 if seed % 2 else 1024)
     monkeypatch.setattr(lease_table, "_COOLDOWN_S", 0.0)
-    monkeypatch.setattr("dfslib.vfs.writeback.delegations._REFUSED_S", 0.0)
-    monkeypatch.setattr("dfslib.vfs.writeback.delegations._CHANGES", 1)
+    monkeypatch.setattr("dfslib.vfs.writeback.exclusive_leases._REFUSED_S", 0.0)
+    monkeypatch.setattr("dfslib.vfs.writeback.exclusive_leases._CHANGES", 1)
 
     async def run(namenode: InProcess, *mounts: VFS) -> None:
         programs = Programs(list(mounts), random.Random(seed))

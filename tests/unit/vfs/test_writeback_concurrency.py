@@ -13,7 +13,8 @@ from dfslib.errors import DfsError, Exists, InputOutput, NoSpace, Stale, Unavail
 from dfslib.model import ROOT, InodeId
 from dfslib.mount.vfs import VFS
 from dfslib.namenode.operations.once import expire
-from dfslib.namenode.sessions import delegated, lease_table
+from dfslib.namenode.sessions import lease_table
+from dfslib.namenode.sessions import writeback as session_writeback
 from dfslib.runtime.system import CLOCK
 from dfslib.tree import keys, records
 from dfslib.tree.unlink import free_orphans
@@ -289,9 +290,9 @@ def test_what_was_done_longer_ago_than_requests_are_remembered_is_not_done_again
 
 
 def test_no_more_is_known_of_a_large_directory_than_there_is_room_for(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(delegated, "_NAMES_MAX", 3)
-    monkeypatch.setattr("dfslib.vfs.writeback.delegations._KNOWN_MAX", 20)
-    monkeypatch.setattr("dfslib.vfs.writeback.delegations._REFUSED_S", 0.0)
+    monkeypatch.setattr(session_writeback, "_NAMES_MAX", 3)
+    monkeypatch.setattr("dfslib.vfs.writeback.exclusive_leases._KNOWN_MAX", 20)
+    monkeypatch.setattr("dfslib.vfs.writeback.exclusive_leases._REFUSED_S", 0.0)
     monkeypatch.setattr(lease_table, "_COOLDOWN_S", 0.0)
 
     async def run(namenode: InProcess, one: VFS, other: VFS) -> None:

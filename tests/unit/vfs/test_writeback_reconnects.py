@@ -11,7 +11,8 @@ import pytest
 
 from dfslib.model import ROOT, InodeId
 from dfslib.mount.vfs import VFS
-from dfslib.namenode.sessions import delegated, lease_table
+from dfslib.namenode.sessions import lease_table
+from dfslib.namenode.sessions import writeback as session_writeback
 from dfslib.tree.unlink import free_orphans
 from dfslib.vfs.filesystem import AttrUpdate, Handle
 from dfslib.vfs.writeback import operation_queue
@@ -99,8 +100,8 @@ class ProgramsBeside(InterruptedPrograms):
 @pytest.fixture(autouse=True)
 def directories_are_given_at_once(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(lease_table, "_COOLDOWN_S", 0.0)
-    monkeypatch.setattr("dfslib.vfs.writeback.delegations._REFUSED_S", 0.0)
-    monkeypatch.setattr("dfslib.vfs.writeback.delegations._CHANGES", 1)
+    monkeypatch.setattr("dfslib.vfs.writeback.exclusive_leases._REFUSED_S", 0.0)
+    monkeypatch.setattr("dfslib.vfs.writeback.exclusive_leases._CHANGES", 1)
 
 
 async def check(namenode: InProcess, done: list[list[str]]) -> None:
@@ -114,7 +115,7 @@ async def check(namenode: InProcess, done: list[list[str]]) -> None:
 @pytest.mark.parametrize("seed", range(3))
 @pytest.mark.parametrize("count", [1, 2])
 def test_mounts_are_as_one_local_disk_through_breaks(seed: int, count: int, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(delegated, "_NAMES_MAX", 1 if seed % 2 else 1024)
+    monkeypatch.setattr(session_writeback, "_NAMES_MAX", 1 if seed % 2 else 1024)
 
     async def run(namenode: InProcess, *mounts: VFS) -> None:
         programs = InterruptedPrograms(namenode, list(mounts), random.Random(seed))

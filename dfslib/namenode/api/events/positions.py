@@ -3,8 +3,8 @@
     NUMBER-TIMELINE          after every event of a commit
     NUMBER.INDEX-TIMELINE    after one event of it
 
-A store gets a new random timeline id each time it is opened (tree/transactions/history.py). So the later positions of a restored
-or rolled-back store differ from the lost ones, even if the commit numbers are equal.
+A store gets a new random timeline id each time it is opened (tree/transactions/history.py). So the later
+positions of a restored or rolled-back store differ from the lost ones, even if the commit numbers are equal.
 """
 
 from __future__ import annotations

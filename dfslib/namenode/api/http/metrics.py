@@ -14,7 +14,7 @@ from dfslib.namenode.cluster.health.facts import Facts
 from dfslib.namenode.cluster.health.metrics import health_metrics, project_metrics
 from dfslib.namenode.replication.archive.shipper import Shipper
 from dfslib.namenode.replication.group.metrics import GroupCollector
-from dfslib.namenode.sessions.metrics import DelegationsCollector, MountsCollector
+from dfslib.namenode.sessions.metrics import ExclusiveLeasesCollector, MountsCollector
 from dfslib.namenode.sessions.table import Sessions
 from dfslib.wire.group import GroupBody
 from dfslib.wire.messages import DfBody, MetadataBody
@@ -35,7 +35,7 @@ class Metrics:
         self._registry.register(GroupCollector(group, leads=True))
         self._registry.register(_ClusterCollector(facts, df))
         self._registry.register(_ArchiveCollector(metadata, shipper))
-        self._registry.register(DelegationsCollector(sessions))
+        self._registry.register(ExclusiveLeasesCollector(sessions))
         self._registry.register(MountsCollector(sessions))
         self._registry.register(traffic)
         self.traffic = traffic

@@ -14,7 +14,7 @@ from dfslib.errors import Exported, InvalidArgument, NotFound
 from dfslib.model import ROOT
 from dfslib.namenode.access.admission import principal_of
 from dfslib.namenode.api.http.files.parsing import split_url
-from dfslib.namenode.operations.by_path.delegated import DirectoryLeases
+from dfslib.namenode.operations.by_path.exclusive_leases import DirectoryLeases
 from dfslib.namenode.operations.by_path.paths import ClientPath, Paths
 from dfslib.namenode.operations.context import Context
 from dfslib.namenode.operations.fingerprints import IdentifiedRequest, digest_head
@@ -40,7 +40,7 @@ _STEPS_AT_ONCE: Final = 4
 
 class PausableLeases(DirectoryLeases, Protocol):
     def paused(self) -> AbstractContextManager[None]:
-        """Return a context in which no directory is newly delegated."""
+        """Return a context in which no directory is newly leased."""
         ...
 
 
@@ -55,7 +55,7 @@ class ProjectRoutes:
         self._service = service
         self._paths = paths
         self._leases = leases
-        self._delegations = partial(leases.held_by_others, None)
+        self._leased_among = partial(leases.held_by_others, None)
         self._marker = marker
         self._room = room
         self._changed = changed
@@ -91,7 +91,7 @@ class ProjectRoutes:
 
     async def create(self, request: web.Request) -> web.Response:
         path, params = await self._open(request, routes.PROJECTS)
-        operation = SetProject(ByPath(path.target, followed), self._delegations, params.flag("parents"))
+        operation = SetProject(ByPath(path.target, followed), self._leased_among, params.flag("parents"))
         return self._answer(path, await self._change(request, path, params, operation))
 
     async def make_directory(self, request: web.Request) -> web.Response:
@@ -102,7 +102,7 @@ class ProjectRoutes:
 
     async def remove(self, request: web.Request) -> web.Response:
         path, params = await self._open(request, routes.PROJECTS)
-        await self._change(request, path, params, RemoveProject(ByPath(path.target, followed), self._delegations))
+        await self._change(request, path, params, RemoveProject(ByPath(path.target, followed), self._leased_among))
         return web.Response(status=204)
 
     async def set_quota(self, request: web.Request) -> web.Response:
@@ -110,7 +110,7 @@ class ProjectRoutes:
         limits = _limit(params, "max_bytes"), _limit(params, "max_files")
         if limits == (None, None):
             raise InvalidArgument("nothing to set: give max_bytes or max_files", path.target.text)
-        operation = SetProject(ByPath(path.target, followed), self._delegations, params.flag("parents"), *limits)
+        operation = SetProject(ByPath(path.target, followed), self._leased_among, params.flag("parents"), *limits)
         return self._answer(path, await self._change(request, path, params, operation))
 
     async def remove_quota(self, request: web.Request) -> web.Response:
@@ -127,7 +127,7 @@ class ProjectRoutes:
         try:
             with (
                 self._leases.paused()
-            ):  # a busy mount could otherwise get new delegations faster than they are recalled
+            ):  # a busy mount could otherwise get new exclusive leases faster than they are recalled
                 done = await self._run(request, path, params, operation)
         finally:  # a cancelled operation may still commit; the mounts' next claims follow it
             self._changed()

@@ -66,9 +66,9 @@ class GatewayCalls:
         if isinstance(call, wire.FindMany):
             return self._find_many(session, caller, call)
         self._limits.ask(self._callers.payer(caller) or session.name)
-        if isinstance(call, Describe) and not self._paths.has_delegations:
+        if isinstance(call, Describe) and not self._paths.has_exclusive_leases:
             return self._webdav.describe(call, self._callers.principal(caller, call))
-        if isinstance(call, DavCall | wire.Change | wire.Prepare) or self._paths.has_delegations:
+        if isinstance(call, DavCall | wire.Change | wire.Prepare) or self._paths.has_exclusive_leases:
             return None
         return self._read(call, self._callers.principal(caller, call))
 
@@ -81,7 +81,7 @@ class GatewayCalls:
             return await self._webdav.answer(session, seq, call, who)
         if isinstance(call, wire.Change | wire.Prepare):
             require_writing(who)
-        if self._paths.has_delegations:
+        if self._paths.has_exclusive_leases:
             with session.recalling() as may_wait:
                 await self._recall(call, may_wait)
             who = self._callers.principal(request.caller, call)  # the name may now lead to a bucket that is private
@@ -101,7 +101,7 @@ class GatewayCalls:
         results: list[wire.Found | None] = []
         size_bytes, context = 0, None
         with suppress(DfsError):
-            for call in () if self._paths.has_delegations else many.calls:
+            for call in () if self._paths.has_exclusive_leases else many.calls:
                 self._limits.ask(self._callers.payer(caller) or session.name)
                 if context is None or not caller.key:  # anonymous access depends on the bucket
                     context = Context(who=self._callers.principal(caller, call))

@@ -74,7 +74,7 @@ class WebDavCalls:
         """Answer a call after mounts have flushed their changes along its paths."""
         if not isinstance(call, wire.Describe):
             require_writing(who)
-        if self._paths.has_delegations:
+        if self._paths.has_exclusive_leases:
             with session.recalling() as may_wait:
                 await self._recall(call, who, may_wait)
         if isinstance(call, wire.Describe):

@@ -1,8 +1,8 @@
 """Access by path, for every protocol without a mount session.
 
-The metadata alone cannot answer for a path in two cases: a mount has unflushed changes along it (delegated.py), or it
-leads into an export (exported.py). `Paths.open` and the `ClientPath` that it returns handle both, so a protocol
-handler only parses its request, opens the path, and formats the result.
+The metadata alone cannot answer for a path in two cases: a mount has unflushed changes along it
+(exclusive_leases.py), or it leads into an export (exported.py). `Paths.open` and the `ClientPath` that it returns
+handle both, so a protocol handler only parses its request, opens the path, and formats the result.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from typing import Final, Protocol, TypeVar
 
 from dfslib.errors import AccessDenied, Exported, NotFound
 from dfslib.model import Attr, Entry, InodeId
-from dfslib.namenode.operations.by_path.delegated import DirectoryLeases, recall_paths
+from dfslib.namenode.operations.by_path.exclusive_leases import DirectoryLeases, recall_paths
 from dfslib.namenode.operations.by_path.exported import ExportClient, ExportedEntry, ExportPath
 from dfslib.namenode.operations.context import Context
 from dfslib.namenode.operations.principal import Principal
@@ -71,7 +71,7 @@ class Paths:
         return ClientPath(self._service, self._exports, self._listings, who, target)
 
     @property
-    def has_delegations(self) -> bool:
+    def has_exclusive_leases(self) -> bool:
         """Whether `recall` may have to wait."""
         return bool(self._leases.directories())
 

@@ -34,7 +34,7 @@ _CLEARED_KEYS: Final = 20_000
 """Keys deleted per transaction, so that millions of keys need few syncs."""
 _INODES_SKIPPED: Final = 16_000_000
 """Inode numbers that may have been used after the restored commit. Each mount takes 4,096 per connection, with its
-first delegated directory.
+first leased directory.
 """
 HOLD_S: Final = 24 * 3600.0
 """How long no block is deleted after a restore, unless an operator releases the hold."""

@@ -28,7 +28,7 @@ class Deposed(Exception):
 
 
 class Commit(NamedTuple):
-    """A commit as other namenodes receive it: its number (tree/transactions/engine.py) and its encoded writes (encoding.py)."""
+    """A commit as other namenodes receive it: its number and its encoded writes (encoding.py)."""
 
     number: int
     data: bytes

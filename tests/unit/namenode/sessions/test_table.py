@@ -31,11 +31,11 @@ from dfslib.namenode.quotas.room import Room
 from dfslib.namenode.sessions.app import SessionRoutes
 from dfslib.namenode.sessions.connection import Connection
 from dfslib.namenode.sessions.contexts import Contexts
-from dfslib.namenode.sessions.delegated import Delegated
 from dfslib.namenode.sessions.quota_grants import QuotaGrants
 from dfslib.namenode.sessions.reading import Reading
 from dfslib.namenode.sessions.requests import Requests
 from dfslib.namenode.sessions.table import Sessions
+from dfslib.namenode.sessions.writeback import WritebackRequests
 from dfslib.namenode.sessions.writing import Writing
 from dfslib.runtime.clocks import Clocks
 from dfslib.runtime.stamps import Stamps
@@ -327,10 +327,10 @@ def requests_on(engine: MemoryEngine, sessions: Sessions) -> Requests:
     reading = Reading(service, Entries(engine, Steps(engine)), Steps(engine), nobody)
     room = cast(Any, SimpleNamespace(check_space=lambda *_: None))
     deferral = Deferral(engine, room, nobody, lambda: BlockId(1 << 40))
-    delegated = Delegated(engine, service, sessions, asking, deferral, writing)
+    writeback = WritebackRequests(engine, service, sessions, asking, deferral, writing)
     quotas = QuotaGrants(engine, service, Room(engine, sessions, time.time_ns))
     return Requests(
-        service, sessions, asking, reading, writing, ReclaimTokens(root_of(b"")), delegated, quotas, NO_GATEWAYS
+        service, sessions, asking, reading, writing, ReclaimTokens(root_of(b"")), writeback, quotas, NO_GATEWAYS
     )
 
 

@@ -1,4 +1,4 @@
-"""Handles the requests of metadata write-back: delegate a directory, reserve inode numbers, and apply a flush."""
+"""Handles the requests of metadata write-back: lease a directory, reserve inode numbers, and apply a flush."""
 
 from __future__ import annotations
 
@@ -26,15 +26,15 @@ from dfslib.tree.transactions.engine import MetadataEngine, ReadTxn, Txn
 from dfslib.wire import session as wire
 
 _NAMES_MAX: Final = 1024
-"""A larger directory is delegated without its entries, because reading them would take too long."""
+"""A larger directory is leased without its entries, because reading them would take too long."""
 _TARGETS_BYTES: Final = wire.FRAME_MAX // 2
 """Nor are the entries sent if their symbolic links total more than this, because they would not fit in a frame."""
 
 
 def _describe(txn: ReadTxn, ino: InodeId, *, with_names: bool) -> wire.Grant:
-    """Return the attributes and, if `with_names`, the entries to send with a directory delegation.
+    """Return the attributes and, if `with_names`, the entries to send with an exclusive lease.
 
-    The result has no attributes if the directory cannot be delegated.
+    The result has no attributes if the directory cannot be leased.
     """
     attr = records.get_directory(txn, ino)
     if txn.get(keys.export(ino)) is not None or is_in_snapshot(ino):
@@ -59,7 +59,7 @@ def _grant(session_id: str, request: wire.Acquire, txn: Txn) -> wire.Grant:
     return grant
 
 
-class Delegated:
+class WritebackRequests:
     def __init__(
         self, engine: MetadataEngine, service: Service, sessions: Sessions, contexts: Contexts, deferral: Deferral,
         writing: Writing,
@@ -98,9 +98,9 @@ class Delegated:
         return wire.Numbers(first, end)
 
     async def follow(self, session: Session, seq: int, request: wire.Follow) -> wire.Followed:
-        """Apply a batch of operations that a mount has performed locally in its delegated directories.
+        """Apply a batch of operations that a mount has performed locally in its leased directories.
 
-        New directories are delegated to that mount, and new files that it has open are recorded as open.
+        New directories are leased to that mount, and new files that it has open are recorded as open.
         """
         _require_unscoped(session)
         session.lost = request.lost
@@ -142,7 +142,7 @@ class Delegated:
         return self._sessions.leases.table.owners.get(directory) is session.leases
 
     def _claim(self, session: Session, steps: Sequence[wire.Step]) -> list[InodeId]:
-        """Delegate to the session the subdirectories that its flushed operations create, and return them.
+        """Lease to the session the subdirectories that its flushed operations create, and return them.
 
         This happens before other clients can see them.
         """
@@ -191,4 +191,4 @@ def _require_unscoped(session: Session) -> None:
     """Raise AccessDenied for a read-only or scoped token. A scoped token's changes must be checked one by one."""
     require_writing(session.who)
     if session.who.is_bound or session.who.user is not None:
-        raise AccessDenied("directories are not delegated to a token that is limited to a directory or user")
+        raise AccessDenied("directories are not leased to a token that is limited to a directory or user")

@@ -63,7 +63,7 @@ def measure_tree(mount: Mount, part: Path, files: int) -> None:
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(prog="python -m bench.delegation", description=__doc__)
+    parser = argparse.ArgumentParser(prog="python -m bench.exclusive_leases", description=__doc__)
     parser.add_argument("--files", type=int, default=200_000, help="size of the tree (default: 200000)")
     args = parser.parse_args()
     with tempfile.TemporaryDirectory(prefix="bench-", dir=_HERE) as name:

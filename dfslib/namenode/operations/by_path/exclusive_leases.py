@@ -1,4 +1,4 @@
-"""Recalls the directories delegated to mounts that a request by path depends on. Other delegations stay in place."""
+"""Recalls the directories leased to mounts that a request by path depends on. Other exclusive leases stay in place."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ _EXAMINED_MAX: Final = 2000
 
 
 class DirectoryLeases(Protocol):
-    """The directories that are delegated to mounts."""
+    """The directories that are leased to mounts."""
 
     def directories(self) -> Collection[InodeId]: ...
 
@@ -90,7 +90,7 @@ def _collapsed(path: TreePath) -> TreePath:
 
 
 def _held(leases: DirectoryLeases, paths: Sequence[TreePath], is_deep: bool, txn: ReadTxn) -> list[InodeId]:
-    """Return the directories delegated to mounts that lie along `paths` or directly below their last components.
+    """Return the directories leased to mounts that lie along `paths` or directly below their last components.
 
     With `is_deep`, those at any depth below are included.
     """
@@ -104,7 +104,7 @@ def _held(leases: DirectoryLeases, paths: Sequence[TreePath], is_deep: bool, txn
 
 
 def _below(txn: ReadTxn, top: InodeId, leases: DirectoryLeases, is_deep: bool) -> Sequence[InodeId]:
-    """Return the inodes below `top` that may be delegated. Return a superset if an exact answer would be slow."""
+    """Return the inodes below `top` that may be leased. Return a superset if an exact answer would be slow."""
     if not is_deep and len(entries := list(islice(records.scan_dentries(txn, top), _EXAMINED_MAX))) < _EXAMINED_MAX:
         return [dentry.ino for _, dentry in entries]
     directories = list(leases.directories())

@@ -1,7 +1,7 @@
-"""Acquires, downgrades and returns this mount's directory delegations.
+"""Acquires, downgrades and returns this mount's exclusive leases.
 
-The namenode delegates a directory, with its entries, to a mount that created it or changes it repeatedly. It recalls
-the delegation when another client accesses the directory. The mount flushes its operations before it returns one.
+The namenode leases a directory, with its entries, to a mount that created it or changes it repeatedly. It recalls
+the exclusive lease when another client accesses the directory. The mount flushes its operations before it returns one.
 """
 
 from __future__ import annotations
@@ -19,34 +19,34 @@ from dfslib.peer.session.client import SessionClient
 from dfslib.runtime.clocks import Clock
 from dfslib.runtime.logs import event
 from dfslib.runtime.tasks import Tasks
-from dfslib.vfs.writeback.delegated_keys import DelegatedKeys, NotDelegated
+from dfslib.vfs.writeback.leased_keys import LeasedKeys, NotLeased
 from dfslib.vfs.writeback.operation_queue import OperationQueue
 from dfslib.wire import session as wire
 
-log = logging.getLogger("dfs.delegation")
+log = logging.getLogger("dfs.leases")
 
 _CHANGES: Final = 2
-"""The number of name changes in a directory after which the mount requests a delegation."""
+"""The number of name changes in a directory after which the mount requests an exclusive lease."""
 _COUNTED_MAX: Final = 1024
 """The limit of directories whose changes are counted."""
 _REFUSED_S: Final = 5.0
-"""The wait before a refused delegation is requested again."""
+"""The wait before a refused exclusive lease is requested again."""
 _IDLE_S: Final = 1.0
 """A lease is downgraded after this long without a change, so a host that dies blocks only what it was changing."""
 _NUMBERS: Final = 4096
 _KNOWN_MAX: Final = 100_000
-"""With more cached inodes, of about 500 bytes each, all delegations are returned."""
+"""With more cached inodes, of about 500 bytes each, all exclusive leases are returned."""
 
 
-class HeldDelegations:
-    """The delegations of one mount.
+class ExclusiveLeases:
+    """The exclusive leases of one mount.
 
-    `forget` is called when a delegation ends, for each inode that the kernel had already forgotten and that stayed
+    `forget` is called when a lease ends, for each inode that the kernel had already forgotten and that stayed
     subscribed only because of it.
     """
 
     def __init__(
-        self, session: SessionClient, clock: Clock, tasks: Tasks, given: DelegatedKeys, steps: OperationQueue,
+        self, session: SessionClient, clock: Clock, tasks: Tasks, given: LeasedKeys, steps: OperationQueue,
         forget: Callable[[InodeId], object],
     ) -> None:  # fmt: skip
         self._forget = forget
@@ -68,7 +68,7 @@ class HeldDelegations:
         self.asking: dict[InodeId, asyncio.Task[None]] = {}
         """The lease requests and downgrades in flight, by directory."""
         self._returning: Counter[InodeId] = Counter()
-        """Directories that are being returned. A delegation requested now would count as returned too."""
+        """Directories that are being returned. An exclusive lease requested now would count as returned too."""
         self._idle_since_s: dict[InodeId, float] = {}
         """When `downgrade_idle` first saw each directory after its last change."""
         self._unreported: set[InodeId] = set()
@@ -78,23 +78,23 @@ class HeldDelegations:
         self._is_emptying = False
         """The mount has removed a directory and has created no name since."""
         self._connections = self._settled = 0
-        """The number of ended connections, and of those whose delegations have been returned."""
+        """The number of ended connections, and of those whose exclusive leases have been returned."""
         self._settling = 0
         """The value that `_settled` will have when the return in flight completes."""
 
     def require_quiet(self, directories: Sequence[InodeId]) -> None:
-        """Raise NotDelegated if a change request is in flight for any of these inodes."""
+        """Raise NotLeased if a change request is in flight for any of these inodes."""
         if not self._changing.keys().isdisjoint(directories):
-            raise NotDelegated
+            raise NotLeased
 
     def require_quiet_file(self, ino: InodeId) -> None:
-        """Raise NotDelegated if a change request is in flight for a private inode or for a directory that names it.
+        """Raise NotLeased if a change request is in flight for a private inode or for a directory that names it.
 
         That request may remove or move the inode, and an operation queued now would follow it at the namenode.
         """
         directory = self._keys.directory_of(ino)
         if self._changing and (ino in self._changing or directory in self._changing or directory == wire.NOTHING):
-            raise NotDelegated
+            raise NotLeased
 
     def is_quiet(self, directory: InodeId) -> bool:
         return directory not in self._changing
@@ -125,12 +125,12 @@ class HeldDelegations:
                     self._changing[ino] = left
 
     async def free_below(self, directories: Sequence[InodeId]) -> None:
-        """Return the delegations of all subdirectories of these directories, and wait until that is done."""
+        """Return the exclusive leases of all subdirectories of these directories, and wait until that is done."""
         while self.asking or (below := self._keys.below(directories)):
             await (asyncio.wait(list(self.asking.values())) if self.asking else self.release(below))
 
     def forgotten(self, inodes: Collection[InodeId]) -> list[InodeId]:
-        """Of inodes that the kernel has forgotten, return those to unsubscribe now. Delegated ones follow later."""
+        """Of inodes that the kernel has forgotten, return those to unsubscribe now. Leased ones follow later."""
         gone = [ino for ino in inodes if self._keys.is_gone(ino) or not self._keys.knows(ino)]
         for ino in gone:  # the namenode recalls a private file for a file handle only from mounts with a lease on it
             self._keys.disown(ino)
@@ -139,7 +139,7 @@ class HeldDelegations:
         return gone
 
     def will_change(self, directory: InodeId) -> None:
-        """Request a delegation at once, because programs are about to fill or empty the directory."""
+        """Request an exclusive lease at once, because programs are about to fill or empty the directory."""
         self._wanted[directory] = _CHANGES
         self.want(directory)
 
@@ -159,7 +159,7 @@ class HeldDelegations:
         self._is_emptying |= isinstance(change, wire.Rmdir)
 
     def want(self, directory: InodeId) -> None:
-        """Count a change in the directory, and request a delegation once there have been enough."""
+        """Count a change in the directory, and request an exclusive lease once there have been enough."""
         self._wanted[directory] = self._wanted.pop(directory, 0) + 1
         if len(self._wanted) > _COUNTED_MAX:
             self._wanted.popitem(last=False)
@@ -172,7 +172,7 @@ class HeldDelegations:
             or self._refused.get(directory, 0.0) > self._clock.monotonic_s()
         ):  # fmt: skip
             return
-        self.asking[directory] = self._tasks.spawn(self._ask_for(directory), "delegate")
+        self.asking[directory] = self._tasks.spawn(self._ask_for(directory), "acquire an exclusive lease")
 
     async def _ask_for(self, directory: InodeId) -> None:
         try:
@@ -191,7 +191,7 @@ class HeldDelegations:
                 self._steps.note_space(answer.has_room)
                 self.keep_numbers()
         except DfsError as error:
-            log.info(event("delegation not granted", inode=directory, reason=error))
+            log.info(event("exclusive lease not granted", inode=directory, reason=error))
             if error.retryable:  # it may be granted all the same
                 self.release([directory])
         finally:
@@ -204,7 +204,7 @@ class HeldDelegations:
         self.keep_small()
 
     def keep_small(self) -> None:
-        """Return all delegations if too many inodes are cached. Call this after adding any."""
+        """Return all exclusive leases if too many inodes are cached. Call this after adding any."""
         if self._keys.size > _KNOWN_MAX:
             self.release(self._keys.directories)
 
@@ -218,14 +218,14 @@ class HeldDelegations:
         finally:
             self._reserving = False
 
-    async def return_delegations(self, directories: Collection[InodeId]) -> None:
-        """Flush the queued operations and return these delegations."""
+    async def release_directories(self, directories: Collection[InodeId]) -> None:
+        """Flush the queued operations and return these exclusive leases."""
         if asking := [task for one in directories if (task := self.asking.get(one)) is not None]:
             await asyncio.wait(asking)
         await self.release(directories)
 
     def downgrade_idle(self) -> None:
-        """Downgrade idle delegations to read-only, so that no client waits long for them if this host dies.
+        """Downgrade idle exclusive leases to read-only, so that no client waits long for them if this host dies.
 
         Their cached state stays valid until a recall. Call this several times a second.
         """
@@ -293,21 +293,21 @@ class HeldDelegations:
             self.release(given)
 
     def release(self, directories: Collection[InodeId]) -> asyncio.Task[None]:
-        """Stop using these delegations now, and return the task that flushes and returns them."""
+        """Stop using these exclusive leases now, and return the task that flushes and returns them."""
         self.doubts += 1
-        taken = self._keys.remove_delegations(directories)
+        taken = self._keys.remove_directories(directories)
         for ino in self._forgotten & taken:
             self._forget(ino)
         self._forgotten -= taken
         self._returning.update(directories)
-        return self._tasks.spawn(self._flush_and_return(directories), "return delegations")
+        return self._tasks.spawn(self._flush_and_return(directories), "return exclusive leases")
 
     async def _flush_and_return(self, directories: Collection[InodeId]) -> None:
         await self._steps.until_flushed()
         try:
             await self._session.ask(wire.Release(wire.Level.READ, list(directories)), patient=True)
         except DfsError as error:  # the session has ended, and its leases with it
-            log.info(event("delegations not returned", reason=error))
+            log.info(event("exclusive leases not returned", reason=error))
         finally:
             self._returning.subtract(directories)
             self._returning = +self._returning
@@ -317,7 +317,7 @@ class HeldDelegations:
         return self._settled == self._connections
 
     def disconnected(self) -> None:
-        """Drop all delegations: other clients may now see the directories."""
+        """Drop all exclusive leases: other clients may now see the directories."""
         self._connections += 1
         self.doubts += 1
         self._keys.clear()
@@ -325,9 +325,9 @@ class HeldDelegations:
         self._wanted.clear()
 
     async def connected(self) -> None:
-        """Return the delegations that the namenode may still record from earlier connections.
+        """Return the exclusive leases that the namenode may still record from earlier connections.
 
-        This is sent once per reconnect, however often it is called: a later one would return new delegations too.
+        This is sent once per reconnect, however often it is called: a later one would return new exclusive leases too.
         """
         ended = self._connections
         if self._settling < ended:

@@ -1,4 +1,4 @@
-"""The metadata of delegated directories, exposed as keys so that the namenode's namespace rules can run on it."""
+"""The metadata of leased directories, exposed as keys so that the namenode's namespace rules can run on it."""
 
 from __future__ import annotations
 
@@ -24,12 +24,12 @@ _LISTED_MAX: Final = 4096
 _LAST_INODE: Final = records.encode(1 << 62)
 
 
-class NotDelegated(Exception):
+class NotLeased(Exception):
     """The operation cannot be decided locally and must go to the namenode."""
 
 
-class DelegatedKeys:
-    """A ReadTxn over the delegated directories. Raises NotDelegated for anything that other clients may know or change.
+class LeasedKeys:
+    """A ReadTxn over the leased directories. Raises NotLeased for anything that other clients may know or change.
 
     A private inode is one that this mount has created and no other client has seen.
     """
@@ -39,17 +39,17 @@ class DelegatedKeys:
     def __init__(self, unflushed_max: int) -> None:
         """`unflushed_max` is the largest possible number of unflushed operations."""
         self._names: dict[InodeId, dict[bytes, bytes]] = {}
-        """The encoded dentries of each delegated directory."""
+        """The encoded dentries of each leased directory."""
         self._parents: dict[InodeId, InodeId] = {}
-        """The parent of each delegated directory."""
+        """The parent of each leased directory."""
         self._below: dict[InodeId, set[InodeId]] = {}
-        """The delegated directories by parent."""
+        """The leased directories by parent."""
         self._missing: dict[InodeId, set[bytes]] = {}
         """Names known not to exist, for each directory whose listing is incomplete."""
         self._removed_lately: deque[tuple[InodeId, bytes]] = deque(maxlen=unflushed_max)
         """Negative entries that must be kept, because their removal may not be flushed yet."""
         self._attrs: dict[InodeId, bytes] = {}
-        """The encoded attributes of the delegated directories and their entries."""
+        """The encoded attributes of the leased directories and their entries."""
         self._private: dict[InodeId, InodeId] = {}
         """The private inodes, each with its directory, or NOTHING if it may be in several."""
         self._exclusive: set[InodeId] = set()
@@ -89,16 +89,16 @@ class DelegatedKeys:
             self._exclusive.add(directory)
 
     def require_exclusive(self, directories: Iterable[InodeId]) -> None:
-        """Raises NotDelegated unless all of these may be changed here."""
+        """Raises NotLeased unless all of these may be changed here."""
         if not self._exclusive.issuperset(directories):
-            raise NotDelegated
+            raise NotLeased
 
     def require_changeable(self, ino: InodeId) -> None:
-        """Raises NotDelegated unless others can reach the inode only through an exclusive lease of this mount."""
+        """Raises NotLeased unless others can reach the inode only through an exclusive lease of this mount."""
         if (directory := self._private.get(ino)) is None:
-            raise NotDelegated
+            raise NotLeased
         if (ino if ino in self._names else directory) not in self._exclusive and self.attr(ino).nlink:
-            raise NotDelegated
+            raise NotLeased
 
     def knows(self, ino: InodeId) -> bool:
         return ino in self._attrs or ino in self._names
@@ -115,22 +115,22 @@ class DelegatedKeys:
         self._private.pop(ino, None)
 
     def attr(self, ino: InodeId) -> Attr:
-        """Return the inode's attributes. Raises NotDelegated if other clients may change them."""
+        """Return the inode's attributes. Raises NotLeased if other clients may change them."""
         if ino not in self._private and ino not in self._names:
-            raise NotDelegated
+            raise NotLeased
         return records.decode_attr(self._inode(ino))
 
     def version(self, ino: InodeId) -> int:
-        """Return the latest known version. Raises NotDelegated."""
+        """Return the latest known version. Raises NotLeased."""
         return records.decode_attr(self._inode(ino)).version
 
     def require_movable(self, ino: InodeId) -> None:
-        """Raises NotDelegated for a directory that others may hold or enter: one flush must not wait for another."""
+        """Raises NotLeased for a directory that others may hold or enter: one flush must not wait for another."""
         if ino not in self._exclusive and records.decode_attr(self._inode(ino)).is_dir:
-            raise NotDelegated
+            raise NotLeased
 
     def is_unknown(self, directory: InodeId, name: bytes) -> bool:
-        """Return whether the directory is delegated but the name is not cached, as present or as missing."""
+        """Return whether the directory is leased but the name is not cached, as present or as missing."""
         missing = self._missing.get(directory)
         return missing is not None and name not in missing and name not in self._names[directory]
 
@@ -150,7 +150,7 @@ class DelegatedKeys:
             missing.add(name)
 
     def give(self, directory: Attr, entries: Sequence[Entry], *, whole: bool) -> None:
-        """Add a delegated directory, with all of its entries (`whole`) or none."""
+        """Add a leased directory, with all of its entries (`whole`) or none."""
         if not whole:
             self._missing[directory.ino] = set()
         self._names[directory.ino] = {
@@ -162,8 +162,8 @@ class DelegatedKeys:
             if attr.ino not in self._private and (attr is directory or attr.ino not in self._names):
                 self._attrs[attr.ino] = records.encode(attr)
 
-    def remove_delegations(self, directories: Iterable[InodeId]) -> set[InodeId]:
-        """Remove delegations, and return the inodes that are no longer cached. Subdirectories stay delegated."""
+    def remove_directories(self, directories: Iterable[InodeId]) -> set[InodeId]:
+        """Remove exclusive leases, and return the inodes that are no longer cached. Subdirectories stay leased."""
         seen: set[InodeId] = set()
         for directory in directories:
             seen.add(directory)
@@ -189,7 +189,7 @@ class DelegatedKeys:
                 self._attrs[attr.ino] = records.encode(replace(known, version=attr.version))
 
     def clear(self) -> None:
-        """Drop all delegations, and the unused inode numbers: the namenode may have forgotten the reservation."""
+        """Drop all exclusive leases, and the unused inode numbers: the namenode may have forgotten the reservation."""
         self._unused = range(0)
         self._names.clear()
         self._parents.clear()
@@ -205,7 +205,7 @@ class DelegatedKeys:
             self._attrs[ino] = records.encode(replace(records.decode_attr(value), atime_ns=atime_ns))
 
     def below(self, parents: Collection[InodeId]) -> list[InodeId]:
-        """Return the delegated directories whose parent is one of these."""
+        """Return the leased directories whose parent is one of these."""
         return [ino for parent in parents for ino in sorted(self._below.get(parent, ()))]
 
     def _place(self, directory: Attr) -> None:
@@ -235,9 +235,9 @@ class DelegatedKeys:
         self._unused = range(first, end)
 
     def next_number(self) -> InodeId:
-        """Return the next reserved inode number. Raises NotDelegated if none is left."""
+        """Return the next reserved inode number. Raises NotLeased if none is left."""
         if not self._unused:
-            raise NotDelegated
+            raise NotLeased
         return InodeId(self._unused[0])
 
     def made(self, directory: InodeId, attr: Attr) -> None:
@@ -273,7 +273,7 @@ class DelegatedKeys:
         self._displace(ino)
 
     def find(self, directory: InodeId, name: bytes) -> InodeId | None:
-        """Return the name's inode, or None if it does not exist. Raises NotDelegated."""
+        """Return the name's inode, or None if it does not exist. Raises NotLeased."""
         value = self._dentry(directory, name)
         return None if value is None else records.decode_dentry(value).ino
 
@@ -283,10 +283,10 @@ class DelegatedKeys:
         return names is not None and name not in names and not self.is_unknown(directory, name)
 
     def list(self, directory: InodeId, after: bytes, limit: int) -> tuple[list[Entry], bool]:
-        """Return up to `limit` entries after a name, and whether more follow. Raises NotDelegated."""
+        """Return up to `limit` entries after a name, and whether more follow. Raises NotLeased."""
         names = self._entries(directory)
         if len(names) > _LISTED_MAX:
-            raise NotDelegated
+            raise NotLeased
         later = sorted(name for name in names if name > after)
         found = [Entry(name, self.attr(records.decode_dentry(names[name]).ino)) for name in later[:limit]]
         return found, len(later) > limit
@@ -294,7 +294,7 @@ class DelegatedKeys:
     def run(self, request: wire.Operation, ino: InodeId, now_ns: int) -> Attr | None:
         """Apply an operation as the namenode would. `ino` is the inode that it creates or changes.
 
-        Raises NotDelegated or an error of the namespace rules, and then changes nothing.
+        Raises NotLeased or an error of the namespace rules, and then changes nothing.
         """
         txn = WriteBuffer(self)
         done = operation_of(request, ino).run(txn, now_ns)
@@ -321,7 +321,7 @@ class DelegatedKeys:
             self._attrs.pop(ino, None)
 
     def write(self, request: wire.Write, now_ns: int) -> Attr:
-        """Apply a write as the namenode will. Raises NotDelegated if only the namenode can compute the result."""
+        """Apply a write as the namenode will. Raises NotLeased if only the namenode can compute the result."""
         txn = WriteBuffer(self)
         if request.kill_privileges:
             kill_privileges(txn, request.ino)
@@ -329,7 +329,7 @@ class DelegatedKeys:
         base = attr.size if request.append else 0
         written = content.written(attr, [(base + piece.offset, len(piece.data)) for piece in request.pieces], now_ns)
         if written is None:
-            raise NotDelegated
+            raise NotLeased
         if request.mtime_ns is not None:
             written = replace(written, mtime_ns=request.mtime_ns, ctime_ns=request.mtime_ns)
         records.put_attr(txn, written)
@@ -367,12 +367,12 @@ class DelegatedKeys:
             self._some_entries(keys.export_of(key))
             return None
         if key[:2] in (keys.CHANGING, keys.SHARED):
-            return None  # a changing project is not delegated, and the namenode updates shared files during the flush
+            return None  # a changing project is not leased, and the namenode updates shared files during the flush
         if key[:1] == keys.SHARED_NAMES:
             return None  # the namenode updates them during the flush
         if key[:2] in (keys.RECOPIED, keys.IMMUTABLES):
             return None  # they are only looked for to be removed with their inode
-        raise NotDelegated
+        raise NotLeased
 
     def scan(self, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
         if start[:1] == keys.XATTRS:
@@ -380,31 +380,31 @@ class DelegatedKeys:
         if start == keys.DETACHED:
             return iter(())  # the namenode checks these during the flush
         if start[:1] != keys.DENTRIES:
-            raise NotDelegated
+            raise NotLeased
         directory = keys.parent_of(start)
         found = ((keys.dentry(directory, name), value) for name, value in sorted(self._entries(directory).items()))
         return iter([one for one in found if start <= one[0] < end])
 
     def _entries(self, directory: InodeId) -> dict[bytes, bytes]:
-        """Return all entries of a directory. Raises NotDelegated unless its listing is complete."""
+        """Return all entries of a directory. Raises NotLeased unless its listing is complete."""
         if directory in self._missing:
-            raise NotDelegated
+            raise NotLeased
         return self._some_entries(directory)
 
     def _some_entries(self, directory: InodeId) -> dict[bytes, bytes]:
-        """Return the cached entries of a directory. Raises NotDelegated unless it is delegated."""
+        """Return the cached entries of a directory. Raises NotLeased unless it is leased."""
         if (names := self._names.get(directory)) is None:
-            raise NotDelegated
+            raise NotLeased
         return names
 
     def _dentry(self, directory: InodeId, name: bytes) -> bytes | None:
-        """Raises NotDelegated."""
+        """Raises NotLeased."""
         names = self._names.get(directory)
         if names is None or (directory in self._missing and self.is_unknown(directory, name)):
-            raise NotDelegated
+            raise NotLeased
         return names.get(name)
 
     def _inode(self, ino: InodeId) -> bytes:
         if (value := self._attrs.get(ino)) is None:
-            raise NotDelegated
+            raise NotLeased
         return value
