@@ -15,6 +15,8 @@ from typing import Final, NewType
 
 import msgspec
 
+Buffer = bytes | bytearray | memoryview
+
 InodeId = NewType("InodeId", int)
 """An inode number. A cluster never reuses one."""
 BlockId = NewType("BlockId", int)
@@ -26,6 +28,10 @@ ROOT: Final = InodeId(1)
 INODES_END: Final = 1 << 40
 """The live tree's inode numbers are lower, so that a snapshot can number its version of each
 (namenode/history/snapshots/numbers.py)."""
+FLUSH_XATTR: Final = b"system.dfs.flush"
+"""Reading this attribute on a mount waits until the namenode has all its changes. It fails with ETXTBSY on a timeout
+and with EIO if a change was lost. Unlike syncfs(2), it reports a loss every time.
+"""
 FIRST_SNAPSHOT_INODE: Final = 1 << 60
 """Inode numbers from here up to those of exports belong to snapshots, and are read-only."""
 FIRST_EXPORT_INODE: Final = 1 << 62

@@ -94,7 +94,7 @@ def _suggest_path(word: str) -> None:
     """Print a hint if a path that is missing in DFS would, as a local path, lead into a mount."""
     if sys.platform != "linux":
         return
-    from dfslib.mount.mount_table import is_mounted
+    from dfslib.runtime.mount_table import is_mounted
 
     with contextlib.suppress(FileNotFoundError):  # the working directory was deleted
         local = Path(word).absolute()

@@ -89,7 +89,7 @@ def looks_like_mountpoint(word: str) -> bool:
     except FileNotFoundError:
         return False
     except OSError:  # possibly a mount whose process has died
-        from dfslib.mount.mount_table import is_mounted  # slow to import
+        from dfslib.runtime.mount_table import is_mounted  # slow to import
 
         return is_mounted(Path(word))
 

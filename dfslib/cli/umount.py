@@ -10,7 +10,7 @@ from dfslib.cli.command import Command
 from dfslib.cli.invocation import Invocation
 from dfslib.errors import DfsError
 from dfslib.mount.fuse.mounting import unmount
-from dfslib.mount.mount_table import Flushed, mounted
+from dfslib.runtime.mount_table import Flushed, mounted
 
 PROBLEMS: Final = {
     Flushed.NOT_YET: "some changes are not flushed yet: try again, or use --lazy and risk losing them",

@@ -17,7 +17,7 @@ from dfslib.cli.invocation import describe, write_error
 from dfslib.cli.umount import PROBLEMS
 from dfslib.errors import DfsError
 from dfslib.mount.fuse.mounting import unmount
-from dfslib.mount.mount_table import Flushed, mounted
+from dfslib.runtime.mount_table import Flushed, mounted
 
 _USAGE: Final = 1
 _FAILED: Final = 32

@@ -36,9 +36,9 @@ from dfslib.client.owners import own_user
 from dfslib.config import PEERS_MAX, load, parse_replication
 from dfslib.errors import DfsError
 from dfslib.mount.fuse.mounting import unmount
-from dfslib.mount.mount_table import Life, life_of
 from dfslib.runtime import logins
 from dfslib.runtime.checkout import FOLDER, command_of
+from dfslib.runtime.mount_table import Life, life_of
 from dfslib.runtime.shown_token import ShownToken
 from dfslib.runtime.system import SYSTEM
 from dfslib.security.keys import KEY_BYTES, ROOT_FILE

@@ -12,11 +12,11 @@ from typing import Final
 
 from aiohttp import web
 
-from dfslib.datanode.web.archive_routes import archive_headers, member_of, tar_header
 from dfslib.errors import DfsError, NotFound
 from dfslib.export.folder import Folder
 from dfslib.export.services import Export
 from dfslib.model import Entry, FileType, User
+from dfslib.transfer.archives import archive_headers, member_of, tar_header
 from dfslib.transfer.whole_files import STALL_S, in_thread
 from dfslib.wire import tar
 from dfslib.wire.attributes import attr_body

@@ -46,11 +46,11 @@ from dfslib.export.listings import Listings
 from dfslib.export.owners import NOTED, PREFIX, noted_owner
 from dfslib.export.quick_reads import QuickReads
 from dfslib.model import Attr, Entry, FileType, InodeId, User
-from dfslib.mount.mount_table import FSTYPE, mount_id
 from dfslib.runtime.beneath import open_beneath, require_beneath
 from dfslib.runtime.disk import Disk
 from dfslib.runtime.executor import Executor
 from dfslib.runtime.logs import event
+from dfslib.runtime.mount_table import FSTYPE, mount_id
 from dfslib.security.modes import LIST, READ, SEARCH, require
 from dfslib.wire.exports import Space
 

@@ -22,7 +22,7 @@ from dfslib.errors import (
     Stale,
     Unavailable,
 )
-from dfslib.model import ROOT, SNAPSHOTS, TYPE_BITS, Attr, FileType, InodeId, is_in_snapshot
+from dfslib.model import FLUSH_XATTR, ROOT, SNAPSHOTS, TYPE_BITS, Attr, Buffer, FileType, InodeId, is_in_snapshot
 from dfslib.mount.revalidate.path_calls import PathCalls
 from dfslib.mount.revalidate.reconnect import Revalidation
 from dfslib.mount.shortcircuit.passthrough import Passthrough, writes
@@ -56,10 +56,8 @@ from dfslib.vfs.data.shared_blocks import SharedBlocks
 from dfslib.vfs.data.space_grant import SpaceGrant
 from dfslib.vfs.data.writer import WriterContext
 from dfslib.vfs.filesystem import (
-    FLUSH_XATTR,
     RENAME_EXCHANGE,
     AttrUpdate,
-    Buffer,
     Caller,
     DirectoryEntry,
     Handle,

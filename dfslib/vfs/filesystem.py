@@ -15,12 +15,7 @@ from typing import Final, NamedTuple, NewType, Protocol
 from msgspec import Struct
 
 from dfslib.errors import DfsError, Unavailable
-from dfslib.model import AclChange, Attr, InodeId
-
-FLUSH_XATTR: Final = b"system.dfs.flush"
-"""Reading this attribute waits until the namenode has all changes made on the mount. It fails with ETXTBSY on a timeout
-and with EIO if a change was lost. Unlike syncfs(2), it reports a loss every time.
-"""
+from dfslib.model import AclChange, Attr, Buffer, InodeId
 
 RENAME_NOREPLACE: Final = 1
 RENAME_EXCHANGE: Final = 2
@@ -30,7 +25,6 @@ Handle = NewType("Handle", int)
 """Identifies an open file or directory in this process."""
 LockOwner = NewType("LockOwner", int)
 """The kernel's opaque id of a lock holder: a process's file table (POSIX locks) or an open file (flock, OFD)."""
-Buffer = bytes | bytearray | memoryview
 ReadDone = Callable[[Buffer | DfsError | None], None]
 """Receives the outcome of a read: see `FileSystem.begin_read`."""
 

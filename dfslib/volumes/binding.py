@@ -15,8 +15,8 @@ from typing import Final
 
 from dfslib.errors import Unavailable
 from dfslib.mount.fuse.mounting import unmount
-from dfslib.mount.mount_table import is_mounted, mounted
 from dfslib.mount.process.subtree import open_beneath
+from dfslib.runtime.mount_table import is_mounted, mounted
 
 _MS_BIND: Final = 4096
 _PLACES_MAX: Final = 64

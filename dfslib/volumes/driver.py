@@ -16,8 +16,8 @@ from typing import Final, NamedTuple
 
 from dfslib.errors import InvalidArgument, NotFound, Unavailable
 from dfslib.mount.fuse.mounting import unmount
-from dfslib.mount.mount_table import Flushed, Life, is_mounted, life_of, mounted
 from dfslib.runtime.logs import event
+from dfslib.runtime.mount_table import Flushed, Life, is_mounted, life_of, mounted
 from dfslib.volumes.binding import bind, current, release
 from dfslib.volumes.catalog import Catalog
 from dfslib.volumes.state import DockerVolume, State

@@ -18,9 +18,10 @@ from hypothesis import HealthCheck, example, given, settings
 from hypothesis import strategies as st
 
 from dfslib.errors import DfsError
+from dfslib.model import Buffer
 from dfslib.mount.vfs import VFS
 from dfslib.runtime.system import SYSTEM
-from dfslib.vfs.filesystem import AttrUpdate, Buffer
+from dfslib.vfs.filesystem import AttrUpdate
 from dfslib.vfs.options import Options
 from tests.cluster.real_cluster import LOCAL_SOCKETS, Cluster
 from tests.cluster.vfs_and_directory import CALLER, Both, Silent, Slot, fallocate, local, remote

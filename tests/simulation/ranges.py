@@ -16,10 +16,10 @@ from typing import Final
 from unittest.mock import patch
 
 from dfslib.errors import DfsError, Unavailable
-from dfslib.model import ROOT, InodeId
+from dfslib.model import ROOT, Buffer, InodeId
 from dfslib.peer.blocks import layout
 from dfslib.vfs.data import reader
-from dfslib.vfs.filesystem import AttrUpdate, Buffer, Handle, LockOwner
+from dfslib.vfs.filesystem import AttrUpdate, Handle, LockOwner
 from dfslib.wire import session as wire
 from tests.simulation.clients import Broken
 from tests.simulation.cluster import Mount

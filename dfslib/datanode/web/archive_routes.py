@@ -5,9 +5,7 @@ After an error, both the archive and the HTTP response are left unterminated, so
 
 from __future__ import annotations
 
-import tarfile
 from typing import Final
-from urllib.parse import quote_from_bytes
 
 from aiohttp import web
 
@@ -16,21 +14,13 @@ from dfslib.datanode.services import SERVICES
 from dfslib.datanode.web.archive import Archive, Member
 from dfslib.datanode.web.tree_walk import Found, TreeWalk
 from dfslib.errors import ConditionFailed, InvalidArgument
+from dfslib.transfer.archives import archive_headers, member_of, tar_header
 from dfslib.transfer.body import whole_body
 from dfslib.transfer.http_errors import Handler
 from dfslib.wire import tar
-from dfslib.wire.messages import AttrBody, BatchBody, BatchPart, LayoutBody, decode
+from dfslib.wire.messages import BatchBody, BatchPart, LayoutBody, decode
 from dfslib.wire.paths import decode_component, parse_query
 
-_TYPES: Final = {
-    "file": tarfile.REGTYPE,
-    "directory": tarfile.DIRTYPE,
-    "symlink": tarfile.SYMTYPE,
-    "fifo": tarfile.FIFOTYPE,
-    "character": tarfile.CHRTYPE,
-    "block": tarfile.BLKTYPE,
-}
-"""Sockets are omitted because tar cannot represent them."""
 _BATCH_BYTES_MAX: Final = 4 << 20
 
 
@@ -42,14 +32,6 @@ def _tracked(handler: Handler) -> Handler:
             return await handler(request)
 
     return tracked_handler
-
-
-def archive_headers(name: bytes) -> dict[str, str]:
-    """Return the response headers for an archive to be saved as `name`."""
-    return {
-        "Content-Type": "application/x-tar",
-        "Content-Disposition": f"attachment; filename*=UTF-8''{quote_from_bytes(name, safe='')}",
-    }
 
 
 @_tracked
@@ -115,18 +97,6 @@ def _require_etag(part: BatchPart, body: LayoutBody) -> LayoutBody:
     return body
 
 
-def member_of(path: bytes, entry: AttrBody) -> tarfile.TarInfo | None:
-    """Return the tar metadata for an entry, or None if its type cannot be archived."""
-    if entry.type not in _TYPES:
-        return None
-    about = tarfile.TarInfo(path.decode("utf-8", "surrogateescape"))
-    about.type = _TYPES[entry.type]
-    about.mode, about.uid, about.gid = int(entry.mode, 8), entry.uid, entry.gid
-    about.mtime = entry.mtime_ns / 1e9
-    about.linkname = decode_component(entry.target_bytes or "").decode("utf-8", "surrogateescape") or entry.target
-    return about
-
-
 def _member(name: bytes, found: Found) -> Member | None:
     """Return the archive member called `name` for an entry, or None if its type cannot be archived."""
     about = member_of(name, found.entry)
@@ -134,7 +104,3 @@ def _member(name: bytes, found: Found) -> Member | None:
         return None if about is None else Member(tar_header(about))
     about.size = found.layout.body.size
     return Member(tar_header(about), found.layout, 0, about.size)
-
-
-def tar_header(about: tarfile.TarInfo) -> bytes:
-    return about.tobuf(tarfile.PAX_FORMAT, "utf-8", "surrogateescape")

@@ -11,7 +11,7 @@ from typing import Final, NamedTuple, Protocol
 from awscrt import checksums
 
 from dfslib.gateway.s3.errors import S3Error, not_implemented
-from dfslib.vfs.filesystem import Buffer
+from dfslib.model import Buffer
 from dfslib.wire.objects import Part
 
 PREFIX: Final = "x-amz-checksum-"

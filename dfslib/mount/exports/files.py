@@ -28,7 +28,7 @@ from dfslib.errors import (
     NotSupported,
     Stale,
 )
-from dfslib.model import FIRST_EXPORT_INODE, Attr, Entry, FileType, InodeId
+from dfslib.model import FIRST_EXPORT_INODE, Attr, Buffer, Entry, FileType, InodeId
 from dfslib.mount.exports.connection import ExporterConnection
 from dfslib.mount.exports.kernel_cache import ExportedKernelCache
 from dfslib.mount.exports.locks import ExporterLocks, unless_too_late
@@ -46,7 +46,6 @@ from dfslib.vfs.cache.open_directories import OpenDirectories, OpenDirectory
 from dfslib.vfs.capabilities import may_open
 from dfslib.vfs.filesystem import (
     AttrUpdate,
-    Buffer,
     Caller,
     DirectoryEntry,
     Handle,

@@ -12,14 +12,13 @@ from functools import partial
 from random import Random
 
 from dfslib.errors import DfsError, Exported, InvalidArgument, NoAttribute, NotSupported, Stale
-from dfslib.model import Attr, FileType, InodeId
+from dfslib.model import Attr, Buffer, FileType, InodeId
 from dfslib.mount.exports.files import ExportedFiles
 from dfslib.mount.exports.places import ExportedInode, is_exported
 from dfslib.mount.vfs import VFS
 from dfslib.runtime.clocks import Clock
 from dfslib.vfs.filesystem import (
     AttrUpdate,
-    Buffer,
     Caller,
     DirectoryEntry,
     Handle,

@@ -17,8 +17,8 @@ import sys
 from pathlib import Path
 from typing import Final
 
-from dfslib.mount.mount_table import mounted
 from dfslib.runtime.logs import event
+from dfslib.runtime.mount_table import mounted
 
 log = logging.getLogger("dfs.mount")
 

@@ -28,7 +28,7 @@ from pathlib import Path
 from typing import Any, Final, TypeVar
 
 from dfslib.errors import DfsError, InputOutput, InvalidArgument, NoAttribute, NotSupported, Stale
-from dfslib.model import ROOT, TYPE_BITS, Attr, InodeId
+from dfslib.model import FLUSH_XATTR, ROOT, TYPE_BITS, Attr, InodeId
 from dfslib.mount.fuse import libfuse
 from dfslib.mount.fuse.mounting import unmount
 from dfslib.mount.fuse.stop_signals import stopped_by_signals
@@ -36,7 +36,6 @@ from dfslib.runtime.executor import Executor
 from dfslib.runtime.logs import event
 from dfslib.runtime.tasks import settle
 from dfslib.vfs.filesystem import (
-    FLUSH_XATTR,
     RENAME_WHITEOUT,
     AttrUpdate,
     Caller,

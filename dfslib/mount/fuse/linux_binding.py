@@ -21,19 +21,19 @@ from pathlib import Path
 from typing import Final
 
 from dfslib.errors import DfsError, Stale
-from dfslib.model import InodeId
+from dfslib.model import Buffer, InodeId
 from dfslib.mount.fuse import protocol as fuse
 from dfslib.mount.fuse.abort_watchdog import AbortWatchdog, open_abort
 from dfslib.mount.fuse.mounting import READ_AHEAD_KIB, MountOptions, attach, unmount
 from dfslib.mount.fuse.notify import KernelBackings, KernelNotifier
 from dfslib.mount.fuse.protocol import Init, Op
 from dfslib.mount.fuse.requests import KernelAnswer, KernelRequest, Malformed, Owners, Requests
-from dfslib.mount.mount_table import device_at
 from dfslib.runtime.eager_tasks import EagerTasks
 from dfslib.runtime.executor import Executor
 from dfslib.runtime.logs import event
+from dfslib.runtime.mount_table import device_at
 from dfslib.vfs.capabilities import is_killed
-from dfslib.vfs.filesystem import Buffer, Caller, FileSystem, Handle, NotRevalidated
+from dfslib.vfs.filesystem import Caller, FileSystem, Handle, NotRevalidated
 
 log = logging.getLogger("dfs.fuse")
 

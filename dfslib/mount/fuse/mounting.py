@@ -29,8 +29,8 @@ from dfslib.errors import (
     Unavailable,
 )
 from dfslib.mount.fuse.mount_options import MS_REMOUNT, flags_of, for_fusermount
-from dfslib.mount.mount_table import FSTYPE, Life, Mounted, mounted
 from dfslib.runtime.logs import event
+from dfslib.runtime.mount_table import FSTYPE, Life, Mounted, mounted
 
 log = logging.getLogger("dfs.mount")
 

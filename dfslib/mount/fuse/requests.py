@@ -16,17 +16,15 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from dfslib.errors import InvalidArgument, Unavailable
-from dfslib.model import AclChange, Attr, FileType, InodeId
+from dfslib.model import FLUSH_XATTR, AclChange, Attr, Buffer, FileType, InodeId
 from dfslib.mount.fuse import file_flags
 from dfslib.mount.fuse import protocol as fuse
 from dfslib.mount.fuse.protocol import Op, Valid
 from dfslib.security.acl import ACCESS_XATTR, ACL_XATTRS, DEFAULT_XATTR
 from dfslib.vfs.capabilities import may_keep_setgid
 from dfslib.vfs.filesystem import (
-    FLUSH_XATTR,
     KERNEL_PID,
     AttrUpdate,
-    Buffer,
     Caller,
     DirectoryEntry,
     FileSystem,

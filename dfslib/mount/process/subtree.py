@@ -13,7 +13,7 @@ from typing import Final
 from dfslib.errors import InputOutput, InvalidArgument, NotFound, NotSupported
 from dfslib.model import ROOT, InodeId
 from dfslib.mount.fuse.mounting import unmount
-from dfslib.mount.mount_table import mount_id, mounted
+from dfslib.runtime.mount_table import mount_id, mounted
 
 _OPEN_TREE: Final = 428
 _MOVE_MOUNT: Final = 429

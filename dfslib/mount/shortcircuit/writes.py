@@ -9,10 +9,9 @@ from functools import partial
 from typing import Final
 
 from dfslib.errors import DfsError, Unavailable
-from dfslib.model import NodeId
+from dfslib.model import Buffer, NodeId
 from dfslib.peer.shortcircuit.local_datanodes import LocalDatanodes
 from dfslib.runtime.linux_calls import memfd_create
-from dfslib.vfs.filesystem import Buffer
 from dfslib.wire import local
 from dfslib.wire.messages import GrantedBody
 from dfslib.wire.session import BlockGrant

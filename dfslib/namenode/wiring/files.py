@@ -14,6 +14,7 @@ from dfslib.namenode.api.bodies.fetching import Fetcher
 from dfslib.namenode.api.bodies.redirect import Readers
 from dfslib.namenode.api.bodies.storing import BodyStore
 from dfslib.namenode.api.bodies.uploads import Uploads
+from dfslib.namenode.api.gateway_contents import Contents
 from dfslib.namenode.api.http.buckets import BucketRoutes
 from dfslib.namenode.api.http.erasure import ErasureRoutes
 from dfslib.namenode.api.http.files.app import FileRoutes
@@ -32,7 +33,6 @@ from dfslib.namenode.api.http.shares.serving import LinkRoutes
 from dfslib.namenode.api.http.traffic import Traffic
 from dfslib.namenode.api.s3.callers import Callers
 from dfslib.namenode.api.s3.calls import GatewayCalls
-from dfslib.namenode.api.s3.contents import Contents
 from dfslib.namenode.api.webdav.calls import Spaces, WebDavCalls
 from dfslib.namenode.api.webdav.locks import Locker
 from dfslib.namenode.blocks.garbage import GarbageCollector

@@ -12,9 +12,8 @@ from functools import partial
 from typing import Final, Protocol
 
 from dfslib.errors import InputOutput
-from dfslib.model import BlockId, NodeId
+from dfslib.model import BlockId, Buffer, NodeId
 from dfslib.runtime.tasks import settle
-from dfslib.vfs.filesystem import Buffer
 
 PAGE: Final = 4 << 10
 """The smallest range that a datanode reads and verifies, and that the kernel caches."""

@@ -4,11 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 
-from dfslib.model import BlockId, NodeId
+from dfslib.model import BlockId, Buffer, NodeId
 from dfslib.peer.blocks.block_cache import Fetching
 from dfslib.peer.blocks.datanodes import Datanodes
 from dfslib.peer.blocks.local import LocalReader
-from dfslib.vfs.filesystem import Buffer
 
 Done = Callable[[Buffer | Exception], None]
 

@@ -9,13 +9,12 @@ from functools import partial
 from typing import Any, Final
 
 from dfslib.errors import AccessDenied, DfsError, InputOutput, NoSpace, NotEnoughDatanodes, NotFound, Unavailable
-from dfslib.model import BlockId, NodeId, format_block
+from dfslib.model import BlockId, Buffer, NodeId, format_block
 from dfslib.peer.blocks.local import LocalWriter
 from dfslib.peer.blocks.parts import Parts, is_part
 from dfslib.runtime.logs import event
 from dfslib.transfer.block_client import BlockClient
 from dfslib.transfer.short_reads import PendingRead
-from dfslib.vfs.filesystem import Buffer
 from dfslib.wire.messages import GrantedBody
 from dfslib.wire.reads import BlockRange
 from dfslib.wire.session import NEAR_MAX, BlockGrant, Node

@@ -11,9 +11,8 @@ from typing import Any, Final, Protocol
 from msgspec.structs import replace
 
 from dfslib.errors import BlockGone, DfsError, InputOutput, NoSpace
-from dfslib.model import BlockId, BlockRef, NodeId, parse_block
+from dfslib.model import BlockId, BlockRef, Buffer, NodeId, parse_block
 from dfslib.peer.blocks.datanodes import Datanodes
-from dfslib.vfs.filesystem import Buffer
 from dfslib.wire import session as wire
 
 _UPLOADS: Final = 2

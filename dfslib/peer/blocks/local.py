@@ -5,9 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import Protocol
 
-from dfslib.model import BlockId, NodeId
+from dfslib.model import BlockId, Buffer, NodeId
 from dfslib.peer.blocks.block_cache import Fetching
-from dfslib.vfs.filesystem import Buffer
 from dfslib.wire.messages import GrantedBody
 from dfslib.wire.session import BlockGrant
 

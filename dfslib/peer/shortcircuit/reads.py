@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import Final
 
 from dfslib.errors import InputOutput
-from dfslib.model import BlockId, NodeId, format_block
+from dfslib.model import BlockId, Buffer, NodeId, format_block
 from dfslib.peer.blocks.local import Found
 from dfslib.peer.blocks.parts import is_part
 from dfslib.peer.shortcircuit.block_files import LocalFile, LocalFiles
@@ -24,7 +24,6 @@ from dfslib.runtime.executor import Executor
 from dfslib.runtime.logs import event
 from dfslib.transfer.block_file import BadBlock
 from dfslib.transfer.open_block import OpenBlock
-from dfslib.vfs.filesystem import Buffer
 from dfslib.wire.session import Node
 
 log = logging.getLogger("dfs.datanodes")

@@ -6,9 +6,8 @@ import asyncio
 from collections.abc import Iterator
 
 from dfslib.errors import DfsError
-from dfslib.model import BlockId, Extent
+from dfslib.model import BlockId, Buffer, Extent
 from dfslib.vfs.data.overlay import Overlay
-from dfslib.vfs.filesystem import Buffer
 from dfslib.wire.session import INLINE_MAX, STEP_BYTES_MAX, Piece
 
 

@@ -12,7 +12,7 @@ from collections.abc import Callable, Collection
 from typing import Final
 
 from dfslib.errors import BadHandle, DfsError, InputOutput, InvalidArgument, LockLost, NotFound, Stale, Unavailable
-from dfslib.model import Attr, FileType, InodeId, is_in_snapshot
+from dfslib.model import Attr, Buffer, FileType, InodeId, is_in_snapshot
 from dfslib.peer.blocks.parts import Parts
 from dfslib.peer.session.client import Call, SessionClient
 from dfslib.runtime.clocks import Clock
@@ -27,7 +27,7 @@ from dfslib.vfs.data.reader import Reader
 from dfslib.vfs.data.reclaim_tokens import renew_some
 from dfslib.vfs.data.unreported_opens import UnreportedOpens
 from dfslib.vfs.data.writer import Writer, WriterContext
-from dfslib.vfs.filesystem import KERNEL_PID, Buffer, Caller, Handle, ReadDone
+from dfslib.vfs.filesystem import KERNEL_PID, Caller, Handle, ReadDone
 from dfslib.vfs.writeback.metadata import MetadataWriteback
 from dfslib.vfs.writeback.unclaimed_opens import UnclaimedOpens, send_close
 from dfslib.wire import session as wire

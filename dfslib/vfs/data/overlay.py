@@ -5,7 +5,7 @@ from __future__ import annotations
 from bisect import bisect_right
 from collections.abc import Iterator
 
-from dfslib.vfs.filesystem import Buffer
+from dfslib.model import Buffer
 
 _JOIN_BELOW = 64 << 10
 """Adjacent pieces are joined up to this size, so that line-by-line writes make one piece instead of thousands."""

@@ -10,7 +10,7 @@ from functools import partial
 from typing import Final, NamedTuple
 
 from dfslib.errors import DfsError, InputOutput, NotEnoughDatanodes, NotFound, SessionLost, Unavailable
-from dfslib.model import Extent, InodeId
+from dfslib.model import Buffer, Extent, InodeId
 from dfslib.peer.blocks.block_cache import PAGE, UNIT, BlockCache, CachedPiece
 from dfslib.peer.blocks.layout import WINDOW, KnownExtents, start_after, window_of
 from dfslib.peer.blocks.local import LocalReader
@@ -20,7 +20,7 @@ from dfslib.runtime.logs import event
 from dfslib.vfs.cache.file import File, OpenFile
 from dfslib.vfs.cache.leases import LeaseTable
 from dfslib.vfs.data.writer import Writer
-from dfslib.vfs.filesystem import Buffer, ReadDone
+from dfslib.vfs.filesystem import ReadDone
 from dfslib.wire import session as wire
 
 log = logging.getLogger("dfs.reader")

@@ -10,10 +10,11 @@ import math
 from contextlib import suppress
 
 from dfslib.errors import Unavailable
+from dfslib.model import Buffer
 from dfslib.peer.session.client import SessionClient
 from dfslib.vfs.data.budget import Budget
 from dfslib.vfs.data.open_files import OpenFiles
-from dfslib.vfs.filesystem import KERNEL_PID, Buffer, Caller, Handle
+from dfslib.vfs.filesystem import KERNEL_PID, Caller, Handle
 from dfslib.wire import session as wire
 
 

@@ -27,7 +27,7 @@ from itertools import dropwhile
 from typing import Any, Final, NamedTuple
 
 from dfslib.errors import DfsError, FileTooLarge, InputOutput, Unavailable
-from dfslib.model import FILE_SIZE_MAX, Attr, BlockId, Extent, InodeId
+from dfslib.model import FILE_SIZE_MAX, Attr, BlockId, Buffer, Extent, InodeId
 from dfslib.peer.blocks.datanodes import Datanodes
 from dfslib.peer.blocks.layout import KnownExtents
 from dfslib.peer.session.client import SessionClient
@@ -38,7 +38,6 @@ from dfslib.vfs.cache.leases import LeaseTable
 from dfslib.vfs.data.batch import Attempts, Batch
 from dfslib.vfs.data.budget import Budget
 from dfslib.vfs.data.delivery import Delivered, Delivery, Generations, OutcomeUnknown
-from dfslib.vfs.filesystem import Buffer
 from dfslib.wire import session as wire
 
 log = logging.getLogger("dfs.writer")

@@ -24,7 +24,7 @@ import pytest
 from crc32c import crc32c
 
 from dfslib.errors import IncompleteBody, InvalidArgument, NotEnoughDatanodes, Unavailable
-from dfslib.model import BlockId, NodeId
+from dfslib.model import BlockId, Buffer, NodeId
 from dfslib.mount.shortcircuit.writes import LocalWrites
 from dfslib.peer.shortcircuit.reads import LocalBlocks
 from dfslib.runtime import local_sockets
@@ -32,7 +32,6 @@ from dfslib.runtime.linux_calls import memfd_create
 from dfslib.runtime.system import DISK, EXECUTOR
 from dfslib.security import access_tokens
 from dfslib.transfer.open_block import OpenBlock
-from dfslib.vfs.filesystem import Buffer
 from dfslib.wire import local
 from dfslib.wire.session import BlockGrant, Node, Target
 from tests.deadline import DEADLINE_S, until

@@ -9,8 +9,7 @@ from collections.abc import Callable, Sequence
 from typing import Any
 
 from dfslib.errors import BlockGone, ConditionFailed, DfsError
-from dfslib.model import Attr, BlockId, Extent, FileType, InodeId, NodeId, format_block
-from dfslib.vfs.filesystem import Buffer
+from dfslib.model import Attr, BlockId, Buffer, Extent, FileType, InodeId, NodeId, format_block
 from dfslib.wire import session as wire
 from dfslib.wire.messages import GrantedBody
 

@@ -12,7 +12,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from dfslib.errors import DfsError, InputOutput, NotFound, Unavailable
-from dfslib.model import Attr, BlockId, Extent, FileType, InodeId
+from dfslib.model import Attr, BlockId, Buffer, Extent, FileType, InodeId
 from dfslib.peer.blocks.block_cache import PAGE, BlockCache
 from dfslib.peer.blocks.layout import KnownExtents
 from dfslib.peer.blocks.parts import Parts
@@ -23,7 +23,6 @@ from dfslib.vfs.cache.file import File, OpenFile
 from dfslib.vfs.cache.inodes import InodeCache
 from dfslib.vfs.cache.leases import LeaseTable
 from dfslib.vfs.data.reader import Reader
-from dfslib.vfs.filesystem import Buffer
 from tests.unit.vfs.block_source import Source
 
 MIB = 1 << 20

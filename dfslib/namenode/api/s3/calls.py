@@ -13,8 +13,8 @@ from typing import Final, cast
 from dfslib.errors import DfsError, NotFound
 from dfslib.namenode.access.clients import require_writing
 from dfslib.namenode.access.limits import Limits
+from dfslib.namenode.api.gateway_contents import Contents, change_context
 from dfslib.namenode.api.s3.callers import Callers
-from dfslib.namenode.api.s3.contents import Contents, change_context
 from dfslib.namenode.api.webdav.calls import WebDavCalls
 from dfslib.namenode.operations.by_path.paths import Paths
 from dfslib.namenode.operations.context import Context

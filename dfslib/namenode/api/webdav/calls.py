@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from dfslib.errors import Exists
 from dfslib.model import InodeId
 from dfslib.namenode.access.clients import require_writing
-from dfslib.namenode.api.s3.contents import Contents, change_context
+from dfslib.namenode.api.gateway_contents import Contents, change_context
 from dfslib.namenode.api.webdav import changes, locks, queries
 from dfslib.namenode.api.webdav.guards import Checks, LockedOnMount, is_within
 from dfslib.namenode.history.schedules.undo import Undo

@@ -12,7 +12,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from dfslib.vfs.filesystem import FLUSH_XATTR
+from dfslib.model import FLUSH_XATTR
 
 FSTYPE: Final = "fuse.dfs"
 _PROBE_TIMEOUT_S: Final = 10.0
