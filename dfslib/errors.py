@@ -227,6 +227,24 @@ class InUse(DfsError):
     code, errno, http_status = "ETXTBSY", _errno.ETXTBSY, 409
 
 
+class VolumeInUse(DfsError):
+    """A volume cannot be removed, rolled back or given this access mode, because a host has it mounted."""
+
+    code, errno, http_status = "EVOLUMEINUSE", _errno.EBUSY, 409
+
+
+class VolumeHeld(DfsError):
+    """A volume cannot be mounted yet: another host holds it, or a rollback or clone has not finished."""
+
+    code, errno, http_status = "EVOLUMEHELD", _errno.EBUSY, 409
+
+
+class VolumeFenced(DfsError):
+    """A mount's generation of its volume was revoked, so it must never use the volume again."""
+
+    code, errno, http_status = "EVOLUMEFENCED", _errno.EIO, 410
+
+
 class BlockGone(DfsError):
     """A block being committed is no longer reserved for this session. Its data must be uploaded again."""
 

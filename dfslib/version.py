@@ -1,10 +1,10 @@
 """The versions of this build. Imports nothing, so that `dfs --version` is quick."""
 
-VERSION = "0.3.0"
+VERSION = "0.4.0"
 """The release, as in pyproject.toml."""
-FORMAT_VERSION = 10
+FORMAT_VERSION = 11
 """The version of all stored data. Older data is migrated when it is opened (migrations/); newer data is refused."""
-PROTOCOL_VERSION = 10
+PROTOCOL_VERSION = 11
 """The version of the protocol between namenodes, datanodes, exporters and mounts. Peers with another are refused.
 
 Releases up to 0.2.0 send a number from 1 to 6 in its place. The public HTTP API has its own version (wire/routes.py).

@@ -8,10 +8,11 @@
 | 4 | tokens, exports, immutable files | none: new keys only |
 | 5 | a checksum with each value | format_5.py |
 | 6 | the write-ahead log (release 0.2.0) | none: an absent log is an empty one |
-| 7 | committed exclusive leases (release 0.3.0) | none: new keys only |
+| 7 | committed exclusive leases | none: new keys only |
 | 8 | one log in segments; ACLs in the inode; extent pages | format_8.py; namenode/store/format_7.py reads old logs |
 | 9 | snapshots, projects, and the index of names | format_9.py |
-| 10 | S3 keys and erasure coding | format_10.py |
+| 10 | S3 keys and erasure coding (release 0.3.0) | format_10.py |
+| 11 | volumes (release 0.4.0) | format_11.py |
 
 The format number is stored in the cluster record, in the header of each checkpoint and archived segment, and in
 a datanode's `identity.json`. Every release checks it there and refuses a newer one, so it is raised even when no
@@ -25,12 +26,12 @@ from __future__ import annotations
 
 from typing import Final
 
-from dfslib.migrations import format_5, format_8, format_9, format_10
+from dfslib.migrations import format_5, format_8, format_9, format_10, format_11
 from dfslib.migrations.step import Step
 from dfslib.version import FORMAT_VERSION, VERSION
 
 FIRST_FORMAT: Final = 1
-_STEPS: Final = (format_5.STEP, format_8.STEP, format_9.STEP, format_10.STEP)
+_STEPS: Final = (format_5.STEP, format_8.STEP, format_9.STEP, format_10.STEP, format_11.STEP)
 
 
 def steps_from(format: int) -> list[Step]:

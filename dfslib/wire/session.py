@@ -23,6 +23,8 @@ recovers in the same way, but others may have taken its locks meanwhile. Writes 
 **Leases.** leases.py has the messages that keep a mount's caches coherent. A read lease is valid until
 `Welcome.lease_s` after the start of the mount's last answered request.
 
+**Volumes.** volumes.py describes how a session joins a volume, and how it is fenced.
+
 Messages are arrays. Within one protocol version (version.py) they change only by appending fields with defaults.
 """
 
@@ -71,6 +73,7 @@ from dfslib.wire.open_modes import OpenMode, OpenModes, Probe, Probed
 from dfslib.wire.pushes import Node, Nodes, Waiting
 from dfslib.wire.quotas import ClaimQuota, QuotasChanged
 from dfslib.wire.versions import Version
+from dfslib.wire.volumes import JoinedVolume, JoinVolume, KeepAlive, VolumeWanted
 from dfslib.wire.webdav import DavCall
 
 __all__ = [
@@ -151,6 +154,7 @@ class Hello(Greeting, frozen=True):
     version: Version = ""
     time_ms: int = 0
     """The mount's wall clock, to detect skew."""
+    volume: JoinVolume | None = None
 
 
 class Welcome(msgspec.Struct, frozen=True, array_like=True, tag=0):
@@ -169,6 +173,7 @@ class Welcome(msgspec.Struct, frozen=True, array_like=True, tag=0):
     rights: Rights = Rights.WRITE
     lease_s: float = 0.0
     reserve: int | None = None
+    volume: JoinedVolume | None = None
 
 
 # ---------------------------------------------------------------------------------------------- operations
@@ -659,7 +664,7 @@ Operation = (
     | Allocate | Commit | Write | Abandon | Sync | GetXattr | SetXattr | ListXattrs | RemoveXattr | Punch
     | CopyRange | GetLock | SetLock | CancelLock | GetSpace | Goodbye | NoteAccess
     | ReadDeferred | GetExport | Release | Acquire | Reserve | Follow | Probed | Transferred | CreateUnnamed | Resolve
-    | ClaimQuota | ForClient
+    | ClaimQuota | ForClient | KeepAlive
 )  # fmt: skip
 
 
@@ -705,7 +710,7 @@ class Failure(msgspec.Struct, frozen=True, array_like=True, tag=2):
     message: str = ""
 
 
-FromNamenode = Welcome | Answer | Failure | Nodes | Recall | Waiting | Probe | QuotasChanged
+FromNamenode = Welcome | Answer | Failure | Nodes | Recall | Waiting | Probe | QuotasChanged | VolumeWanted
 
 encode: Final = msgspec.msgpack.Encoder().encode
 decode_greeting: Final = msgspec.msgpack.Decoder(Greeting).decode
