@@ -41,6 +41,7 @@ from dfslib.peer.enrolment.namenode_client import NamenodeClient
 from dfslib.peer.enrolment.trust import Trust
 from dfslib.peer.enrolment.volume import Volume
 from dfslib.runtime.hangup import Rereads
+from dfslib.runtime.jobs import Jobs
 from dfslib.runtime.local_sockets import folder_of_datanode
 from dfslib.runtime.logs import event
 from dfslib.runtime.own_address import Addresses
@@ -49,7 +50,7 @@ from dfslib.runtime.pinned_folders import real_names_in_errors
 from dfslib.runtime.ports import Ports
 from dfslib.runtime.secret_file import read_secrets
 from dfslib.runtime.system import SYSTEM
-from dfslib.runtime.tasks import Tasks, run_forever
+from dfslib.runtime.tasks import Tasks
 from dfslib.runtime.tls import NO_FILES, ClientTls, TlsFiles
 from dfslib.runtime.worker_thread import WorkerThread
 from dfslib.security.keys import root_of
@@ -232,7 +233,8 @@ class DataNode:
             tasks = Tasks()
             stack.push_async_callback(tasks.close)
             note_synced = partial(asyncio.get_running_loop().run_in_executor, pool, sync.note_synced)
-            tasks.spawn(run_forever(note_synced, NOTE_EVERY_S, "record sync progress"), "record sync progress")
+            jobs = Jobs()
+            jobs.add("record sync progress", note_synced, NOTE_EVERY_S)
             usage = store.usage()
             log.info(event("volume open", root=volume.root, node=volume.node_id, blocks=usage.blocks, used=usage.used))
             metrics.watch(store)
@@ -289,7 +291,8 @@ class DataNode:
             )
             stack.callback(self._forget_registration)
             recheck = QuarantineRecheck(store, pool, clock.monotonic_s, self._registration.report_soon)
-            tasks.spawn(run_forever(recheck.run_once, RECHECK_EVERY_S, "recheck quarantine"), "recheck quarantine")
+            jobs.add("recheck quarantine", recheck.run_once, RECHECK_EVERY_S)
+            jobs.start(tasks)
             scrubber = Scrubber(
                 ScrubTarget(store, metadata, volume.pinned / CURSOR_FILE),
                 settings.scrub_every_s,

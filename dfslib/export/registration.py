@@ -26,6 +26,7 @@ from dfslib.export.services import Export
 from dfslib.model import InodeId
 from dfslib.peer.enrolment.namenode_client import NamenodeClient
 from dfslib.peer.enrolment.volume import Volume
+from dfslib.runtime.backoff import Backoff
 from dfslib.runtime.logs import event
 from dfslib.runtime.own_address import Addresses
 from dfslib.runtime.tasks import HeldRequest
@@ -37,8 +38,6 @@ log = logging.getLogger("dfs.export")
 
 _FATAL_AT_START: Final = (Exists, InvalidArgument, NameTooLong, NotADirectory, NotEmpty)
 """Errors that mean a folder cannot be exported at its path. Fatal at startup; later the conflict may go away."""
-_PAUSE_FIRST_S: Final = 0.1
-_PAUSE_MAX_S: Final = 2.0
 _BEAT_MIN_S: Final = 0.1
 """Minimum heartbeat interval, in case the namenode does not hold heartbeats."""
 
@@ -67,7 +66,6 @@ class Registration:
         self._identity = identity
         self._exports = exports
         self._addresses = addresses
-        self._chance = chance
         self._monotonic = monotonic
         self._folder_changed = folder_changed
         self._relay: Final = relay
@@ -75,7 +73,7 @@ class Registration:
         self._is_relayed = relay == "always"
         self._reason = ""
         """The last reason for waiting for the namenode, so that it is logged only once."""
-        self._pause_s = 0.0
+        self._backoff = Backoff(0.1, 2.0, chance.random)
         self._held = HeldRequest()
         self.offered: Final = asyncio.Event()
         """Set after the first successful registration."""
@@ -96,7 +94,8 @@ class Registration:
                     raise
                 await self._wait(str(error))
                 continue
-            self._pause_s, self._reason = 0.0, ""
+            self._backoff.reset()
+            self._reason = ""
             if not is_wanted:  # a pause would delay the next tunnel request
                 await asyncio.sleep(max(0.0, _BEAT_MIN_S - (self._monotonic() - began_s)))
 
@@ -163,5 +162,4 @@ class Registration:
         if reason != self._reason:
             self._reason = reason
             log.warning(event("waiting for the namenode", namenode=self._namenode.url, reason=reason))
-        self._pause_s = min(_PAUSE_MAX_S, self._pause_s * 2 or _PAUSE_FIRST_S)
-        await asyncio.sleep(self._pause_s * self._chance.uniform(0.5, 1))
+        await asyncio.sleep(self._backoff.next_s())

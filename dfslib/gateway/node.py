@@ -28,6 +28,7 @@ from dfslib.peer.enrolment.trust import Trust
 from dfslib.peer.enrolment.volume import Volume
 from dfslib.peer.shortcircuit.reads import LocalBlocks
 from dfslib.runtime.hangup import Rereads
+from dfslib.runtime.jobs import Jobs
 from dfslib.runtime.local_sockets import folders_of_mount
 from dfslib.runtime.ports import Ports
 from dfslib.runtime.secret_file import read_secrets
@@ -133,13 +134,13 @@ class GatewayNode:
             stack.push_async_callback(tasks.close)
             uploads = Uploads(namenode, datanodes, tasks, ports.chance)
             stack.push_async_callback(uploads.close)
-            tasks.spawn(_tick(local), "local datanodes")
+            jobs = Jobs()
+            jobs.add("local datanodes", partial(_tick, local), every_s=1)
+            jobs.start(tasks)
             downloads = Downloads(namenode, local, datanodes)
             self._handle = self.handler(Cluster(namenode, Lookups(namenode, tasks), uploads, downloads))
             yield
 
 
 async def _tick(local: LocalBlocks) -> None:
-    while True:
-        await asyncio.sleep(1)
-        local.tick()
+    local.tick()

@@ -18,6 +18,7 @@ from dfslib.gateway.namenode import Namenode
 from dfslib.model import BlockRef
 from dfslib.peer.blocks.datanodes import Datanodes
 from dfslib.peer.blocks.grants import BlockGrants
+from dfslib.runtime.backoff import Backoff
 from dfslib.runtime.tasks import Tasks
 from dfslib.wire import objects as wire
 from dfslib.wire.objects import Caller, Written
@@ -30,8 +31,7 @@ _STORING_MAX: Final = 2
 """Blocks of one body that are being stored, while the next one is received."""
 _BLOCKS_AT_ONCE: Final = 32
 _ATTEMPTS: Final = 6
-_RETRY_S: Final = 0.1
-"""The first delay before a block is sent again. It doubles, so that all attempts span a failover."""
+"""With the backoff between them, the attempts to store a block span a failover."""
 
 Commit = Callable[[wire.Source], wire.Put | wire.PutPart | wire.Stage | Store]
 Target = wire.Prepare | PrepareStore
@@ -108,6 +108,7 @@ class _Blocks:
             request = Allocate(NOTHING, replication=replication)
             grants = BlockGrants(request, self.namenode.session.ask, self._datanodes, _BLOCKS_AT_ONCE)
             self._grants[replication] = grants
+        backoff = Backoff(0.1, 2.0)
         for attempt in range(_ATTEMPTS):
             ref: BlockRef | None = None
             try:
@@ -119,7 +120,7 @@ class _Blocks:
                 may_repeat = BlockGone | NotEnoughDatanodes | Unavailable if ref is None else BlockGone
                 if not isinstance(error, may_repeat) or attempt == _ATTEMPTS - 1 or not self.namenode.session.connected:
                     raise
-            await asyncio.sleep(_RETRY_S * 2**attempt)
+            await asyncio.sleep(backoff.next_s())
         raise AssertionError
 
     async def close(self) -> None:

@@ -34,9 +34,10 @@ from dfslib.peer.blocks.parts import Parts
 from dfslib.peer.session.client import Call, SessionClient
 from dfslib.peer.session.dead_sessions import DeadSessions
 from dfslib.peer.shortcircuit.reads import LocalBlocks
+from dfslib.runtime.jobs import Jobs
 from dfslib.runtime.logs import event
 from dfslib.runtime.ports import Ports
-from dfslib.runtime.tasks import Tasks, run_forever
+from dfslib.runtime.tasks import Tasks
 from dfslib.runtime.tls import ClientTls
 from dfslib.transfer.block_client import BlockClient
 from dfslib.vfs.cache.file import File, open_mode
@@ -222,9 +223,11 @@ class VFS:
     async def start(self) -> None:
         """Connect to the namenode and start the periodic tasks. Raises the errors of `SessionClient.start`."""
         await self._session.start()
-        self._tasks.spawn(run_forever(self._tick, _TICK_S, "mount"), "mount tick")
-        self._tasks.spawn(run_forever(self._write_back, _WRITE_BACK_S, "write-back"), "write-back")
-        self._tasks.spawn(run_forever(self._quotas.return_unused, RETURN_EVERY_S, "quotas"), "quotas")
+        jobs = Jobs()
+        jobs.add("mount", self._tick, _TICK_S)
+        jobs.add("write-back", self._write_back, _WRITE_BACK_S)
+        jobs.add("quotas", self._quotas.return_unused, RETURN_EVERY_S)
+        jobs.start(self._tasks)
 
     async def close(self) -> int:
         """Flush everything and end the session. Return how many files and operations could not be flushed in time."""

@@ -28,7 +28,7 @@ from dfslib.namenode.access.credentials import Credentials
 from dfslib.namenode.access.limits import Limits
 from dfslib.namenode.access.policy import Policy
 from dfslib.namenode.api.http.app import make_app
-from dfslib.namenode.cluster.identity import Cluster, State
+from dfslib.namenode.cluster.identity import State
 from dfslib.namenode.cluster.membership.trust import Trust
 from dfslib.namenode.operations.once import KEEP_S
 from dfslib.namenode.recovery.startup.lifecycle import Recovery
@@ -42,18 +42,19 @@ from dfslib.namenode.replication.group.leading import Leadership, forget_other_l
 from dfslib.namenode.replication.group.leaving import leave_group, require_no_database
 from dfslib.namenode.replication.group.member import GroupMember
 from dfslib.namenode.wiring.blocks import Blocks
-from dfslib.namenode.wiring.context import NodeContext, PeriodicTask
+from dfslib.namenode.wiring.context import NodeContext
 from dfslib.namenode.wiring.control_plane import ControlPlane
 from dfslib.namenode.wiring.durability import Durability
 from dfslib.namenode.wiring.files import Files
 from dfslib.namenode.wiring.peers import Peers
 from dfslib.namenode.wiring.store import Store
 from dfslib.runtime.hangup import Rereads
+from dfslib.runtime.jobs import Jobs
 from dfslib.runtime.ports import Ports
 from dfslib.runtime.serving import RestartProcess
 from dfslib.runtime.stamps import Stamps
 from dfslib.runtime.system import SYSTEM
-from dfslib.runtime.tasks import Tasks, run_forever
+from dfslib.runtime.tasks import Tasks
 from dfslib.transfer.browsers import HostNames
 from dfslib.transfer.cors import Origins
 from dfslib.transfer.refusals import audit_refusals
@@ -111,7 +112,7 @@ class NameNode:
         settings, ports, leadership = self._settings, self._ports, self._leadership
         shared = None if leadership is None else leadership.shared
         stamps = Stamps(ports.clock.wall_ns, ports.clock.monotonic_s, KEEP_S, ports.executor)
-        context = NodeContext(settings, ports, stamps, Tasks(), shared)
+        context = NodeContext(settings, ports, stamps, Tasks(), Jobs(), shared)
         if leadership is not None:
             followers = FollowerDisks(leadership.members, self._credentials.tls, ports.clock.monotonic_s)
             context = context._replace(follower_space=followers.steps_left)
@@ -165,13 +166,8 @@ class NameNode:
         async def lifespan(_: web.Application) -> AsyncIterator[None]:
             nonlocal is_serving
             async with _open(context, store, peers, durability, blocks):
-                for task in (
-                    *files.periodic_tasks,
-                    *blocks.periodic_tasks,
-                    *control.periodic_tasks,
-                    *durability.periodic_tasks,
-                ):
-                    _spawn(context, durability.recovery.cluster, task)
+                cluster = durability.recovery.cluster
+                context.jobs.start(context.tasks, lambda: cluster.state is State.OPEN and context.may_answer())
                 context.tasks.spawn(control.setup.announce(self._listens), "setup code")
                 is_serving = True
                 yield
@@ -258,11 +254,3 @@ async def _open(
         tasks.spawn(store.verifier.watch(), "verification")
         tasks.spawn(durability.standby.run(), "second log")
         yield
-
-
-def _spawn(context: NodeContext, cluster: Cluster, task: PeriodicTask) -> None:
-    async def when_open() -> None:
-        if cluster.state is State.OPEN and context.may_answer():
-            await task.run_once()
-
-    context.tasks.spawn(run_forever(when_open, task.every_s, task.name), task.name)

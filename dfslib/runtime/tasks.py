@@ -8,7 +8,6 @@ import logging
 from collections.abc import Awaitable, Callable, Coroutine, Generator, Iterator
 from typing import Any, TypeVar
 
-from dfslib.errors import Unavailable
 from dfslib.runtime.logs import event, traceback_of
 
 log = logging.getLogger("dfs.tasks")
@@ -120,23 +119,3 @@ async def for_each(items: Generator[T, None, None], take: Callable[[T], Awaitabl
             else:
                 making.add_done_callback(close)
             raise
-
-
-async def run_forever(run_once: Callable[[], Awaitable[object]], interval_s: float, what: str) -> None:
-    """Call `run_once` every `interval_s` seconds. Log a failure and continue; log a repeated error only once."""
-    last_error = ""
-    while True:
-        await asyncio.sleep(interval_s)
-        try:
-            with staying_cancelled():
-                await run_once()
-        except Exception as error:
-            if last_error != repr(error):
-                reason = event("background round failed", what=what, reason=repr(error), again_in_s=interval_s)
-                is_transient = isinstance(
-                    error, Unavailable
-                )  # another namenode may be the leader, or datanodes are down
-                log.log(logging.WARNING if is_transient else logging.ERROR, reason, exc_info=traceback_of(error))
-            last_error = repr(error)
-        else:
-            last_error = ""

@@ -30,7 +30,7 @@ from dfslib.namenode.cluster.membership.deaths import Deaths
 from dfslib.namenode.cluster.membership.orders import Orders
 from dfslib.namenode.history.snapshots.measuring import Meter
 from dfslib.namenode.history.space import snapshot_space
-from dfslib.namenode.wiring.context import NodeContext, PeriodicTask
+from dfslib.namenode.wiring.context import NodeContext
 from dfslib.namenode.wiring.durability import Durability
 from dfslib.namenode.wiring.peers import Peers
 from dfslib.namenode.wiring.store import Store
@@ -45,12 +45,6 @@ _TAILS_EVERY_S: Final = 60
 """How often the fragmented ends of files are merged. Append-only files that share blocks are all moved out of them in
 the same round.
 """
-_REPAIR_EVERY_S: Final = 0.5
-_SURPLUS_EVERY_S: Final = 0.5
-_SURVEY_EVERY_S: Final = 1
-_BALANCE_EVERY_S: Final = 1
-_ERASURE_EVERY_S: Final = 1
-_DEATHS_EVERY_S: Final = 1
 _DEFER_S: Final = 1
 """How often the deferred small writes of mounts are moved to datanodes, as one batch."""
 _SYNC_EVERY_S: Final = 0.5
@@ -199,19 +193,17 @@ class Blocks:
             return len({member.domain for member in self.repair.members().values() if member.counts})
 
         self.erasure: Final = ErasureState(stripe_survey, encoder, count_domains, default, rate)
-        self.periodic_tasks: Final = (
-            PeriodicTask(stripe_survey.run_once, _ERASURE_EVERY_S, "erasure survey"),
-            PeriodicTask(encoder.run_once, _ERASURE_EVERY_S, "encoding"),
-            PeriodicTask(decoder.run_once, _ERASURE_EVERY_S, "decoding"),
-            PeriodicTask(space.run_once, snapshot_space.EVERY_S, "snapshot space"),
-            PeriodicTask(self.repair.run_once, _REPAIR_EVERY_S, "repair"),
-            PeriodicTask(surplus.run_once, _SURPLUS_EVERY_S, "surplus"),
-            PeriodicTask(self.survey.run_once, _SURVEY_EVERY_S, "survey"),
-            PeriodicTask(self.balancer.run_once, _BALANCE_EVERY_S, "balance"),
-            PeriodicTask(compaction.run_once, _COMPACT_EVERY_S, "compaction"),
-            PeriodicTask(compaction.defragment, _COMPACT_EVERY_S, "defragmentation"),
-            PeriodicTask(compaction.merge_tails, _TAILS_EVERY_S, "tails"),
-            PeriodicTask(self.deferral.run_once, _DEFER_S, "deferral"),
-            PeriodicTask(self.unsynced.run_once, _SYNC_EVERY_S, "sync"),
-            PeriodicTask(Deaths(engine, registry, monotonic_s).run_once, _DEATHS_EVERY_S, "deaths"),
-        )
+        context.jobs.add("erasure survey", stripe_survey.run_once, every_s=1)
+        context.jobs.add("encoding", encoder.run_once, every_s=1)
+        context.jobs.add("decoding", decoder.run_once, every_s=1)
+        context.jobs.add("snapshot space", space.run_once, every_s=snapshot_space.EVERY_S)
+        context.jobs.add("repair", self.repair.run_once, every_s=0.5)
+        context.jobs.add("surplus", surplus.run_once, every_s=0.5)
+        context.jobs.add("survey", self.survey.run_once, every_s=1)
+        context.jobs.add("balance", self.balancer.run_once, every_s=1)
+        context.jobs.add("compaction", compaction.run_once, every_s=_COMPACT_EVERY_S)
+        context.jobs.add("defragmentation", compaction.defragment, every_s=_COMPACT_EVERY_S)
+        context.jobs.add("tails", compaction.merge_tails, every_s=_TAILS_EVERY_S)
+        context.jobs.add("deferral", self.deferral.run_once, every_s=_DEFER_S)
+        context.jobs.add("sync", self.unsynced.run_once, every_s=_SYNC_EVERY_S)
+        context.jobs.add("deaths", Deaths(engine, registry, monotonic_s).run_once, every_s=1)

@@ -7,6 +7,7 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from dfslib.namenode.replication.log.shared import SharedLog
+from dfslib.runtime.jobs import Jobs
 from dfslib.runtime.ports import Ports
 from dfslib.runtime.stamps import Stamps
 from dfslib.runtime.tasks import Tasks
@@ -15,14 +16,15 @@ from dfslib.runtime.tasks import Tasks
 class NodeContext(NamedTuple):
     """The settings and runtime services that every subsystem is built with.
 
-    `settings` holds the DFS_* variables. `shared` is the log of the group that this namenode leads, or None for a
-    single namenode.
+    `settings` holds the DFS_* variables. `jobs` run while the metadata is served. `shared` is the log of the group that
+    this namenode leads, or None for a single namenode.
     """
 
     settings: Mapping[str, Any]
     ports: Ports
     stamps: Stamps
     tasks: Tasks
+    jobs: Jobs
     shared: SharedLog | None
     follower_space: Callable[[], Awaitable[Mapping[str, int]]] | None = None
     """In a group: `FollowerDisks.steps_left`."""
@@ -58,11 +60,3 @@ class NodeContext(NamedTuple):
     def may_answer(self) -> bool:
         """Return whether this namenode is alone or holds the leader lease, so that no other can be serving."""
         return self.shared is None or self.shared.may_answer
-
-
-class PeriodicTask(NamedTuple):
-    """Background work that runs every `every_s` seconds while the metadata is served."""
-
-    run_once: Callable[[], Awaitable[object]]
-    every_s: float
-    name: str

@@ -29,14 +29,13 @@ from dfslib.namenode.recovery.app import BackupRoutes
 from dfslib.namenode.recovery.restore.lost_blocks import Finder
 from dfslib.namenode.replication.group.app import NamenodeRoutes
 from dfslib.namenode.wiring.blocks import Blocks
-from dfslib.namenode.wiring.context import NodeContext, PeriodicTask
+from dfslib.namenode.wiring.context import NodeContext
 from dfslib.namenode.wiring.durability import Durability
 from dfslib.namenode.wiring.files import Files
 from dfslib.namenode.wiring.monitor import Monitor
 from dfslib.namenode.wiring.peers import Peers
 from dfslib.namenode.wiring.store import Store
 
-_FIND_EVERY_S: Final = 1
 _LINES_EVERY_S: Final = 1
 """The longest delay between declaring an exporter unreachable and failing the reads that wait for it."""
 
@@ -145,9 +144,6 @@ class ControlPlane:
             *EventRoutes(durability.feed, engine, recovery.cluster, clients).routes(),
             *TokenRoutes(engine, clients, recovery.cluster, self.setup, wall_ns, context.ports.chance).routes(),
         ]
-        self.periodic_tasks: Final = (
-            PeriodicTask(finder.run_once, _FIND_EVERY_S, "finding"),
-            PeriodicTask(activity.run_once, ACTIVITY_EVERY_S, "activity"),
-            PeriodicTask(peers.tunnels.run_once, _LINES_EVERY_S, "lines"),
-            *monitor.periodic_tasks,
-        )
+        context.jobs.add("finding", finder.run_once, every_s=1)
+        context.jobs.add("activity", activity.run_once, every_s=ACTIVITY_EVERY_S)
+        context.jobs.add("lines", peers.tunnels.run_once, every_s=_LINES_EVERY_S)

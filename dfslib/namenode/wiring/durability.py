@@ -21,13 +21,11 @@ from dfslib.namenode.replication.log.local import FOLDER as LOG
 from dfslib.namenode.replication.standby.sender import Standby
 from dfslib.namenode.replication.standby.stream import StandbyStream
 from dfslib.namenode.store.format_7 import remove_old_log
-from dfslib.namenode.wiring.context import NodeContext, PeriodicTask
+from dfslib.namenode.wiring.context import NodeContext
 from dfslib.namenode.wiring.peers import Peers
 from dfslib.namenode.wiring.store import Store
 from dfslib.tree import records
 from dfslib.tree.approvals import get_generation
-
-_EVENTS_EVERY_S: Final = 60
 
 
 class Durability:
@@ -101,8 +99,6 @@ class Durability:
             context.ports.chance,
             copies=context.log_copies,
         )
-        self.periodic_tasks: Final = (
-            PeriodicTask(self.feed.run_once, _EVENTS_EVERY_S, "events"),
-            PeriodicTask(self.recovery.safe_mode.run_once, COUNT_EVERY_S, "safe mode"),
-            PeriodicTask(self.shipper.run_once, settings["DFS_CHECKPOINT_EVERY"], "checkpoint"),
-        )
+        context.jobs.add("events", self.feed.run_once, every_s=60)
+        context.jobs.add("safe mode", self.recovery.safe_mode.run_once, every_s=COUNT_EVERY_S)
+        context.jobs.add("checkpoint", self.shipper.run_once, every_s=settings["DFS_CHECKPOINT_EVERY"])

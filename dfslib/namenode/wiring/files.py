@@ -61,19 +61,13 @@ from dfslib.namenode.sessions.table import Sessions
 from dfslib.namenode.sessions.writeback import WritebackRequests
 from dfslib.namenode.sessions.writing import Writing
 from dfslib.namenode.wiring.blocks import Blocks
-from dfslib.namenode.wiring.context import NodeContext, PeriodicTask
+from dfslib.namenode.wiring.context import NodeContext
 from dfslib.namenode.wiring.durability import Durability
 from dfslib.namenode.wiring.peers import Peers
 from dfslib.namenode.wiring.store import Store
 from dfslib.runtime.clocks import Clocks
 
 _COLLECT_EVERY_S: Final = 2
-_FREE_HISTORY_EVERY_S: Final = 0.5
-_SNAPSHOTS_EVERY_S: Final = 2
-_SESSIONS_EVERY_S: Final = 0.5
-_UPLOADS_EVERY_S: Final = 60
-_LOCKS_EVERY_S: Final = 1
-_MARK_EVERY_S: Final = 0.5
 
 
 class Files:
@@ -211,15 +205,13 @@ class Files:
             *self.traffic.routes(),
             *RelayRoutes(exported, trust).routes(),
         ]
-        self.periodic_tasks: Final = (
-            PeriodicTask(collector.run_once, _COLLECT_EVERY_S, "garbage"),
-            PeriodicTask(partial(free_all, store.engine), _FREE_HISTORY_EVERY_S, "history"),
-            PeriodicTask(own_disk.run_once, _FREE_HISTORY_EVERY_S, "metadata space"),
-            PeriodicTask(undo.take_periodic, _SNAPSHOTS_EVERY_S, "automatic snapshots"),
-            PeriodicTask(undo.expire, _SNAPSHOTS_EVERY_S, "snapshot expiry"),
-            PeriodicTask(self.scheduler.run_once, _SNAPSHOTS_EVERY_S, "schedules"),
-            PeriodicTask(self.sessions.tick, _SESSIONS_EVERY_S, "sessions"),
-            PeriodicTask(locker.run_once, _LOCKS_EVERY_S, "WebDAV locks"),
-            PeriodicTask(uploads.expire, _UPLOADS_EVERY_S, "uploads"),
-            PeriodicTask(marker.run_once, _MARK_EVERY_S, "projects"),
-        )
+        context.jobs.add("garbage", collector.run_once, every_s=_COLLECT_EVERY_S)
+        context.jobs.add("history", partial(free_all, store.engine), every_s=0.5)
+        context.jobs.add("metadata space", own_disk.run_once, every_s=0.5)
+        context.jobs.add("automatic snapshots", undo.take_periodic, every_s=2)
+        context.jobs.add("snapshot expiry", undo.expire, every_s=2)
+        context.jobs.add("schedules", self.scheduler.run_once, every_s=2)
+        context.jobs.add("sessions", self.sessions.tick, every_s=0.5)
+        context.jobs.add("WebDAV locks", locker.run_once, every_s=1)
+        context.jobs.add("uploads", uploads.expire, every_s=60)
+        context.jobs.add("projects", marker.run_once, every_s=0.5)

@@ -18,7 +18,7 @@ from dfslib.namenode.quotas.listing import RecentProjects
 from dfslib.namenode.sessions.mounts import mounts_of
 from dfslib.namenode.store.failures import FULL_BYTES
 from dfslib.namenode.wiring.blocks import Blocks
-from dfslib.namenode.wiring.context import NodeContext, PeriodicTask
+from dfslib.namenode.wiring.context import NodeContext
 from dfslib.namenode.wiring.durability import Durability
 from dfslib.namenode.wiring.files import Files
 from dfslib.namenode.wiring.peers import Peers
@@ -27,9 +27,6 @@ from dfslib.tree.transactions.engine import ReadTxn
 from dfslib.wire.group import GroupBody
 from dfslib.wire.messages import ClusterBody, MetadataBody
 
-_EVERY_S: Final = 0.5
-_CLOCKS_EVERY_S: Final = 10
-_PROJECTS_EVERY_S: Final = 5
 _SPEED_SAMPLES: Final = 60
 """The repair rate is averaged over about half a minute."""
 _COMMIT_BYTES: Final = 64 << 20
@@ -69,12 +66,10 @@ class Monitor:
         """Samples of (time, total replicas made), taken while repair is busy."""
         self._archived: tuple[int | None, float] | None = None
         """The last archived commit, and when the archive was last seen to advance or to be complete."""
-        self.periodic_tasks: Final = (
-            PeriodicTask(self._census.run_once, _EVERY_S, "census"),
-            PeriodicTask(self._sample, _EVERY_S, "health"),
-            PeriodicTask(self._followers.run_once, _CLOCKS_EVERY_S, "clocks"),
-            PeriodicTask(self._projects.run_once, _PROJECTS_EVERY_S, "project usage"),
-        )
+        context.jobs.add("census", self._census.run_once, every_s=0.5)
+        context.jobs.add("health", self._sample, every_s=0.5)
+        context.jobs.add("clocks", self._followers.run_once, every_s=10)
+        context.jobs.add("project usage", self._projects.run_once, every_s=5)
 
     async def _sample(self) -> None:
         """Record the progress of repair and of the metadata archive."""

@@ -10,12 +10,12 @@ from dfslib.runtime.tasks import Tasks
 from tests.deadline import DEADLINE_S
 
 
-def run_until(jobs, done):
+def run_until(jobs, done, **options):
     """Run the jobs until the event `done` is set, and check that closing their owner ends them."""
 
     async def run():
         tasks = Tasks()
-        jobs.start(tasks)
+        jobs.start(tasks, **options)
         async with asyncio.timeout(DEADLINE_S):
             await done.wait()
             await tasks.close()
@@ -58,7 +58,7 @@ def test_round_that_fails_while_it_is_cancelled_is_the_last():
 
 def test_rounds_are_skipped_while_they_may_not_run_and_a_stuck_job_delays_no_other():
     checks, seen, done = [], [], asyncio.Event()
-    jobs = Jobs(may_run=lambda: checks.append(None) or len(checks) > 6)
+    jobs = Jobs()
 
     async def work():
         seen.append(len(checks))
@@ -67,7 +67,7 @@ def test_rounds_are_skipped_while_they_may_not_run_and_a_stuck_job_delays_no_oth
 
     jobs.add("stuck", asyncio.Event().wait, 0)
     jobs.add("work", work, 0)
-    run_until(jobs, done)
+    run_until(jobs, done, may_run=lambda: checks.append(None) or len(checks) > 6)
     assert seen[0] > 6
 
 

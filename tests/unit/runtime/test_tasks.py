@@ -11,7 +11,7 @@ from collections.abc import Generator
 import pytest
 
 from dfslib.errors import NoSpace, Unavailable
-from dfslib.runtime.tasks import HeldRequest, Tasks, for_each, run_forever
+from dfslib.runtime.tasks import HeldRequest, Tasks, for_each
 from tests.deadline import DEADLINE_S
 
 
@@ -48,45 +48,6 @@ def test_what_ending_tasks_begin_has_ended_too() -> None:
         await tasks.close()
         assert ended[0] == "1 left"
         assert asyncio.all_tasks() == {asyncio.current_task()}
-
-    asyncio.run(run())
-
-
-def test_what_goes_on_failing_is_told_once(caplog: pytest.LogCaptureFixture) -> None:
-    outcomes = [NoSpace("full"), NoSpace("full"), None, NoSpace("full"), KeyError("unforeseen"), KeyError("unforeseen")]
-
-    async def run_once() -> None:
-        if not outcomes:
-            raise asyncio.CancelledError
-        if (error := outcomes.pop(0)) is not None:
-            raise error
-
-    with pytest.raises(asyncio.CancelledError):
-        asyncio.run(run_forever(run_once, 0, "work"))
-    assert [record.exc_info is None for record in caplog.records] == [True, True, False]
-
-
-def test_a_round_that_fails_as_it_is_cancelled_is_the_last_one() -> None:
-    """As where a disk has failed, and a file is to be removed in the end."""
-
-    async def run() -> None:
-        rounds = asyncio.Queue[None]()
-        failures = [OSError("cannot be removed")]
-
-        async def run_once() -> None:
-            try:
-                rounds.put_nowait(None)
-                await asyncio.sleep(3600)
-            finally:
-                if failures:
-                    raise failures.pop()
-
-        task = asyncio.create_task(run_forever(run_once, 0, "work"))
-        await rounds.get()
-        task.cancel()
-        again = asyncio.create_task(rounds.get())
-        await asyncio.wait([task, again], return_when=asyncio.FIRST_COMPLETED)
-        assert task.cancelled()
 
     asyncio.run(run())
 

@@ -20,10 +20,11 @@ from dfslib.namenode.replication.group.handover import Handover
 from dfslib.namenode.replication.group.members import Members
 from dfslib.namenode.replication.log.shared import SharedLog
 from dfslib.namenode.store.failures import free_bytes
+from dfslib.runtime.jobs import Jobs
 from dfslib.runtime.logs import event
 from dfslib.runtime.ports import Ports
 from dfslib.runtime.serving import RestartProcess
-from dfslib.runtime.tasks import Tasks, run_forever
+from dfslib.runtime.tasks import Tasks
 from dfslib.runtime.tls import ClientTls
 from dfslib.wire import routes
 from dfslib.wire.group import NamenodeBody
@@ -81,11 +82,12 @@ class DiskWatch:
         Raises RestartProcess instead if the disk hangs, so that waiting clients move to the next leader, or if the
         process stays out of file descriptors.
         """
-        tasks = Tasks()
+        tasks, jobs = Tasks(), Jobs()
+        jobs.add("probe of the disk", self._check_probe, _POLL_S)
         try:
             await shared.until_leading()
             await self._check_probe()
-            tasks.spawn(run_forever(self._check_probe, _POLL_S, "probe of the disk"), "probes of the disk")
+            jobs.start(tasks)
             while not await self._gives_way(members):
                 if self._probe.lacks_descriptors:
                     await self._restart(shared)
