@@ -62,12 +62,12 @@ test-mount: ## mounts, POSIX behaviour and programs on a mount: needs /dev/fuse 
 test-unit test-simulation test-seeds test-plants test-cluster test-upgrade test-faults test-database test-mount: $(DEV)
 	$(PYTEST) $(PARALLEL) $(SUITE)
 
-test-python: TESTS = $(addprefix tests/unit/,runtime transfer vfs mount namenode/group datanode/test_damage.py) tests/cluster/test_group.py
+test-python: TESTS = $(addprefix tests/unit/,runtime transfer vfs mount namenode/group datanode/test_damage.py) tests/cluster/metadata/test_group.py
 test-python: ## run the tests of tasks and connections with the image's Python, or PYTHON_VERSION=3.14: needs micromamba
 	test -x "$(OTHER_PYTHON)/bin/python" || micromamba create -q -y -p "$(OTHER_PYTHON)" --override-channels -c conda-forge python=$(PYTHON_VERSION)
 	$(MAKE) test PYTHON="$(OTHER_PYTHON)/bin/python" VENV=build/venv-$(PYTHON_VERSION) TESTS="$(TESTS)"
 
-test-lowest: TESTS = $(addprefix tests/unit/,runtime transfer client cli gateway namenode/group) tests/contract/test_database_log.py $(addprefix tests/cluster/,test_group.py test_tls.py test_filesystem_spec.py test_relayed_exports.py) tests/mount/test_command.py
+test-lowest: TESTS = $(addprefix tests/unit/,runtime transfer client cli gateway namenode/group) tests/contract/test_database_log.py $(addprefix tests/cluster/,metadata/test_group.py access/test_tls.py clients/test_filesystem_spec.py exports/test_relayed_exports.py) tests/mount/test_command.py
 test-lowest: $(LOWEST)/.installed ## test the code that uses libraries with the lowest version of each that pyproject.toml allows
 	@# The warning is about the test classes of an old fsspec.
 	$(LOWEST)/bin/python -m pytest -W 'ignore:Class-scoped fixture' $(PARALLEL) $(TESTS)

@@ -21,7 +21,7 @@ from bench import start, waiting
 from bench.load import Address, cpu_s, get_large, put_large, request, run, timed
 from bench.machine import file_server, lmdb_commits, lmdb_gets, write_files
 from http_client import HttpNameNode
-from tests.cluster.real_cluster import Cluster
+from tests.cluster.harness.real_cluster import Cluster
 
 MIB = 1 << 20
 ROOT = Path(__file__).resolve().parents[1]

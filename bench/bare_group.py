@@ -21,7 +21,7 @@ from aiohttp import web
 from bench.groups import VALUE
 from bench.load import Address, request
 from dfslib.runtime.checkout import command_of
-from tests.cluster.real_cluster import free_ports
+from tests.cluster.harness.real_cluster import free_ports
 
 _HOST: Final = "127.0.0.1"
 _RING_BYTES: Final = 1 << 20

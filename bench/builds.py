@@ -21,7 +21,7 @@ from typing import Final, NamedTuple
 from bench import fsbench
 from bench.groups import Etcd, Namenodes, Peers, commits
 from bench.load import Address, cpu_s, request, run
-from tests.cluster.real_cluster import ROOT, Cluster
+from tests.cluster.harness.real_cluster import ROOT, Cluster
 from tests.mount.real_mount import Mount
 
 _REQUESTS_PER_TURN: Final = 200

@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Final
 
 from bench.load import timed
-from tests.cluster.real_cluster import Cluster
+from tests.cluster.harness.real_cluster import Cluster
 from tests.contract.databases import AS_USER, BINARIES, Postgres, run_tool
 from tests.mount.real_mount import Mount
 

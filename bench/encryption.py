@@ -16,8 +16,8 @@ import requests
 from bench.load import timed
 from dfslib.runtime.tls import ClientTls
 from http_client import HttpNameNode
-from tests.cluster.real_cluster import Cluster
-from tests.cluster.tls_cluster import TlsCluster, running
+from tests.cluster.harness.real_cluster import Cluster
+from tests.cluster.harness.tls_cluster import TlsCluster, running
 
 _LARGE: Final = 256 << 20
 _SMALL: Final = 4096

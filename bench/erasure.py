@@ -22,8 +22,8 @@ import requests
 from bench.load import cpu_s, timed
 from bench.local import in_order
 from http_client import HttpNameNode
-from tests.cluster.real_cluster import Cluster, wait_until
-from tests.cluster.s3_gateway import running_gateway
+from tests.cluster.harness.real_cluster import Cluster, wait_until
+from tests.cluster.harness.s3_gateway import running_gateway
 from tests.mount.real_mount import Mount
 
 _PIECE: Final = 1 << 20

@@ -12,7 +12,7 @@ from typing import Final
 
 from bench.load import timed
 from tests.children import peak_rss
-from tests.cluster.real_cluster import Cluster
+from tests.cluster.harness.real_cluster import Cluster
 from tests.mount.real_mount import Mount
 
 _HERE: Final = Path(__file__).parents[1]

@@ -12,8 +12,8 @@ from pathlib import Path
 
 from bench.load import timed
 from bench.machine import file_server
-from tests.cluster.exporter import Exporter
-from tests.cluster.real_cluster import Cluster
+from tests.cluster.harness.exporter import Exporter
+from tests.cluster.harness.real_cluster import Cluster
 
 
 def read(url: str, readers: int) -> None:

@@ -13,8 +13,8 @@ from typing import Final, Protocol
 import requests
 
 from bench.load import Address, request, run
-from tests.cluster.group import Group
-from tests.cluster.real_cluster import ROOT, free_ports, wait_until
+from tests.cluster.harness.group import Group
+from tests.cluster.harness.real_cluster import ROOT, free_ports, wait_until
 
 VALUE: Final = b"x" * 100
 TRY_S: Final = 0.25

@@ -23,7 +23,7 @@ import fsspec
 from bench import slow_link
 from bench.fsbench import drop_caches, timed
 from http_client import AsyncNameNode, HttpNameNode
-from tests.cluster.real_cluster import ROOT, Cluster
+from tests.cluster.harness.real_cluster import ROOT, Cluster
 from tests.mount.real_mount import Mount
 
 _INPUTS: Final = {"1000 x 10 kB": (1000, 10_000), "200 x 300 kB": (200, 300_000), "1 x 200 MB": (1, 200_000_000)}

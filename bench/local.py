@@ -15,7 +15,7 @@ from typing import Final
 
 from bench.load import cpu_s, timed
 from bench.read_table import print_reads
-from tests.cluster.real_cluster import Cluster
+from tests.cluster.harness.real_cluster import Cluster
 from tests.mount.real_mount import Mount
 
 _SIZE: Final = 256 << 20

@@ -13,7 +13,7 @@ from pathlib import Path
 
 import lmdb
 
-from tests.cluster.real_cluster import wait_until
+from tests.cluster.harness.real_cluster import wait_until
 
 _SERVER = """
 import sys

@@ -18,7 +18,7 @@ from pathlib import Path
 from typing import Final
 
 from bench.load import FileSystem, cpu_s, timed
-from tests.cluster.real_cluster import Cluster
+from tests.cluster.harness.real_cluster import Cluster
 from tests.mount.real_mount import Mount
 
 _NAMES: Final = 1280

@@ -24,7 +24,7 @@ from rich.table import Table
 from bench.bare_group import BareGroup
 from bench.groups import TRY_S, Etcd, Member, Namenodes, Peers, commits, commits_at
 from bench.raft_log import LogMembers
-from tests.cluster.real_cluster import wait_until
+from tests.cluster.harness.real_cluster import wait_until
 
 
 class Writer:

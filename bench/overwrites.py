@@ -20,7 +20,7 @@ from typing import Final
 import requests
 
 from bench.load import cpu_s
-from tests.cluster.real_cluster import ROOT, Cluster
+from tests.cluster.harness.real_cluster import ROOT, Cluster
 from tests.mount.real_mount import Mount
 
 _PAGE: Final = 4096

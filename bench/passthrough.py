@@ -18,7 +18,7 @@ import requests
 
 from bench.load import cpu_s, timed
 from bench.read_table import print_reads
-from tests.cluster.real_cluster import Cluster, wait_until
+from tests.cluster.harness.real_cluster import Cluster, wait_until
 from tests.mount.real_mount import Mount
 
 _SIZE: Final = 64 << 20

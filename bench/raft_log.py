@@ -29,7 +29,7 @@ from dfslib.namenode.store.lmdb_engine import Leader, LmdbEngine
 from dfslib.runtime.checkout import command_of
 from dfslib.runtime.system import CLOCK, DISK, EXECUTOR, SYSTEM
 from dfslib.tree.transactions.engine import CHECKSUMS, Txn
-from tests.cluster.real_cluster import free_ports
+from tests.cluster.harness.real_cluster import free_ports
 from tests.deadline import DEADLINE_S
 
 _keys = count()

@@ -15,7 +15,7 @@ from pathlib import Path
 
 import requests
 
-from tests.cluster.real_cluster import Cluster, wait_until
+from tests.cluster.harness.real_cluster import Cluster, wait_until
 
 MIB = 1 << 20
 FILE_BYTES = 4 * MIB

@@ -17,8 +17,8 @@ import requests
 from bench.load import timed
 from bench.scale import CONTENT, IN_DIRECTORY, fill, path_of, running_cluster, seconds_to_serve
 from dfs import HttpNameNode
-from tests.cluster.real_cluster import AT_ONCE, Cluster
-from tests.cluster.s3_gateway import S3Gateway
+from tests.cluster.harness.real_cluster import AT_ONCE, Cluster
+from tests.cluster.harness.s3_gateway import S3Gateway
 
 _ROUNDS: Final = 15
 _TIMEOUT_S: Final = 600

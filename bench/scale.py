@@ -33,7 +33,7 @@ from dfslib.tree import keys, lookup, records
 from dfslib.tree.records import Dentry, Totals, encode
 from dfslib.tree.transactions.engine import ReadTxn
 from dfslib.tree.transactions.hash_chain import LINEAGE, Digest, decode_lineage
-from tests.cluster.real_cluster import AT_ONCE, Cluster, wait_until
+from tests.cluster.harness.real_cluster import AT_ONCE, Cluster, wait_until
 
 CONTENT: Final = b"x" * 1000
 IN_DIRECTORY: Final = 1000

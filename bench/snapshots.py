@@ -19,7 +19,7 @@ import requests
 
 from bench.load import timed
 from bench.scale import CONTENT, IN_DIRECTORY, fill, path_of, running_cluster, seconds_to_serve
-from tests.cluster.real_cluster import AT_ONCE, ROOT, Cluster, wait_until
+from tests.cluster.harness.real_cluster import AT_ONCE, ROOT, Cluster, wait_until
 
 _CHANGES: Final = 100
 _REPEATS: Final = 21

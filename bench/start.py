@@ -16,7 +16,7 @@ from rich.console import Console
 from rich.table import Table
 
 from http_client import HttpNameNode
-from tests.cluster.real_cluster import Cluster
+from tests.cluster.harness.real_cluster import Cluster
 
 _ROOT = Path(__file__).resolve().parents[1]
 _COMMANDS = {"./dfs.py": str(_ROOT / "dfs.py"), "dfs": str(Path(sys.executable).with_name("dfs"))}

@@ -10,7 +10,7 @@ from typing import Final, NamedTuple
 
 from bench.load import Address, cpu_s, request, run
 from http_client import HttpNameNode
-from tests.cluster.real_cluster import AT_ONCE, Cluster
+from tests.cluster.harness.real_cluster import AT_ONCE, Cluster
 
 _FILES: Final = 100
 _SMALL: Final = 4096

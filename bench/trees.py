@@ -19,7 +19,7 @@ from typing import Final
 from urllib.parse import urlsplit
 
 from bench.load import cpu_s
-from tests.cluster.real_cluster import ROOT, free_ports
+from tests.cluster.harness.real_cluster import ROOT, free_ports
 
 _IN_DIRECTORY: Final = 100
 _DATANODES: Final = 3

@@ -25,7 +25,7 @@ from bench.load import Address
 from dfslib.model import ROOT, FileType, InodeId
 from dfslib.version import PROTOCOL_VERSION
 from dfslib.wire import session as wire
-from tests.cluster.real_cluster import Cluster, wait_until
+from tests.cluster.harness.real_cluster import Cluster, wait_until
 
 ENTRIES = 40_000
 EXTENTS = 20_000

@@ -12,8 +12,8 @@ from hypothesis import HealthCheck, settings
 
 from tests import interleaving, suites
 from tests.children import hear_signals
-from tests.cluster.forked_server import Zygote
-from tests.cluster.real_cluster import Server
+from tests.cluster.harness.forked_server import Zygote
+from tests.cluster.harness.real_cluster import Server
 
 _LONGEST_FIRST: Final = ("model", "faults", "cluster", "contract", "arch", "unit")
 """The folders of tests, those with the longest tests first: whoever is done early finds something short to do."""

@@ -14,9 +14,7 @@ import pytest
 _TESTS = Path(__file__).parent
 _IN_PROCESS = {"arch": "unit", "contract": "unit", "model": "unit", "unit": "unit", "simulation": "simulation"}
 _WITH_SERVERS = {
-    "cluster/test_migration.py": "upgrade",
-    "cluster/test_stored_clusters.py": "upgrade",
-    "cluster/test_upgrade.py": "upgrade",
+    "cluster/upgrade": "upgrade",
     "cluster": "cluster",
     "faults": "faults",
     "mount": "mount",

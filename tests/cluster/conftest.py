@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from tests.cluster.real_cluster import Cluster, MakeCluster
+from tests.cluster.harness.real_cluster import Cluster, MakeCluster
 
 if TYPE_CHECKING:
     from selenium import webdriver
@@ -47,8 +47,8 @@ def make_cluster(tmp_path: Path) -> Iterator[MakeCluster]:
 
 @pytest.fixture(scope="module")
 def driver() -> Iterator[webdriver.Chrome]:
-    """A browser without cookies; see `tests.cluster.browser.Page`."""
-    from tests.cluster.browser import begin  # few tests need what it imports
+    """A browser without cookies; see `tests.cluster.harness.browser.Page`."""
+    from tests.cluster.harness.browser import begin  # few tests need what it imports
 
     made = begin()
     yield made

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.cluster.sick_disk import SickDisk
+from tests.cluster.harness.sick_disk import SickDisk
 
 
 @pytest.fixture(params=["no journal", "journal"])

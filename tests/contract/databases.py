@@ -20,7 +20,7 @@ import redis
 from dfslib.namenode.replication.database.backend import Database
 from dfslib.namenode.replication.database.postgres import PostgresDatabase
 from dfslib.namenode.replication.database.redis import RedisDatabase
-from tests.cluster.real_cluster import free_ports, wait_until
+from tests.cluster.harness.real_cluster import free_ports, wait_until
 from tests.suites import require
 
 BINARIES: Final = max(Path("/usr/lib/postgresql").glob("*/bin"), default=Path("/usr/lib/postgresql/bin"))

@@ -14,7 +14,7 @@ from dfslib.namenode.replication.log.shared import SharedCommitLog
 from dfslib.namenode.store.lmdb_engine import Leader, LmdbEngine
 from dfslib.runtime.system import CHANCE, CLOCK, DISK, EXECUTOR, SYSTEM
 from dfslib.tree.transactions.engine import KEY_MAX
-from tests.cluster.real_cluster import wait_until
+from tests.cluster.harness.real_cluster import wait_until
 
 
 class Member:

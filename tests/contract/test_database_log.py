@@ -19,7 +19,7 @@ from dfslib.namenode.replication.database import driver
 from dfslib.namenode.replication.database.backend import Checkpoint, DatabaseUnavailable, LogState
 from dfslib.namenode.replication.database.redis import RedisDatabase
 from dfslib.namenode.replication.log.port import Deposed
-from tests.cluster.real_cluster import free_ports
+from tests.cluster.harness.real_cluster import free_ports
 from tests.contract.databases import DatabaseServer, PostgresServer, RedisServer
 from tests.contract.members import Member, keys, keys_of, put, until
 from tests.deadline import DEADLINE_S

@@ -12,7 +12,7 @@ from dfslib.namenode.replication.raft.entries import Entry
 from dfslib.namenode.replication.raft.log import LogFiles, begin
 from dfslib.namenode.replication.raft.members import Peer
 from dfslib.runtime.system import DISK
-from tests.cluster.sick_disk import AVAILABLE, SickDisk
+from tests.cluster.harness.sick_disk import AVAILABLE, SickDisk
 
 pytestmark = [pytest.mark.slow, pytest.mark.skipif(not AVAILABLE, reason="only root can mount a disk that fails")]
 

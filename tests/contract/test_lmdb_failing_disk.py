@@ -14,7 +14,7 @@ from dfslib.errors import DfsError, InputOutput, NoSpace, Unavailable
 from dfslib.namenode.store.lmdb_engine import LmdbEngine
 from dfslib.runtime.system import DISK, SYSTEM
 from dfslib.tree.transactions.engine import Txn
-from tests.cluster.sick_disk import AVAILABLE, SickDisk
+from tests.cluster.harness.sick_disk import AVAILABLE, SickDisk
 
 pytestmark = [pytest.mark.slow, pytest.mark.skipif(not AVAILABLE, reason="only root can mount a disk that fails")]
 

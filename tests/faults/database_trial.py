@@ -18,8 +18,8 @@ from typing import Final, Protocol
 import psycopg
 import redis
 
-from tests.cluster.group import Group, is_leading, is_ready
-from tests.cluster.real_cluster import Server, wait_until
+from tests.cluster.harness.group import Group, is_leading, is_ready
+from tests.cluster.harness.real_cluster import Server, wait_until
 from tests.contract.databases import PostgresServer, RedisServer
 from tests.faults import group_trial
 from tests.faults.checker import Violation

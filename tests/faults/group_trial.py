@@ -20,8 +20,8 @@ from dfslib.namenode.store.follower import FollowerStore
 from dfslib.runtime.system import DISK, EXECUTOR
 from dfslib.tree.transactions.history import Relation, relate_history
 from http_client import HttpNameNode
-from tests.cluster.group import Group
-from tests.cluster.real_cluster import Server, wait_until
+from tests.cluster.harness.group import Group
+from tests.cluster.harness.real_cluster import Server, wait_until
 from tests.deadline import DEADLINE_S
 from tests.faults.checker import Client, Violation
 from tests.faults.network import AVAILABLE as NETWORKS

@@ -13,7 +13,7 @@ from collections.abc import Callable
 from contextlib import nullcontext
 from pathlib import Path
 
-from tests.cluster.real_cluster import Server, wait_until
+from tests.cluster.harness.real_cluster import Server, wait_until
 from tests.faults.stage import HEAL_S, Stage, store, volume
 from tests.faults.volume_harms import damage
 

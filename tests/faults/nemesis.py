@@ -6,7 +6,7 @@ import threading
 import time
 from collections.abc import Callable, Mapping, Sequence
 
-from tests.cluster.real_cluster import Server
+from tests.cluster.harness.real_cluster import Server
 from tests.deadline import DEADLINE_S
 from tests.faults import metadata_harms, process_harms, volume_harms
 from tests.faults.process_harms import of_namenode

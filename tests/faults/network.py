@@ -13,7 +13,7 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Literal
 
-from tests.cluster.real_cluster import Cluster, Server
+from tests.cluster.harness.real_cluster import Cluster, Server
 
 AVAILABLE = os.geteuid() == 0 and shutil.which("ip") is not None and shutil.which("nft") is not None
 _NAMESPACES = Path("/run/netns")

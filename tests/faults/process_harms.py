@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from tests.cluster.real_cluster import Server
+from tests.cluster.harness.real_cluster import Server
 from tests.faults.stage import Stage
 
 

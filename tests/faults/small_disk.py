@@ -10,8 +10,8 @@ import subprocess
 from pathlib import Path
 
 from dfslib.runtime.system import DISK
-from tests.cluster.loop_mounts import attach, detach
-from tests.cluster.real_cluster import Server
+from tests.cluster.harness.loop_mounts import attach, detach
+from tests.cluster.harness.real_cluster import Server
 
 AVAILABLE = os.geteuid() == 0 and shutil.which("mkfs.ext4") is not None
 _SIZE_BYTES = 1 << 30

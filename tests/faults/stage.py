@@ -13,7 +13,7 @@ from typing import NamedTuple
 import requests
 
 from dfslib.wire.messages import ClusterBody, MetadataBody, decode
-from tests.cluster.real_cluster import Cluster, Server, wait_until
+from tests.cluster.harness.real_cluster import Cluster, Server, wait_until
 from tests.deadline import DEADLINE_S
 from tests.faults.small_disk import SmallDisk
 from tests.mount.real_mount import Mount

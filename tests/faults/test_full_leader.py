@@ -10,8 +10,8 @@ import pytest
 import requests
 
 from http_client import HttpNameNode
-from tests.cluster.group import Group
-from tests.cluster.real_cluster import wait_until
+from tests.cluster.harness.group import Group
+from tests.cluster.harness.real_cluster import wait_until
 from tests.contract.databases import PostgresServer, RedisServer
 from tests.deadline import DEADLINE_S
 from tests.faults.small_disk import AVAILABLE, SmallDisk

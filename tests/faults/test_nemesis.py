@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.cluster.real_cluster import wait_until
+from tests.cluster.harness.real_cluster import wait_until
 from tests.faults.database_trial import breakable_database, lose_all_folders, promote
 from tests.faults.database_trial import run_trial as run_database_trial
 from tests.faults.group_trial import Stage, breakable_group

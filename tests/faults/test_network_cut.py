@@ -10,8 +10,8 @@ import pytest
 import requests
 
 from http_client import HttpNameNode
-from tests.cluster.plain_http import call, read_file
-from tests.cluster.real_cluster import Cluster, wait_until
+from tests.cluster.harness.plain_http import call, read_file
+from tests.cluster.harness.real_cluster import Cluster, wait_until
 from tests.deadline import DEADLINE_S
 from tests.faults.network import AVAILABLE, Network, networked
 

@@ -7,7 +7,7 @@ import shutil
 import pytest
 
 from http_client import HttpNameNode
-from tests.cluster.real_cluster import Cluster, MakeCluster
+from tests.cluster.harness.real_cluster import Cluster, MakeCluster
 from tests.faults.checker import Client, Violation
 from tests.faults.trial import check_everything
 

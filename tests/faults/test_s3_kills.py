@@ -14,9 +14,9 @@ from typing import Any
 import pytest
 from botocore.exceptions import BotoCoreError, ClientError
 
-from tests.cluster.group import Group
-from tests.cluster.real_cluster import wait_until
-from tests.cluster.s3_gateway import Bucket, running_gateway
+from tests.cluster.harness.group import Group
+from tests.cluster.harness.real_cluster import wait_until
+from tests.cluster.harness.s3_gateway import Bucket, running_gateway
 
 SIZES = {"inline": 900, "block": 400_000, "staged": 17 << 20, "parts": (5 << 20) + 77}
 

@@ -9,7 +9,7 @@ from pathlib import Path
 import requests
 
 from http_client import HttpNameNode
-from tests.cluster.real_cluster import MakeCluster, Server, wait_until
+from tests.cluster.harness.real_cluster import MakeCluster, Server, wait_until
 from tests.deadline import DEADLINE_S
 
 

@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 
 from http_client import HttpNameNode
-from tests.cluster.group import Group
-from tests.cluster.real_cluster import Cluster
+from tests.cluster.harness.group import Group
+from tests.cluster.harness.real_cluster import Cluster
 from tests.contract.databases import RedisServer
 from tests.deadline import DEADLINE_S
 from tests.faults.small_disk import AVAILABLE, SmallDisk

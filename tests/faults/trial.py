@@ -11,8 +11,8 @@ from pathlib import Path
 import requests
 
 from http_client import HttpNameNode
-from tests.cluster.leave import speaking_for
-from tests.cluster.real_cluster import Cluster, Server, wait_until
+from tests.cluster.harness.leave import speaking_for
+from tests.cluster.harness.real_cluster import Cluster, Server, wait_until
 from tests.deadline import DEADLINE_S
 from tests.faults.checker import Client, Content, Violation
 from tests.faults.mounted_files import MountedFiles

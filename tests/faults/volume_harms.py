@@ -9,8 +9,8 @@ from pathlib import Path
 
 import requests
 
-from tests.cluster.leave import leaves
-from tests.cluster.real_cluster import Server, free_ports, wait_until
+from tests.cluster.harness.leave import leaves
+from tests.cluster.harness.real_cluster import Server, free_ports, wait_until
 from tests.deadline import DEADLINE_S
 from tests.faults.stage import HEAL_S, Stage, volume
 

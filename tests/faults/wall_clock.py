@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from tests.cluster.real_cluster import Server
+from tests.cluster.harness.real_cluster import Server
 
 LIBRARY = next(iter(Path("/usr/lib").glob("*/faketime/libfaketimeMT.so.1")), None)
 AVAILABLE = LIBRARY is not None

@@ -11,8 +11,8 @@ import pytest
 
 from dfslib.datanode.store.plain_copy import bytes_left_to_blocks
 from tests.cluster.conftest import cluster, make_cluster
-from tests.cluster.exporter import Exporter
-from tests.cluster.real_cluster import Cluster
+from tests.cluster.harness.exporter import Exporter
+from tests.cluster.harness.real_cluster import Cluster
 from tests.mount.real_mount import MakeMount, MakeSharedMount, Mount
 from tests.suites import require
 

@@ -8,7 +8,7 @@ import os
 import struct
 import textwrap
 
-from tests.cluster.real_cluster import ROOT
+from tests.cluster.harness.real_cluster import ROOT
 from tests.mount.real_mount import run_python
 
 NOREPLACE, EXCHANGE, WHITEOUT = 1, 2, 4

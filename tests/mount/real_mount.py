@@ -17,7 +17,7 @@ from typing import Protocol
 
 import pytest
 
-from tests.cluster.real_cluster import LOCAL_SOCKETS, ROOT, wait_until
+from tests.cluster.harness.real_cluster import LOCAL_SOCKETS, ROOT, wait_until
 from tests.deadline import DEADLINE_S
 
 PROGRAM_S = 3 * DEADLINE_S

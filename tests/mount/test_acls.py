@@ -10,8 +10,8 @@ import pytest
 
 from dfslib.client.namenode import HttpNameNode
 from tests.acls import ACCESS, CAPABILITY, DEFAULT, NET_RAW, acl_value
-from tests.cluster.admin_token import administering
-from tests.cluster.real_cluster import ROOT, wait_until
+from tests.cluster.harness.admin_token import administering
+from tests.cluster.harness.real_cluster import ROOT, wait_until
 from tests.mount.acl_workload import GROUPS, USERS, random_acl
 from tests.mount.real_mount import attempt, run, run_python
 from tests.suites import require

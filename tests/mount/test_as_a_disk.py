@@ -10,7 +10,7 @@ from uuid import uuid4
 
 import pytest
 
-from tests.cluster.exporter import Exporter
+from tests.cluster.harness.exporter import Exporter
 from tests.mount.real_mount import MakeSharedMount, Mount, run, run_python, waits_for_mount
 
 

@@ -7,8 +7,8 @@ import os
 import pytest
 
 from dfslib.client.namenode import HttpNameNode
-from tests.cluster.admin_token import make_admin
-from tests.cluster.test_change_audit import IMMUTABLE, changes
+from tests.cluster.access.test_change_audit import IMMUTABLE, changes
+from tests.cluster.harness.admin_token import make_admin
 
 
 @pytest.mark.parametrize("meta", ["local", "sync"])

@@ -6,7 +6,7 @@ import os
 
 import pytest
 
-from tests.cluster.admin_token import administering
+from tests.cluster.harness.admin_token import administering
 from tests.mount.linux_calls import calls
 from tests.mount.real_mount import attempt, require_fuse, run
 

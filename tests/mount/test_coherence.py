@@ -14,7 +14,7 @@ from pathlib import Path
 import pytest
 import requests
 
-from tests.cluster.real_cluster import Cluster, wait_until
+from tests.cluster.harness.real_cluster import Cluster, wait_until
 from tests.deadline import DEADLINE_S
 from tests.mount.real_mount import READ_TOGETHER, Mount, attempt, run, run_python
 

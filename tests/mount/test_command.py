@@ -16,7 +16,7 @@ from pathlib import Path
 import pytest
 
 from tests.children import child
-from tests.cluster.real_cluster import ROOT, Cluster, free_ports, wait_until
+from tests.cluster.harness.real_cluster import ROOT, Cluster, free_ports, wait_until
 from tests.deadline import DEADLINE_S
 from tests.mount.real_mount import MakeMount, attempt, run
 

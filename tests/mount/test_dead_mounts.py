@@ -10,7 +10,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 from dfslib.mount.fuse.abort_watchdog import open_abort
-from tests.cluster.real_cluster import ROOT, Cluster, MakeCluster, wait_until
+from tests.cluster.harness.real_cluster import ROOT, Cluster, MakeCluster, wait_until
 from tests.deadline import DEADLINE_S
 from tests.mount.real_mount import MakeMount, Mount, attempt, run, waits_for_mount
 from tests.mount.test_volume_plugin import Plugin, make_plugin

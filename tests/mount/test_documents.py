@@ -9,7 +9,7 @@ from pathlib import Path
 
 import requests
 
-from tests.cluster.real_cluster import ROOT, Cluster
+from tests.cluster.harness.real_cluster import ROOT, Cluster
 from tests.deadline import DEADLINE_S
 from tests.mount.real_mount import run
 

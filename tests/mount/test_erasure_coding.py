@@ -8,8 +8,8 @@ from random import Random
 
 import requests
 
-from tests.cluster.real_cluster import Cluster, wait_until
-from tests.cluster.test_erasure_coding import six_domains, used_bytes
+from tests.cluster.blocks.test_erasure_coding import six_domains, used_bytes
+from tests.cluster.harness.real_cluster import Cluster, wait_until
 from tests.mount.real_mount import MakeMount, run, run_python
 from tests.mount.test_passthrough import open_until_copied
 

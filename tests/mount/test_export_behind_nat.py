@@ -11,8 +11,8 @@ from typing import NamedTuple
 
 import pytest
 
-from tests.cluster.exporter import Exporter
-from tests.cluster.real_cluster import ROOT, Cluster, wait_until
+from tests.cluster.harness.exporter import Exporter
+from tests.cluster.harness.real_cluster import ROOT, Cluster, wait_until
 from tests.faults.network import AVAILABLE, Network
 from tests.mount.real_mount import MakeMount, attempt, run
 from tests.mount.test_locks import Hold, hold

@@ -10,7 +10,7 @@ from textwrap import dedent
 
 import pytest
 
-from tests.cluster.exporter import Exporter
+from tests.cluster.harness.exporter import Exporter
 from tests.mount.real_mount import READ_TOGETHER, MakeSharedMount, run
 
 Play = Callable[[str], None]

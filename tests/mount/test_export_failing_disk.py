@@ -10,9 +10,9 @@ from uuid import uuid4
 
 import pytest
 
-from tests.cluster.exporter import Exporter
-from tests.cluster.real_cluster import Cluster
-from tests.cluster.sick_disk import SickDisk
+from tests.cluster.harness.exporter import Exporter
+from tests.cluster.harness.real_cluster import Cluster
+from tests.cluster.harness.sick_disk import SickDisk
 from tests.mount.real_mount import Mount, run
 
 SYNCS = """

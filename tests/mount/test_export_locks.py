@@ -8,9 +8,9 @@ import sys
 import pytest
 
 from tests.children import child
-from tests.cluster.exporter import Exporter
-from tests.cluster.gate import Gate
-from tests.cluster.real_cluster import Cluster, free_ports, wait_until
+from tests.cluster.harness.exporter import Exporter
+from tests.cluster.harness.gate import Gate
+from tests.cluster.harness.real_cluster import Cluster, free_ports, wait_until
 from tests.deadline import DEADLINE_S
 from tests.mount.real_mount import MakeMount, Mount, run
 from tests.mount.test_locks import Hold, hold

@@ -16,10 +16,10 @@ import pytest
 from dfslib.client.namenode import HttpNameNode
 from dfslib.wire.exports import WATCHED_S
 from tests.children import peak_rss
-from tests.cluster.admin_token import administering
-from tests.cluster.exporter import Exporter
-from tests.cluster.gate import Gate
-from tests.cluster.real_cluster import ROOT, Cluster, MakeCluster, free_ports, wait_until
+from tests.cluster.harness.admin_token import administering
+from tests.cluster.harness.exporter import Exporter
+from tests.cluster.harness.gate import Gate
+from tests.cluster.harness.real_cluster import ROOT, Cluster, MakeCluster, free_ports, wait_until
 from tests.mount.real_mount import MakeMount, Mount, attempt, run, run_python
 
 LONG = bytes(range(256)) * (9 << 12)

@@ -12,8 +12,8 @@ from typing import Protocol
 
 import pytest
 
-from tests.cluster.gate import Gate
-from tests.cluster.real_cluster import Cluster, MakeCluster, wait_until
+from tests.cluster.harness.gate import Gate
+from tests.cluster.harness.real_cluster import Cluster, MakeCluster, wait_until
 from tests.deadline import DEADLINE_S
 from tests.mount.real_mount import MakeMount, run
 

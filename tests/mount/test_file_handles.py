@@ -7,8 +7,8 @@ import os
 import pytest
 
 from dfslib.client.namenode import HttpNameNode
-from tests.cluster.admin_token import administering
-from tests.cluster.real_cluster import wait_until
+from tests.cluster.harness.admin_token import administering
+from tests.cluster.harness.real_cluster import wait_until
 from tests.mount.linux_calls import calls
 from tests.mount.real_mount import attempt, require_fuse, run
 

@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 import requests
 
-from tests.cluster.real_cluster import ROOT, Cluster, wait_until
+from tests.cluster.harness.real_cluster import ROOT, Cluster, wait_until
 from tests.mount.real_mount import MakeMount, Mount, attempt, run, run_python
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="only root can mount a small file system")

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tests.cluster.real_cluster import MakeCluster
+from tests.cluster.harness.real_cluster import MakeCluster
 from tests.mount.real_mount import MakeMount, run, run_python
 
 WRITE = """

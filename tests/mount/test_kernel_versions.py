@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 from dfslib.client.namenode import HttpNameNode
-from tests.cluster.real_cluster import wait_until
+from tests.cluster.harness.real_cluster import wait_until
 from tests.deadline import DEADLINE_S
 from tests.mount.linux_calls import calls
 from tests.mount.real_mount import attempt, require_fuse, run, waits_for_mount

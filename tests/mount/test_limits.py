@@ -17,7 +17,7 @@ from dfslib.runtime.system import SYSTEM
 from dfslib.tree.create import NewInode, create
 from dfslib.tree.transactions.engine import Txn
 from tests.children import peak_rss
-from tests.cluster.real_cluster import MakeCluster, wait_until
+from tests.cluster.harness.real_cluster import MakeCluster, wait_until
 from tests.mount.real_mount import MakeMount, Mount, run, run_python
 
 ENTRIES = 100_000

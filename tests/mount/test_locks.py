@@ -10,7 +10,7 @@ from typing import Protocol
 
 import pytest
 
-from tests.cluster.real_cluster import MakeCluster, wait_until
+from tests.cluster.harness.real_cluster import MakeCluster, wait_until
 from tests.deadline import DEADLINE_S
 from tests.mount.real_mount import MakeMount, Mount, run, waits_for_mount
 

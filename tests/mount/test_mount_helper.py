@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 
 from dfslib.client.namenode import HttpNameNode
-from tests.cluster.real_cluster import ROOT, Cluster
-from tests.cluster.tls_cluster import TlsCluster, running
+from tests.cluster.harness.real_cluster import ROOT, Cluster
+from tests.cluster.harness.tls_cluster import TlsCluster, running
 from tests.mount.real_mount import attempt, run
 
 PRELUDE = """

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import requests
 
-from tests.cluster.real_cluster import MakeCluster, wait_until
+from tests.cluster.harness.real_cluster import MakeCluster, wait_until
 from tests.deadline import DEADLINE_S
 from tests.mount.real_mount import MakeMount, attempt, run, waits_for_mount
 

@@ -15,8 +15,8 @@ import pytest
 
 from dfslib.client.mounts import MountInfo
 from dfslib.client.namenode import HttpNameNode
-from tests.cluster.plain_http import call, read_file
-from tests.cluster.real_cluster import ROOT, Cluster, MakeCluster, wait_until
+from tests.cluster.harness.plain_http import call, read_file
+from tests.cluster.harness.real_cluster import ROOT, Cluster, MakeCluster, wait_until
 from tests.deadline import DEADLINE_S
 from tests.mount.real_mount import MakeMount, MakeSharedMount, Mount, attempt, run
 

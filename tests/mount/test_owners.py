@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from dfslib.client.namenode import HttpNameNode
-from tests.cluster.real_cluster import ROOT, Cluster, free_ports
+from tests.cluster.harness.real_cluster import ROOT, Cluster, free_ports
 from tests.deadline import DEADLINE_S
 from tests.mount.real_mount import MakeMount, Mount, run
 

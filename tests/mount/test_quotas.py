@@ -14,9 +14,9 @@ from threading import Event
 import pytest
 
 from dfslib.client.namenode import HttpNameNode
-from tests.cluster.admin_token import administering
-from tests.cluster.real_cluster import Cluster, MakeCluster, wait_until
-from tests.cluster.test_quotas import client, fails, project
+from tests.cluster.harness.admin_token import administering
+from tests.cluster.harness.real_cluster import Cluster, MakeCluster, wait_until
+from tests.cluster.history.test_quotas import client, fails, project
 from tests.mount.real_mount import MakeMount, MakeSharedMount, Mount, run
 
 __all__ = ["client"]

@@ -13,8 +13,8 @@ import pytest
 from botocore.exceptions import ClientError
 
 from dfs import HttpNameNode
-from tests.cluster.real_cluster import Cluster
-from tests.cluster.s3_gateway import Bucket, error_of, running_gateway
+from tests.cluster.harness.real_cluster import Cluster
+from tests.cluster.harness.s3_gateway import Bucket, error_of, running_gateway
 from tests.interleaving import chance
 from tests.mount.real_mount import Mount
 

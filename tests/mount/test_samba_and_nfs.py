@@ -20,7 +20,7 @@ from pathlib import Path
 import pytest
 
 from dfs import HttpNameNode
-from tests.cluster.real_cluster import ROOT, wait_until
+from tests.cluster.harness.real_cluster import ROOT, wait_until
 from tests.deadline import DEADLINE_S
 from tests.mount.real_mount import Mount, attempt, run
 from tests.suites import require

@@ -10,7 +10,7 @@ import urllib.request
 
 import pytest
 
-from tests.cluster.real_cluster import wait_until
+from tests.cluster.harness.real_cluster import wait_until
 from tests.deadline import DEADLINE_S
 from tests.mount.real_mount import attempt, run, run_python, waits_for_mount
 

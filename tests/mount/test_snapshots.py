@@ -12,8 +12,8 @@ import requests
 
 from dfslib.cli.main import main
 from dfslib.client.namenode import HttpNameNode
-from tests.cluster.admin_token import administering
-from tests.cluster.real_cluster import wait_until
+from tests.cluster.harness.admin_token import administering
+from tests.cluster.harness.real_cluster import wait_until
 from tests.deadline import DEADLINE_S
 from tests.mount.linux_calls import calls
 from tests.mount.real_mount import attempt, run

@@ -11,8 +11,8 @@ from pathlib import Path
 import pytest
 
 from dfslib.client.namenode import HttpNameNode
-from tests.cluster.admin_token import administering
-from tests.cluster.real_cluster import Cluster, MakeCluster, wait_until
+from tests.cluster.harness.admin_token import administering
+from tests.cluster.harness.real_cluster import Cluster, MakeCluster, wait_until
 from tests.mount.real_mount import MakeMount, Mount, attempt, run
 
 SMALL, LARGE = b"small\n", os.urandom(5_000_000)

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from http_client import HttpNameNode
-from tests.cluster.real_cluster import Cluster
+from tests.cluster.harness.real_cluster import Cluster
 from tests.mount.real_mount import Mount, run, run_python
 
 LEAST, MOST = -(1 << 63), (1 << 63) - 1

@@ -10,8 +10,8 @@ from pathlib import Path
 import pytest
 
 from http_client import HttpNameNode
-from tests.cluster.real_cluster import wait_until
-from tests.cluster.tls_cluster import TlsCluster, running
+from tests.cluster.harness.real_cluster import wait_until
+from tests.cluster.harness.tls_cluster import TlsCluster, running
 from tests.mount.real_mount import MakeMount, run
 
 

@@ -10,8 +10,8 @@ from contextlib import contextmanager
 import pytest
 
 from dfslib.client.namenode import HttpNameNode
-from tests.cluster.admin_token import administering
-from tests.cluster.real_cluster import ROOT, wait_until
+from tests.cluster.harness.admin_token import administering
+from tests.cluster.harness.real_cluster import ROOT, wait_until
 from tests.deadline import DEADLINE_S
 from tests.mount.linux_calls import calls, program
 from tests.mount.real_mount import require_fuse, run

@@ -14,8 +14,8 @@ import pytest
 
 from dfslib.client.namenode import HttpNameNode
 from tests.children import child
-from tests.cluster.admin_token import administering
-from tests.cluster.real_cluster import ROOT, Cluster, MakeCluster, free_ports, wait_until
+from tests.cluster.harness.admin_token import administering
+from tests.cluster.harness.real_cluster import ROOT, Cluster, MakeCluster, free_ports, wait_until
 from tests.deadline import DEADLINE_S
 from tests.mount.real_mount import PROGRAM_S, MakeMount, Mount, attempt, run
 

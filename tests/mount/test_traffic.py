@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from dfslib.client.namenode import HttpNameNode
-from tests.cluster.real_cluster import wait_until
+from tests.cluster.harness.real_cluster import wait_until
 from tests.mount.real_mount import run
 
 SIZE = 4 << 20

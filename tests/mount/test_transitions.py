@@ -21,7 +21,7 @@ import pytest
 import requests
 
 from dfslib.client.namenode import HttpNameNode
-from tests.cluster.real_cluster import Cluster, MakeCluster, Server, wait_until
+from tests.cluster.harness.real_cluster import Cluster, MakeCluster, Server, wait_until
 from tests.deadline import DEADLINE_S
 from tests.mount.real_mount import Mount, run
 

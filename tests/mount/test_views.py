@@ -1,6 +1,6 @@
 """Programs on two mounts change the same few names at once. Then both mounts show what a new one does.
 
-`tests/simulation/views.py` tries more orders; here the kernel's own caches take part.
+`tests/simulation/trials/views.py` tries more orders; here the kernel's own caches take part.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from random import Random
 import pytest
 
 from dfslib.vfs.cache.kernel import CACHE_S
-from tests.cluster.real_cluster import wait_until
+from tests.cluster.harness.real_cluster import wait_until
 from tests.mount.real_mount import MakeSharedMount, Mount, waits_for_mount
 
 DIRECTORIES = ("d", "e", "d/s", "e/s")

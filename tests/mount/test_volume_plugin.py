@@ -18,10 +18,10 @@ from uuid import uuid4
 import pytest
 
 from dfslib.client.namenode import HttpNameNode
-from tests.cluster.admin_token import administering
-from tests.cluster.plain_http import read_file
-from tests.cluster.real_cluster import ROOT, Cluster, MakeCluster, wait_until
-from tests.cluster.tls_cluster import TlsCluster, running
+from tests.cluster.harness.admin_token import administering
+from tests.cluster.harness.plain_http import read_file
+from tests.cluster.harness.real_cluster import ROOT, Cluster, MakeCluster, wait_until
+from tests.cluster.harness.tls_cluster import TlsCluster, running
 from tests.deadline import DEADLINE_S
 from tests.mount.real_mount import attempt, run
 

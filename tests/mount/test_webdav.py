@@ -16,10 +16,10 @@ from typing import IO
 
 import pytest
 
-from tests.cluster.real_cluster import MakeCluster, wait_until
-from tests.cluster.s3_gateway import S3Gateway
-from tests.cluster.test_webdav import gateway
-from tests.cluster.webdav_gateway import Dav, contents_of, lock_info, make_tree, running_webdav
+from tests.cluster.gateways.test_webdav import gateway
+from tests.cluster.harness.real_cluster import MakeCluster, wait_until
+from tests.cluster.harness.s3_gateway import S3Gateway
+from tests.cluster.harness.webdav_gateway import Dav, contents_of, lock_info, make_tree, running_webdav
 from tests.deadline import DEADLINE_S
 from tests.mount.real_mount import MakeMount, Mount
 from tests.suites import require

@@ -11,15 +11,15 @@ import time
 from pathlib import Path
 from typing import Final, NoReturn, TextIO
 
-from tests.simulation import virtual_time
+from tests.simulation.harness import virtual_time
 
 virtual_time.patch()
 
 from dfslib.runtime.checkout import command_of  # noqa: E402 - clocks come first
+from tests.simulation.harness.scenario import serve  # noqa: E402
+from tests.simulation.harness.simulation import BROKEN, STUCK_S, Simulation, clear_away, prepare, simulate  # noqa: E402
 from tests.simulation.plants import PLANTS  # noqa: E402
-from tests.simulation.scenario import serve  # noqa: E402
-from tests.simulation.simulation import BROKEN, STUCK_S, Simulation, clear_away, prepare, simulate  # noqa: E402
-from tests.simulation.trial import TRIALS  # noqa: E402
+from tests.simulation.trials.trial import TRIALS  # noqa: E402
 
 _SEEDS: Final = 1 << 32
 _LAST_LINES: Final = 40

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.simulation.scenario import Simulator
+from tests.simulation.harness.scenario import Simulator
 
 
 @pytest.fixture(scope="session")

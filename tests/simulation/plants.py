@@ -49,7 +49,7 @@ from dfslib.vfs.writeback.exclusive_leases import ExclusiveLeases
 from dfslib.vfs.writeback.replay import Replay
 from dfslib.wire.messages import JoinRequest
 from dfslib.wire.session import Attributes, Level, Recall, Release
-from tests.simulation.ports import DiskPort
+from tests.simulation.harness.ports import DiskPort
 
 _DROPPED: Final = 5
 """One push of so many."""

@@ -15,12 +15,12 @@ import pytest
 
 from dfslib.runtime.checkout import command_of
 from tests.deadline import DEADLINE_S
-from tests.simulation import threads
-from tests.simulation.cluster import Mount
-from tests.simulation.processes import CURRENT, Process
-from tests.simulation.scenario import Simulator, scenario
-from tests.simulation.scene import Scene
-from tests.simulation.trial import TRIALS
+from tests.simulation.harness import threads
+from tests.simulation.harness.cluster import Mount
+from tests.simulation.harness.processes import CURRENT, Process
+from tests.simulation.harness.scenario import Simulator, scenario
+from tests.simulation.harness.scene import Scene
+from tests.simulation.trials.trial import TRIALS
 
 _NEW_SEEDS_S: Final = {"any": 120, "group": 40}
 """How long a trial tries new seeds. The narrow trials, whose seeds are short, get `_NARROW_S`."""

@@ -13,10 +13,10 @@ import pytest
 
 from dfslib.version import VERSION
 from dfslib.wire import routes
-from tests.cluster.complaints import complaints
-from tests.cluster.plain_http import call
-from tests.cluster.real_cluster import ROOT, MakeCluster, free_ports, wait_until
-from tests.cluster.test_old_folders import folder, keep, put_back, require, start_all, stop_all, write
+from tests.cluster.harness.complaints import complaints
+from tests.cluster.harness.plain_http import call
+from tests.cluster.harness.real_cluster import ROOT, MakeCluster, free_ports, wait_until
+from tests.cluster.metadata.test_old_folders import folder, keep, put_back, require, start_all, stop_all, write
 from tests.deadline import DEADLINE_S
 from tests.standalone.debian_tree import make_tree, run_inside
 

@@ -3,7 +3,7 @@
 import requests
 
 from dfslib.runtime import logins
-from tests.cluster.real_cluster import wait_until
+from tests.cluster.harness.real_cluster import wait_until
 from tests.deadline import DEADLINE_S
 from tests.swarm import engine
 

@@ -6,7 +6,7 @@ import contextlib
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 
-from tests.cluster.real_cluster import ROOT, free_ports, wait_until
+from tests.cluster.harness.real_cluster import ROOT, free_ports, wait_until
 from tests.swarm import engine
 from tests.swarm.access import alive_datanodes, log_in
 

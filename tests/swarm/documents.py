@@ -8,7 +8,7 @@ import sys
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 
-from tests.cluster.real_cluster import ROOT
+from tests.cluster.harness.real_cluster import ROOT
 from tests.swarm import engine
 
 _DOCUMENT = ROOT / "docs" / "swarm.md"

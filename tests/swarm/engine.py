@@ -23,7 +23,7 @@ from pathlib import Path
 import docker
 from docker import DockerClient
 
-from tests.cluster.real_cluster import ROOT, wait_until
+from tests.cluster.harness.real_cluster import ROOT, wait_until
 from tests.deadline import DEADLINE_S
 
 BASE = "dfs-test-base:bookworm"

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 import requests
 
-from tests.cluster.real_cluster import free_ports, wait_until
+from tests.cluster.harness.real_cluster import free_ports, wait_until
 from tests.deadline import DEADLINE_S
 
 _CONFIGURATION = """

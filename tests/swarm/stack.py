@@ -12,7 +12,7 @@ from pathlib import Path
 
 from docker.models.containers import Container
 
-from tests.cluster.real_cluster import ROOT, wait_until
+from tests.cluster.harness.real_cluster import ROOT, wait_until
 from tests.deadline import DEADLINE_S
 from tests.swarm import engine
 from tests.swarm.access import alive_datanodes, log_in

@@ -23,9 +23,9 @@ from dfslib.runtime.docker_login import token_from_engine
 from dfslib.version import PROTOCOL_VERSION
 from dfslib.wire import routes
 from http_client import HttpNameNode
-from tests.cluster.real_cluster import ROOT, free_ports, wait_until
-from tests.cluster.stranger import Stranger
-from tests.cluster.webdav_gateway import Dav
+from tests.cluster.harness.real_cluster import ROOT, free_ports, wait_until
+from tests.cluster.harness.stranger import Stranger
+from tests.cluster.harness.webdav_gateway import Dav
 from tests.deadline import DEADLINE_S
 from tests.mount.real_mount import Mount
 from tests.swarm import documents, engine

@@ -10,8 +10,8 @@ from pathlib import Path
 import pytest
 
 from http_client import HttpNameNode
-from tests.cluster.real_cluster import ROOT, free_ports, wait_until
-from tests.cluster.stranger import Stranger
+from tests.cluster.harness.real_cluster import ROOT, free_ports, wait_until
+from tests.cluster.harness.stranger import Stranger
 from tests.swarm import documents, engine
 from tests.swarm.compose import OVERLAYS, Project, files, project, settings
 

@@ -14,7 +14,7 @@ import pytest
 
 from dfslib.version import VERSION
 from http_client import HttpNameNode
-from tests.cluster.real_cluster import ROOT
+from tests.cluster.harness.real_cluster import ROOT
 from tests.swarm import documents, engine
 from tests.swarm.registry import registry
 from tests.swarm.stack import Stack
@@ -28,7 +28,7 @@ _NOT_RUN = {
             *documents.block("docker node update --label-add dfs.namenode=1"),
             *documents.block("docker node update --label-add dfs.namenode=3 node4"),
         ],
-        "three namenodes need three hosts; tests/cluster/test_namenodes.py has them on one",
+        "three namenodes need three hosts; tests/cluster/metadata/test_namenodes.py has them on one",
     ),
 }
 _BUILD = f"docker build --network host --build-arg BASE_IMAGE={engine.BASE}"

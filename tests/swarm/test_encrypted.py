@@ -11,7 +11,7 @@ import pytest
 
 from dfslib.cli.main import main
 from http_client import HttpNameNode
-from tests.cluster.real_cluster import ROOT, wait_until
+from tests.cluster.harness.real_cluster import ROOT, wait_until
 from tests.swarm import documents, engine
 from tests.swarm.compose import Project
 from tests.swarm.stack import INSIDE, Stack

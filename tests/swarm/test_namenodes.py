@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from http_client import HttpNameNode
-from tests.cluster.real_cluster import free_ports, wait_until
+from tests.cluster.harness.real_cluster import free_ports, wait_until
 from tests.swarm import engine
 from tests.swarm.compose import OVERLAYS
 from tests.swarm.stack import INSIDE, Stack, load

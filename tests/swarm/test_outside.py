@@ -16,8 +16,8 @@ from pathlib import Path
 import pytest
 
 from http_client import HttpNameNode
-from tests.cluster.balancer import Balancer
-from tests.cluster.real_cluster import wait_until
+from tests.cluster.harness.balancer import Balancer
+from tests.cluster.harness.real_cluster import wait_until
 from tests.mount.real_mount import Mount, run
 from tests.swarm import engine
 from tests.swarm.stack import INSIDE, Stack, load_from_outside, stack

@@ -10,7 +10,7 @@ import os
 from pathlib import Path
 
 from http_client import HttpNameNode
-from tests.cluster.real_cluster import wait_until
+from tests.cluster.harness.real_cluster import wait_until
 from tests.swarm import documents
 from tests.swarm.stack import INSIDE, Stack, load, stack
 

@@ -12,7 +12,7 @@ import pytest
 from docker.models.containers import Container
 
 from http_client import HttpNameNode
-from tests.cluster.real_cluster import wait_until
+from tests.cluster.harness.real_cluster import wait_until
 from tests.deadline import DEADLINE_S
 from tests.swarm import engine
 from tests.swarm.access import alive_datanodes

@@ -8,7 +8,7 @@ import pytest
 
 from dfslib.version import VERSION
 from http_client import HttpNameNode
-from tests.cluster.real_cluster import ROOT, wait_until
+from tests.cluster.harness.real_cluster import ROOT, wait_until
 from tests.fixtures.old_builds import RELEASED, check_out, is_in_history
 from tests.swarm import engine
 from tests.swarm.stack import INSIDE, Stack, load

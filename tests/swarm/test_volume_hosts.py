@@ -10,9 +10,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.cluster.admin_token import administering
 from tests.cluster.conftest import make_cluster
-from tests.cluster.real_cluster import ROOT, wait_until
+from tests.cluster.harness.admin_token import administering
+from tests.cluster.harness.real_cluster import ROOT, wait_until
 from tests.deadline import DEADLINE_S
 from tests.suites import require
 

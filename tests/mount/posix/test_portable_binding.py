@@ -10,7 +10,7 @@ from typing import Final
 
 import pytest
 
-from tests.cluster.real_cluster import Cluster
+from tests.cluster.harness.real_cluster import Cluster
 from tests.deadline import DEADLINE_S
 from tests.mount.posix import scenarios
 from tests.mount.real_mount import MakeMount, run, run_python

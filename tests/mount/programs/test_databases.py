@@ -16,7 +16,7 @@ from typing import Final
 import pytest
 import redis
 
-from tests.cluster.real_cluster import MakeCluster, wait_until
+from tests.cluster.harness.real_cluster import MakeCluster, wait_until
 from tests.contract.databases import AS_USER, Postgres, RedisServer, run_tool
 from tests.deadline import DEADLINE_S
 from tests.interleaving import chance

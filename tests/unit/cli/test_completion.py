@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from dfslib.cli.candidates import joined, unquoted
-from tests.cluster.real_cluster import ROOT
+from tests.cluster.harness.real_cluster import ROOT
 from tests.unit.cli.command import Run
 from tests.unit.client.fake_cluster import FakeCluster
 

@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from dfslib.cli import profiles
-from tests.cluster.real_cluster import ROOT
+from tests.cluster.harness.real_cluster import ROOT
 from tests.unit.cli.command import Run
 from tests.unit.client.fake_cluster import FakeCluster
 

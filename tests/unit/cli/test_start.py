@@ -8,7 +8,7 @@ import sys
 
 import pytest
 
-from tests.cluster.real_cluster import ROOT
+from tests.cluster.harness.real_cluster import ROOT
 
 _SLOW = {
     "aiohttp", "asyncio", "crc32c", "dataclasses", "json", "lmdb", "msgspec", "prometheus_client", "requests", "rich",

@@ -18,7 +18,7 @@ from dfslib.client.namenode import HttpNameNode
 from dfslib.client.transport import HttpRequest, NoAnswer, Transport
 from dfslib.errors import Unavailable
 from dfslib.wire.messages import encode_error
-from tests.cluster.tls_cluster import Authority
+from tests.cluster.harness.tls_cluster import Authority
 from tests.deadline import DEADLINE_S
 from tests.unit.client.fake_cluster import FakeCluster
 from tests.unit.client.fake_server import Reply, Seen, Serve

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.cluster.real_cluster import wait_until
+from tests.cluster.harness.real_cluster import wait_until
 
 _libc = ctypes.CDLL(None, use_errno=True)
 

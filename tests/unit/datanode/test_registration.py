@@ -21,7 +21,7 @@ from dfslib.version import FORMAT_VERSION, PROTOCOL_VERSION, VERSION
 from dfslib.wire import routes
 from dfslib.wire.messages import CopyOrder
 from dfslib.wire.positions import Position
-from tests.cluster.tls_cluster import Authority
+from tests.cluster.harness.tls_cluster import Authority
 from tests.keyed_volume import make_keyed_volume
 from tests.unit.datanode.fake_cluster import Cluster, block_file_bytes, cluster, datanode_env, listening
 

@@ -15,7 +15,7 @@ import pytest
 from dfslib.namenode.store.check_process import Order
 from dfslib.namenode.store.checkpoint_format import Header
 from tests.children import child, pidfd_open
-from tests.cluster.real_cluster import ROOT
+from tests.cluster.harness.real_cluster import ROOT
 from tests.deadline import DEADLINE_S
 
 WITH_A_THREAD_THAT_GETS_NO_TURN = """

@@ -25,7 +25,7 @@ from dfslib.tree.records import RestoringRecord, Totals
 from dfslib.tree.transactions.engine import UNCOUNTED, Txn
 from dfslib.tree.transactions.hash_chain import LINEAGE, RUNS, decode_lineage
 from dfslib.version import FORMAT_VERSION
-from tests.cluster.store_harms import meta_numbers
+from tests.cluster.harness.store_harms import meta_numbers
 from tests.unit.namenode.stores import CLUSTER, HARMS, change_store, everything, harm_store, make_store, open_store
 
 FILES = 60

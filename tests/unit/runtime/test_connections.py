@@ -12,7 +12,7 @@ from aiohttp import ClientSession, web
 from dfslib.errors import Unavailable
 from dfslib.runtime.connections import Connections
 from dfslib.runtime.http_server import HttpServer
-from tests.cluster.real_cluster import free_ports
+from tests.cluster.harness.real_cluster import free_ports
 from tests.deadline import DEADLINE_S
 
 MOST = 8

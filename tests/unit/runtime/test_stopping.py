@@ -8,7 +8,7 @@ from typing import cast
 from aiohttp import web
 
 from dfslib.runtime.serving import Node, serve_in_loop
-from tests.cluster.real_cluster import free_ports
+from tests.cluster.harness.real_cluster import free_ports
 from tests.deadline import DEADLINE_S
 
 

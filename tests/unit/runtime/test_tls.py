@@ -10,7 +10,7 @@ import pytest
 from dfslib.cli import private_ca
 from dfslib.config import ConfigError
 from dfslib.runtime.tls import ClientTls, ServerTls, TlsFiles, why_no_tls
-from tests.cluster.tls_cluster import Authority
+from tests.cluster.harness.tls_cluster import Authority
 
 
 def shown(context: ssl.SSLContext) -> bytes | None:

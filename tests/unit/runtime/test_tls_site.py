@@ -15,8 +15,8 @@ from aiohttp import ClientSession, web
 from dfslib.runtime import tls_site
 from dfslib.runtime.tls import ClientTls, ServerTls, TlsFiles
 from dfslib.runtime.tls_site import TlsSite
-from tests.cluster.real_cluster import free_ports
-from tests.cluster.tls_cluster import Authority
+from tests.cluster.harness.real_cluster import free_ports
+from tests.cluster.harness.tls_cluster import Authority
 from tests.deadline import DEADLINE_S
 
 MOST = 8

@@ -10,7 +10,7 @@ from dfslib.model import ROOT, InodeId
 from dfslib.runtime.tasks import Tasks
 from dfslib.vfs.cache import kernel as kernel_cache
 from dfslib.vfs.cache.kernel import KernelCache
-from tests.cluster.vfs_and_directory import Silent
+from tests.cluster.harness.vfs_and_directory import Silent
 from tests.deadline import until
 
 FILES = range(100, 70_000)

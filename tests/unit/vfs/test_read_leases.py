@@ -23,7 +23,7 @@ from dfslib.namenode.sessions.lease_table import LEASE_S
 from dfslib.tree import records
 from dfslib.tree.transactions.engine import Txn
 from dfslib.vfs.filesystem import Caller, Handle
-from tests.cluster.vfs_and_directory import OWNER, Silent
+from tests.cluster.harness.vfs_and_directory import OWNER, Silent
 from tests.deadline import DEADLINE_S
 from tests.unit.vfs.in_process import InProcess
 

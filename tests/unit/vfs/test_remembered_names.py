@@ -8,7 +8,7 @@ import random
 
 from dfslib.model import ROOT
 from dfslib.vfs.filesystem import Caller
-from tests.cluster.vfs_and_directory import Silent
+from tests.cluster.harness.vfs_and_directory import Silent
 from tests.deadline import DEADLINE_S
 from tests.unit.vfs.in_process import InProcess
 

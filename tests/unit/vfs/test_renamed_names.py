@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dfslib.model import ROOT
 from dfslib.mount.vfs import VFS
-from tests.cluster.vfs_and_directory import Silent
+from tests.cluster.harness.vfs_and_directory import Silent
 from tests.unit.vfs.in_process import InProcess
 from tests.unit.vfs.test_read_leases import PROGRAM, with_two_mounts, write
 

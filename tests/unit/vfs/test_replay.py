@@ -14,7 +14,7 @@ from dfslib.tree.unlink import detach, free_orphans
 from dfslib.vfs.filesystem import AttrUpdate, Caller
 from dfslib.vfs.writeback import exclusive_leases, operation_queue
 from tests.acls import acl_value
-from tests.cluster.vfs_and_directory import OWNER
+from tests.cluster.harness.vfs_and_directory import OWNER
 from tests.deadline import DEADLINE_S
 from tests.unit.vfs.test_read_leases import PROGRAM, with_mounts
 from tests.unit.vfs.test_writeback import make, own_directory

@@ -21,7 +21,7 @@ from dfslib.tree import records
 from dfslib.vfs.filesystem import AttrUpdate
 from dfslib.vfs.writeback import leased_keys, operation_queue
 from dfslib.vfs.writeback.leased_keys import NotLeased
-from tests.cluster.vfs_and_directory import OWNER
+from tests.cluster.harness.vfs_and_directory import OWNER
 from tests.stale import again_where_stale
 from tests.unit.vfs.in_process import InProcess
 from tests.unit.vfs.test_read_leases import PROGRAM, counted, read, with_mounts

@@ -22,7 +22,7 @@ from dfslib.vfs.filesystem import AttrUpdate
 from dfslib.vfs.writeback import operation_queue
 from dfslib.wire import session as wire
 from dfslib.wire.session import FromNamenode
-from tests.cluster.vfs_and_directory import OWNER
+from tests.cluster.harness.vfs_and_directory import OWNER
 from tests.deadline import DEADLINE_S, until
 from tests.unit.vfs.in_process import InProcess
 from tests.unit.vfs.test_operation_queue import asked, session_of

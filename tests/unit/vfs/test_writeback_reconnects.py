@@ -16,7 +16,7 @@ from dfslib.namenode.sessions import writeback as session_writeback
 from dfslib.tree.unlink import free_orphans
 from dfslib.vfs.filesystem import AttrUpdate, Handle
 from dfslib.vfs.writeback import operation_queue
-from tests.cluster.vfs_and_directory import OWNER
+from tests.cluster.harness.vfs_and_directory import OWNER
 from tests.stale import again_where_stale
 from tests.unit.vfs.in_process import InProcess
 from tests.unit.vfs.test_read_leases import PROGRAM, with_mounts

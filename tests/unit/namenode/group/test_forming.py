@@ -16,7 +16,7 @@ from dfslib.runtime.system import DISK
 from dfslib.runtime.tls import ClientTls
 from dfslib.wire import routes
 from dfslib.wire.namenodes import PeerBody
-from tests.cluster.real_cluster import free_ports
+from tests.cluster.harness.real_cluster import free_ports
 
 
 def test_an_answer_that_is_told_again_is_not_believed(tmp_path: Path) -> None:

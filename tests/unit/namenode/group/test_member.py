@@ -11,7 +11,7 @@ import aiohttp
 from dfslib.namenode.node import NameNode
 from dfslib.runtime.serving import Node, serve_in_loop
 from dfslib.wire import routes
-from tests.cluster.real_cluster import free_ports
+from tests.cluster.harness.real_cluster import free_ports
 
 
 def test_others_are_told_at_once_that_it_has_no_log_yet(tmp_path: Path) -> None:

@@ -16,7 +16,7 @@ from dfslib.namenode.sessions.lease_table import LEASE_S
 from dfslib.runtime.serving import Node, serve_in_loop
 from dfslib.version import PROTOCOL_VERSION, VERSION
 from dfslib.wire import session as wire
-from tests.cluster.real_cluster import free_ports
+from tests.cluster.harness.real_cluster import free_ports
 from tests.deadline import DEADLINE_S
 
 

@@ -1,0 +1,111 @@
+"""Share links in a real browser: creating them on the page, and opening them without a login."""
+# ruff: noqa: F811
+
+from __future__ import annotations
+
+import os
+import threading
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+
+import pytest
+
+from dfs import HttpNameNode
+from tests.cluster.api.test_proxies import start  # noqa: F401
+from tests.cluster.harness.browser import needs_browser
+from tests.cluster.harness.history_page import admin, guarded, use_phone, visit  # noqa: F401
+from tests.cluster.harness.logins import save_token
+from tests.cluster.harness.real_cluster import ROOT
+
+pytestmark = needs_browser
+
+
+def create(page, button):
+    page.push(button)
+    page.push("#question-yes")
+    return save_token(page)
+
+
+@pytest.mark.parametrize("is_behind_proxy", [False, True])
+def test_links_are_created_opened_and_removed(visit, admin, guarded, driver, start, tmp_path, is_behind_proxy):
+    url, top = guarded.url, f"team{is_behind_proxy:d}"
+    if is_behind_proxy:
+        location = (ROOT / "docs/web-page.md").read_text().split("```")[1]
+        url = start("nginx", f"server {{ listen 80; {location} location = /healthz {{ return 204; }} }}", url) + "dfs/"
+    admin.put(f"/{top}/%3Cb%3E.txt", b"bold words")
+    admin.put(f"/{top}/sub/deep.txt", b"deep words")
+    use_phone(driver)
+    page = visit(f"#/{top}", url=url)
+    page.click("<b>.txt")
+    file = create(page, "#share")
+    page.push("#details .close")
+    page.push("#show-shares")
+    folder, box = create(page, "#share-folder"), create(page, "#create-drop-box")
+    page.wait(lambda: sorted(page.column("#shares", "Kind")) == ["Drop box", "File", "Folder"], "all are listed")
+    assert page.fits("html")
+    assert all(link.startswith(f"{url}s/") for link in (file, folder, box))
+
+    page = visit(file.removeprefix(url), token=None, url=url)
+    page.shows("body", "bold words")
+    driver.get(folder.rstrip("/"))
+    assert page.texts("pre a") == ["<b>.txt", "sub/"]
+    page.push("a[href='./sub/']")
+    page.push("a[href='./deep.txt']")
+    page.shows("body", "deep words")
+
+    files = {"<b>.txt": b"another", "large #1": os.urandom(3_000_000), ".hidden": b"x"}
+    for name, data in files.items():
+        (tmp_path / name).write_bytes(data)
+    driver.get(box.rstrip("/"))
+    page.shows("#about", "1.0 GiB")
+    page.find("#chosen").send_keys("\n".join(str(tmp_path / name) for name in files))
+    page.push("#send")
+    page.shows("#sent", "must not start with a dot")
+    assert page.texts("#sent li")[:2] == ["<b>.txt Sent", "large #1 Sent"]
+    assert page.fits("html")
+    with HttpNameNode(guarded.url, token=guarded.admin) as dfs:
+        stored = [dfs.cat(f"/{top}/{entry.name}") for entry in dfs.ls(f"/{top}") if entry.name != "sub"]
+    assert sorted(stored) == sorted([b"bold words", b"another", files["large #1"]])
+
+    page = visit(f"#shares/{top}", url=url)
+    page.act("Remove", "Drop box")
+    page.confirm()
+    page.wait(lambda: len(page.column("#shares", "Kind")) == 2, "it is gone")
+    driver.get(box)
+    page.shows("body", "this link is wrong or has ended")
+
+
+@pytest.fixture
+def other_site():
+    """Yields the URL of another origin, and the Referer of each request to it by path."""
+    referrers = {}
+
+    class Recorder(BaseHTTPRequestHandler):
+        def do_GET(self):
+            referrers[self.path] = self.headers.get("Referer", "")
+            self.send_error(404)
+
+        def log_message(self, *_):
+            pass
+
+    with ThreadingHTTPServer(("127.0.0.1", 0), Recorder) as server:
+        thread = threading.Thread(target=server.serve_forever)
+        thread.start()
+        yield f"http://127.0.0.1:{server.server_port}", referrers
+        server.shutdown()
+        thread.join()
+
+
+def test_shared_html_runs_no_script_and_leaks_no_link(visit, admin, guarded, driver, other_site):
+    site, referrers = other_site
+    admin.put("/site/index.html", b"")
+    link = admin.ok("POST", "/cluster/shares", path="/site").json()["link"]
+    page = visit(link, token=None)
+    html = f"""<meta name=referrer content=unsafe-url><p>static</p><img src="{site}/image">
+        <a href="{site}/click">away</a><script>document.querySelector("p").textContent = "ran"</script>"""
+    admin.put("/site/index.html", html.encode())  # for a moment its bytes are only on the namenode
+    page.open(f"{link}index.html")
+    assert page.find("p").text == "static"
+    assert link not in driver.current_url
+    page.find("a").click()
+    page.wait(lambda: {"/image", "/click"} <= referrers.keys(), "the other site is reached")
+    assert not [text for text in referrers.values() if "dfs_" in text]

@@ -1,0 +1,107 @@
+"""Reading of a block whose holders are all away, while other datanodes answer (seed 528625 of `any`)."""
+
+from __future__ import annotations
+
+import json
+from asyncio import create_task, sleep
+from typing import Final
+
+import pytest
+
+from dfslib.errors import InputOutput
+from tests.simulation.blocks.test_readers import sent_to
+from tests.simulation.harness.clients import MountFiles, Unknown
+from tests.simulation.harness.cluster import Mount, Server
+from tests.simulation.harness.scenario import scenario
+from tests.simulation.harness.scene import Scene, blocks
+
+CONTENT: Final = b"content" * 50_000
+DEAD_AFTER_S: Final = 100
+two_copies_on_three = scenario(3, 1, DFS_REPLICATION="2", DFS_DEAD_AFTER=str(DEAD_AFTER_S))
+
+
+async def write_and_kill_holders(scene: Scene) -> list[Server]:
+    """The namenode has missed them when this returns."""
+    await scene.write("/file", CONTENT)
+    holders = [one for one in scene.datanodes if blocks(one)]
+    assert len(holders) == 2
+    for one in holders:
+        scene.kill(one)
+    await scene.until(scene.all_alive, "they are missed")
+    return holders
+
+
+async def mounted(scene: Scene) -> Mount:
+    mount = Mount(scene.world, 0, completes=False)
+    await mount.start()
+    return mount
+
+
+@two_copies_on_three
+async def test_a_mount_waits_for_a_holder_and_blames_no_other_datanode(scene: Scene) -> None:
+    holders = await write_and_kill_holders(scene)
+    mount = await mounted(scene)
+    reading = create_task(MountFiles(scene.world, mount).get("file"))
+    await sleep(5)
+    assert not mount.vfs._datanodes.recently_failed()
+    holders[0].start()
+    assert await reading == CONTENT
+
+
+@two_copies_on_three
+async def test_a_mount_waits_for_its_timeout_and_not_at_all_for_the_dead(scene: Scene) -> None:
+    await write_and_kill_holders(scene)
+    files = MountFiles(scene.world, await mounted(scene))
+    for least_s, most_s in ((20, 25), (0, 1)):
+        began_s = scene.world.loop.time()
+        with pytest.raises(Unknown) as raised:
+            await files.get("file")
+        assert isinstance(raised.value.__cause__, InputOutput)
+        assert least_s <= scene.world.loop.time() - began_s < most_s
+        await sleep(DEAD_AFTER_S)
+
+
+@two_copies_on_three
+async def test_a_client_is_told_to_ask_again_until_the_holders_are_dead(scene: Scene) -> None:
+    holders = await write_and_kill_holders(scene)
+    for expected in ((503, "ENODATANODES"), (500, "EIO")):
+        for span in ("bytes=0-9", "bytes=0-"):
+            answer = await scene.call("GET", "/fs/file", Range=span)
+            assert (answer.status, json.loads(answer.body)["error"]) == expected, answer
+            assert b"'file'" in answer.body
+        await sleep(DEAD_AFTER_S + 2)  # the namenode's clock may be slow
+    holders[0].start()
+    await scene.until(scene.all_alive, "one is back")
+    assert await scene.read("/file") == CONTENT
+
+
+@two_copies_on_three
+async def test_a_mount_does_not_wait_for_a_block_that_was_written_over(scene: Scene) -> None:
+    """Though another file still uses it."""
+    await write_and_kill_holders(scene)
+    assert (await scene.call("POST", "/fs/file?op=copy&to=/copy")).status < 300
+    reading = create_task(MountFiles(scene.world, await mounted(scene)).get("file"))
+    await sleep(2)
+    assert (await scene.call("PUT", "/fs/file?replication=1", CONTENT.upper())).status == 200
+    await sleep(3)
+    assert reading.result() == CONTENT.upper()
+
+
+@two_copies_on_three
+async def test_a_client_is_told_to_ask_again_before_the_holders_are_missed(scene: Scene) -> None:
+    address = await sent_to(scene, "/file")
+    (other,) = (one for one in scene.datanodes if not blocks(one))
+    for one in filter(blocks, scene.datanodes):
+        scene.kill(one, silently=True)
+    assert (await scene.call("GET", address, server=other)).status == 503
+
+
+@two_copies_on_three
+async def test_the_timeout_does_not_begin_anew_when_the_last_datanode_goes(scene: Scene) -> None:
+    holders = await write_and_kill_holders(scene)
+    reading = create_task(MountFiles(scene.world, await mounted(scene)).get("file"))
+    await sleep(15)
+    (other,) = (one for one in scene.datanodes if one not in holders)
+    scene.kill(other)
+    await sleep(10)
+    assert isinstance(reading.exception(), Unknown)
