@@ -8,7 +8,7 @@ from typing import Final
 _OF_A_SLOW_FOLLOWER: Final = re.compile(
     "does not follow the log|no datanode follows its log|standby log connection closed"
 )
-"""These are right if a datanode takes over a second, as on a loaded machine. the simulated test_second_log.py
+"""These are right if a datanode takes over a second, as on a loaded machine. The simulated test_second_log.py
 has a clock of its own, and shows that a stop has none of them."""
 
 

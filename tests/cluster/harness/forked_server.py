@@ -107,7 +107,7 @@ class Zygote:
                     [sys.executable, str(ZYGOTE), str(theirs.fileno())],
                     pass_fds=[theirs.fileno()],
                     stdin=subprocess.DEVNULL,
-                    cwd=ZYGOTE.parents[2],
+                    cwd=ZYGOTE.parents[3],
                 )
             ours.settimeout(DEADLINE_S)
             self._control = ours
