@@ -1,13 +1,13 @@
 """Assembles the namenode from its parts.
 
     Store         the metadata engine and its verifier
-    Peers         the registries of datanodes and exporters, and their keys
+    Peers         datanodes, exporters, namenodes and clients, and their keys
     Durability    metadata recovery, the archive, the standby log, backups and the event feed
-    Blocks        placement, writes, repair, balancing and compaction
+    BlockLayer    placement, writes, repair, balancing and compaction
     Files         the HTTP file API and mount sessions
     ControlPlane  the routes for datanodes, exporters and administrators
 
-Each may use those above it.
+Each gets those above it as arguments, and adds its periodic work to `NodeContext.jobs`.
 """
 
 from __future__ import annotations
@@ -23,25 +23,22 @@ from aiohttp import web
 from dfslib.config import ConfigError, load_for
 from dfslib.errors import DfsError
 from dfslib.namenode.access.admission import admission, name_of
-from dfslib.namenode.access.clients import Clients
 from dfslib.namenode.access.credentials import Credentials
-from dfslib.namenode.access.limits import Limits
 from dfslib.namenode.access.policy import Policy
 from dfslib.namenode.api.http.app import make_app
+from dfslib.namenode.blocks.context import BlockContext
+from dfslib.namenode.blocks.in_flight import InFlight
+from dfslib.namenode.blocks.layer import BlockLayer
+from dfslib.namenode.blocks.write import Sending
 from dfslib.namenode.cluster.identity import State
+from dfslib.namenode.cluster.membership.orders import Orders
 from dfslib.namenode.cluster.membership.trust import Trust
 from dfslib.namenode.operations.once import KEEP_S
 from dfslib.namenode.recovery.startup.lifecycle import Recovery
-from dfslib.namenode.replication.group.app import NamenodeRoutes
-from dfslib.namenode.replication.group.arrivals import came_within_lease
 from dfslib.namenode.replication.group.by_database import ByDatabase
 from dfslib.namenode.replication.group.by_raft import ByRaft
-from dfslib.namenode.replication.group.directory import remove_id
-from dfslib.namenode.replication.group.follower_disks import FollowerDisks
-from dfslib.namenode.replication.group.leading import Leadership, forget_other_leaders
-from dfslib.namenode.replication.group.leaving import leave_group, require_no_database
+from dfslib.namenode.replication.group.leading import Leadership
 from dfslib.namenode.replication.group.member import GroupMember
-from dfslib.namenode.wiring.blocks import Blocks
 from dfslib.namenode.wiring.context import NodeContext
 from dfslib.namenode.wiring.control_plane import ControlPlane
 from dfslib.namenode.wiring.durability import Durability
@@ -49,6 +46,7 @@ from dfslib.namenode.wiring.files import Files
 from dfslib.namenode.wiring.peers import Peers
 from dfslib.namenode.wiring.store import Store
 from dfslib.runtime.hangup import Rereads
+from dfslib.runtime.ids import BlockIds
 from dfslib.runtime.jobs import Jobs
 from dfslib.runtime.ports import Ports
 from dfslib.runtime.serving import RestartProcess
@@ -81,7 +79,6 @@ class NameNode:
         self._policy = Policy.of(settings)
         self.extra_ports = self._policy.extra_ports
         self._leadership = leadership
-        self._namenodes = NamenodeRoutes(None if leadership is None else leadership.members)
         self._listens = asyncio.Event()
         self._recovery: Recovery
         self._trust: Trust
@@ -112,64 +109,21 @@ class NameNode:
         settings, ports, leadership = self._settings, self._ports, self._leadership
         shared = None if leadership is None else leadership.shared
         stamps = Stamps(ports.clock.wall_ns, ports.clock.monotonic_s, KEEP_S, ports.executor)
-        context = NodeContext(settings, ports, stamps, Tasks(), Jobs(), shared)
-        if leadership is not None:
-            followers = FollowerDisks(leadership.members, self._credentials.tls, ports.clock.monotonic_s)
-            context = context._replace(follower_space=followers.steps_left)
-        if shared is not None:
-            forget_other_leaders(context.folder)
-        else:
-            require_no_database(context.folder)
-            leave_group(context.folder, ports)
-        is_serving = False  # no client gets an answer until this is set
-
-        def may_read() -> bool:
-            return not is_serving or came_within_lease() or context.may_answer()
-
-        store = Store(
-            context,
-            None if leadership is None else leadership.disk_watch,
-            cannot_commit=lambda reason: durability.recovery.ending.cannot_commit(reason),
-            may_read=may_read,
-            when_copied=lambda number, answer: durability.standby.when_copied(number, answer),
-        )
-        if leadership is not None:
-            leadership.on_engine(store.engine)
-        if shared is None:  # this process now holds the folder's lock
-            remove_id(context.folder, ports.disk)
-        peers = Peers(context, self._credentials)
-        clients = Clients(
-            store.engine,
-            peers.root,
-            ports.clock.wall_ns,
-            demanded=self._policy.needs_token,
-            has_secret=peers.has_secret,
-        )
-        limits = Limits(
-            settings["DFS_LIMIT_REQUESTS"],
-            settings["DFS_LIMIT_BYTES"],
-            settings["DFS_LIMIT_SESSIONS"],
-            ports.clock.monotonic_s,
-            lambda limit: control.metrics.refused(limit),
-        )
-
-        def opened() -> None:
-            clients.opened()
-            files.sessions.load()  # before any change, because mounts may still hold leases from before the start
-
-        durability = Durability(context, store, peers, opened)
-        blocks = Blocks(context, store, peers, durability, clients.needs_token, self._namenodes.status)
-        files = Files(context, store, peers, durability, blocks, clients, limits)
-        control = ControlPlane(context, store, peers, durability, blocks, files, clients, self._policy, self._namenodes)
+        context = NodeContext(settings, ports, stamps, Tasks(), Jobs(), shared, leadership)
+        store = Store(context)
+        peers = Peers(context, store, self._credentials, self._policy)
+        durability = Durability(context, store, peers)
+        blocks = _block_layer(context, store, peers, durability.recovery)
+        files = Files(context, store, peers, durability, blocks)
+        control = ControlPlane(context, store, peers, durability, blocks, files)
+        cluster = durability.recovery.cluster
         self._recovery, self._trust = durability.recovery, peers.trust
 
         async def lifespan(_: web.Application) -> AsyncIterator[None]:
-            nonlocal is_serving
             async with _open(context, store, peers, durability, blocks):
-                cluster = durability.recovery.cluster
                 context.jobs.start(context.tasks, lambda: cluster.state is State.OPEN and context.may_answer())
                 context.tasks.spawn(control.setup.announce(self._listens), "setup code")
-                is_serving = True
+                store.is_serving = True
                 yield
             store.crashes.disarm()
 
@@ -177,22 +131,17 @@ class NameNode:
             [files.routes, control.routes],
             control.metrics,
             lifespan,
-            durability.recovery.cluster,
+            cluster,
             control.authenticator.require_open,
             lambda: blocks.deferral.check_space(context.replication),
             HostNames(settings["DFS_ALLOWED_HOSTS"] or (), lambda: [node.public_url for node in peers.registry.all()]),
             Origins(settings["DFS_CORS_ORIGINS"] or ()),
-            admission(
-                control.authenticator,
-                durability.recovery.cluster,
-                limits,
-                durability.standby.before_change,
-            ),
+            admission(control.authenticator, cluster, peers.limits, durability.standby.before_change),
             audit_refusals(ports.clock.monotonic_s, name_of),
         )
 
         async def end_long_requests(_: web.Application) -> None:
-            blocks.orders.stop_waiting()
+            blocks.context.orders.stop_waiting()
             control.exporters.stop_waiting()
             peers.tunnels.cut_all()
             durability.feed.stop()
@@ -217,9 +166,28 @@ class NameNode:
         await self._recovery.ending.wait()
 
 
+def _block_layer(context: NodeContext, store: Store, peers: Peers, recovery: Recovery) -> BlockLayer:
+    settings, clock, chance = context.settings, context.ports.clock, context.ports.chance
+    shared = BlockContext(
+        engine=store.engine,
+        registry=peers.registry,
+        orders=Orders(),
+        session=peers.session,
+        in_flight=InFlight(clock.monotonic_s),
+        new_id=BlockIds(clock.wall_ns, chance),
+        deletions=recovery.safe_mode,
+        clock=clock,
+        chance=chance,
+        replication=context.replication,
+        min_replicas=settings["DFS_MIN_REPLICAS"],
+    )
+    sending = Sending(settings["DFS_STALL_TIMEOUT"], peers.trust.writing, peers.tls)
+    return BlockLayer(shared, recovery.cluster, sending, settings, context.tasks, context.jobs)
+
+
 @asynccontextmanager
 async def _open(
-    context: NodeContext, store: Store, peers: Peers, durability: Durability, blocks: Blocks
+    context: NodeContext, store: Store, peers: Peers, durability: Durability, blocks: BlockLayer
 ) -> AsyncIterator[None]:
     """Load the metadata, and start the tasks that run even before it is served. Close everything on exit."""
     shared, tasks, recovery, shipper = context.shared, context.tasks, durability.recovery, durability.shipper

@@ -47,7 +47,8 @@ class Member:
             await self.life
         self.replica.close()
         leader = Leader(SharedCommitLog(self.log, EXECUTOR), lambda: self.log.may_answer)
-        self.engine = LmdbEngine(self.folder, SYSTEM, leader=leader, on_failed=self.failures.append)
+        self.engine = LmdbEngine(self.folder, SYSTEM, leader=leader)
+        self.engine.on_failed = self.failures.append
         return self.engine
 
     async def __aexit__(self, kind: type[BaseException] | None, error: object, trace: TracebackType | None) -> None:

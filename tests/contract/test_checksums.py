@@ -108,7 +108,8 @@ def test_what_has_changed_is_neither_read_nor_replaced_nor_given_to_others(tmp_p
         told.append(reason)
         return False
 
-    engine = FakeSharedLog(lambda number, _: agreed.append(number)).lead(tmp_path, on_damage=on_damage)
+    engine = FakeSharedLog(lambda number, _: agreed.append(number)).lead(tmp_path)
+    engine.on_damage = on_damage
     with closing(engine):
         commit(engine, RECORDS | {CHECKSUMS: b""})
         with flipped(tmp_path, (tmp_path / DATA).read_bytes().index(b"value010")):

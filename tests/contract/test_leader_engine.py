@@ -29,7 +29,8 @@ class Others:
         self.answers = threading.Event()
         self.answers.set()
         self.log = FakeSharedLog(self._wait)
-        self.engine = self.log.lead(folder, on_failed=self.failures.append)
+        self.engine = self.log.lead(folder)
+        self.engine.on_failed = self.failures.append
 
     def _wait(self, number: int, writes: Writes) -> None:
         self.asked.set()

@@ -30,7 +30,8 @@ class Committing:
         self.open()
 
     def open(self) -> None:
-        self.engine = LmdbEngine(self.folder, SYSTEM, on_failed=self.failures.append)
+        self.engine = LmdbEngine(self.folder, SYSTEM)
+        self.engine.on_failed = self.failures.append
 
     def commit(self) -> DfsError | None:
         self.tried += 1

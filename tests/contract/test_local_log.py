@@ -342,7 +342,8 @@ def test_a_failed_sync_stops_the_engine(tmp_path: Path, monkeypatch: pytest.Monk
         raise OSError(errno.EIO, "Input/output error")
 
     failures: list[Exception] = []
-    with closing(LmdbEngine(tmp_path, SYSTEM, on_failed=failures.append)) as engine:
+    with closing(LmdbEngine(tmp_path, SYSTEM)) as engine:
+        engine.on_failed = failures.append
         write(engine, {b"a": b""})
         with monkeypatch.context() as patch, pytest.raises(Unavailable, match="outcome unknown"):
             patch.setattr(DISK, "sync_data", fail)

@@ -20,17 +20,16 @@ from dfslib.namenode.api.bodies.storing import BodyStore
 from dfslib.namenode.blocks import tails
 from dfslib.namenode.blocks.compaction import Compaction
 from dfslib.namenode.blocks.deferral import Deferral
-from dfslib.namenode.blocks.discarding import BlockDiscarder
 from dfslib.namenode.blocks.garbage import GarbageCollector
-from dfslib.namenode.blocks.in_flight import InFlight
 from dfslib.namenode.blocks.moving import Mover
 from dfslib.namenode.blocks.pack import Packer
 from dfslib.namenode.blocks.receive import Receiver
+from dfslib.namenode.blocks.reclaiming import ReclaimPolicy
 from dfslib.namenode.blocks.reconcile import Page, deletable, reconcile
 from dfslib.namenode.blocks.repair.survey import Survey
+from dfslib.namenode.blocks.repair.worker import Repair
 from dfslib.namenode.blocks.unsynced import Unsynced
-from dfslib.namenode.blocks.write import BlockWriter
-from dfslib.namenode.cluster.membership.orders import Orders
+from dfslib.namenode.cluster.identity import Cluster
 from dfslib.namenode.cluster.membership.registry import Registry
 from dfslib.namenode.operations.service import Service
 from dfslib.namenode.operations.steps import Steps
@@ -42,7 +41,6 @@ from dfslib.namenode.sessions.requests import Requests
 from dfslib.namenode.sessions.table import Sessions
 from dfslib.namenode.sessions.writeback import WritebackRequests
 from dfslib.namenode.sessions.writing import Writing
-from dfslib.runtime.clocks import Clocks
 from dfslib.runtime.stamps import Stamps
 from dfslib.runtime.system import CHANCE, EXECUTOR
 from dfslib.runtime.tasks import Tasks
@@ -51,6 +49,7 @@ from dfslib.transfer import block_source
 from dfslib.tree import records
 from dfslib.tree.create import make_root
 from dfslib.wire.messages import BlockBody, HeartbeatRequest, JoinRequest
+from tests.fixtures.blocks import block_context, block_writer
 from tests.fixtures.memory_engine import MemoryEngine
 
 COPIES = 3
@@ -84,35 +83,28 @@ class Parts:
             request = JoinRequest(node.id, "", 1, 80, node.url, "", 1 << 40, 0, 1 << 40, 0)
             self.registry.join(request, node.url, 0.0, 0).reported = True
         self.engine = MemoryEngine(EXECUTOR, random)
-        self.orders, self.in_flight, self.tasks = Orders(), InFlight(self.monotonic), Tasks()
-        clocks = Clocks(self.now_ns, self.monotonic, Stamps(self.now_ns, self.monotonic, 600, EXECUTOR))
-        new_id = map(BlockId, itertools.count(1)).__next__
+        stamps, self.tasks = Stamps(self.now_ns, self.monotonic, 600, EXECUTOR), Tasks()
         stand_in: Any = self
-        discarding = BlockDiscarder(self.engine, self.orders, self.in_flight)
-        self.writer = BlockWriter(
-            stand_in, self.registry, self.in_flight, discarding, self.tasks, new_id, self.monotonic,
-            replication=COPIES, min_replicas=2, stall_timeout_s=60,
-        )  # fmt: skip
+        self.context = context = block_context(
+            self.engine, self.registry, self.monotonic, self.now_ns, session=self, replication=COPIES, min_replicas=2
+        )
+        self.orders, self.in_flight = context.orders, context.in_flight
+        self.writer = block_writer(context, self.tasks, stall_timeout_s=60)
         self.writer._client = stand_in
         mover = Mover(self.engine, self.writer)
-        self.deferral = Deferral(self.engine, self.writer, mover, new_id)
-        self.compaction = Compaction(stand_in, self.engine, self.writer, mover, self._urls, self.now_ns)
+        self.deferral = Deferral(self.engine, self.writer, mover, context.new_id)
+        self.compaction = Compaction(context, self.writer, mover)
         packer = Packer(self.writer, self.tasks)
-        self.service = Service(self.engine, self.now_ns, clocks.stamps.now)
+        self.service = Service(self.engine, self.now_ns, stamps.now)
         self.storing = BodyStore(
             self.service, self.writer, Receiver(self.writer, packer), self.deferral, lambda: self.random.random() < 0.7
         )
-        stamp = clocks.stamps.now
+        stamp = stamps.now
         self.sessions = Sessions(self.engine, self.writer, self.registry, 1e9, self.monotonic, stamp, CHANCE, EXECUTOR)
-        self.collector = GarbageCollector(self.engine, self.orders, self.in_flight, clocks, 0, self.sessions)
+        self.collector = GarbageCollector(context, stamps, ReclaimPolicy(context, Cluster(), 0), self.sessions)
         asking = Contexts(self.sessions.locks.check)
-        self.writing = Writing(
-            self.service, asking, self.sessions, self.writer, packer, self.deferral,
-            Unsynced(
-                stand_in, self.engine, self.registry, self.in_flight, self.monotonic, lambda: 1,
-                lambda blocks, without: None, lambda node, block: asyncio.sleep(0),
-            ),
-        )  # fmt: skip
+        unsynced = Unsynced(context._replace(min_replicas=1), Repair(context))
+        self.writing = Writing(self.service, asking, self.sessions, self.writer, packer, self.deferral, unsynced)
         reading = Reading(self.service, Entries(self.engine, Steps(self.engine)), Steps(self.engine), stand_in)
         writeback = WritebackRequests(self.engine, self.service, self.sessions, asking, self.deferral, self.writing)
         receipts = ReclaimTokens(root_of(b""))
@@ -129,7 +121,7 @@ class Parts:
 
     async def begin(self) -> None:
         await self.engine.transact(lambda txn: make_root(txn, 1))
-        await Survey(self.engine, COPIES, self.monotonic, lambda: None).run_once()
+        await Survey(self.context, Repair(self.context)).run_once()
         self.sessions.load()
 
     async def turns(self, most: int = _TURNS) -> None:
@@ -165,9 +157,6 @@ class Parts:
 
     def _at(self, url: str) -> FakeDatanode:
         return next(node for node in self.nodes.values() if node.url == url)
-
-    def _urls(self, nodes: Sequence[NodeId]) -> list[str]:
-        return [node.url for node in self.nodes.values() if node.id in nodes]
 
     # As membership/{joining,reporting}.py and datanode/registration.py: a datanode's messages, one after the other.
 

@@ -17,6 +17,7 @@ from dfslib.model import REPLICATION_ALL, ROOT, BlockId, BlockRef, Extent, FileT
 from dfslib.namenode.blocks.in_flight import InFlight
 from dfslib.namenode.blocks.reconcile import Page, reconcile
 from dfslib.namenode.blocks.repair.survey import Survey
+from dfslib.namenode.blocks.repair.worker import Repair
 from dfslib.namenode.store.lmdb_engine import LmdbEngine
 from dfslib.runtime.system import EXECUTOR, SYSTEM
 from dfslib.tree import content, extents, holders, keys, records
@@ -27,6 +28,7 @@ from dfslib.tree.records import NodeRecord
 from dfslib.tree.transactions.engine import MetadataEngine, ReadTxn, Txn, prefix_end
 from dfslib.tree.unlink import unlink
 from dfslib.tree.xattr import set_xattr
+from tests.fixtures.blocks import block_context
 from tests.fixtures.memory_engine import MemoryEngine
 from tests.interleaving import chance
 
@@ -44,10 +46,13 @@ class Store:
         self.replication = replication
         self.ids = itertools.count(1)
         self.files: list[bytes] = []
-        self.survey = self.started()
+        self.start()
 
-    def started(self) -> Survey:
-        return Survey(self.engine, self.replication, lambda: 0.0, lambda: None)
+    def start(self, monotonic=lambda: 0.0) -> None:
+        """Replace the survey, as a restart of the namenode does."""
+        context = block_context(self.engine, monotonic=monotonic, replication=self.replication)
+        repair = Repair(context)
+        self.survey, self.scanner = Survey(context, repair), repair.scanner
 
     async def begin(self) -> None:
         await self.engine.transact(lambda txn: make_root(txn, 1))
@@ -92,8 +97,8 @@ class Store:
         known = [block for block, _ in records.scan_blocks(txn)]
         held = sorted(self.random.sample(known, self.random.randint(0, len(known))))
         node, page = self.random.choice(NODES), Page(0, held, True, 0.0)
-        reconcile(txn, node, page, InFlight(lambda: 0.0), is_indexed=self.survey.is_kept)
-        if self.survey.is_kept:
+        reconcile(txn, node, page, InFlight(lambda: 0.0), is_indexed=self.scanner.is_indexed)
+        if self.scanner.is_indexed:
             assert list(holders.scan_held(txn, node)) == held
 
     def collect(self, txn: Txn) -> None:
@@ -168,7 +173,7 @@ def test_what_a_release_without_the_indexes_has_written_is_found(tmp_path: Path)
             await store.survey.run_once()
         for _ in range(20 if turn % 2 == 0 else 0):
             await engine.transact(random.choice([store.write, store.report, store.settle]))
-            assert store.survey.is_kept
+            assert store.scanner.is_indexed
             store.require_sound()
         engine.close()
 
@@ -191,18 +196,19 @@ def test_a_survey_goes_on_where_it_was(tmp_path: Path) -> None:
             await store.engine.transact(store.write)
         await store.engine.transact(drop_index)
         time_s = itertools.count()
-        slow = Survey(store.engine, 2, lambda: float(next(time_s)), lambda: None)
-        looking = asyncio.create_task(slow.run_once())
+        store.start(lambda: float(next(time_s)))
+        looking = asyncio.create_task(store.survey.run_once())
         for _ in range(20):
             await asyncio.sleep(0)
         index = store.engine.read(records.get_index)
         looking.cancel()
-        assert not slow.is_kept
+        assert not store.scanner.is_indexed
+        store.start()
         assert index is not None and index.after and index.after[:1] == keys.BLOCKS
         for _ in range(20):
             await store.engine.transact(random.choice([store.write, store.report, store.remove, store.collect]))
         await store.survey.run_once()
-        assert store.survey.is_kept
+        assert store.scanner.is_indexed
         store.require_sound()
 
     random = chance()

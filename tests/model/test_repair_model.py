@@ -8,6 +8,7 @@ import itertools
 from collections.abc import Iterator
 from functools import partial
 from random import Random
+from types import SimpleNamespace
 from typing import Any
 from unittest.mock import patch
 
@@ -17,8 +18,8 @@ from msgspec.structs import replace
 from dfslib.errors import NoSpace
 from dfslib.model import REPLICATION_ALL, ROOT, BlockId, BlockRef, Extent, FileType, NodeId
 from dfslib.namenode.blocks.repair import scanner
+from dfslib.namenode.blocks.repair.findings import settle
 from dfslib.namenode.blocks.repair.planner import Drop
-from dfslib.namenode.blocks.repair.scanner import settle
 from dfslib.namenode.blocks.repair.survey import Survey
 from dfslib.namenode.blocks.repair.worker import Repair
 from dfslib.namenode.cluster.membership.orders import Orders
@@ -31,6 +32,7 @@ from dfslib.tree.fsck.check import check
 from dfslib.tree.transactions.engine import ReadTxn, Txn, prefix_end
 from dfslib.tree.xattr import set_xattr
 from dfslib.wire.messages import HeartbeatRequest, JoinRequest
+from tests.fixtures.blocks import block_context
 from tests.fixtures.memory_engine import MemoryEngine
 from tests.interleaving import chance
 
@@ -49,19 +51,20 @@ class Cluster:
         self.engine, self.registry, self.orders = MemoryEngine(EXECUTOR), Registry(5, 60), Orders()
         self.up: set[NodeId] = set()
         self.disks: dict[NodeId, set[BlockId]] = {node: set() for node in NODES}
-        self.surplus = []
-        self.repair = Repair(
-            self.engine, self.registry, self.orders, lambda txn, block: wanted_copies(txn, block, replication),
-            lambda: self.now_s, lambda: False, lambda: is_indexed and self.survey.is_kept, self.surplus.append,
-        )  # fmt: skip
-        self.survey = Survey(self.engine, replication, lambda: self.now_s, self.repair.changed, self.repair.domains)
+        context = block_context(
+            self.engine, self.registry, lambda: self.now_s, orders=self.orders, replication=replication
+        )
+        self.repair = repair = Repair(context)
+        unindexed = SimpleNamespace(changed=repair.changed, domains=repair.domains, scanner=SimpleNamespace())
+        self.survey = Survey(context, repair if is_indexed else unindexed)
+        self.surplus = repair.scanner.surplus.waiting
         self.domains: dict[NodeId, str] = {}
         self.full: set[NodeId] = set()
 
     async def run_repair(self) -> None:
         """One round; every surplus replica counts as proved."""
         await self.repair.run_once()
-        if proved := list(self.surplus):
+        if proved := list(self.surplus.values()):
             self.surplus.clear()
             alive = frozenset(node.id for node in self.registry.alive(self.now_s))
             for drop in await self.engine.transact(lambda txn: settle(proved, alive, txn)):

@@ -38,19 +38,17 @@ _LOG_EVERY_S: Final = 60.0
 
 
 class Limits:
-    def __init__(
-        self, requests: int, data: int, sessions: int, monotonic: Callable[[], float], refused: Callable[[str], None]
-    ) -> None:
+    def __init__(self, requests: int, data: int, sessions: int, monotonic: Callable[[], float]) -> None:
         """Set up the per-client limits.
 
         `requests` and `data` (bytes) are limits per second, `sessions` a limit on concurrent mounts; 0 means unlimited.
-        `refused` is called with the limit's name on each refusal.
         """
         self._requests = Rate(requests, monotonic)
         self._bytes = Rate(data, monotonic)
         self._sessions = sessions
         self._beginning: Counter[str] = Counter()
-        self._refused = refused
+        self.refusals: Final[Counter[str]] = Counter()
+        """The number of refusals, by the name of the limit."""
         self._lines = Rate(1 / _LOG_EVERY_S, monotonic, burst_s=0.0)
 
     def ask(self, payer: str) -> float:
@@ -107,7 +105,7 @@ class Limits:
                 del self._beginning[payer]
 
     def _refusal(self, payer: str, limit: str, reason: str, wait_s: float) -> LimitReached:
-        self._refused(limit)
+        self.refusals[limit] += 1
         if self._lines.take(payer, 1, 0.0) <= 0:
             log.info(event("limit reached", who=payer, limit=limit))
         return LimitReached(reason, retry_after_s=math.ceil(wait_s))

@@ -6,23 +6,23 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from functools import partial
 from typing import Final, NamedTuple
 
 from dfslib.errors import DfsError
 from dfslib.model import BLOCK_SIZE, REPLICATION_ALL, REPLICATION_DEFAULT, BlockId, NodeId
 from dfslib.namenode.blocks import fragments
+from dfslib.namenode.blocks.context import BlockContext
 from dfslib.namenode.blocks.moving import PIECES_MAX, Mover, UsedPiece, pieces_of
 from dfslib.namenode.blocks.tails import Tails, tail_of
 from dfslib.namenode.blocks.write import BlockWriter
 from dfslib.runtime.logs import event
 from dfslib.transfer.block_source import read_pieces
-from dfslib.transfer.peer_session import PeerSession
 from dfslib.tree import keys, records
 from dfslib.tree.content import Range
 from dfslib.tree.copies import wanted_copies
-from dfslib.tree.transactions.engine import MetadataEngine, ReadTxn
+from dfslib.tree.transactions.engine import ReadTxn
 from dfslib.wire.reads import BlockRange
 
 log = logging.getLogger("dfs.compaction")
@@ -45,29 +45,20 @@ class _Batch(NamedTuple):
 
 
 class Compaction:
-    def __init__(
-        self,
-        session: PeerSession,
-        engine: MetadataEngine,
-        writer: BlockWriter,
-        mover: Mover,
-        urls: Callable[[Sequence[NodeId]], list[str]],
-        wall_ns: Callable[[], int],
-    ) -> None:
-        """Set up compaction. `urls` maps a list of datanodes to the URLs of those that are readable."""
-        self._session = session
-        self._engine = engine
+    def __init__(self, context: BlockContext, writer: BlockWriter, mover: Mover) -> None:
+        self._session = context.session
+        self._engine = context.engine
+        self._urls = context.urls
+        self._wall_ns = context.clock.wall_ns
         self._writer = writer
         self._mover = mover
-        self._urls = urls
-        self._wall_ns = wall_ns
         self._sweeps = fragments.Sweep(fragments.AT_REST), fragments.Sweep(fragments.BUSY)
         self._lock = asyncio.Lock()
         """Serializes all kinds of compaction. Moving a tail leaves sparse blocks whose other pieces are about to move
         too.
         """
         self._tails = Tails()
-        engine.watch(self._tails.note)
+        context.engine.watch(self._tails.note)
 
     async def run_once(self) -> None:
         """Rewrite as many sparse blocks as fit into a new one."""

@@ -8,19 +8,18 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Callable, Container, Sequence
+from collections.abc import Container, Sequence
 from functools import partial
 from typing import Final, NamedTuple
 
 from dfslib.model import BlockId, InodeId, NodeId
-from dfslib.namenode.blocks.in_flight import InFlight
-from dfslib.namenode.blocks.reclaiming import Reclaimable
-from dfslib.namenode.cluster.membership.orders import Orders
+from dfslib.namenode.blocks.context import BlockContext
+from dfslib.namenode.blocks.reclaiming import Reclaimable, ReclaimPolicy
 from dfslib.namenode.operations.once import KEEP_S, expire
-from dfslib.runtime.clocks import Clocks
 from dfslib.runtime.logs import event
+from dfslib.runtime.stamps import Stamps
 from dfslib.tree import holders, keys, records, stripes
-from dfslib.tree.transactions.engine import MetadataEngine, ReadTxn, Txn
+from dfslib.tree.transactions.engine import ReadTxn, Txn
 from dfslib.tree.unlink import closed_orphans, free_orphans, reap
 
 log = logging.getLogger("dfs.garbage")
@@ -38,44 +37,31 @@ class Garbage(NamedTuple):
 
 class GarbageCollector:
     def __init__(
-        self,
-        engine: MetadataEngine,
-        orders: Orders,
-        in_flight: InFlight,
-        clocks: Clocks,
-        delay_s: float,
-        is_open: Container[InodeId],
-        is_held: Callable[[], bool] = lambda: False,
-        assess: Callable[[], Reclaimable] = Reclaimable,
+        self, context: BlockContext, stamps: Stamps, policy: ReclaimPolicy, is_open: Container[InodeId]
     ) -> None:
-        """Set up the garbage collector.
+        """Set up the garbage collector. Files in `is_open` are kept even after they are unlinked.
 
-        `delay_s` is how long an unused block is kept for readers that were redirected to it. Files in `is_open` are
-        kept even after they are unlinked. No block is deleted while `is_held` returns True. `assess` says which blocks
-        are kept longer than the delay, and which may go earlier.
+        The context's engine must save history, because freeing a tree removes what snapshots may show.
         """
-        self._engine = engine
-        self._orders = orders
-        self._in_flight = in_flight
-        self._clocks = clocks
-        self._delay_s = delay_s
+        self._context = context
+        self._engine = context.engine
+        self._stamps = stamps
+        self._policy = policy
         self._is_open = is_open
-        self._is_held = is_held
-        self._assess = assess
         self._seen: dict[BlockId, tuple[float, int]] = {}
         """The monotonic time and the commit at which this process first saw that a block is garbage."""
 
     async def run_once(self) -> int:
         """Collect all garbage that is due, and return the number of blocks deleted."""
-        reclaimable = self._assess()
-        while await self._engine.transact(lambda txn: reap(txn, _INODES, self._clocks.wall_ns())):
+        reclaimable = self._policy.assess()
+        while await self._engine.transact(lambda txn: reap(txn, _INODES, self._context.clock.wall_ns())):
             pass
         while await self._free_orphans():
             pass
-        horizon = self._clocks.stamps.older_than(KEEP_S)
+        horizon = self._stamps.older_than(KEEP_S)
         while await self._engine.transact(lambda txn: expire(txn, _BATCH, horizon)):
             pass
-        if self._is_held():
+        if self._context.deletions.held:
             return 0
         ripe = await asyncio.to_thread(self._engine.read, partial(self._find_deletable, reclaimable))
         total = 0
@@ -83,7 +69,7 @@ class GarbageCollector:
             batch = ripe[start : start + _BATCH]
             collected = await self._engine.transact(partial(self._collect, batch))
             for block, nodes in collected:
-                self._orders.delete([block], nodes)
+                self._context.orders.delete([block], nodes)
             total += len(collected)
         if total:
             log.info(event("garbage collected", blocks=total))
@@ -99,15 +85,16 @@ class GarbageCollector:
 
     def _find_deletable(self, reclaimable: Reclaimable, txn: ReadTxn) -> list[BlockId]:
         """Return the garbage blocks that may be deleted now."""
-        now = now_s, _ = self._clocks.monotonic_s(), txn.number
+        now = now_s, _ = self._context.clock.monotonic_s(), txn.number
         blocks = (BlockId(number) for number, _ in records.scan_state(txn, keys.GARBAGE))
         self._seen = {block: self._seen.get(block, now) for block in blocks}
         needed, is_urgent, unused_by_s, archived = reclaimable
+        delay_s = self._policy.delay_s
         return [
             block
             for block, (seen_s, commit) in self._seen.items()
             if block not in needed
-            and (now_s - seen_s >= self._delay_s or (is_urgent and seen_s <= unused_by_s and commit <= archived))
+            and (now_s - seen_s >= delay_s or (is_urgent and seen_s <= unused_by_s and commit <= archived))
         ]
 
     def _collect(self, blocks: Sequence[BlockId], txn: Txn) -> list[Garbage]:
@@ -115,7 +102,7 @@ class GarbageCollector:
         collected: list[Garbage] = []
         for block in blocks:
             record = records.find_block(txn, block)
-            if record is None or record.live or block in self._in_flight:
+            if record is None or record.live or block in self._context.in_flight:
                 continue
             if record.stripe:
                 collected += [Garbage(shard, its.nodes) for shard, its in stripes.collect_shard(txn, block, record)]

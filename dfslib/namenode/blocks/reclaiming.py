@@ -6,12 +6,12 @@ metadata archive that still refers to it. While space is short, both are checked
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from typing import Final, NamedTuple
 
-from dfslib.namenode.cluster.membership.registry import Registry
+from dfslib.namenode.blocks.context import BlockContext
+from dfslib.namenode.cluster.identity import Cluster
 
-ARRIVAL_S: Final = 2.0
+_ARRIVAL_S: Final = 2.0
 """While space is short, a client that was redirected has this long to reach the datanode."""
 _REPORTED_S: Final = 0.5
 """A heartbeat that arrives this long after a block became unused lists every download that began before."""
@@ -26,20 +26,25 @@ class Reclaimable(NamedTuple):
     it became unused by the monotonic time `unused_by_s` and by the commit number `archived`.
     """
 
-    needed: frozenset[int] = frozenset()
-    is_urgent: bool = False
-    unused_by_s: float = float("-inf")
-    archived: int = 0
+    needed: frozenset[int]
+    is_urgent: bool
+    unused_by_s: float
+    archived: int
 
 
 class ReclaimPolicy:
-    def __init__(self, registry: Registry, archived: Callable[[], int | None], monotonic: Callable[[], float]) -> None:
-        """Set up the policy. `archived` returns the number of the last commit that is archived on a datanode."""
-        self._registry = registry
-        self._archived = archived
-        self._monotonic = monotonic
+    def __init__(self, context: BlockContext, cluster: Cluster, delay_s: float) -> None:
+        """Set up the policy. `delay_s` is DFS_GARBAGE_DELAY."""
+        self._registry = context.registry
+        self._monotonic = context.clock.monotonic_s
+        self._cluster = cluster
+        self.delay_s: Final = delay_s
         self.is_urgent = False
         """Whether the last `assess` found that unused blocks should be deleted early. Any thread may read it."""
+
+    def arrival_s(self) -> float:
+        """Return how long a client that was redirected may take to reach the datanode."""
+        return min(self.delay_s, _ARRIVAL_S) if self.is_urgent else self.delay_s
 
     def assess(self) -> Reclaimable:
         now_s = self._monotonic()
@@ -53,5 +58,5 @@ class ReclaimPolicy:
             frozenset(block for node in serving for block in node.downloading or ()),
             self.is_urgent,
             min((node.beat_s for node in serving), default=float("-inf")) - _REPORTED_S,
-            self._archived() or 0,
+            self._cluster.copied or 0,
         )

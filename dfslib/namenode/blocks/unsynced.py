@@ -12,21 +12,21 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from contextlib import suppress
 from functools import partial
 from itertools import islice
 from typing import Final, NamedTuple
 
 from dfslib.errors import DfsError, InputOutput, NotFound, Unavailable
-from dfslib.model import BlockId, BlockRef, InodeId, NodeId, format_block
-from dfslib.namenode.blocks.in_flight import InFlight
-from dfslib.namenode.cluster.membership.registry import Registry
+from dfslib.model import REPLICATION_ALL, BlockId, BlockRef, InodeId, NodeId, format_block
+from dfslib.namenode.blocks.context import BlockContext
+from dfslib.namenode.blocks.repair.worker import Repair
 from dfslib.runtime.logs import event
-from dfslib.transfer.peer_session import PeerSession, sync_datanode
+from dfslib.transfer.peer_session import sync_datanode
 from dfslib.transfer.proofs import has_block
 from dfslib.tree import holders, records
-from dfslib.tree.transactions.engine import MetadataEngine, ReadTxn
+from dfslib.tree.transactions.engine import ReadTxn
 
 log = logging.getLogger("dfs.unsynced")
 
@@ -101,32 +101,14 @@ class _Short(NamedTuple):
 
 
 class Unsynced:
-    def __init__(
-        self,
-        session: PeerSession,
-        engine: MetadataEngine,
-        registry: Registry,
-        in_flight: InFlight,
-        monotonic: Callable[[], float],
-        required: Callable[[], int],
-        copy_urgently: Callable[[Mapping[BlockId, int], Collection[NodeId]], None],
-        lacks: Callable[[NodeId, BlockId], Awaitable[None]],
-        away_timeout_s: float = _AWAY_TIMEOUT_S,
-    ) -> None:
-        """Set up the tracking of unsynced blocks.
-
-        `required` returns the replicas that a write needs at most. `copy_urgently` is called with blocks and their
-        required replicas, and with the datanodes whose replicas do not count for now. `lacks` records that a datanode
-        has no replica of a block. `away_timeout_s` is how long an fsync waits for absent datanodes.
-        """
-        self._session = session
-        self._engine = engine
-        self._registry = registry
-        self._in_flight = in_flight
-        self._monotonic = monotonic
-        self._required = required
-        self._copy_urgently = copy_urgently
-        self._lacks = lacks
+    def __init__(self, context: BlockContext, repair: Repair, away_timeout_s: float = _AWAY_TIMEOUT_S) -> None:
+        """Set up the tracking of unsynced blocks. `away_timeout_s` is how long an fsync waits for absent datanodes."""
+        self._context = context
+        self._session = context.session
+        self._engine = context.engine
+        self._registry = context.registry
+        self._monotonic = context.clock.monotonic_s
+        self._repair = repair
         self._away_timeout_s = away_timeout_s
         self._nodes: dict[NodeId, _SyncState] = {}
         self._blocks: dict[InodeId, dict[BlockId, int]] = {}
@@ -154,7 +136,7 @@ class Unsynced:
 
     def note(self, ino: InodeId, blocks: Collection[BlockRef]) -> None:
         """Record committed blocks of a file that are not synced yet. Call this before the commit is acknowledged."""
-        required = self._required()
+        required = self._context.required(REPLICATION_ALL)
         for ref in blocks:
             self._blocks.setdefault(ino, {})[ref.block] = min(required, len(ref.nodes))
             for node in ref.nodes:
@@ -201,7 +183,7 @@ class Unsynced:
             if waited_s >= (_SYNC_MAX_S if runs else self._away_timeout_s):
                 raise self._reason(pending)
             if not runs or waited_s >= _COPY_AFTER_S:
-                self._copy_urgently(short.blocks, pending)
+                self._repair.copy_urgently(short.blocks, pending)
             if runs:
                 await asyncio.wait(runs, timeout=_POLL_S, return_when=asyncio.FIRST_COMPLETED)
             else:
@@ -273,7 +255,7 @@ class Unsynced:
             if (noted := self._blocks.get(ino)) is not None:
                 # A block whose commit is pending is not in the metadata yet.
                 for one in some:
-                    if one not in left.blocks and one not in self._in_flight:
+                    if one not in left.blocks and one not in self._context.in_flight:
                         noted.pop(one, None)
                 if not noted:
                     del self._blocks[ino]
@@ -319,7 +301,7 @@ class Unsynced:
         if is_there is None:
             raise Unavailable(f"cannot check whether datanode {node} has block {format_block(block)}")
         if not is_there:
-            await self._lacks(node, block)
+            await self._repair.lacks(node, block)
 
 
 def _batches(blocks: list[BlockId]) -> Iterator[list[BlockId]]:

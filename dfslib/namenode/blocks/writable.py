@@ -160,8 +160,8 @@ class WritableNodes:
         sent = self._sent.get(block)
         return sent.size if sent is not None and self._monotonic() - sent.at_s < _REPORTED_S else 0
 
-    def check_space(self, copies: int, size: int) -> None:
-        """Raise NotEnoughDatanodes or NoSpace if a write of `size` bytes cannot succeed now.
+    def check_space(self, copies: int, size: int = 0) -> None:
+        """Raise NotEnoughDatanodes or NoSpace if a write of `size` bytes (0 if unknown) cannot succeed now.
 
         The space of automatic snapshots counts as free, so the caller must `wait_for_space` before each block.
         """

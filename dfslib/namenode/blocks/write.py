@@ -3,25 +3,29 @@
 from __future__ import annotations
 
 import asyncio
+import logging
 from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import aclosing, contextmanager, suppress
-from typing import Final
+from typing import Final, NamedTuple
 
 from dfslib.errors import BlockGone, DfsError, InputOutput, NoSpace, NotEnoughDatanodes, Unavailable
-from dfslib.model import BLOCK_SIZE, REPLICATION_DEFAULT, BlockId, BlockRef, NodeId, Origin
-from dfslib.namenode.blocks.discarding import BlockDiscarder
-from dfslib.namenode.blocks.in_flight import InFlight
+from dfslib.model import BLOCK_SIZE, BlockId, BlockRef, NodeId, Origin
+from dfslib.namenode.blocks.context import BlockContext
 from dfslib.namenode.blocks.placement import Candidate, place
+from dfslib.namenode.blocks.repair.worker import Repair
+from dfslib.namenode.blocks.unsynced import Unsynced
 from dfslib.namenode.blocks.writable import WritableNodes
-from dfslib.namenode.cluster.membership.registry import Datanode, NodeState, Registry
+from dfslib.namenode.cluster.membership.registry import Datanode, NodeState
+from dfslib.runtime.logs import event
 from dfslib.runtime.tasks import Tasks
 from dfslib.runtime.tls import ClientTls
 from dfslib.transfer.block_client import BlockClient
 from dfslib.transfer.block_source import read_block
 from dfslib.transfer.fan_out import Delivery, FanOut, FanOutResult, Recipient, WriteTimeouts, fan_out
-from dfslib.transfer.peer_session import PeerSession
+from dfslib.tree import records
 
-_DEFAULT_MIN_REPLICAS: Final = 2
+log = logging.getLogger("dfs.blocks")
+
 _POLL_S: Final = 0.01
 _POLLS: Final = 500
 """A write waits up to five seconds for datanodes to rejoin. Counting polls makes this independent of the clock."""
@@ -32,65 +36,47 @@ _CHECKED_BYTES: Final = 1 << 20
 """A stream checks the free space once for this many bytes, not for each small chunk."""
 
 
+class Sending(NamedTuple):
+    """How blocks are sent to datanodes. `token_for` returns the access token for writing a block to a datanode."""
+
+    stall_timeout_s: float
+    token_for: Callable[[NodeId, BlockId], str]
+    tls: ClientTls | None
+
+
 class BlockWriter:
     """Writes new blocks to datanodes. Until the caller releases a block, it is "in flight" and safe from deletion."""
 
     def __init__(
-        self,
-        session: PeerSession,
-        registry: Registry,
-        in_flight: InFlight,
-        discarding: BlockDiscarder,
-        tasks: Tasks,
-        new_id: Callable[[], BlockId],
-        monotonic: Callable[[], float],
-        *,
-        replication: int,
-        min_replicas: int | None,
-        stall_timeout_s: float,
-        on_short: Callable[[], None] = lambda: None,
-        on_doubt: Callable[[NodeId, BlockId], None] = lambda node, block: None,
-        writing: Callable[[NodeId, BlockId], str] = lambda node, block: "",
-        tls: ClientTls | None = None,
+        self, context: BlockContext, repair: Repair, unsynced: Unsynced, sending: Sending, tasks: Tasks
     ) -> None:
-        """Set up the block writer.
-
-        `on_short` is called when a block is accepted with fewer replicas than planned, and `on_doubt` when a datanode
-        may have lost a block in flight. `writing` returns the access token for writing a block to a datanode.
-        """
-        self._session = session
-        self._registry = registry
-        self._in_flight = in_flight
-        self._discarding = discarding
+        self._context = context
+        self._registry = context.registry
+        self._in_flight = context.in_flight
+        self._monotonic = context.clock.monotonic_s
+        self._repair = repair
+        self._unsynced = unsynced
         self._tasks = tasks
-        self._new_id = new_id
-        self._monotonic = monotonic
-        self._replication = replication
-        self._min_replicas = min_replicas
-        self._stall_timeout_s = stall_timeout_s
-        self._writable = WritableNodes(registry, monotonic, self.required)
-        self.held: Final = self._writable.held
+        self._client = BlockClient(sending.tls)
+        self._writable = writable = WritableNodes(context.registry, self._monotonic, context.required)
+        self.sending: Final = sending
+        self.held: Final = writable.held
+        # The writer's users also need these.
+        self.copies: Final = context.copies
+        self.required: Final = context.required
+        self.check_space: Final = writable.check_space
+        self.must_wait: Final = writable.must_wait
+        self.wait_for_space: Final = writable.wait_for_space
+        self.before_sending: Final = writable.before_sending
+        self.can_afford_move: Final = writable.can_afford_move
         self._sent_to: dict[BlockId, dict[NodeId, int]] = {}
         """For each block in flight, its datanodes and their `Datanode.joins` when the write began."""
         self._granted: set[BlockId] = set()
         """Blocks granted to mounts whose commit has not started."""
-        self._client = BlockClient(tls)
-        self._on_short = on_short
-        self._on_doubt = on_doubt
-        self._writing = writing
 
     async def close(self) -> None:
         """Close the pooled connections."""
         await self._client.close()
-
-    def copies(self, replication: int) -> int:
-        """Resolve a file's replication setting, which may be the default, to a number or REPLICATION_ALL."""
-        return self._replication if replication == REPLICATION_DEFAULT else replication
-
-    def required(self, copies: int) -> int:
-        """Return how many replicas must be stored before a write with this replication factor succeeds."""
-        required = self._min_replicas or min(_DEFAULT_MIN_REPLICAS, max(1, self._registry.count))
-        return min(required, copies) if copies > 0 else required
 
     @property
     def has_datanodes(self) -> bool:
@@ -125,19 +111,7 @@ class BlockWriter:
 
     def movable_bytes(self, extra: Mapping[NodeId, int]) -> int:
         """Return `room` for the default replication, which compaction uses."""
-        return self.room(self._replication, extra)
-
-    def must_wait(self, copies: int, size: int, full: Collection[NodeId] = ()) -> bool:
-        """Return whether `wait_for_space` may wait."""
-        return self._writable.must_wait(copies, size, full)
-
-    async def wait_for_space(self, copies: int, size: int | None, full: Collection[NodeId] = ()) -> bool:
-        """Wait for automatic snapshots to make space for a block. See `WritableNodes.wait_for_space`."""
-        return await self._writable.wait_for_space(copies, size, full)
-
-    async def before_sending(self, block: BlockId, copies: int, size: int) -> bool:
-        """Wait for space for a stream's next bytes. See `WritableNodes.before_sending`."""
-        return await self._writable.before_sending(block, copies, size)
+        return self.room(self._context.replication, extra)
 
     def writable_bytes(self, pending_bytes: int) -> int | None:
         """Return the bytes that can still be written with the required replicas, minus `pending_bytes`.
@@ -146,7 +120,7 @@ class BlockWriter:
         """
         alive, held = self._registry.alive(self._monotonic()), self.held.reclaimable
         free = sorted(node.available_bytes + held.get(node.id, 0) for node in alive)
-        required = self.required(self._replication)
+        required = self.required(self._context.replication)
         return max(0, free[-required] - pending_bytes) if len(free) >= required else None
 
     def stored(self, ref: BlockRef) -> None:
@@ -154,14 +128,6 @@ class BlockWriter:
         for node in ref.nodes:
             if (datanode := self._registry.get(node)) is not None:
                 datanode.taken += ref.size
-
-    def check_space(self, copies: int, size: int = 0) -> None:
-        """Raise NotEnoughDatanodes or NoSpace if a write of `size` bytes (0 if unknown) cannot succeed now."""
-        self._writable.check_space(copies, size)
-
-    def can_afford_move(self, copies: int, size: int, holders: Iterable[Sequence[NodeId]]) -> bool:
-        """Return whether an optional move should happen now. See `WritableNodes.can_afford_move`."""
-        return self._writable.can_afford_move(copies, size, holders)
 
     async def write(
         self, data: bytes, origins: Sequence[Origin], copies: int, writers: int = 1, *, sync: bool = True
@@ -248,7 +214,9 @@ class BlockWriter:
             finished = False
             try:
                 with suppress(InputOutput, Unavailable):  # the targets then get a short block, which is rejected
-                    async with aclosing(read_block(self._session, urls, result.block, 0, result.size)) as pieces:
+                    async with aclosing(
+                        read_block(self._context.session, urls, result.block, 0, result.size)
+                    ) as pieces:
                         async for piece in pieces:
                             await fan.send(piece)
                 finished = True
@@ -268,9 +236,9 @@ class BlockWriter:
             self._writable.stream_ended(block)
             sent_to = self._sent_to.pop(block, {})
             if any((datanode := self._registry.get(node)) is not None and datanode.drained for node in sent_to):
-                self._on_short()
+                self._repair.changed()
         if is_in_doubt:
-            self._tasks.spawn(self._discarding.discard([block], nodes), f"discard-{block:x}")
+            self._tasks.spawn(discard(self._context, block, nodes), f"discard-{block:x}")
 
     def joined(self, node: NodeId) -> None:
         """Schedule another block report from a datanode that has rejoined while blocks were being written to it.
@@ -302,7 +270,7 @@ class BlockWriter:
             self._registry.schedule_report(node)
         self.slowed(nodes)
         if nodes:
-            self._on_short()
+            self._repair.changed()
 
     def lost_at(self, node: NodeId, blocks: Iterable[int]) -> None:
         """Record that a datanode has lost these blocks or failed to store them.
@@ -336,7 +304,7 @@ class BlockWriter:
             for node, joins in self._sent_to.get(block, {}).items():
                 if (datanode := self._registry.get(node)) is not None and datanode.joins != joins:
                     self._registry.schedule_report(node)
-                    self._on_doubt(node, block)
+                    self._unsynced.doubt(node, block)
 
     async def _complete(
         self,
@@ -368,7 +336,7 @@ class BlockWriter:
         return result
 
     def _timeouts(self, copies: int) -> WriteTimeouts:
-        return WriteTimeouts(self._stall_timeout_s, self.required(copies), self._is_gone)
+        return WriteTimeouts(self.sending.stall_timeout_s, self.required(copies), self._is_gone)
 
     def _is_gone(self, node: NodeId) -> bool:
         """Return whether a datanode is unreachable. One that is stopping or drained still finishes its writes."""
@@ -378,7 +346,7 @@ class BlockWriter:
     def _start(
         self, candidates: Sequence[Datanode], copies: int, writers: int, near: Collection[NodeId] = ()
     ) -> tuple[BlockId, list[Recipient]]:
-        block = self._new_id()
+        block = self._context.new_id()
         targets = self._choose_targets(candidates, block, copies, near)
         for _ in range(writers):
             self._in_flight.hold(block)
@@ -393,7 +361,7 @@ class BlockWriter:
         for node in place([Candidate(one.id, one.domain, one.free) for one in candidates], block, copies, near):
             datanode = self._registry.get(node)
             assert datanode is not None
-            targets.append(Recipient(node, datanode.url, self._writing(node, block)))
+            targets.append(Recipient(node, datanode.url, self.sending.token_for(node, block)))
             sent_to[node] = datanode.joins
         return targets
 
@@ -418,7 +386,7 @@ class BlockWriter:
                 raise self._writable.space_error(reason, copies, is_one_late=is_one_late)
             raise NotEnoughDatanodes(f"{len(result.stored)} datanodes stored the block, a write needs {required}")
         if result.failures:
-            self._on_short()
+            self._repair.changed()
         ref = BlockRef(result.block, result.size, result.crc32c, result.stored)
         self.stored(ref)
         return ref
@@ -428,6 +396,23 @@ class BlockWriter:
             self._registry.refused_for_space(node)
         elif isinstance(error, Unavailable) and (datanode := self._registry.get(node)):
             self._registry.lost(node, datanode.beat)
+
+
+async def discard(context: BlockContext, block: BlockId, nodes: Sequence[NodeId]) -> None:
+    """Delete the block of an abandoned write, unless its transaction committed after all.
+
+    The check is itself a transaction, queued after the one whose outcome is unknown. The block stays in flight until it
+    returns, so that a concurrent block report cannot delete one that is about to be committed.
+    """
+    is_unused = False
+    try:
+        is_unused = await context.engine.transact(lambda txn: records.find_block(txn, block) is None)
+    except Unavailable as error:  # for example, another namenode has become the leader
+        log.info(event("cannot discard blocks", count=1, reason=error))
+    finally:  # if the check failed, the next block reports will find it
+        context.in_flight.settled(block, used=not is_unused)
+    if is_unused:
+        context.orders.delete([block], nodes)
 
 
 class OutgoingBlock:

@@ -44,6 +44,11 @@ class Cluster:
         self.id, self.epoch, self.restored_until_ns = cluster_id, epoch, restored_until_ns
         self.state, self.detail = State.OPEN, ""
 
+    @property
+    def is_readable(self) -> bool:
+        """Whether the store can be read, even if it is empty. A store that is being restored may be inconsistent."""
+        return self.state not in (State.CHECKING, State.RESTORING)
+
     def require_open(self) -> None:
         """Raise Unavailable unless the metadata is being served."""
         if self.state is not State.OPEN:

@@ -14,7 +14,7 @@ from dfslib.errors import AccessDenied, InputOutput, NoAttribute, NotFound
 from dfslib.model import Attr, BlockId, Entry, Extent, FileType, InodeId
 from dfslib.namenode.access.entries import Entries
 from dfslib.namenode.access.permissions import SEARCH, WRITE, may, may_read_open_file, require
-from dfslib.namenode.cluster.health.status import ClusterStatus
+from dfslib.namenode.blocks.layer import BlockLayer
 from dfslib.namenode.operations.principal import Principal
 from dfslib.namenode.operations.queries import (
     FindUsable,
@@ -67,7 +67,7 @@ def _listing(request: wire.ReadDirectory, entries_max: int = _ENTRIES_MAX) -> Re
 
 class Reading:
     def __init__(
-        self, service: Service, entries: Entries, steps: Steps, status: ClusterStatus,
+        self, service: Service, entries: Entries, steps: Steps, blocks: BlockLayer,
         part: Callable[[BlockId, int, int], str] = lambda block, start, end: "",
         export: Callable[[InodeId, Principal], str] = lambda ino, who: "",
     ) -> None:  # fmt: skip
@@ -79,7 +79,7 @@ class Reading:
         self._service = service
         self._entries = entries
         self._steps = steps
-        self._status = status
+        self._blocks = blocks
         self._part = part
 
     def _look(self, session: Session, query: Query[T]) -> T:
@@ -269,5 +269,5 @@ class Reading:
         return wire.Exporter(self._export(request.ino, session.who))
 
     def space(self) -> wire.SpaceAnswer:
-        df = self._status.df()
+        df = self._blocks.df()
         return wire.SpaceAnswer(df.bytes + df.available, df.available, df.files + df.directories)

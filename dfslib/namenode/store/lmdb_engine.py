@@ -87,23 +87,20 @@ class LmdbEngine:
         opened: bool = True,
         leader: Leader | None = None,
         schema: Schema = Schema(),  # noqa: B008 - immutable
-        on_damage: Callable[[str], bool] = lambda _: True,
-        on_failed: Callable[[Exception], object] = lambda _: None,
-        when_copied: Callable[[int, Callable[[], object]], object] = lambda _, answer: answer(),
     ) -> None:
-        """Lock the folder `path` and, if `opened`, open its store. Otherwise call `open` later.
-
-        `on_damage` gets a description of damage, in any thread, and returns whether the store is still served.
-        `on_failed` gets the error that has stopped the engine. `when_copied` runs on the event loop with a commit's
-        number and a function that answers its callers; it calls that once the standby datanode has the commit.
-        """
+        """Lock the folder `path` and, if `opened`, open its store. Otherwise call `open` later."""
         self._path = path
         self._ports = ports
         self._leader = leader
         self._schema = schema
-        self._on_damage = on_damage
-        self._on_failed = on_failed
-        self._when_copied = when_copied
+        self.on_damage: Callable[[str], bool] = lambda _: True
+        """Gets a description of damage, in any thread, and returns whether the store is still served."""
+        self.on_failed: Callable[[Exception], object] = lambda _: None
+        """Gets the error that has stopped the engine."""
+        self.when_copied: Callable[[int, Callable[[], object]], object] = lambda _, answer: answer()
+        """Runs on the event loop with a commit's number and a function that answers its callers. It calls that once the
+        standby datanode has the commit.
+        """
         self._folder_lock = own_folder(path)
         self._local_log = LocalLog(path, ports.disk, ports.chance)
         self.tail: Final = LogTail(ports.executor)
@@ -131,7 +128,7 @@ class LmdbEngine:
             if isinstance(error, NO_DAMAGE):
                 raise caller_error(error) from error
             if isinstance(error, lmdb.Error | DamagedMetadata):
-                self._on_damage(str(error))
+                self.on_damage(str(error))
                 raise InputOutput(f"the metadata cannot be opened: {error}", str(self._path)) from error
             raise
         commit_log = self._local_log if self._leader is None else self._leader.log
@@ -288,7 +285,7 @@ class LmdbEngine:
         if isinstance(error, NO_DAMAGE):
             return caller_error(error)
         self._applier.clear_cache()
-        is_served = self._on_damage(str(error))
+        is_served = self.on_damage(str(error))
         if is_served and isinstance(error, WrittenByOthers):
             self._applier.file.stop_watching()
         return Unavailable(f"the metadata appears to be damaged and is being checked: {error}")
@@ -333,7 +330,7 @@ class LmdbEngine:
                 return
             self._failure = str(error) or repr(error)
         log.log(level, event("metadata cannot be committed any more", reason=self._failure))
-        self._on_failed(error)
+        self.on_failed(error)
 
     def _undecided(self) -> Unavailable:
         return Undecided(f"outcome unknown, try again: nothing more can be committed here: {self._failure}")
@@ -346,7 +343,7 @@ class LmdbEngine:
         return self._committer.flush_at_s - self._ports.clock.monotonic_s()
 
     def answering(self, answer: Callable[[], None]) -> Callable[[], object]:
-        return partial(self._when_copied, self.history.head.number, answer)
+        return partial(self.when_copied, self.history.head.number, answer)
 
     def commit(self, group: Sequence[Queued]) -> list[Settlement]:
         """Commit as many of the queued transactions as fit in one commit, and return their outcomes in order.

@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Mapping
 from pathlib import Path
 from typing import Any, NamedTuple
 
+from dfslib.namenode.replication.group.leading import Leadership
 from dfslib.namenode.replication.log.shared import SharedLog
 from dfslib.runtime.jobs import Jobs
 from dfslib.runtime.ports import Ports
@@ -16,8 +17,8 @@ from dfslib.runtime.tasks import Tasks
 class NodeContext(NamedTuple):
     """The settings and runtime services that every subsystem is built with.
 
-    `settings` holds the DFS_* variables. `jobs` run while the metadata is served. `shared` is the log of the group that
-    this namenode leads, or None for a single namenode.
+    `settings` holds the DFS_* variables. `jobs` run while the metadata is served. `leadership` describes the group
+    that this namenode leads, and `shared` is its log. Both are None for a single namenode.
     """
 
     settings: Mapping[str, Any]
@@ -26,8 +27,7 @@ class NodeContext(NamedTuple):
     tasks: Tasks
     jobs: Jobs
     shared: SharedLog | None
-    follower_space: Callable[[], Awaitable[Mapping[str, int]]] | None = None
-    """In a group: `FollowerDisks.steps_left`."""
+    leadership: Leadership | None
 
     @property
     def folder(self) -> Path:

@@ -18,6 +18,7 @@ from dfslib.namenode.replication.archive.cursor import FILE as ARCHIVED
 from dfslib.namenode.replication.archive.cursor import ArchiveCursor
 from dfslib.namenode.replication.archive.shipper import Shipper
 from dfslib.namenode.replication.log.local import FOLDER as LOG
+from dfslib.namenode.replication.log.port import Deposed
 from dfslib.namenode.replication.standby.sender import Standby
 from dfslib.namenode.replication.standby.stream import StandbyStream
 from dfslib.namenode.store.format_7 import remove_old_log
@@ -29,8 +30,7 @@ from dfslib.tree.approvals import get_generation
 
 
 class Durability:
-    def __init__(self, context: NodeContext, store: Store, peers: Peers, on_open: Callable[[], None]) -> None:
-        """Build the parts that protect the metadata. `on_open` is called once it is open, just before it is served."""
+    def __init__(self, context: NodeContext, store: Store, peers: Peers) -> None:
         settings, folder, clock, shared = context.settings, context.folder, context.ports.clock, context.shared
         disk, executor = context.ports.disk, context.ports.executor
         engine, registry = store.engine, peers.registry
@@ -39,19 +39,12 @@ class Durability:
         self.feed: Final = Feed(engine, engine.tail, folder / EVENTS, clock.monotonic_s, disk, executor)
         self.feed.resume()
 
+        self.on_open: Final[list[Callable[[], None]]] = []
+        """Called in order once the metadata is open, just before it is served."""
+
         def after_open() -> None:
-            context.stamps.advance_past(engine.read(lambda txn: last_stamp(txn, clock.wall_ns())))
-            record = engine.read(records.get_cluster)
-            assert record is not None
-            remove_old_log(folder, disk)
-            archive.opened(record.epoch)
-            self.shipper.opened()
-            peers.trust.readings.opened(engine.read(get_generation))
-            self.feed.opened()
-            self.standby.opened()
-            if has_log_copy and archive.needed_after is None:
-                self.standby.await_checkpoint(self.shipper.run_once)
-            on_open()
+            for listener in self.on_open:
+                listener()
 
         def is_newest() -> bool:
             """Return whether the shared log can be trusted to hold the latest commits.
@@ -99,6 +92,27 @@ class Durability:
             context.ports.chance,
             copies=context.log_copies,
         )
+
+        def opened() -> None:
+            context.stamps.advance_past(engine.read(lambda txn: last_stamp(txn, clock.wall_ns())))
+            record = engine.read(records.get_cluster)
+            assert record is not None
+            remove_old_log(folder, disk)
+            archive.opened(record.epoch)
+            self.shipper.opened()
+            peers.trust.readings.opened(engine.read(get_generation))
+            self.feed.opened()
+            self.standby.opened()
+            if has_log_copy and archive.needed_after is None:
+                self.standby.await_checkpoint(self.shipper.run_once)
+            peers.clients.opened()
+
+        def failed(error: Exception) -> None:
+            if not isinstance(error, Deposed):  # a deposed leader restarts by itself (group/member.py)
+                self.recovery.ending.cannot_commit(str(error))
+
+        self.on_open.append(opened)
+        engine.on_failed, engine.when_copied = failed, self.standby.when_copied
         context.jobs.add("events", self.feed.run_once, every_s=60)
         context.jobs.add("safe mode", self.recovery.safe_mode.run_once, every_s=COUNT_EVERY_S)
         context.jobs.add("checkpoint", self.shipper.run_once, every_s=settings["DFS_CHECKPOINT_EVERY"])

@@ -6,9 +6,7 @@ from functools import partial
 from typing import Final
 
 from dfslib.namenode.access.change_audit import ChangeAudit
-from dfslib.namenode.access.clients import Clients
 from dfslib.namenode.access.entries import Entries
-from dfslib.namenode.access.limits import Limits
 from dfslib.namenode.access.reclaim_tokens import ReclaimTokens
 from dfslib.namenode.api.bodies.fetching import Fetcher
 from dfslib.namenode.api.bodies.redirect import Readers
@@ -36,9 +34,10 @@ from dfslib.namenode.api.s3.calls import GatewayCalls
 from dfslib.namenode.api.webdav.calls import Spaces, WebDavCalls
 from dfslib.namenode.api.webdav.locks import Locker
 from dfslib.namenode.blocks.garbage import GarbageCollector
+from dfslib.namenode.blocks.layer import BlockLayer
 from dfslib.namenode.blocks.pack import Packer
 from dfslib.namenode.blocks.receive import Receiver
-from dfslib.namenode.blocks.reclaiming import ARRIVAL_S, ReclaimPolicy
+from dfslib.namenode.blocks.reclaiming import ReclaimPolicy
 from dfslib.namenode.cluster.identity import State
 from dfslib.namenode.exports.client import ExportedFiles
 from dfslib.namenode.exports.relaying import RelayRoutes
@@ -46,12 +45,15 @@ from dfslib.namenode.history.schedules.scheduler import Scheduler
 from dfslib.namenode.history.schedules.undo import Undo
 from dfslib.namenode.history.snapshots.engine import TreeEngine
 from dfslib.namenode.history.snapshots.freeing import free_all
+from dfslib.namenode.history.snapshots.measuring import Meter
 from dfslib.namenode.history.space.own_disk import OwnDisk
+from dfslib.namenode.history.space.snapshot_space import SnapshotSpace
 from dfslib.namenode.operations.by_path.paths import Paths
 from dfslib.namenode.operations.service import Service
 from dfslib.namenode.operations.steps import Steps
 from dfslib.namenode.quotas.marking import Marker
 from dfslib.namenode.quotas.room import Room
+from dfslib.namenode.replication.group.follower_disks import FollowerDisks
 from dfslib.namenode.sessions.app import SessionRoutes
 from dfslib.namenode.sessions.contexts import Contexts
 from dfslib.namenode.sessions.quota_grants import QuotaGrants
@@ -60,32 +62,23 @@ from dfslib.namenode.sessions.requests import Requests
 from dfslib.namenode.sessions.table import Sessions
 from dfslib.namenode.sessions.writeback import WritebackRequests
 from dfslib.namenode.sessions.writing import Writing
-from dfslib.namenode.wiring.blocks import Blocks
 from dfslib.namenode.wiring.context import NodeContext
 from dfslib.namenode.wiring.durability import Durability
 from dfslib.namenode.wiring.peers import Peers
 from dfslib.namenode.wiring.store import Store
-from dfslib.runtime.clocks import Clocks
 
 _COLLECT_EVERY_S: Final = 2
 
 
 class Files:
     def __init__(
-        self,
-        context: NodeContext,
-        store: Store,
-        peers: Peers,
-        durability: Durability,
-        blocks: Blocks,
-        clients: Clients,
-        limits: Limits,
+        self, context: NodeContext, store: Store, peers: Peers, durability: Durability, blocks: BlockLayer
     ) -> None:
         settings, chance, stamp = context.settings, context.ports.chance, context.stamps.now
         wall_ns, monotonic_s = context.ports.clock
         engine = TreeEngine(store.engine)
         registry, trust, cluster = peers.registry, peers.trust, durability.recovery.cluster
-        writer, deferral, status = blocks.writer, blocks.deferral, blocks.status
+        writer, deferral, clients, limits = blocks.writer, blocks.deferral, peers.clients, peers.limits
         self.sessions: Final = Sessions(
             engine,
             writer,
@@ -101,22 +94,12 @@ class Files:
             # deferred bytes are stored twice: in the metadata archive, then in blocks
             lambda: writer.writable_bytes(2 * deferral.size_bytes),
         )
+        durability.on_open.append(self.sessions.load)  # before any change: mounts may still hold earlier leases
         self.traffic: Final = Traffic(engine, self.sessions, lambda: cluster.state is State.OPEN, monotonic_s)
-        delay_s = settings["DFS_GARBAGE_DELAY"]
-        reclaiming = ReclaimPolicy(registry, lambda: cluster.copied, monotonic_s)
-        readers = Readers(
-            self.sessions, lambda: min(delay_s, ARRIVAL_S) if reclaiming.is_urgent else delay_s, monotonic_s
-        )
-        collector = GarbageCollector(
-            engine,
-            blocks.orders,
-            blocks.in_flight,
-            Clocks(wall_ns, monotonic_s, context.stamps),
-            delay_s,
-            readers,
-            lambda: durability.recovery.safe_mode.held,
-            reclaiming.assess,
-        )
+        reclaiming = ReclaimPolicy(blocks.context, cluster, settings["DFS_GARBAGE_DELAY"])
+        readers = Readers(self.sessions, reclaiming.arrival_s, monotonic_s)
+        collector = GarbageCollector(blocks.context._replace(engine=engine), context.stamps, reclaiming, readers)
+        meter = Meter(store.engine, monotonic_s)
         audit = ChangeAudit() if settings["DFS_AUDIT"] == "changes" else None
         room = Room(engine, self.sessions, wall_ns)
         service = Service(
@@ -140,19 +123,20 @@ class Files:
         paths = Paths(engine, service, self.sessions.leases, exported, entries)
         bodies = BodyStore(service, writer, receiver, deferral, is_log_enough)
         gateway_contents = Contents(service, writer, bodies, writing, uploads)
-        own_disk = OwnDisk(store.engine, partial(context.ports.disk.space, context.folder), context.follower_space)
+        followers = context.leadership and FollowerDisks(context.leadership.members, peers.tls, monotonic_s).steps_left
+        own_disk = OwnDisk(store.engine, partial(context.ports.disk.space, context.folder), followers)
         undo = Undo(
             store.engine, wall_ns, monotonic_s, lambda: own_disk.has_space, default=settings["DFS_AUTO_SNAPSHOTS"]
         )
         callers, locker = Callers(engine, clients, wall_ns), Locker(engine, service, self.sessions)
-        webdav = WebDavCalls(service, paths, gateway_contents, locker, Spaces(engine, room, status.df), undo)
+        webdav = WebDavCalls(service, paths, gateway_contents, locker, Spaces(engine, room, blocks.df), undo)
         session_routes = SessionRoutes(
             self.sessions,
             Requests(
                 service,
                 self.sessions,
                 contexts,
-                Reading(service, entries, Steps(engine), status, trust.part, exported.connection),
+                Reading(service, entries, Steps(engine), blocks, trust.part, exported.connection),
                 writing,
                 ReclaimTokens(peers.root),
                 WritebackRequests(engine, service, self.sessions, contexts, deferral, writing),
@@ -184,14 +168,14 @@ class Files:
             engine, paths, changes, deferred, registry, monotonic_s, chance, readers, trust, limits, exported
         )
         drop_boxes = DropBoxes(paths, bodies, writer, room, changes.body_of, lambda: chance.randbytes(4).hex())
-        locations = LocationRoutes(engine, paths, clients, trust, registry, status, deferral, monotonic_s)
+        locations = LocationRoutes(engine, paths, clients, trust, registry, deferral, monotonic_s)
         marker = Marker(engine, service, self.sessions.quotas_changed)
         self.routes: Final = [
             *file_routes.routes(),
             *TreeRoutes(paths, service, writer, packer, limits, settings["DFS_BODY_TIMEOUT"]).routes(),
-            *SnapshotRoutes(engine, paths, service, blocks.meter.sizes).routes(),
+            *SnapshotRoutes(engine, paths, service, meter.sizes).routes(),
             *ScheduleRoutes(engine, paths, service, self.scheduler, undo).routes(),
-            *ErasureRoutes(engine, paths, service, blocks.erasure).routes(),
+            *ErasureRoutes(engine, paths, service, blocks).routes(),
             *HistoryReadRoutes(engine, paths).routes(),
             *HistoryChangeRoutes(engine, paths, service, undo, monotonic_s).routes(),
             *ShareRoutes(engine, paths, clients, wall_ns, chance).routes(),
@@ -206,6 +190,7 @@ class Files:
             *RelayRoutes(exported, trust).routes(),
         ]
         context.jobs.add("garbage", collector.run_once, every_s=_COLLECT_EVERY_S)
+        context.jobs.add("snapshot space", SnapshotSpace(blocks.context, writer, meter).run_once, every_s=0.5)
         context.jobs.add("history", partial(free_all, store.engine), every_s=0.5)
         context.jobs.add("metadata space", own_disk.run_once, every_s=0.5)
         context.jobs.add("automatic snapshots", undo.take_periodic, every_s=2)

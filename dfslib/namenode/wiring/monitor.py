@@ -3,28 +3,27 @@
 from __future__ import annotations
 
 from collections import Counter, deque
-from collections.abc import Callable
 from typing import Final
 
 from msgspec.structs import replace
 
 from dfslib.errors import NoSpace, NotEnoughDatanodes
+from dfslib.namenode.blocks.layer import BlockLayer
 from dfslib.namenode.cluster.health.census import Census
 from dfslib.namenode.cluster.health.facts import Facts, Skew, Snapshots, Space
 from dfslib.namenode.cluster.health.follower_clocks import FollowerClocks
 from dfslib.namenode.cluster.health.rules import assess
+from dfslib.namenode.cluster.health.status import ClusterStatus, MetadataStatus
 from dfslib.namenode.history.snapshots import freeing, table
 from dfslib.namenode.quotas.listing import RecentProjects
 from dfslib.namenode.sessions.mounts import mounts_of
 from dfslib.namenode.store.failures import FULL_BYTES
-from dfslib.namenode.wiring.blocks import Blocks
 from dfslib.namenode.wiring.context import NodeContext
 from dfslib.namenode.wiring.durability import Durability
 from dfslib.namenode.wiring.files import Files
 from dfslib.namenode.wiring.peers import Peers
 from dfslib.namenode.wiring.store import Store
 from dfslib.tree.transactions.engine import ReadTxn
-from dfslib.wire.group import GroupBody
 from dfslib.wire.messages import ClusterBody, MetadataBody
 
 _SPEED_SAMPLES: Final = 60
@@ -37,15 +36,7 @@ _ARCHIVE_SLACK_S: Final = 120.0
 
 class Monitor:
     def __init__(
-        self,
-        context: NodeContext,
-        store: Store,
-        peers: Peers,
-        durability: Durability,
-        blocks: Blocks,
-        files: Files,
-        count_waiting: Callable[[], int],
-        group: Callable[[], GroupBody],
+        self, context: NodeContext, store: Store, peers: Peers, durability: Durability, blocks: BlockLayer, files: Files
     ) -> None:
         self._context = context
         self._engine = store.engine
@@ -54,14 +45,18 @@ class Monitor:
         self._blocks = blocks
         self._sessions = files.sessions
         self._scheduler = files.scheduler
-        self._count_waiting = count_waiting
         self._monotonic = context.ports.clock.monotonic_s
-        self._census = Census(
-            store.engine, peers.registry, context.replication, self._monotonic, lambda: blocks.repair.progress
+        self.metadata: Final = MetadataStatus(
+            blocks,
+            durability.recovery,
+            durability.standby,
+            store.verifier,
+            relies_on_own_disk=context.relies_on_own_disk,
         )
-        self._erasure = blocks.erasure.survey
+        self._status = ClusterStatus(blocks, self.metadata, peers.clients, peers.exporters, peers.namenodes)
+        self._census = Census(blocks.context, blocks.repair)
         self._projects = RecentProjects(store.engine)
-        self._followers = FollowerClocks(group, peers.tls, context.ports.clock.wall_ns)
+        self._followers = FollowerClocks(peers.namenodes, peers.tls, context.ports.clock.wall_ns)
         self._copied: deque[tuple[float, int]] = deque(maxlen=_SPEED_SAMPLES)
         """Samples of (time, total replicas made), taken while repair is busy."""
         self._archived: tuple[int | None, float] | None = None
@@ -96,9 +91,10 @@ class Monitor:
         return replace(facts.cluster, health=assess(facts))
 
     def facts(self) -> Facts:
-        cluster = self._blocks.status.cluster()
+        cluster = self._status.body()
+        waiting = len(self._registry.waiting.all(self._monotonic()))
         if cluster.metadata.state != "open":
-            return Facts(cluster, waiting=self._count_waiting())
+            return Facts(cluster, waiting=waiting)
         space = self._metadata_space()
         return Facts(
             cluster,
@@ -109,11 +105,11 @@ class Monitor:
             metadata_space=space,
             archive_overdue_s=self._archive_overdue_s(cluster.metadata),
             refused=self._refused(),
-            waiting=self._count_waiting(),
+            waiting=waiting,
             mounts=mounts_of(self._sessions, None).mounts,
             skews=self._skews(),
             projects=self._projects.projects,
-            erasure_bytes=self._erasure.last.bytes_by_state(),
+            erasure_bytes=self._blocks.erasure.last.bytes_by_state(),
             snapshots=self._engine.read(self._snapshots),
         )
 

@@ -9,7 +9,7 @@ from contextlib import asynccontextmanager
 from unittest.mock import patch
 
 from dfslib.model import NodeId
-from dfslib.namenode.blocks.repair.scanner import Finding
+from dfslib.namenode.blocks.repair.findings import Finding
 from dfslib.namenode.blocks.repair.surplus import Surplus
 from tests.simulation.harness.scenario import scenario
 from tests.simulation.harness.scene import Scene, blocks

@@ -68,19 +68,18 @@ def _patch_parts(chance: random.Random) -> None:
     from dfslib.datanode.store import block_index, block_store
     from dfslib.datanode.web import sending
     from dfslib.namenode.api.events import feed
-    from dfslib.namenode.blocks import fragments, tails
+    from dfslib.namenode.blocks import fragments, layer, tails
     from dfslib.namenode.blocks.repair import worker
     from dfslib.namenode.replication.log import segments
     from dfslib.namenode.store.applier import Applier
     from dfslib.namenode.store.watchers import Watchers
-    from dfslib.namenode.wiring import blocks
     from dfslib.tree import extents
 
     vars(sending)["_CHECK_HOLDS_S"] = _CHECK_HOLDS_S
     for module in (block_index, block_store, scrub):
         vars(module)["DIRECTORIES"] = _DIRECTORIES
     vars(worker)["_REPLAN_EVERY_S"] = _REPLAN_S
-    vars(blocks)["_TAILS_EVERY_S"] = _TAILS_EVERY_S
+    vars(layer)["_TAILS_EVERY_S"] = _TAILS_EVERY_S
     vars(tails).update(_PIECES_MIN=_TAIL_PIECES, _GROWTH=2)
     # The files of a run are small, and must still be split into pages and defragmented.
     vars(extents).update(_PAGE_EXTENTS=4)

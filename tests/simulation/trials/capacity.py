@@ -11,8 +11,8 @@ from unittest.mock import patch
 
 from dfslib.model import BlockId, NodeId, format_block
 from dfslib.namenode.blocks.repair import surplus
+from dfslib.namenode.blocks.repair.findings import Finding, settle
 from dfslib.namenode.blocks.repair.planner import Drop
-from dfslib.namenode.blocks.repair.scanner import Finding, settle
 from dfslib.namenode.cluster.membership.orders import Orders
 from dfslib.tree import records
 from dfslib.tree.transactions.engine import Txn

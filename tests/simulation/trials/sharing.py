@@ -20,7 +20,8 @@ from unittest.mock import patch
 from dfslib.errors import InputOutput, NoSpace, Unavailable
 from dfslib.model import ROOT
 from dfslib.mount.vfs import VFS
-from dfslib.namenode.wiring import blocks, files
+from dfslib.namenode.blocks import layer
+from dfslib.namenode.wiring import files
 from dfslib.vfs.filesystem import Handle
 from dfslib.wire.messages import ClusterBody, decode
 from tests.simulation.harness.clients import Broken, HttpFiles, Missing, MountFiles, Unknown, close
@@ -219,7 +220,7 @@ async def _replace_a_disk(scene: Scene, after_s: float) -> None:
 async def share_blocks(simulation: Simulation) -> None:
     """One seed. Raises Broken."""
     with (
-        patch.multiple(blocks, _COMPACT_EVERY_S=0.5, _TAILS_EVERY_S=0.5),
+        patch.multiple(layer, _COMPACT_EVERY_S=0.5, _TAILS_EVERY_S=0.5),
         patch.object(files, "_COLLECT_EVERY_S", 0.3),
     ):
         await _work_under_harms(simulation)

@@ -7,4 +7,4 @@ from typing import Final
 
 from dfslib.namenode.access.limits import Limits
 
-NO_LIMITS: Final = Limits(0, 0, 0, time.monotonic, print)
+NO_LIMITS: Final = Limits(0, 0, 0, time.monotonic)

@@ -13,7 +13,6 @@ from dfslib.model import NodeId
 from dfslib.namenode.access.policy import Policy
 from dfslib.namenode.cluster.identity import Cluster, State
 from dfslib.namenode.cluster.membership.acceptance import Acceptance
-from dfslib.namenode.cluster.membership.orders import Orders
 from dfslib.namenode.cluster.membership.registry import Registry
 from dfslib.namenode.cluster.membership.trust import Trust
 from dfslib.runtime.system import CLOCK, EXECUTOR
@@ -33,10 +32,8 @@ async def _approve_twice() -> None:
     cluster.known("c" * 32, 0)
     cluster.state = State.OPEN
     trust = Trust(root_of(b"secret"), CLOCK, random.Random(1), registry.approvals.accepts, has_secret=True)
-    acceptance = Acceptance(
-        engine, trust, cluster, registry, Orders(), Mock(), CLOCK.monotonic_s, CLOCK.wall_ns,
-        Policy(False, None, None, None, None, False), lambda: False,
-    )  # fmt: skip
+    clients, policy = Mock(had_token=lambda: False), Policy(False, None, None, None, None, False)
+    acceptance = Acceptance(engine, trust, cluster, registry, clients, policy)
     with pytest.raises(Unproven):
         await acceptance.enrol(NODE, ADDRESS, is_vouched=False)
     first = asyncio.create_task(acceptance.approve(NODE))

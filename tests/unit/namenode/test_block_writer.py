@@ -2,23 +2,17 @@
 
 from __future__ import annotations
 
-import time
-
 import pytest
 
 from dfslib.errors import Unavailable
-from dfslib.model import BlockId, NodeId
-from dfslib.namenode.blocks.discarding import BlockDiscarder
-from dfslib.namenode.blocks.in_flight import InFlight
+from dfslib.model import NodeId
 from dfslib.namenode.blocks.write import BlockWriter
-from dfslib.namenode.cluster.membership.orders import Orders
 from dfslib.namenode.cluster.membership.registry import Registry
 from dfslib.runtime.system import EXECUTOR
-from dfslib.runtime.tasks import Tasks
 from dfslib.transfer.fan_out import FanOutResult
 from dfslib.wire.messages import JoinRequest
+from tests.fixtures.blocks import block_context, block_writer
 from tests.fixtures.memory_engine import MemoryEngine
-from tests.unit.namenode.nobody import NOBODY
 
 NODE = NodeId("a")
 
@@ -43,12 +37,7 @@ def registry() -> Registry:
 
 @pytest.fixture
 def writer(registry: Registry) -> BlockWriter:
-    in_flight = InFlight(time.monotonic)
-    discarding = BlockDiscarder(MemoryEngine(EXECUTOR), Orders(), in_flight)
-    return BlockWriter(
-        NOBODY, registry, in_flight, discarding, Tasks(), iter(map(BlockId, range(1, 9))).__next__, lambda: 0.0,
-        replication=-1, min_replicas=1, stall_timeout_s=1.0,
-    )  # fmt: skip
+    return block_writer(block_context(MemoryEngine(EXECUTOR), registry, replication=-1, min_replicas=1))
 
 
 def test_a_process_that_ended_before_its_block_was_used_is_followed_by_one_that_reports(

@@ -7,13 +7,16 @@ from collections import Counter
 from functools import partial
 
 from dfslib.model import BlockId, NodeId
+from dfslib.namenode.blocks.repair.worker import Repair
 from dfslib.namenode.cluster.health import census as module
 from dfslib.namenode.cluster.health.census import Census
 from dfslib.namenode.cluster.health.facts import BlockCounts
 from dfslib.namenode.cluster.membership.registry import Registry
 from dfslib.tree import holders, records
 from dfslib.tree.records import BlockRecord, IndexRecord
+from dfslib.tree.transactions.scan import Scan, StepLimits
 from dfslib.wire.messages import JoinRequest
+from tests.fixtures.blocks import block_context
 from tests.interleaving import chance, memory_engine, run
 
 NODES = [NodeId(letter * 32) for letter in "abcde"]
@@ -36,8 +39,9 @@ async def counting(monkeypatch, placed, known, *, is_indexed=True):
 
     await engine.transact(enter)
     monkeypatch.setattr(module, "wanted_copies", lambda txn, block, default: read.append(block) or default)
-    monkeypatch.setattr(module, "_REST", 0)
-    return Census(engine, registry, WANTED, partial(next, itertools.count(0, 1e-4)), lambda: 0), registry, read
+    monkeypatch.setattr(module, "Scan", partial(Scan, limits=StepLimits(rest=0)))
+    context = block_context(engine, registry, partial(next, itertools.count(0, 1e-4)), replication=WANTED)
+    return Census(context, Repair(context)), registry, read
 
 
 def test_the_counts_are_those_of_a_full_scan(monkeypatch):

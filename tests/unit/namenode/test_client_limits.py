@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+from collections import Counter
 from collections.abc import AsyncIterator
 
 import pytest
@@ -25,10 +26,10 @@ class Time:
         return self.now_s
 
 
-def limits(requests: int = 0, data: int = 0, sessions: int = 0) -> tuple[Limits, Time, list[str]]:
+def limits(requests: int = 0, data: int = 0, sessions: int = 0) -> tuple[Limits, Time, Counter[str]]:
     """With the clock, and the refusals."""
-    time, refused = Time(), list[str]()
-    return Limits(requests, data, sessions, time, refused.append), time, refused
+    made = Limits(requests, data, sessions, time := Time())
+    return made, time, made.refusals
 
 
 @given(
@@ -76,7 +77,7 @@ def test_who_asks_for_too_much_waits_a_moment_and_is_refused_then() -> None:
     assert all_of_them.ask("") == 0
     time.now_s += error.value.retry_after_s
     assert all_of_them.ask("a") <= 0
-    assert refused == [REQUESTS]
+    assert refused == {REQUESTS: 1}
 
 
 def test_a_mount_is_never_refused_and_leaves_something_for_the_others_of_its_owner() -> None:
@@ -84,7 +85,7 @@ def test_a_mount_is_never_refused_and_leaves_something_for_the_others_of_its_own
     assert max(all_of_them.slow("a") for _ in range(1000)) == 5
     time.now_s += 6
     assert all_of_them.ask("a") <= 0
-    assert refused == []
+    assert refused == {}
 
 
 def test_a_session_that_rests_takes_no_requests() -> None:
@@ -119,7 +120,7 @@ def test_a_large_file_keeps_nobody_out_for_long() -> None:
         await all_of_them.send("b", 1, None)
         time.now_s += error.value.retry_after_s
         await all_of_them.send("a", 1, None)
-        assert refused == [BYTES]
+        assert refused == {BYTES: 1}
 
     asyncio.run(work())
 
@@ -134,7 +135,7 @@ def test_a_body_comes_whole() -> None:
         assert b"".join([piece async for piece in all_of_them.receive("a", body())]) == b"".join(
             [piece async for piece in body()]
         )
-        assert refused == []
+        assert refused == {}
 
     asyncio.run(work())
 
@@ -148,7 +149,7 @@ def test_sessions_that_begin_at_the_same_time_count_too() -> None:
             pass
     with all_of_them.beginning("a", ["a"]):
         pass
-    assert refused == [SESSIONS]
+    assert refused == {SESSIONS: 1}
 
 
 def test_the_log_has_a_line_a_minute_for_each(caplog: pytest.LogCaptureFixture) -> None:
@@ -164,7 +165,7 @@ def test_the_log_has_a_line_a_minute_for_each(caplog: pytest.LogCaptureFixture) 
         time.now_s += 1
     refuse("b")
     assert [record.getMessage().split()[2] for record in caplog.records] == ["who=a", "who=a", "who=b"]
-    assert len(refused) == 121
+    assert refused.total() == 121
 
 
 @pytest.mark.parametrize(

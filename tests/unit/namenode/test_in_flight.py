@@ -7,13 +7,14 @@ import time
 from random import Random
 
 from dfslib.model import BlockId, BlockRef, NodeId
-from dfslib.namenode.blocks.discarding import BlockDiscarder
 from dfslib.namenode.blocks.in_flight import InFlight
 from dfslib.namenode.blocks.reconcile import Page, reconcile
+from dfslib.namenode.blocks.write import discard
 from dfslib.namenode.cluster.membership.orders import Orders
 from dfslib.runtime.system import EXECUTOR
 from dfslib.tree import extents, records
 from dfslib.tree.transactions.engine import MetadataEngine, Txn
+from tests.fixtures.blocks import block_context
 from tests.fixtures.memory_engine import MemoryEngine
 from tests.interleaving import chance, memory_engine, run
 
@@ -43,7 +44,8 @@ def test_a_report_deletes_nothing_that_is_about_to_be_entered() -> None:
         entered.cancel()
         discarding = None
         if in_flight.release(BLOCK, used=False):
-            discarding = asyncio.create_task(BlockDiscarder(engine, orders, in_flight).discard([BLOCK], [NODE]))
+            context = block_context(engine, orders=orders, in_flight=in_flight)
+            discarding = asyncio.create_task(discard(context, BLOCK, [NODE]))
         deleted = await reported
         assert discarding is not None
         await discarding

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from dataclasses import dataclass
 from random import Random
+from unittest.mock import patch
 
 from hypothesis import given, settings
 from hypothesis import strategies as st
@@ -17,6 +18,7 @@ from dfslib.namenode.blocks.repair.throttle import Throttle
 from dfslib.runtime.system import EXECUTOR
 from dfslib.tree import holders
 from dfslib.tree.records import BlockRecord
+from tests.fixtures.blocks import block_context
 from tests.fixtures.memory_engine import MemoryEngine
 
 BLOCK_MAX = 100
@@ -72,8 +74,10 @@ class Cluster:
     async def balance(self):
         """Return the bytes moved until no move is left."""
         engine = MemoryEngine(EXECUTOR)
-        selection = Selection(engine, lambda txn, block: self.wanted, (), lambda: 0.0)
+        selection = Selection(block_context(engine))
         changed, moved = list(self.blocks), 0
+        wanted = patch("dfslib.namenode.blocks.repair.selection.wanted_copies", lambda *_: self.wanted)
+        wanted.start()
         try:
             for _ in range(200):
                 await engine.transact(lambda txn, ids=changed: [holders.put_block(txn, b, self.blocks[b]) for b in ids])
@@ -91,6 +95,7 @@ class Cluster:
                 changed, moved = [move.block for move in moves], moved + sum(move.size for move in moves)
             raise AssertionError("blocks keep moving")
         finally:
+            wanted.stop()
             engine.close()
 
     def carry_out(self, move):

@@ -9,8 +9,8 @@ from hypothesis import strategies as st
 
 from dfslib.model import REPLICATION_ALL, BlockId, NodeId
 from dfslib.namenode.blocks.repair.domains import group, only_shrinks
+from dfslib.namenode.blocks.repair.findings import Finding, settle
 from dfslib.namenode.blocks.repair.planner import BlockState, Member, make_plan
-from dfslib.namenode.blocks.repair.scanner import Finding, settle
 from dfslib.runtime.system import EXECUTOR
 from dfslib.tree import holders
 from dfslib.tree.records import BlockRecord

@@ -5,6 +5,8 @@ from __future__ import annotations
 import asyncio
 import itertools
 
+import pytest
+
 from dfslib.model import BlockId, NodeId
 from dfslib.namenode.blocks.repair.worker import Repair
 from dfslib.namenode.cluster.membership.orders import Orders
@@ -14,6 +16,7 @@ from dfslib.tree import holders
 from dfslib.tree.records import BlockRecord
 from dfslib.tree.transactions.engine import Txn
 from dfslib.wire.messages import JoinRequest
+from tests.fixtures.blocks import block_context
 from tests.fixtures.memory_engine import MemoryEngine
 
 HOLDER, TARGET = NodeId("holder"), NodeId("target")
@@ -23,6 +26,11 @@ BLOCKS = [BlockId(number) for number in range(1, 1001)]
 def _enter(txn: Txn) -> None:
     for block in BLOCKS:
         holders.put_block(txn, block, BlockRecord(10, 0, 1, (HOLDER,)))
+
+
+@pytest.fixture(autouse=True)
+def _two_replicas_wanted(monkeypatch):
+    monkeypatch.setattr("dfslib.namenode.blocks.repair.scanner.wanted_copies", lambda *_: 2)
 
 
 def _registry() -> Registry:
@@ -40,7 +48,7 @@ def test_a_datanode_that_comes_anew_is_given_its_orders_again() -> None:
         engine, registry, orders = MemoryEngine(EXECUTOR), _registry(), Orders()
         await engine.transact(lambda txn: holders.put_block(txn, BLOCKS[0], BlockRecord(10, 0, 1, (HOLDER,))))
         now_s = itertools.count()
-        repair = Repair(engine, registry, orders, lambda txn, block: 2, lambda: next(now_s) / 1000)
+        repair = Repair(block_context(engine, registry, lambda: next(now_s) / 1000, orders=orders))
         await repair.run_once()
         lost = (await orders.wait(TARGET, 0.0)).copy
         assert [order.block for order in lost] == [BLOCKS[0]]
@@ -59,7 +67,7 @@ def test_a_block_that_somebody_waits_for_goes_before_all_that_are_short() -> Non
     async def run() -> None:
         engine, registry, orders = MemoryEngine(EXECUTOR), _registry(), Orders()
         await engine.transact(_enter)
-        repair = Repair(engine, registry, orders, lambda txn, block: 2, lambda: 0.0)
+        repair = Repair(block_context(engine, registry, orders=orders))
         await repair.run_once()
         under_way = (await orders.wait(TARGET, 0.0)).copy
         assert BLOCKS[-1] not in [order.block for order in under_way]

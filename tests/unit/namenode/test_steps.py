@@ -4,14 +4,13 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Coroutine, Iterator
-from typing import Any, TypeVar, cast
+from typing import Any, TypeVar
 from unittest.mock import patch
 
 import pytest
 
 from dfslib.model import ROOT, BlockId, BlockRef, Extent, FileType, InodeId, NodeId
 from dfslib.namenode.access.entries import Entries
-from dfslib.namenode.cluster.health.status import ClusterStatus
 from dfslib.namenode.operations.principal import Principal
 from dfslib.namenode.operations.service import Service
 from dfslib.namenode.operations.steps import LIMITS, Steps
@@ -138,7 +137,7 @@ def test_a_long_page_of_an_older_format_is_decoded_again_only_if_it_has_changed(
 def test_what_a_mount_asks_for() -> None:
     async def test(engine: CountingEngine, ino: InodeId) -> None:
         service, session = Service(engine, lambda: 0, lambda: 0), Session("s", "mount", 0.0)
-        reading = Reading(service, Entries(engine, Steps(engine)), Steps(engine), cast(ClusterStatus, None))
+        reading = Reading(service, Entries(engine, Steps(engine)), Steps(engine), None)
         assert len(reading.read_directory(session, wire.ReadDirectory(ROOT, b"", MANY)).entries) < MANY
         await asyncio.sleep(0)
         assert reading.file(session, ino).extents is None
@@ -165,7 +164,7 @@ def test_a_mount_for_a_directory_asks_for_a_pass_for_each_extent() -> None:
         service, session = Service(engine, lambda: 0, lambda: 0), Session("s", "mount", 0.0)
         session.who = Principal(path=(b"a",))
         steps = Steps(engine)
-        reading = Reading(service, Entries(engine, steps), steps, cast(ClusterStatus, None), part)
+        reading = Reading(service, Entries(engine, steps), steps, None, part)
         layout = await reading.long_layout(session, wire.GetLayout(ino, 0, 1 << 60))
         assert layout.passes == [f"{number + 1}/0-1" for number in range(MANY)]
 
@@ -194,7 +193,7 @@ def test_layouts_are_cut_to_a_frame_with_their_holders_and_passes(path: tuple[by
         service, session = Service(engine, lambda: 0, lambda: 0), Session("s", "mount", 0.0)
         session.who = Principal(path=path)
         steps = Steps(engine)
-        reading = Reading(service, Entries(engine, steps), steps, cast(ClusterStatus, None), lambda *_: "p" * 55)
+        reading = Reading(service, Entries(engine, steps), steps, None, lambda *_: "p" * 55)
         found: list[int] = []
         start: int | None = 0
         while start is not None:

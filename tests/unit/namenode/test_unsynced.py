@@ -25,6 +25,7 @@ from dfslib.tree.records import BlockRecord
 from dfslib.tree.transactions.engine import Txn
 from dfslib.wire.messages import JoinRequest, encode_error
 from tests.deadline import DEADLINE_S
+from tests.fixtures.blocks import block_context
 from tests.fixtures.memory_engine import MemoryEngine
 
 A, B = InodeId(5), InodeId(6)
@@ -59,12 +60,14 @@ class Namenode:
         self.copy_urgently: Callable[[Mapping[BlockId, int], Collection[NodeId]], None] = lambda blocks, without: None
         self.now_s = 0.0
         self.engine, self.registry, self.in_flight = MemoryEngine(EXECUTOR), Registry(5, 60), InFlight(time.monotonic)
-        self.unsynced = Unsynced(
-            session, self.engine, self.registry, self.in_flight, lambda: self.now_s, lambda: 2,
-            lambda blocks, without: self.copy_urgently(blocks, without), lambda node, block: self.enter(block),
-            away_timeout_s=0,
-        )  # fmt: skip
+        context = block_context(
+            self.engine, self.registry, lambda: self.now_s, session=session, in_flight=self.in_flight, min_replicas=2
+        )
+        self.unsynced = Unsynced(context, self, away_timeout_s=0)
         self._numbers = itertools.count(1)
+
+    async def lacks(self, node: NodeId, block: BlockId) -> None:
+        await self.enter(block)
 
     def note(self, ino: InodeId, *nodes: str) -> BlockId:
         """A block that is about to be committed."""

@@ -1,42 +1,33 @@
-"""The `/cluster` routes: joins, reports and heartbeats from datanodes, and status and commands for operators."""
+"""The `/cluster` routes for operators: status and commands."""
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
 import logging
-from collections.abc import Awaitable, Callable, Mapping, Sequence
 from functools import partial
-from typing import Final
+from typing import Final, Protocol
 
-import msgspec
 from aiohttp import web
 
 from dfslib.errors import InvalidArgument, NotFound
 from dfslib.model import NodeId
-from dfslib.namenode.access.admission import Authenticator, principal_of
-from dfslib.namenode.blocks.in_flight import InFlight
-from dfslib.namenode.blocks.repair.survey import Survey
-from dfslib.namenode.blocks.repair.worker import Repair
-from dfslib.namenode.cluster.health.status import ClusterStatus
-from dfslib.namenode.cluster.heartbeats.joining import JoinHandler
-from dfslib.namenode.cluster.heartbeats.reporting import ReportHandler
+from dfslib.namenode.access.admission import principal_of
+from dfslib.namenode.blocks.layer import BlockLayer
+from dfslib.namenode.cluster.health.fsck import fsck
+from dfslib.namenode.cluster.heartbeats.removal import Removal
 from dfslib.namenode.cluster.membership.acceptance import LETTERS_MIN, Acceptance
-from dfslib.namenode.cluster.membership.orders import Orders
-from dfslib.namenode.cluster.membership.registry import Datanode, NodeState, Registry
-from dfslib.namenode.cluster.membership.signed_requests import MESSAGE_MAX, SignedRequest, signed_handler
-from dfslib.namenode.cluster.membership.trust import Trust
-from dfslib.namenode.recovery.restore.lost_blocks import Finder
+from dfslib.namenode.cluster.membership.registry import Datanode, NodeState
 from dfslib.namenode.recovery.startup.lifecycle import Recovery
+from dfslib.namenode.sessions.table import Sessions
 from dfslib.runtime.logs import event
 from dfslib.transfer.answers import answer_json
-from dfslib.transfer.body import whole_body
 from dfslib.tree import holders
-from dfslib.tree.transactions.engine import MetadataEngine
+from dfslib.version import FORMAT_VERSION, VERSION
 from dfslib.wire import routes
 from dfslib.wire.api import allowed
 from dfslib.wire.members import MembersBody
-from dfslib.wire.messages import ClusterBody, EnrolRequest, decode
+from dfslib.wire.messages import ClusterBody, UpgradeBody, UpgradeMountBody, UpgradeNodeBody
 from dfslib.wire.params import Params
 
 log = logging.getLogger("dfs.membership")
@@ -45,69 +36,33 @@ _STOPPING_S: Final = 10.0
 """How long `forget` waits for a datanode that has announced its stop to count as down."""
 
 
+class Overview(Protocol):
+    """Returns the cluster's status with its health. `Monitor` implements it."""
+
+    def cluster(self, is_scoped: bool = False) -> ClusterBody: ...
+
+
 class ClusterRoutes:
     def __init__(
-        self,
-        engine: MetadataEngine,
-        trust: Trust,
-        acceptance: Acceptance,
-        authenticator: Authenticator,
-        recovery: Recovery,
-        finder: Finder,
-        registry: Registry,
-        orders: Orders,
-        in_flight: InFlight,
-        status: ClusterStatus,
-        describe: Callable[[bool], ClusterBody],
-        repair: Repair,
-        survey: Survey,
-        monotonic: Callable[[], float],
-        now_ns: Callable[[], int],
-        on_joined: Callable[[NodeId], None],
-        on_alive: Callable[[], None],
-        on_drain: Callable[[], object],
-        on_lost: Callable[[NodeId, Sequence[int]], None],
-        on_downloads: Callable[[Mapping[str, int]], None],
+        self, blocks: BlockLayer, acceptance: Acceptance, recovery: Recovery, sessions: Sessions, overview: Overview
     ) -> None:
-        """Set up the handlers of the `/cluster` routes.
-
-        `on_joined` is called when a datanode joins or rejoins, which invalidates what was known about it. `on_drain` is
-        called when a drain starts or is cancelled, before the response is sent. `on_alive` is called when a datanode
-        has completed a block report, and `on_lost` with the blocks that it has lost. `describe` returns the cluster's
-        status with its health.
-        """
-        self._on_drain = on_drain
-        self._engine = engine
-        self._trust = trust
+        self._blocks = blocks
+        self._registry = blocks.context.registry
+        self._repair = blocks.repair
+        self._monotonic = blocks.context.clock.monotonic_s
         self._acceptance = acceptance
-        self._authenticator = authenticator
+        self._removal = Removal(blocks, acceptance)
         self._recovery = recovery
-        self._registry = registry
-        self._status = status
-        self._describe = describe
-        self._repair = repair
-        self._monotonic = monotonic
-        self._joining = JoinHandler(
-            engine, trust, acceptance, recovery, registry, orders, repair, monotonic, now_ns, on_joined
-        )
-        self._reporting = ReportHandler(
-            engine, trust, acceptance, recovery, finder, registry, orders, in_flight, repair, survey, monotonic, now_ns,
-            on_alive, on_lost, on_downloads,
-        )  # fmt: skip
+        self._sessions = sessions
+        self._overview = overview
 
     def routes(self) -> list[web.RouteDef]:
-        trust, joining = self._trust, self._joining
         return [
             web.get(routes.CLUSTER, self.cluster),
             web.get(routes.CLUSTER_DF, self.df),
             web.get(routes.CLUSTER_FSCK, self.fsck),
-            web.post(routes.CLUSTER_ENROL, self.enrol),
-            web.post(
-                routes.CLUSTER_JOIN,
-                signed_handler(trust, _answering(joining.join), check_version=joining.check_version),
-            ),
-            web.post(routes.CLUSTER_REPORT, signed_handler(trust, _answering(self._reporting.report))),
-            web.post(routes.CLUSTER_HEARTBEAT, signed_handler(trust, _answering(self._reporting.heartbeat))),
+            web.get(routes.CLUSTER_BALANCE, self.balance),
+            web.get(routes.CLUSTER_UPGRADE, self.upgrade),
             web.post(routes.CLUSTER_DRAIN, self.drain),
             web.post(routes.CLUSTER_FORGET, self.forget),
             web.get(routes.CLUSTER_NODES, self.nodes),
@@ -118,20 +73,31 @@ class ClusterRoutes:
             web.post(routes.CLUSTER_RELEASE, self.release),
         ]
 
-    async def enrol(self, request: web.Request) -> web.Response:
-        message = decode(await whole_body(request, MESSAGE_MAX), EnrolRequest)
-        vouches = partial(self._authenticator.vouches, request)
-        return answer_json(await self._joining.enrol(message, request.remote or "", vouches))
-
     async def cluster(self, request: web.Request) -> web.Response:
-        return answer_json(self._describe(principal_of(request).is_bound))
+        return answer_json(self._overview.cluster(principal_of(request).is_bound))
 
     async def df(self, _: web.Request) -> web.Response:
-        return answer_json(self._status.df())
+        return answer_json(self._blocks.df())
 
     async def fsck(self, _: web.Request) -> web.Response:
         """Check all metadata in one snapshot. This is slow, so it runs in a thread."""
-        return answer_json(await asyncio.to_thread(self._status.fsck))
+        context = self._blocks.context
+        return answer_json(await asyncio.to_thread(context.engine.read_long, partial(fsck, context)))
+
+    async def balance(self, _: web.Request) -> web.Response:
+        return answer_json(self._blocks.balancer.report())
+
+    async def upgrade(self, request: web.Request) -> web.Response:
+        """Report the version that each datanode and mount runs."""
+        Params(request.rel_url.raw_query_string, allowed("GET", routes.CLUSTER_UPGRADE))
+        now_s, registry = self._monotonic(), self._registry
+        nodes = [
+            UpgradeNodeBody(one.id, one.url, registry.state(one, now_s).value, one.version, one.refusal_at(now_s))
+            for one in registry.all()
+        ]
+        mounts = [UpgradeMountBody(one.name, one.connection is not None, one.version) for one in self._sessions.all()]
+        mounts.sort(key=lambda mount: mount.name)
+        return answer_json(UpgradeBody(FORMAT_VERSION, FORMAT_VERSION, VERSION, nodes, mounts))
 
     async def drain(self, request: web.Request) -> web.Response:
         """Start copying a datanode's blocks elsewhere so that it can be removed. `cancel=true` stops the drain."""
@@ -139,8 +105,8 @@ class ClusterRoutes:
         node = self._registry.drain(self._named(params), not params.flag("cancel"))
         record = node.record()
         self._repair.changed()  # or a status request during the commit would report nothing left to move
-        self._on_drain()  # its notifications go out during the commit, and thus before the response
-        await self._engine.transact(lambda txn: holders.drain_node(txn, record))
+        self._sessions.send_nodes()  # its notifications go out during the commit, and thus before the response
+        await self._blocks.context.engine.transact(lambda txn: holders.drain_node(txn, record))
         self._repair.changed()
         log.info(event("datanode drained" if node.drained else "drain cancelled", node=node.id, url=node.url))
         return await self.cluster(request)
@@ -155,7 +121,7 @@ class ClusterRoutes:
         node = self._registry.get(node_id)
         if node is None or not self._is_down(node):
             raise InvalidArgument("cannot forget a datanode that is still running: stop it first")
-        await self._acceptance.forget(node_id)
+        await self._removal.forget(node_id)
         self._repair.changed()
         log.info(event("datanode forgotten", node=node_id, url=node.url))
         return await self.cluster(request)
@@ -174,7 +140,7 @@ class ClusterRoutes:
     async def revoke(self, request: web.Request) -> web.Response:
         """Remove a datanode and reject all its future requests."""
         params = Params(request.rel_url.raw_query_string, allowed("POST", routes.CLUSTER_REVOKE))
-        await self._acceptance.revoke(self._named(params, also_away=True), by_force=params.flag("force"))
+        await self._removal.revoke(self._named(params, also_away=True), by_force=params.flag("force"))
         self._repair.changed()
         return await self.nodes(request)
 
@@ -215,12 +181,3 @@ class ClusterRoutes:
         if len(found) != 1:
             raise NotFound("no datanode has this id or URL" if not found else "several datanodes match", wanted)
         return found[0]
-
-
-def _answering(
-    handler: Callable[[SignedRequest], Awaitable[msgspec.Struct]],
-) -> Callable[[SignedRequest], Awaitable[web.Response]]:
-    async def answer(signed: SignedRequest) -> web.Response:
-        return answer_json(await handler(signed))
-
-    return answer

@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from functools import partial
-from typing import NamedTuple
 
 from aiohttp import web
 
@@ -12,8 +10,7 @@ from dfslib.errors import NotFound
 from dfslib.model import REPLICATION_ALL, InodeId
 from dfslib.namenode.api.http.files.parsing import open_path
 from dfslib.namenode.api.http.history.snapshots import context_of
-from dfslib.namenode.blocks.erasure.encoder import Encoder
-from dfslib.namenode.blocks.erasure.survey import ErasureSurvey
+from dfslib.namenode.blocks.layer import BlockLayer
 from dfslib.namenode.operations.by_path.paths import Paths
 from dfslib.namenode.operations.erasure import DisableErasure, EnableErasure
 from dfslib.namenode.operations.service import Service
@@ -39,22 +36,12 @@ from dfslib.wire.paths import is_at_or_below
 from dfslib.wire.stripes import parse_scheme
 
 
-class ErasureState(NamedTuple):
-    """What the routes need from the block layer. `domains` counts the failure domains that can hold shards."""
-
-    survey: ErasureSurvey
-    encoder: Encoder
-    domains: Callable[[], int]
-    replication: int
-    rate: int
-
-
 class ErasureRoutes:
-    def __init__(self, engine: MetadataReader, paths: Paths, service: Service, state: ErasureState) -> None:
+    def __init__(self, engine: MetadataReader, paths: Paths, service: Service, blocks: BlockLayer) -> None:
         self._engine = engine
         self._paths = paths
         self._service = service
-        self._state = state
+        self._blocks = blocks
 
     def routes(self) -> list[web.RouteDef]:
         path = routes.ERASURE + r"{path:(?:/[\s\S]*)?}"
@@ -65,10 +52,10 @@ class ErasureRoutes:
         Params(query, allowed("GET", routes.ERASURE))
         with naming(path.target.text):
             ino = path.stat().ino
-        found, domains = self._state.survey.last, self._state.domains()
+        found, domains = self._blocks.erasure.last, self._count_domains()
         body = ErasureBody(
             policies=self._engine.read(partial(self._policies, ino)),
-            counted=self._engine.read(self._state.survey.is_current),
+            counted=self._engine.read(self._blocks.erasure.is_current),
             stripes=found.stripes,
             encoded_bytes=found.encoded.total(),
             stored_bytes=found.stored_bytes,
@@ -81,7 +68,7 @@ class ErasureRoutes:
             unreadable_stripes=found.unreadable_stripes,
             domains=domains,
             default_scheme=str(default_scheme(domains) or ""),
-            rate=self._state.rate,
+            rate=int(self._blocks.encoder.pace.bytes_per_s),
         )
         return answer_json(body)
 
@@ -94,8 +81,8 @@ class ErasureRoutes:
             None if text is None else parse_scheme(text.decode("utf-8", "replace")),
             params.number("after_s", 0, AFTER_MAX_S),
             params.flag("force"),
-            self._state.domains(),
-            self._state.replication,
+            self._count_domains(),
+            self._blocks.context.replication,
         )
         with naming(path.target.text):
             done = (await self._service.run(operation, context_of(request, path, params))).done
@@ -117,9 +104,13 @@ class ErasureRoutes:
             raise NotFound("another client has removed the directory or its policy meanwhile")
         return self._body(policy, path)
 
+    def _count_domains(self) -> int:
+        """Count the failure domains that can hold shards."""
+        return len({member.domain for member in self._blocks.repair.members().values() if member.counts})
+
     def _policies(self, ino: InodeId, txn: ReadTxn) -> list[ErasurePolicyBody]:
         """Return the policy that applies to an inode, and those of the directories below it."""
-        attr, demands = records.find_attr(txn, ino), Demands(txn, self._state.replication)
+        attr, demands = records.find_attr(txn, ino), Demands(txn, self._blocks.context.replication)
         is_dir = attr is not None and attr.is_dir
         directories = [ino] if is_dir else [parent for parent, _ in records.scan_names(txn, ino)]
         above, top = {demands.nearest(one)[0] for one in directories}, path_of(txn, ino) if is_dir else None
@@ -131,7 +122,7 @@ class ErasureRoutes:
         return sorted(found, key=lambda one: one.path)
 
     def _body(self, policy: Policy, path: bytes) -> ErasurePolicyBody:
-        (text, exact), found = exact_text(path or b"/"), self._state.survey.last
+        (text, exact), found = exact_text(path or b"/"), self._blocks.erasure.last
         return ErasurePolicyBody(
             path=text,
             path_bytes=exact,
@@ -139,7 +130,7 @@ class ErasureRoutes:
             survives=policy.parity,
             after_s=policy.after_s,
             replaces=format_replication(policy.replaces or REPLICATION_ALL),
-            problem=self._state.encoder.problem(policy.scheme),
+            problem=self._blocks.encoder.problem(policy.scheme),
             encoded_bytes=found.encoded[policy.directory],
             waiting_bytes=found.waiting[policy.directory],
         )

@@ -2,51 +2,31 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 
 from prometheus_client import CollectorRegistry, Counter, generate_latest
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily
 from prometheus_client.registry import Collector
 
-from dfslib.namenode.access.limits import BYTES, REQUESTS, SESSIONS
+from dfslib.namenode.access.limits import BYTES, REQUESTS, SESSIONS, Limits
 from dfslib.namenode.api.http.traffic import Traffic
+from dfslib.namenode.blocks.layer import BlockLayer
 from dfslib.namenode.cluster.health.facts import Facts
 from dfslib.namenode.cluster.health.metrics import health_metrics, project_metrics
+from dfslib.namenode.cluster.health.status import MetadataStatus
 from dfslib.namenode.replication.archive.shipper import Shipper
-from dfslib.namenode.replication.group.metrics import GroupCollector
-from dfslib.namenode.sessions.metrics import ExclusiveLeasesCollector, MountsCollector
-from dfslib.namenode.sessions.table import Sessions
-from dfslib.wire.group import GroupBody
-from dfslib.wire.messages import DfBody, MetadataBody
 
 
 class Metrics:
-    def __init__(
-        self,
-        facts: Callable[[], Facts],
-        df: Callable[[], DfBody],
-        metadata: Callable[[], MetadataBody],
-        shipper: Shipper,
-        group: Callable[[], GroupBody],
-        sessions: Sessions,
-        traffic: Traffic,
-    ) -> None:
+    def __init__(self, collectors: Iterable[Collector], traffic: Traffic, limits: Limits) -> None:
         self._registry = CollectorRegistry()
-        self._registry.register(GroupCollector(group, leads=True))
-        self._registry.register(_ClusterCollector(facts, df))
-        self._registry.register(_ArchiveCollector(metadata, shipper))
-        self._registry.register(ExclusiveLeasesCollector(sessions))
-        self._registry.register(MountsCollector(sessions))
-        self._registry.register(traffic)
+        for collector in (*collectors, traffic, _LimitsCollector(limits)):
+            self._registry.register(collector)
         self.traffic = traffic
         requests = Counter("dfs_namenode_requests", "Requests answered", ["method", "status"], registry=self._registry)
         self._labelled = requests.labels
         self._counters: dict[tuple[str, int], Counter] = {}
         self.requests = 0
-        limited = "Requests and sessions refused because a client exceeded a limit"
-        self._refusals = Counter("dfs_namenode_limited", limited, ["limit"], registry=self._registry)
-        for limit in (REQUESTS, BYTES, SESSIONS):
-            self._refusals.labels(limit)
 
     def count(self, method: str, status: int) -> None:
         self.requests += 1
@@ -55,19 +35,28 @@ class Metrics:
             counter = self._counters[method, status] = self._labelled(method, str(status))
         counter.inc()
 
-    def refused(self, limit: str) -> None:
-        self._refusals.labels(limit).inc()
-
     def text(self) -> bytes:
         return generate_latest(self._registry)
 
 
-class _ClusterCollector(Collector):
+class _LimitsCollector(Collector):
+    def __init__(self, limits: Limits) -> None:
+        self._limits = limits
+
+    def collect(self) -> list[CounterMetricFamily]:
+        meaning = "Requests and sessions refused because a client exceeded a limit"
+        family = CounterMetricFamily("dfs_namenode_limited", meaning, labels=["limit"])
+        for limit in (REQUESTS, BYTES, SESSIONS):
+            family.add_metric([limit], self._limits.refusals[limit])
+        return [family]
+
+
+class ClusterCollector(Collector):
     """The cluster's state at the time of the scrape."""
 
-    def __init__(self, facts: Callable[[], Facts], df: Callable[[], DfBody]) -> None:
+    def __init__(self, facts: Callable[[], Facts], blocks: BlockLayer) -> None:
         self._facts = facts
-        self._df = df
+        self._blocks = blocks
 
     def describe(self) -> list[GaugeMetricFamily]:
         return []
@@ -79,7 +68,7 @@ class _ClusterCollector(Collector):
         for state in ("alive", "suspect", "draining", "dead"):
             nodes.add_metric([state], sum(node.state == state for node in cluster.nodes))
         garbage = GaugeMetricFamily("dfs_garbage_blocks", "Blocks to be deleted", value=cluster.garbage_blocks)
-        df = self._df()
+        df = self._blocks.df()
         values = [
             GaugeMetricFamily(f"dfs_{name}", meaning, value=getattr(df, field))
             for name, meaning, field in (
@@ -94,10 +83,10 @@ class _ClusterCollector(Collector):
         return [*health_metrics(facts), nodes, garbage, *values, *project_metrics(facts.projects)]
 
 
-class _ArchiveCollector(Collector):
+class ArchiveCollector(Collector):
     """The state of the metadata archive on the datanodes. To get an age, subtract a timestamp from the current time."""
 
-    def __init__(self, metadata: Callable[[], MetadataBody], shipper: Shipper) -> None:
+    def __init__(self, metadata: MetadataStatus, shipper: Shipper) -> None:
         self._metadata = metadata
         self._shipper = shipper
 
@@ -105,7 +94,7 @@ class _ArchiveCollector(Collector):
         return []
 
     def collect(self) -> list[GaugeMetricFamily | CounterMetricFamily]:
-        metadata, shipper = self._metadata(), self._shipper
+        metadata, shipper = self._metadata.body(), self._shipper
         gauges = (
             ("copied_timestamp_seconds", "Time up to which all changes are archived", metadata.copied_until or 0),
             ("copies", "Datanodes with a complete metadata archive", shipper.complete()),

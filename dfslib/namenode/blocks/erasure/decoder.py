@@ -8,11 +8,12 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Callable, Collection
+from collections.abc import Collection
 from functools import partial
 from typing import Final, NamedTuple
 
 from dfslib.model import REPLICATION_ALL, BlockId, NodeId, format_block
+from dfslib.namenode.blocks.context import BlockContext
 from dfslib.namenode.blocks.erasure.survey import Cursor, ErasureSurvey, is_urgent, must_decode
 from dfslib.namenode.blocks.repair.worker import Repair
 from dfslib.namenode.blocks.write import BlockWriter
@@ -22,7 +23,7 @@ from dfslib.tree import records, stripes
 from dfslib.tree.copies import wanted_copies
 from dfslib.tree.erasure_policy import Demands
 from dfslib.tree.stripes import Shards
-from dfslib.tree.transactions.engine import MetadataEngine, ReadTxn, Txn
+from dfslib.tree.transactions.engine import ReadTxn, Txn
 
 log = logging.getLogger("dfs.erasure")
 
@@ -39,16 +40,15 @@ class _Active(NamedTuple):
 
 class Decoder:
     def __init__(
-        self, engine: MetadataEngine, found: ErasureSurvey, repair: Repair, writer: BlockWriter, pace: Pace,
-        replication: int, monotonic: Callable[[], float],
-    ) -> None:  # fmt: skip
-        self._engine = engine
+        self, context: BlockContext, found: ErasureSurvey, repair: Repair, writer: BlockWriter, pace: Pace
+    ) -> None:
+        self._engine = context.engine
+        self._replication = context.replication
+        self._monotonic = context.clock.monotonic_s
         self._survey = found
         self._repair = repair
         self._writer = writer
         self._pace = pace
-        self._replication = replication
-        self._monotonic = monotonic
         self._active: dict[BlockId, _Active] = {}
         """The stripes that wait for repair."""
         self._cursor = Cursor()

@@ -15,31 +15,30 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections import deque
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from functools import partial
-from random import Random
-from typing import Final, NamedTuple
+from typing import Final
 
 from dfslib.errors import DfsError, NotEnoughDatanodes, Unavailable
 from dfslib.model import BlockId, NodeId, format_block
 from dfslib.namenode.blocks.compaction import Compaction
+from dfslib.namenode.blocks.context import BlockContext
 from dfslib.namenode.blocks.erasure import survey
 from dfslib.namenode.blocks.erasure.survey import ErasureSurvey, PackGroup
-from dfslib.namenode.blocks.in_flight import InFlight
 from dfslib.namenode.blocks.moving import MOVING, PIECES_MAX, UsedPiece, move_to_shards, pieces_of
 from dfslib.namenode.blocks.placement import Candidate, place
+from dfslib.namenode.blocks.repair.worker import Repair
 from dfslib.namenode.blocks.write import BlockWriter
-from dfslib.namenode.cluster.membership.registry import Datanode, Registry
+from dfslib.namenode.cluster.membership.registry import Datanode
 from dfslib.runtime.logs import event
 from dfslib.runtime.pacing import Pace
 from dfslib.security.proofs import NONCE_BYTES
 from dfslib.transfer.encoding import request_encoding
-from dfslib.transfer.peer_session import PeerSession
 from dfslib.transfer.proofs import ask_for_proofs
 from dfslib.tree import records, stripes
 from dfslib.tree.erasure_policy import Demands
 from dfslib.tree.records import BlockRecord
-from dfslib.tree.transactions.engine import MetadataEngine, ReadTxn, Txn
+from dfslib.tree.transactions.engine import ReadTxn, Txn
 from dfslib.wire.proofs import RANGE_BYTES
 from dfslib.wire.reads import BlockRange
 from dfslib.wire.stripes import CODE, EncodeRequest, Scheme, ShardTarget, Stripe
@@ -54,33 +53,25 @@ _RETRY_S: Final = 5.0
 """The pause after a failure."""
 
 
-class EncoderPorts(NamedTuple):
-    """The parts of the block layer that the encoder uses. `writing` returns the access token for storing a block."""
-
-    session: PeerSession
-    registry: Registry
-    in_flight: InFlight
-    writer: BlockWriter
-    compaction: Compaction
-    new_id: Callable[[], BlockId]
-    writing: Callable[[NodeId, BlockId], str]
-    monotonic: Callable[[], float]
-    chance: Random
-
-
 class Encoder:
-    """Encodes and packs what the survey finds. `obstacle` returns why it must wait, or an empty string."""
+    """Encodes and packs what the survey finds."""
 
     def __init__(
-        self, engine: MetadataEngine, found: ErasureSurvey, ports: EncoderPorts, pace: Pace, replication: int,
-        obstacle: Callable[[], str],
-    ) -> None:  # fmt: skip
-        self._engine = engine
+        self,
+        context: BlockContext,
+        found: ErasureSurvey,
+        repair: Repair,
+        writer: BlockWriter,
+        compaction: Compaction,
+        pace: Pace,
+    ) -> None:
+        self._context = context
+        self._engine = context.engine
         self._survey = found
-        self._ports = ports
-        self._pace = pace
-        self._replication = replication
-        self._obstacle = obstacle
+        self._repair = repair
+        self._writer = writer
+        self._compaction = compaction
+        self.pace: Final = pace
         self._busy: set[BlockId] = set()
         self._cursor = survey.Cursor()
 
@@ -88,7 +79,7 @@ class Encoder:
         """Return why blocks cannot be encoded with this scheme now, or an empty string."""
         if (domains := len({one.domain for one in self._candidates(0)})) < scheme.width:
             return f"{scheme} needs {scheme.width} failure domains with free space, but only {domains} are available"
-        return self._obstacle()
+        return self._repair.obstacle()
 
     async def run_once(self) -> None:
         """Work until the survey's lists are empty."""
@@ -97,7 +88,7 @@ class Encoder:
                 workers.create_task(self._work(packs=number == 0))
 
     async def _work(self, *, packs: bool) -> None:
-        while not self._obstacle():
+        while not self._repair.obstacle():
             found = self._survey.last
             try:
                 if packs and (group := next((one for one, blocks in found.to_pack.items() if blocks), None)):
@@ -127,8 +118,8 @@ class Encoder:
             size += sum(piece.size for piece in pieces)
             await asyncio.sleep(0)
         if size >= survey.BLOCK_BYTES_MIN and len(chosen) <= PIECES_MAX:
-            await asyncio.sleep(self._pace.delay_s(size))
-            if (packed := await self._ports.compaction.pack(chosen, group.replicas)) is None:
+            await asyncio.sleep(self.pace.delay_s(size))
+            if (packed := await self._compaction.pack(chosen, group.replicas)) is None:
                 await asyncio.sleep(_RETRY_S)
             else:
                 await self._encode(packed)
@@ -144,56 +135,58 @@ class Encoder:
         record = records.find_block(txn, block)
         if record is None or record.stripe or not record.wants_copies:
             return None
-        demand = Demands(txn, self._replication).to_encode(block)
+        demand = Demands(txn, self._context.replication).to_encode(block)
         return None if demand is None or demand.policy is None else (record, demand.policy.scheme)
 
     def _holders(self, record: BlockRecord) -> list[Datanode]:
-        return [node for node in self._ports.registry.readable(self._ports.monotonic()) if node.id in record.nodes]
+        readable = self._context.registry.readable(self._context.clock.monotonic_s())
+        return [node for node in readable if node.id in record.nodes]
 
     def _candidates(self, size: int) -> list[Candidate]:
-        registry, now_s = self._ports.registry, self._ports.monotonic()
+        registry, now_s = self._context.registry, self._context.clock.monotonic_s()
         nodes = [node for node in registry.alive(now_s) if registry.is_writable(node, now_s) and node.free > size]
         return [Candidate(node.id, node.domain, node.free) for node in nodes]
 
     async def _encode(self, block: BlockId) -> None:
-        ports, found = self._ports, self._engine.read(partial(self._examine, block))
-        if found is None or block in self._busy or block in ports.in_flight:
+        context, found = self._context, self._engine.read(partial(self._examine, block))
+        if found is None or block in self._busy or block in context.in_flight:
             return
         record, scheme = found
         candidates, sources = self._candidates(scheme.shard_bytes(record.size)), self._holders(record)
         if len({one.domain for one in candidates}) < scheme.width or not sources or not scheme.fits(record.size):
             return
         chosen = place(candidates, block, scheme.width)
-        targets = {ports.new_id(): node for node in map(ports.registry.get, chosen) if node is not None}
+        targets = {context.new_id(): node for node in map(context.registry.get, chosen) if node is not None}
         self._busy.add(block)
         for shard in targets:
-            ports.in_flight.hold(shard)
+            context.in_flight.hold(shard)
         used = False
         try:
-            stripe = await self._write_shards(block, record, scheme, ports.chance.choice(sources).url, targets)
+            stripe = await self._write_shards(block, record, scheme, context.chance.choice(sources).url, targets)
             used = await self._engine.transact(partial(self._commit, stripe, chosen), MOVING)
         finally:
             self._busy.discard(block)
             for shard, node in targets.items():
-                ports.writer.release(shard, [node.id], used=used)
+                self._writer.release(shard, [node.id], used=used)
         if used:
             log.info(event("block encoded", block=format_block(block), scheme=scheme, bytes=record.size))
-        await asyncio.sleep(self._pace.delay_s(record.size))
+        await asyncio.sleep(self.pace.delay_s(record.size))
 
     async def _write_shards(
         self, block: BlockId, record: BlockRecord, scheme: Scheme, url: str, targets: dict[BlockId, Datanode]
     ) -> Stripe:
         """Have the datanode at `url` write the shards, and check that they are stored. Raises DfsError."""
-        ports, nonce = self._ports, self._ports.chance.randbytes(NONCE_BYTES)
-        where = [ShardTarget(shard, node.url, ports.writing(node.id, shard)) for shard, node in targets.items()]
+        context, nonce = self._context, self._context.chance.randbytes(NONCE_BYTES)
+        token_for = self._writer.sending.token_for
+        where = [ShardTarget(shard, node.url, token_for(node.id, shard)) for shard, node in targets.items()]
         asked = EncodeRequest(block, record.size, record.crc32c, scheme.data, where, nonce, RANGE_BYTES)
-        answer = await request_encoding(ports.session, url, asked)
+        answer = await request_encoding(context.session, url, asked)
         if not len(answer.sums) == len(answer.proofs) == scheme.width:
             raise Unavailable(f"{url} returned the wrong number of shards for block {format_block(block)}")
         stripe = Stripe(CODE, scheme.data, block, record.size, record.crc32c, tuple(targets), answer.sums)
         ranges = [BlockRange(shard, 0, min(RANGE_BYTES, stripe.size_of(at))) for at, shard in enumerate(targets)]
         proofs = await asyncio.gather(
-            *(ask_for_proofs(ports.session, one.url, nonce, [some]) for one, some in zip(where, ranges, strict=True))
+            *(ask_for_proofs(context.session, one.url, nonce, [some]) for one, some in zip(where, ranges, strict=True))
         )
         for target, given, expected in zip(where, proofs, answer.proofs, strict=True):
             if not expected or given != [expected]:

@@ -12,31 +12,26 @@ from collections import Counter, deque
 from collections.abc import Collection
 from dataclasses import dataclass, field
 from functools import partial
-from itertools import islice
 from typing import Final, NamedTuple
 
 from dfslib.model import REPLICATION_ALL, BlockId, InodeId, NodeId
+from dfslib.namenode.blocks.context import BlockContext
 from dfslib.namenode.blocks.moving import PIECES_MAX, pieces_of
-from dfslib.namenode.cluster.membership.registry import Registry
-from dfslib.runtime.clocks import Clock
 from dfslib.runtime.ids import written_ns
-from dfslib.tree import records, stripes
+from dfslib.tree import keys, records, stripes
 from dfslib.tree.erasure_policy import Demand, Demands, Policy, scan_policies
 from dfslib.tree.records import BlockRecord
 from dfslib.tree.stripes import Shards
-from dfslib.tree.transactions.engine import MetadataEngine, ReadTxn
+from dfslib.tree.transactions.engine import ReadTxn
+from dfslib.tree.transactions.scan import Scan, StepLimits
 
 BLOCK_BYTES_MIN = 4 << 20
 """Smaller blocks are packed first. Each shard costs a file, a record and a sync."""
 _QUEUED_MAX: Final = 20_000
 """The most entries in each list of work. The next pass finds the rest."""
-_STEP_S: Final = 0.003
-_STEP_BLOCKS: Final = 500
-_REST: Final = 4
-"""The pause after a step, as a multiple of its duration."""
-_SHARE: Final = 10
+_STEP: Final = StepLimits(keys=500, rest=4)
 _PAUSE_MIN_S: Final = 2.0
-"""The pause after a pass is _SHARE times as long as its steps took, and at least this."""
+"""The shortest pause between passes."""
 
 
 class PackGroup(NamedTuple):
@@ -103,11 +98,11 @@ def must_decode(txn: ReadTxn, shards: Shards, demand: Demand, known: Collection[
 
 
 class ErasureSurvey:
-    def __init__(self, engine: MetadataEngine, registry: Registry, replication: int, clocks: Clock) -> None:
-        self._engine = engine
-        self._registry = registry
-        self._replication = replication
-        self._clocks = clocks
+    def __init__(self, context: BlockContext) -> None:
+        self._engine = context.engine
+        self._registry = context.registry
+        self._replication = context.replication
+        self._clocks = context.clock
         self._next_s = float("-inf")
         self._policies: list[Policy] | None = None
         """The policies when the last finished pass began."""
@@ -124,37 +119,31 @@ class ErasureSurvey:
             return
         policies = self._engine.read(lambda txn: list(scan_policies(txn)))
         has_stripes = self._engine.read(lambda txn: any(stripes.scan_stripes(txn)))
-        found, spent_s = Pass(), 0.0
-        after = -1 if policies or has_stripes else None
-        while after is not None:
-            began_s = self._clocks.monotonic_s()
-            after = self._engine.read(partial(self._step, found, after))
-            spent_s += (took_s := self._clocks.monotonic_s() - began_s)
-            await asyncio.sleep(_REST * took_s)
+        found, scan = Pass(), Scan([keys.BLOCKS] if policies or has_stripes else [], self._clocks.monotonic_s, _STEP)
+        while not scan.is_finished:
+            self._engine.read(partial(self._step, found, scan))
+            await asyncio.sleep(scan.rest_s())
         for group, size in found.packable.items():
             if size >= BLOCK_BYTES_MIN:
                 found.waiting[group.policy.directory] += size
             else:
                 found.small_bytes += size
                 del found.to_pack[group]
-        self._finish(found, policies, spent_s)
+        self._finish(found, policies, scan.pause_s)
 
-    def _finish(self, found: Pass, policies: list[Policy], spent_s: float) -> None:
+    def _finish(self, found: Pass, policies: list[Policy], pause_s: float) -> None:
         self.last, self._policies = found, policies
-        self._next_s = self._clocks.monotonic_s() + max(_PAUSE_MIN_S, _SHARE * spent_s)
+        self._next_s = self._clocks.monotonic_s() + max(_PAUSE_MIN_S, pause_s)
 
-    def _step(self, found: Pass, after: int, txn: ReadTxn) -> int | None:
-        """Examine the next blocks. Return the last one's id, or None at the end."""
-        now_s, demands, last = self._clocks.monotonic_s(), Demands(txn, self._replication), None
-        readable = {node.id for node in self._registry.readable(now_s)}
-        for last, record in islice(records.scan_blocks(txn, after), _STEP_BLOCKS):
-            if record.stripe == last:
-                self._examine_stripe(txn, found, stripes.get_shards(txn, last), demands, readable)
+    def _step(self, found: Pass, scan: Scan, txn: ReadTxn) -> None:
+        demands = Demands(txn, self._replication)
+        readable = {node.id for node in self._registry.readable(self._clocks.monotonic_s())}
+        for key, value in scan.step(txn):
+            block, record = keys.block_of(key), records.decode_block(value)
+            if record.stripe == block:
+                self._examine_stripe(txn, found, stripes.get_shards(txn, block), demands, readable)
             elif record.wants_copies and not (record.stripe or record.is_sparse):
-                self._examine_block(txn, found, last, record, demands)
-            if self._clocks.monotonic_s() - now_s >= _STEP_S:
-                break
-        return last
+                self._examine_block(txn, found, block, record, demands)
 
     def _examine_block(self, txn: ReadTxn, found: Pass, block: BlockId, record: BlockRecord, demands: Demands) -> None:
         demand = demands.to_encode(block)

@@ -9,22 +9,20 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections import deque
-from collections.abc import AsyncIterator, Callable, Sequence
+from collections.abc import AsyncIterator, Sequence
 from functools import partial
 from typing import Final, TypeVar
 
 from dfslib.model import NodeId
+from dfslib.namenode.blocks.context import BlockContext
 from dfslib.namenode.blocks.repair.levels import Levels
 from dfslib.namenode.blocks.repair.moves import Move
 from dfslib.namenode.blocks.repair.selection import Selection
 from dfslib.namenode.blocks.repair.throttle import Throttle
 from dfslib.namenode.blocks.repair.worker import Repair
-from dfslib.namenode.cluster.membership.orders import Orders
-from dfslib.namenode.cluster.membership.registry import Registry
 from dfslib.runtime.logs import event
 from dfslib.tree import records
 from dfslib.tree.records import BlockRecord
-from dfslib.tree.transactions.engine import MetadataEngine
 from dfslib.wire.balance import BalanceBody, DiskBody
 from dfslib.wire.messages import CopyOrder
 
@@ -55,34 +53,17 @@ _LIMITED: Final = (
 
 
 class Balancer:
-    """Moves replicas from fuller disks to emptier ones, one batch at a time.
+    """Moves replicas from fuller disks to emptier ones, one batch at a time, at up to `rate` bytes per second."""
 
-    `obstacle` returns why nothing may be moved now, or an empty string. `is_dropping` returns whether surplus replicas
-    are being dropped.
-    """
-
-    def __init__(
-        self,
-        engine: MetadataEngine,
-        registry: Registry,
-        orders: Orders,
-        repair: Repair,
-        selection: Selection,
-        throttle: Throttle,
-        monotonic: Callable[[], float],
-        *,
-        obstacle: Callable[[], str],
-        is_dropping: Callable[[], bool],
-    ) -> None:
-        self._engine = engine
-        self._registry = registry
-        self._orders = orders
+    def __init__(self, context: BlockContext, repair: Repair, rate: int) -> None:
+        self._engine = context.engine
+        self._registry = context.registry
+        self._orders = context.orders
+        self._monotonic = context.clock.monotonic_s
         self._repair = repair
-        self._selection = selection
-        self._throttle = throttle
-        self._monotonic = monotonic
-        self._obstacle = obstacle
-        self._is_dropping = is_dropping
+        self._surplus = repair.scanner.surplus
+        self._selection = Selection(context)
+        self._throttle = Throttle(rate)
         self._cluster: object = None
         self._quiet_at_s = self._retry_at_s = 0.0
         self._failing: set[NodeId] = set()
@@ -123,7 +104,7 @@ class Balancer:
         if self._registry.awaited(self._monotonic()):
             return "a datanode is not responding"
         progress = self._repair.progress
-        return "repair is copying blocks" if progress.waiting or progress.running else self._obstacle()
+        return "repair is copying blocks" if progress.waiting or progress.running else self._repair.obstacle()
 
     def _membership(self) -> object:
         """Return a value that changes when a datanode joins, leaves or is drained."""
@@ -135,7 +116,7 @@ class Balancer:
             return
         now_s = self._observe()
         cluster = self._membership()
-        if cluster != self._cluster or self._reason_to_wait() or self._is_dropping():
+        if cluster != self._cluster or self._reason_to_wait() or self._surplus.is_busy:
             self._quiet_at_s = now_s + _QUIET_S
         if cluster != self._cluster:
             self._cluster, self._retry_at_s, self._is_limited = cluster, now_s, False
@@ -184,7 +165,7 @@ class Balancer:
         async for step in _steps(started):
             self._repair.drop_surplus(move.block for move in step)
         until_s = self._monotonic() + _STALLED_S
-        while self._is_dropping() and self._observe() < until_s:  # noqa: ASYNC110 - the throttle samples meanwhile
+        while self._surplus.is_busy and self._observe() < until_s:  # noqa: ASYNC110 - the throttle samples meanwhile
             await asyncio.sleep(_POLL_S)
 
     async def _review(self, started: Sequence[Move]) -> None:

@@ -6,18 +6,16 @@ not restart it, or a busy cluster would never finish one. It schedules another r
 
 from __future__ import annotations
 
-from collections import Counter, deque
-from collections.abc import Iterable, Iterator
+from collections import Counter
+from collections.abc import Callable, Iterable
 from typing import Final
 
 from dfslib.model import BlockId, NodeId
 from dfslib.namenode.blocks.repair.planner import Plan
-from dfslib.tree.transactions.engine import ReadTxn, prefix_end
+from dfslib.tree.transactions.scan import Scan
 
 _AGAIN_S: Final = 60.0
 """A new round starts after this long even if no change was reported."""
-_SHARE: Final = 10
-"""The minimum pause between rounds, as a multiple of the time that the last one took."""
 _LOST_KEPT: Final = 10
 
 
@@ -41,58 +39,33 @@ class Tally:
 
 
 class Round:
-    """A resumable scan over blocks. `is_stale`: something has changed since it began. `found` has the results of the
+    """A repeated scan over blocks. `is_stale`: something has changed since it began. `found` has the results of the
     running round, and `tally` those of the last finished one.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, monotonic: Callable[[], float]) -> None:
+        self._monotonic = monotonic
+        self.scan = Scan((), monotonic)
         self.is_stale = True
         self.is_under_way = False
         self.tally, self.found = Tally(), Tally()
-        self._prefixes: deque[bytes] = deque()
-        self._after = b""
         self._began_s = self._next_s = float("-inf")
-        self._spent_s = 0.0
 
-    def is_due(self, now_s: float) -> bool:
+    def is_due(self) -> bool:
         """Return whether a new round is both needed and allowed to start."""
+        now_s = self._monotonic()
         if self.is_under_way or now_s < self._next_s:
             return False
         return self.is_stale or now_s - self._began_s > _AGAIN_S
 
-    def begin(self, prefixes: Iterable[bytes], now_s: float) -> None:
+    def begin(self, prefixes: Iterable[bytes]) -> None:
         """Start a round over the keys with these prefixes, in the given order."""
-        self._prefixes, self._after = deque(prefixes), b""
+        self.scan = Scan(prefixes, self._monotonic)
         self.is_under_way, self.is_stale = True, False
         self.found = Tally()
-        self._began_s, self._spent_s = now_s, 0.0
+        self._began_s = self._monotonic()
 
-    def exclude(self, prefixes: Iterable[bytes]) -> None:
-        """Remove key prefixes from the running round."""
-        for prefix in prefixes:
-            if prefix in self._prefixes:
-                if prefix == self._prefixes[0]:
-                    self._after = b""
-                self._prefixes.remove(prefix)
-
-    def keys(self, txn: ReadTxn) -> Iterator[tuple[bytes, bytes]]:
-        """Yield the round's next keys. If the caller stops early, the next call resumes after the last key yielded."""
-        while self._prefixes:
-            prefix = self._prefixes[0]
-            for key, value in txn.scan(max(self._after + b"\0", prefix), prefix_end(prefix)):
-                self._after = bytes(key)
-                yield self._after, value
-            self._prefixes.popleft()
-            self._after = b""
-
-    @property
-    def is_finished(self) -> bool:
-        return not self._prefixes
-
-    def spent(self, seconds: float) -> None:
-        self._spent_s += seconds
-
-    def end(self, now_s: float) -> None:
+    def end(self) -> None:
         self.is_under_way = False
         self.tally = self.found
-        self._next_s = now_s + _SHARE * self._spent_s
+        self._next_s = self._monotonic() + self.scan.pause_s

@@ -17,32 +17,29 @@ import asyncio
 import logging
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from functools import partial
-from itertools import islice
 from typing import Final, NamedTuple
 
-from msgspec.structs import replace
-
 from dfslib.model import BlockId, NodeId, format_block
+from dfslib.namenode.blocks.context import BlockContext
 from dfslib.namenode.blocks.repair.domains import is_crowded
+from dfslib.namenode.blocks.repair.findings import Finding, SurplusQueue, settle
 from dfslib.namenode.blocks.repair.planner import (
     BlockState,
     Copy,
-    Drop,
     Member,
     Plan,
     gone,
     has_safe_copy,
     is_short,
-    keeps_domains,
     make_plan,
 )
 from dfslib.namenode.blocks.repair.rounds import Round, Tally
 from dfslib.namenode.blocks.repair.shards import read_shard
 from dfslib.runtime.logs import event
 from dfslib.tree import holders, keys, records
-from dfslib.tree.copies import lacking
+from dfslib.tree.copies import lacking, wanted_copies
 from dfslib.tree.records import BlockRecord
-from dfslib.tree.transactions.engine import MetadataEngine, ReadTxn, Txn
+from dfslib.tree.transactions.engine import ReadTxn
 
 log = logging.getLogger("dfs.repair")
 
@@ -50,12 +47,8 @@ WAITING_MAX: Final = 5000
 """Scanning pauses while this many blocks have copies queued or running."""
 _SPREADING_MAX: Final = 256
 """Misplaced blocks are examined only while fewer copies are queued. Repair may have to wait behind this many."""
-_STEP_S: Final = 0.003
 _STEP_BLOCKS: Final = 32
 """Blocks examined per event loop step. Placing one takes 2 µs per datanode."""
-_STEP_KEYS: Final = 2000
-_REST: Final = 2
-"""The pause after a step, as a multiple of its duration."""
 _SCAN_S: Final = 1.0
 """How long a scan runs before the states of the datanodes are refreshed."""
 _FINDINGS_MAX: Final = 500
@@ -72,28 +65,6 @@ class ClusterView(NamedTuple):
     """The blocks that rebalancing is moving, and their sources."""
 
 
-class Finding(NamedTuple):
-    """A proposed metadata update for a block that has enough replicas.
-
-    It is valid while the block's `record` and its repair queue entry, `mark`, are unchanged. `nodes` are the holders to
-    keep, and `dropped` the reachable holders that are surplus. `is_settled` says that the block then has exactly the
-    `wanted` replicas. `shown` are the datanodes that proved they hold it, or None if no proof was requested.
-    """
-
-    block: BlockId
-    record: BlockRecord
-    mark: bytes | None
-    wanted: int
-    nodes: tuple[NodeId, ...]
-    dropped: tuple[NodeId, ...]
-    is_settled: bool
-    shown: frozenset[NodeId] | None = None
-    members: Mapping[NodeId, Member] | None = None
-    """The datanodes when the block was examined, for their failure domains."""
-    is_misplaced: bool = False
-    """All that the block lacks is a failure domain."""
-
-
 class _Seen(NamedTuple):
     record: BlockRecord
     mark: bytes | None
@@ -101,32 +72,18 @@ class _Seen(NamedTuple):
 
 
 class Scanner:
-    def __init__(
-        self,
-        engine: MetadataEngine,
-        wanted: Callable[[ReadTxn, BlockId], int],
-        monotonic: Callable[[], float],
-        is_held: Callable[[], bool],
-        is_indexed: Callable[[], bool],
-        prove: Callable[[Finding], None],
-    ) -> None:
-        """Set up the scans.
-
-        `wanted` returns a block's replication factor. While `is_held` returns True, no replica is deleted. `is_indexed`
-        returns whether the block indexes are complete. `prove` takes a finding of surplus replicas, and drops them once
-        the others are verified.
-        """
-        self._engine = engine
-        self._wanted = wanted
-        self._monotonic = monotonic
-        self._is_held = is_held
-        self._is_indexed = is_indexed
-        self._prove = prove
-        self._marked, self._held, self._urgent, self._all = Round(), Round(), Round(), Round()
+    def __init__(self, context: BlockContext) -> None:
+        self._context = context
+        self._engine = context.engine
+        self._monotonic = context.clock.monotonic_s
+        self.is_indexed = False
+        """Whether the block indexes are complete. The survey sets it."""
+        self.surplus: Final = SurplusQueue(self._monotonic)
+        self._marked, self._held, self._urgent, self._all = (Round(self._monotonic) for _ in range(4))
         """The rounds over the repair queue, over the blocks of datanodes whose replicas no longer count, over the same
         blocks for those with one replica left, and over all blocks.
         """
-        self._misplaced = Round()
+        self._misplaced = Round(self._monotonic)
         self._away: set[int] = set()
         """The index numbers of the datanodes whose blocks are being scanned."""
         self._whole: set[int] = set()
@@ -150,7 +107,7 @@ class Scanner:
 
     @property
     def _rounds(self) -> tuple[Round, ...]:
-        return (self._marked, self._held) if self._is_indexed() else (self._all,)
+        return (self._marked, self._held) if self.is_indexed else (self._all,)
 
     @property
     def tallies(self) -> list[Tally]:
@@ -160,26 +117,19 @@ class Scanner:
     @property
     def misplaced(self) -> int:
         """The number of blocks that were in too few failure domains when they were last examined."""
-        one = self._misplaced if self._is_indexed() else self._all
+        one = self._misplaced if self.is_indexed else self._all
         return max(one.tally.misplaced, one.found.misplaced)
 
-    async def scan(
-        self,
-        view: ClusterView,
-        queued: set[BlockId],
-        order: Callable[[list[Copy], bool], None],
-        delete: Callable[[Drop], None],
-    ) -> None:
+    async def scan(self, view: ClusterView, queued: set[BlockId], order: Callable[[list[Copy], bool], None]) -> None:
         """Continue scanning for about a second, or until enough copies are queued.
 
         `queued` are the blocks with copies queued or running. `order` is called with new copies and whether they are
-        urgent. `delete` is called for each surplus replica that was removed from the metadata.
+        urgent.
         """
         self._begin(view.members, len(queued))
         until_s = self._monotonic() + _SCAN_S
         while rounds := self._active_rounds(len(queued)):
             for one in rounds:
-                began_s = self._monotonic()
                 seen = self._engine.read(partial(self._read, one, view))
                 plan = make_plan([each.state for each in seen], view.members)
                 one.found.add(plan)
@@ -191,16 +141,15 @@ class Scanner:
                     order(new, one is self._urgent)
                 if one is not self._urgent:
                     self._findings += self._find_updates(seen, plan, view, were_misplaced=one is self._misplaced)
-                took_s = self._monotonic() - began_s
-                one.spent(took_s)
-                if one.is_finished:
+                rest_s = one.scan.rest_s()
+                if one.scan.is_finished:
                     self._end(one)
                 if len(self._findings) >= _FINDINGS_MAX:
-                    await self._settle(view, delete)
-                await asyncio.sleep(_REST * took_s)
+                    await self._settle(view)
+                await asyncio.sleep(rest_s)
             if self._monotonic() >= until_s:
                 break
-        await self._settle(view, delete)
+        await self._settle(view)
 
     def plan(self, blocks: Iterable[BlockId], view: ClusterView) -> list[Copy]:
         """Return the copies needed to repair `blocks`."""
@@ -213,7 +162,7 @@ class Scanner:
         seen = self._engine.read(partial(self._read_blocks, blocks, view))
         for finding in self._find_updates(seen, make_plan([each.state for each in seen], view.members), view):
             if finding.dropped:
-                self._prove(finding)
+                self.surplus.add(finding)
 
     def _read_blocks(self, blocks: Iterable[BlockId], view: ClusterView, txn: ReadTxn) -> list[_Seen]:
         found = [(block, records.find_block(txn, block)) for block in blocks]
@@ -224,16 +173,15 @@ class Scanner:
         ]
 
     def _begin(self, members: Mapping[NodeId, Member], queued: int) -> None:
-        now = self._monotonic()
-        if not self._is_indexed():
-            if self._all.is_due(now):
-                self._all.begin([keys.BLOCKS], now)
+        if not self.is_indexed:
+            if self._all.is_due():
+                self._all.begin([keys.BLOCKS])
             return
         self._all.is_under_way = False
-        if queued < WAITING_MAX and self._marked.is_due(now):
-            self._marked.begin([keys.UNSETTLED], now)
-        if self._misplaced.is_due(now):
-            self._misplaced.begin([keys.MISPLACED], now)
+        if queued < WAITING_MAX and self._marked.is_due():
+            self._marked.begin([keys.UNSETTLED])
+        if self._misplaced.is_due():
+            self._misplaced.begin([keys.MISPLACED])
         counting = {keys.node_number(node) for node, member in members.items() if member.counts}
         suspect = {node for node, member in members.items() if member.counts and not member.readable}
         if suspect != self._suspect:
@@ -241,12 +189,12 @@ class Scanner:
         for numbers in (self._away, self._whole, self._may_be_whole):
             numbers.difference_update(counting)
         for one in (self._held, self._urgent):
-            one.exclude(map(keys.holdings, counting))
-        if self._held.is_due(now):
+            one.scan.exclude({keys.holdings(number) for number in counting})
+        if self._held.is_due():
             self._away = self._engine.read(lambda txn: set(holders.scan_numbers(txn))) - counting - self._whole
             self._may_be_whole = set(self._away)
             for one in (self._held, self._urgent):
-                one.begin(map(keys.holdings, sorted(self._away)), now)
+                one.begin(map(keys.holdings, sorted(self._away)))
 
     def _active_rounds(self, queued: int) -> list[Round]:
         if queued >= WAITING_MAX and self._marked.is_under_way:
@@ -258,7 +206,7 @@ class Scanner:
         return [*under_way, self._misplaced] if self._misplaced.is_under_way and queued < _SPREADING_MAX else under_way
 
     def _end(self, one: Round) -> None:
-        one.end(self._monotonic())
+        one.end()
         if one is self._urgent or one is self._misplaced:
             return
         if one is self._held and not one.tally.held_back:
@@ -270,9 +218,8 @@ class Scanner:
 
     def _read(self, one: Round, view: ClusterView, txn: ReadTxn) -> list[_Seen]:
         """Read a round's next few blocks, skipping those that no file uses."""
-        until_s = self._monotonic() + _STEP_S
         seen: list[_Seen] = []
-        for key, _ in islice(one.keys(txn), _STEP_KEYS):
+        for key, _ in one.scan.step(txn):
             block = keys.last_number(key)
             record = records.find_block(txn, block)
             if record is not None and record.wants_copies:
@@ -286,7 +233,7 @@ class Scanner:
                     skipped = one is self._held and self._was_visited(record, keys.owner(key))
                 if not skipped:
                     seen.append(_Seen(record, mark, self._state(txn, block, record, view)))
-            if len(seen) >= _STEP_BLOCKS or self._monotonic() >= until_s:
+            if len(seen) >= _STEP_BLOCKS:
                 break
         return seen
 
@@ -295,15 +242,15 @@ class Scanner:
         return any(other < number and other in self._away for other in map(keys.node_number, record.nodes))
 
     def _state(self, txn: ReadTxn, block: BlockId, record: BlockRecord, view: ClusterView) -> BlockState:
-        wanted, shard = self._wanted(txn, block), read_shard(txn, block, record)
+        wanted, shard = wanted_copies(txn, block, self._context.replication), read_shard(txn, block, record)
         return BlockState(block, record.size, record.nodes, wanted, record.crc32c, view.moving.get(block), shard)
 
     def _find_updates(
         self, seen: Sequence[_Seen], plan: Plan, view: ClusterView, *, were_misplaced: bool = False
     ) -> list[Finding]:
-        index = self._engine.read(records.get_index) if self._is_indexed() else None
+        index = self._engine.read(records.get_index) if self.is_indexed else None
         surplus: dict[BlockId, set[NodeId]] = {}
-        for drop in plan.drops if not self._is_held() else []:
+        for drop in plan.drops if not self._context.deletions.held else []:
             surplus.setdefault(drop.block, set()).add(drop.node)
         found = []
         for record, mark, state in seen:
@@ -324,48 +271,13 @@ class Scanner:
                 found.append(finding._replace(members=view.members, is_misplaced=is_misplaced))
         return found
 
-    async def _settle(self, view: ClusterView, delete: Callable[[Drop], None]) -> None:
+    async def _settle(self, view: ClusterView) -> None:
         findings = [one for one in self._findings if not one.dropped]
         for one in self._findings:
             if one.dropped:
-                self._prove(one)
+                self.surplus.add(one)
         self._findings.clear()
         if findings:
             for drop in await self._engine.transact(partial(settle, findings, view.alive)):
-                delete(drop)
+                self._context.orders.delete([drop.block], [drop.node])
             self._misplaced.is_stale |= any(one.is_misplaced for one in findings)
-
-
-def settle(findings: Sequence[Finding], alive: frozenset[NodeId], txn: Txn) -> list[Drop]:
-    """Commit a scan's findings to the metadata, and return the surplus replicas to delete from datanodes.
-
-    Unneeded holders are removed, and blocks that need nothing more leave the repair queue. A block that has changed
-    since it was examined is skipped: it is in the queue, or the next round finds it.
-    """
-    drops: list[Drop] = []
-    for finding in findings:
-        block, record = finding.block, finding.record
-        if records.find_block(txn, block) != record or holders.find_queue_entry(txn, block, record) != finding.mark:
-            continue
-        if finding.nodes != record.nodes:
-            there = alive if finding.shown is None else alive & finding.shown
-            if len(there.intersection(finding.nodes)) < max(1, finding.wanted) or _loses_domain(finding, there):
-                continue
-            record = replace(record, nodes=finding.nodes)
-            holders.put_block(txn, block, record)
-            drops += [Drop(block, node) for node in finding.dropped]
-        if finding.is_settled:
-            holders.settled(txn, block, record)
-        elif finding.is_misplaced:
-            holders.set_misplaced(txn, block, record)
-    return drops
-
-
-def _loses_domain(finding: Finding, there: Collection[NodeId]) -> bool:
-    """Return whether the drops would cost a failure domain, given that only the replicas on `there` are certain."""
-    members = finding.members or {}
-
-    def domains(nodes: Iterable[NodeId]) -> list[str]:
-        return [members[node].domain for node in nodes if node in there and node in members and members[node].counts]
-
-    return not keeps_domains(domains(finding.record.nodes), domains(finding.nodes), finding.wanted)

@@ -4,48 +4,39 @@ from __future__ import annotations
 
 import asyncio
 from collections import Counter
-from collections.abc import Callable, Container, Sequence
+from collections.abc import Sequence
 from functools import partial
-from itertools import islice
 from typing import Final
 
-from dfslib.model import BlockId, NodeId
+from dfslib.model import NodeId
+from dfslib.namenode.blocks.context import BlockContext
 from dfslib.namenode.blocks.repair.levels import Levels
 from dfslib.namenode.blocks.repair.moves import Move
 from dfslib.namenode.blocks.repair.planner import BlockState
 from dfslib.namenode.blocks.repair.shards import read_shard
-from dfslib.tree import holders, records
-from dfslib.tree.transactions.engine import MetadataEngine, ReadTxn
+from dfslib.tree import keys, records
+from dfslib.tree.copies import wanted_copies
+from dfslib.tree.transactions.engine import ReadTxn
+from dfslib.tree.transactions.scan import Scan, StepLimits
 
 _MOVES_MAX: Final = 2000
 """The most moves in one batch."""
 _MISSES_MAX: Final = 20_000
 """A source is given up after so many unmovable blocks in a row. The next search continues after them."""
-_STEP_BLOCKS: Final = 100
-_STEP_S: Final = 0.002
-_REST: Final = 2
-"""The pause after a step, as a multiple of its duration."""
+_STEP: Final = StepLimits(keys=100, time_s=0.002)
 
 
 class Selection:
     """Selects the replicas that rebalancing moves next.
 
-    `wanted` returns a block's number of replicas. Blocks `in_flight` are still being written. Each source has a cursor
-    that cycles through its blocks, so a batch does not rescan what earlier ones rejected.
+    Each source has a scan that cycles through its blocks, so a batch does not rescan what earlier ones rejected.
     """
 
-    def __init__(
-        self,
-        engine: MetadataEngine,
-        wanted: Callable[[ReadTxn, BlockId], int],
-        in_flight: Container[BlockId],
-        monotonic: Callable[[], float],
-    ) -> None:
-        self._engine = engine
-        self._wanted = wanted
-        self._in_flight = in_flight
-        self._monotonic = monotonic
-        self._cursors: dict[NodeId, int] = {}
+    def __init__(self, context: BlockContext) -> None:
+        self._context = context
+        self._engine = context.engine
+        self._monotonic = context.clock.monotonic_s
+        self._scans: dict[NodeId, Scan] = {}
         self._exhausted: dict[bool, set[NodeId]] = {True: set(), False: set()}
         """Sources without movable blocks, for strict moves and for the others."""
 
@@ -80,25 +71,24 @@ class Selection:
                     if not moves:  # else the batch itself may be what is in the way
                         self._exhausted[is_strict].add(source)
             steps += 1 + count
-            if (took_s := self._monotonic() - rest_from_s) >= _STEP_S or steps >= _STEP_BLOCKS:
-                await asyncio.sleep(_REST * took_s)
+            if (took_s := self._monotonic() - rest_from_s) >= _STEP.time_s or steps >= _STEP.keys:
+                await asyncio.sleep(_STEP.rest * took_s)
                 rest_from_s, steps = self._monotonic(), 0
         return moves
 
     def _search(
         self, levels: Levels, source: NodeId, targets: Sequence[NodeId], txn: ReadTxn
     ) -> tuple[Move | None, int]:
-        """Return the next move if it is near the cursor, and the number of blocks examined, which is 0 at the end."""
-        until_s, count = self._monotonic() + _STEP_S, 0
-        for block in islice(holders.scan_held(txn, source, self._cursors.pop(source, -1)), _STEP_BLOCKS):
-            self._cursors[source], count = block, count + 1
+        """Return the next move if it is within one step, and the number of blocks examined, which is 0 at the end."""
+        scan = self._scans.pop(source, None) or Scan([keys.holdings(keys.node_number(source))], self._monotonic, _STEP)
+        count = 0
+        for key, _ in scan.step(txn):
+            self._scans[source], block, count = scan, keys.last_number(key), count + 1
             record = records.find_block(txn, block)
-            is_idle = record is not None and record.wants_copies and block not in self._in_flight
+            is_idle = record is not None and record.wants_copies and block not in self._context.in_flight
             if record is not None and is_idle and any(target not in record.nodes for target in targets):
-                shard = read_shard(txn, block, record)
-                state = BlockState(block, record.size, record.nodes, self._wanted(txn, block), shard=shard)
+                wanted, shard = wanted_copies(txn, block, self._context.replication), read_shard(txn, block, record)
+                state = BlockState(block, record.size, record.nodes, wanted, shard=shard)
                 if move := levels.move(state, source, targets):
                     return move, count
-            if self._monotonic() >= until_s:
-                break
         return None, count

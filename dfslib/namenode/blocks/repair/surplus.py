@@ -11,38 +11,30 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from functools import partial
-from random import Random
 from typing import Final, NamedTuple
 
 from dfslib.model import BlockId, NodeId, format_block
-from dfslib.namenode.blocks.confirming import Ask
-from dfslib.namenode.blocks.repair.scanner import Finding, settle
-from dfslib.namenode.cluster.membership.orders import Orders
+from dfslib.namenode.blocks.context import BlockContext
+from dfslib.namenode.blocks.repair.findings import Finding, settle
+from dfslib.namenode.blocks.repair.worker import Repair
 from dfslib.runtime.logs import event
 from dfslib.security.proofs import NONCE_BYTES
+from dfslib.transfer.proofs import ask_for_proofs, has_block
 from dfslib.tree import holders
 from dfslib.tree.records import BlockRecord
-from dfslib.tree.transactions.engine import MetadataEngine
 from dfslib.wire.proofs import RANGE_BYTES, RANGES_MAX
 from dfslib.wire.reads import BlockRange
 
 log = logging.getLogger("dfs.repair")
 
-_WAITING_MAX: Final = 5000
-"""The most queued findings. Those turned away are found again later."""
 _REST: Final = 1
 """The pause after a batch, as a multiple of its duration. It leaves the disks at least half of their time."""
 _SILENT_BACKOFF_S: Final = 30.0
-_RETRY_S: Final = 60.0
-"""The delay before retrying a block of which no replica could be dropped."""
 _EXAMINED_MAX: Final = 100
 """The most replicas read in full per round, one at a time. A block's replicas are all read in the same round."""
 _EXAMINED_BYTES: Final = 256 << 20
-
-HasBlock = Callable[[str, BlockId, int, int], Awaitable[bool | None]]
-"""transfer.proofs.has_block, bound to a session."""
 
 
 class Verdict(NamedTuple):
@@ -72,61 +64,31 @@ def judge(proofs: Mapping[NodeId, str], dropped: Collection[NodeId], wanted: int
 
 
 class Surplus:
-    def __init__(
-        self,
-        engine: MetadataEngine,
-        orders: Orders,
-        urls: Callable[[], Mapping[NodeId, str]],
-        ask: Ask,
-        has_block: HasBlock,
-        monotonic: Callable[[], float],
-        chance: Random,
-        *,
-        on_bad: Callable[[NodeId, BlockId], Awaitable[None]],
-    ) -> None:
-        """Set up the dropping of surplus replicas.
-
-        `urls` returns the URLs of the live datanodes. `on_bad` is called for each missing or corrupt replica.
-        """
-        self._engine = engine
-        self._orders = orders
-        self._urls = urls
-        self._ask = ask
-        self._has_block = has_block
-        self._monotonic = monotonic
-        self._chance = chance
-        self._on_bad = on_bad
-        self._waiting: dict[BlockId, Finding] = {}
-        self._is_deciding = False
-        self._overflow_s = float("-inf")
-        """When a finding was last turned away. A later round finds it again."""
+    def __init__(self, context: BlockContext, repair: Repair) -> None:
+        self._context = context
+        self._engine = context.engine
+        self._orders = context.orders
+        self._monotonic = context.clock.monotonic_s
+        self._chance = context.chance
+        self._repair = repair
+        self._queue = repair.scanner.surplus
         self._silent_until_s: dict[NodeId, float] = {}
-        self._retry_at_s: dict[BlockId, float] = {}
-
-    @property
-    def is_busy(self) -> bool:
-        """Whether surplus replicas are waiting to be verified or dropped."""
-        return self._is_deciding or bool(self._waiting) or self._monotonic() - self._overflow_s < 2 * _RETRY_S
-
-    def take(self, finding: Finding) -> None:
-        """Queue a block with surplus replicas for verification."""
-        if len(self._waiting) >= _WAITING_MAX:
-            self._overflow_s = self._monotonic()
-        elif finding.block not in self._retry_at_s:
-            self._waiting[finding.block] = finding
 
     async def run_once(self) -> None:
         """Verify all queued blocks, and drop their surplus replicas."""
-        now_s = self._monotonic()
-        self._retry_at_s = {block: until_s for block, until_s in self._retry_at_s.items() if until_s > now_s}
-        while self._waiting:
+        queue = self._queue
+        queue.resume_due()
+        while queue.waiting:
             began_s = self._monotonic()
-            self._is_deciding = True
+            queue.is_deciding = True
             try:
-                await self._decide([self._waiting.pop(block) for block in list(self._waiting)[:RANGES_MAX]])
+                await self._decide([queue.waiting.pop(block) for block in list(queue.waiting)[:RANGES_MAX]])
             finally:
-                self._is_deciding = False
+                queue.is_deciding = False
             await asyncio.sleep(_REST * (self._monotonic() - began_s))
+
+    def _urls(self) -> dict[NodeId, str]:
+        return {node.id: node.url for node in self._context.registry.alive(self._monotonic())}
 
     async def _decide(self, findings: Sequence[Finding]) -> None:
         proofs = await self._prove(findings)
@@ -143,7 +105,7 @@ class Surplus:
                     finding._replace(nodes=nodes, dropped=verdict.dropped, shown=verdict.shown, is_settled=is_settled)
                 )
             else:
-                self._retry_at_s[finding.block] = self._monotonic() + _RETRY_S
+                self._queue.postpone(finding.block)
             if verdict.doubted:
                 doubted.append((finding, verdict.doubted))
         if proved:
@@ -180,7 +142,7 @@ class Surplus:
         return self._silent_until_s.get(node, 0.0) > self._monotonic()
 
     async def _ask_one(self, node: NodeId, url: str, nonce: bytes, ranges: Sequence[BlockRange]) -> list[str]:
-        answer = await self._ask(url, nonce, ranges)
+        answer = await ask_for_proofs(self._context.session, url, nonce, ranges)
         if answer is None:
             self._silent_until_s[node] = self._monotonic() + _SILENT_BACKOFF_S
             log.warning(event("datanode returned no proofs for its blocks", node=node, url=url))
@@ -193,7 +155,7 @@ class Surplus:
             if left > 0 and left_bytes > 0:
                 await self._examine(finding.block, finding.record, nodes)
             else:
-                self._retry_at_s.pop(finding.block, None)  # examined in the next round
+                self._queue.resume(finding.block)  # examined in the next round
             left, left_bytes = left - len(nodes), left_bytes - len(nodes) * finding.record.size
 
     async def _examine(self, block: BlockId, record: BlockRecord, nodes: Sequence[NodeId]) -> None:
@@ -201,14 +163,14 @@ class Surplus:
         is_right: dict[NodeId, bool | None] = {}
         for node in nodes:
             if (url := self._urls().get(node)) is not None:
-                is_right[node] = await self._has_block(url, block, record.size, record.crc32c)
+                is_right[node] = await has_block(self._context.session, url, block, record.size, record.crc32c)
         for node in is_right:
             if is_right[node] is False and self._is_holder(node, block):
                 log.warning(event("reported replica is missing or corrupt", node=node, block=format_block(block)))
-                await self._on_bad(node, block)
+                await self._repair.lacks(node, block)
                 if any(is_right[other] and self._is_holder(other, block) for other in is_right):
                     self._orders.delete([block], [node])  # only then: otherwise it may be the best replica left
-                self._retry_at_s.pop(block, None)  # the other replicas may be examined again now
+                self._queue.resume(block)  # the other replicas may be examined again now
 
     def _is_holder(self, node: NodeId, block: BlockId) -> bool:
         """Return whether the metadata still lists `node` as a holder. Its replica may have been dropped meanwhile."""

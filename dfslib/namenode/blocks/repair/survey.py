@@ -10,30 +10,32 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Callable, Mapping
 from functools import partial
-from itertools import chain, groupby, islice
+from itertools import groupby, islice
 from typing import Final
 
 from msgspec.structs import replace
 
 from dfslib.model import BLOCK_SIZE, InodeId, NodeId
+from dfslib.namenode.blocks.context import BlockContext
 from dfslib.namenode.blocks.repair import shards
 from dfslib.namenode.blocks.repair.domains import Groups, by_node, group, is_crowded, only_shrinks
+from dfslib.namenode.blocks.repair.worker import Repair
 from dfslib.runtime.logs import event
 from dfslib.tree import holders, keys, records
 from dfslib.tree.copies import lacking, wanted_copies
 from dfslib.tree.records import IndexRecord
-from dfslib.tree.transactions.engine import MetadataEngine, ReadTxn, Txn, prefix_end
+from dfslib.tree.transactions.engine import ReadTxn, Txn
 from dfslib.tree.transactions.history import History
+from dfslib.tree.transactions.scan import Scan, StepLimits
 
 log = logging.getLogger("dfs.repair")
 
 _STEP_BLOCKS: Final = 400
-_STEP_KEYS: Final = 4000
-"""Index keys per transaction. Like _STEP_BLOCKS blocks, they take about 10 ms, during which other writes wait."""
-_STEP_S: Final = 0.02
-"""A step ends early after this time. One block may hold a thousand small files."""
+_STEP: Final = StepLimits(keys=4000, time_s=0.02)
+"""So many index keys, or _STEP_BLOCKS blocks, take about 10 ms, during which other writes wait. The time is limited
+because one block may hold a thousand small files.
+"""
 _REST_S: Final = 0.01
 """The pause between steps, which leaves about half of the time to other writes."""
 _RECOPIED_CHUNKS: Final = 16
@@ -41,26 +43,11 @@ _RECOPIED_CHUNKS: Final = 16
 
 
 class Survey:
-    def __init__(
-        self,
-        engine: MetadataEngine,
-        replication: int,
-        monotonic: Callable[[], float],
-        on_marked: Callable[[], None],
-        domains: Callable[[], Mapping[NodeId, str]] = dict,
-    ) -> None:
-        """Set up the survey of all blocks.
-
-        `replication` is the default replication factor. `on_marked` is called when blocks have been queued for repair.
-        `domains` returns the failure domain of each datanode that is neither dead nor drained.
-        """
-        self._domains = domains
-        self._engine = engine
-        self._replication = replication
-        self._monotonic = monotonic
-        self._on_marked = on_marked
-        self.is_kept = False
-        """Whether the per-datanode block index is complete. Once True, it stays True."""
+    def __init__(self, context: BlockContext, repair: Repair) -> None:
+        self._engine = context.engine
+        self._replication = context.replication
+        self._monotonic = context.clock.monotonic_s
+        self._repair = repair
 
     async def run_once(self) -> None:
         """Do all pending survey work, a few milliseconds at a time."""
@@ -68,11 +55,11 @@ class Survey:
         if index is None or index.run != self._engine.run:
             before = _run_before(self._engine.history, self._engine.run)
             index = await self._engine.transact(partial(_adopt, self._engine.run, before, self._replication))
-        self.is_kept = index.is_kept
+        self._repair.scanner.is_indexed = index.is_kept
         while await self._engine.transact(_mark_recopied):
-            self._on_marked()
+            self._repair.changed()
             await asyncio.sleep(0)
-        groups = group(self._domains())
+        groups = group(self._repair.domains())
         if self._engine.read(partial(self._is_due, groups)) and await self._engine.transact(partial(self._aim, groups)):
             await self._survey_all()
 
@@ -106,8 +93,8 @@ class Survey:
             if not seen:
                 break
             await asyncio.sleep(_REST_S)
-        self.is_kept = True
-        self._on_marked()
+        self._repair.scanner.is_indexed = True
+        self._repair.changed()
         seconds = round(self._monotonic() - began_s, 1)
         log.info(event("block survey finished", keys=keys_seen, seconds=seconds))
 
@@ -116,17 +103,17 @@ class Survey:
         index = records.get_index(txn)
         if index is None or index.after is None:
             return 0
-        until_s = self._monotonic() + _STEP_S
-        seen, last = 0, index.after
-        for key, value in islice(_keys_after(txn, last, with_indexes=not index.is_kept), _STEP_KEYS):
+        indexes = () if index.is_kept else (keys.HOLDINGS, keys.MISPLACED, keys.UNSETTLED)
+        scan, seen = Scan((keys.BLOCKS, *indexes), self._monotonic, _STEP, after=index.after), 0
+        for key, value in scan.step(txn):
             if is_block := key.startswith(keys.BLOCKS):
                 _survey_block(txn, key, value, index)
             elif not _is_valid_index_key(txn, key):
                 txn.delete(key)
-            seen, last = seen + 1, bytes(key)
-            if (is_block and seen >= _STEP_BLOCKS) or self._monotonic() >= until_s:
+            seen += 1
+            if is_block and seen >= _STEP_BLOCKS:
                 break
-        records.put_index(txn, replace(index, after=last) if seen else replace(index, after=None, is_kept=True))
+        records.put_index(txn, replace(index, after=scan.last_key if seen else None, is_kept=index.is_kept or not seen))
         return seen
 
 
@@ -148,12 +135,6 @@ def _adopt(run: bytes, before: bytes | None, replication: int, txn: Txn) -> Inde
 
 def _nodes(txn: ReadTxn) -> tuple[NodeId, ...]:
     return tuple(node.node_id for node in records.scan_nodes(txn) if not node.drained)
-
-
-def _keys_after(txn: ReadTxn, last: bytes, *, with_indexes: bool) -> chain[tuple[bytes, bytes]]:
-    """Scan the block records, and optionally the index keys, that sort after the key `last`."""
-    prefixes = (keys.BLOCKS, keys.HOLDINGS, keys.MISPLACED, keys.UNSETTLED) if with_indexes else (keys.BLOCKS,)
-    return chain.from_iterable(txn.scan(max(last + b"\0", prefix), prefix_end(prefix)) for prefix in prefixes)
 
 
 def _survey_block(txn: Txn, key: bytes, value: bytes, index: IndexRecord) -> None:

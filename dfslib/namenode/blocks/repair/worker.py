@@ -8,20 +8,20 @@ from __future__ import annotations
 
 import logging
 from collections import deque
-from collections.abc import Callable, Collection, Iterable, Mapping, Sequence, Sized
+from collections.abc import Collection, Iterable, Mapping, Sequence, Sized
 from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
 from dfslib.model import BlockId, NodeId, format_block
+from dfslib.namenode.blocks.context import BlockContext
 from dfslib.namenode.blocks.repair.moves import Moves
-from dfslib.namenode.blocks.repair.planner import BlockState, Copy, Drop, Member, make_plan
-from dfslib.namenode.blocks.repair.scanner import ClusterView, Finding, Scanner
-from dfslib.namenode.cluster.membership.orders import Orders
-from dfslib.namenode.cluster.membership.registry import NodeState, Registry
+from dfslib.namenode.blocks.repair.planner import BlockState, Copy, Member, make_plan
+from dfslib.namenode.blocks.repair.scanner import ClusterView, Scanner
+from dfslib.namenode.cluster.membership.registry import NodeState
 from dfslib.runtime.logs import event
 from dfslib.tree import holders, records, stripes
-from dfslib.tree.transactions.engine import MetadataEngine, ReadTxn, Txn
+from dfslib.tree.transactions.engine import Txn
 from dfslib.wire.messages import CopyOrder
 from dfslib.wire.stripes import LocatedStripe
 
@@ -58,32 +58,13 @@ class _Running(NamedTuple):
 
 
 class Repair:
-    def __init__(
-        self,
-        engine: MetadataEngine,
-        registry: Registry,
-        orders: Orders,
-        wanted: Callable[[ReadTxn, BlockId], int],
-        monotonic: Callable[[], float],
-        is_held: Callable[[], bool] = lambda: False,
-        is_indexed: Callable[[], bool] = lambda: False,
-        prove: Callable[[Finding], None] = lambda finding: None,
-        sent_to: Callable[[NodeId], int] = lambda node: 0,
-    ) -> None:
-        """Set up replica repair.
-
-        - `wanted` returns a block's replication factor, or REPLICATION_ALL for a replica on every datanode.
-        - `is_held` returns True while no replica may be deleted, not even a surplus one.
-        - `is_indexed` returns whether the block indexes are complete.
-        - `prove` verifies the replicas that a block will keep, and then deletes its surplus ones.
-        - `sent_to` returns the number of blocks in flight to a datanode.
-        """
-        self._sent_to = sent_to
-        self._engine = engine
-        self._registry = registry
-        self._orders = orders
-        self._monotonic = monotonic
-        self._scanner = Scanner(engine, wanted, monotonic, is_held, is_indexed, prove)
+    def __init__(self, context: BlockContext) -> None:
+        self._context = context
+        self._engine = context.engine
+        self._registry = context.registry
+        self._orders = context.orders
+        self._monotonic = context.clock.monotonic_s
+        self.scanner: Final = Scanner(context)
         self._waiting: dict[NodeId, deque[Copy]] = {}
         self._running: dict[NodeId, dict[BlockId, _Running]] = {}
         self._to_replan: set[BlockId] = set()
@@ -98,22 +79,28 @@ class Repair:
 
     @property
     def progress(self) -> Progress:
-        tallies = self._scanner.tallies
+        tallies = self.scanner.tallies
         short, lost = sum(tally.short for tally in tallies), sum(tally.lost for tally in tallies)
-        misplaced = self._scanner.misplaced
+        misplaced = self.scanner.misplaced
         return Progress(short, lost, _count(self._waiting), _count(self._running), self._done, misplaced)
 
     @property
     def is_repairing(self) -> bool:
         """Whether missing replicas are being copied, or the last change has not been examined yet. Copies that only add
         a failure domain do not count: they can take days, and a rolling update need not wait for them."""
-        return self._scanner.is_under_way or self._is_repairing
+        return self.scanner.is_under_way or self._is_repairing
 
     def held_back(self, node: NodeId) -> int | None:
-        """Return how many of a datanode's blocks are in flight or lack replicas elsewhere, or None during a scan."""
-        if self._scanner.is_under_way:
+        """Return how many of a datanode's blocks lack replicas elsewhere, or None during a scan."""
+        if self.scanner.is_under_way:
             return None
-        return self._sent_to(node) + sum(tally.held_back[node] for tally in self._scanner.tallies)
+        return sum(tally.held_back[node] for tally in self.scanner.tallies)
+
+    def obstacle(self) -> str:
+        """Return why blocks may not be rebalanced or encoded now, or an empty string."""
+        if self._context.deletions.held:
+            return "deletions are suspended after a restore; dfs release resumes them"
+        return "" if self.scanner.is_indexed else "the block index is being built"
 
     def is_busy(self, node: NodeId) -> bool:
         """Return whether a datanode has running copies whose results are awaited."""
@@ -121,7 +108,7 @@ class Repair:
 
     def changed(self) -> None:
         """Schedule a scan, after an event that may have left blocks under-replicated."""
-        self._scanner.changed()
+        self.scanner.changed()
 
     def joined(self, node: NodeId) -> None:
         """Replan the copies of a datanode that has rejoined. It may have missed a response, so its orders are unknown.
@@ -142,7 +129,7 @@ class Repair:
 
     def drop_surplus(self, blocks: Iterable[BlockId]) -> None:
         """Have the surplus replicas of a few blocks verified and dropped now."""
-        self._scanner.drop_surplus(blocks, self._view(self._monotonic()))
+        self.scanner.drop_surplus(blocks, self._view(self._monotonic()))
 
     def copy_urgently(self, blocks: Mapping[BlockId, int], without: Collection[NodeId]) -> None:
         """Urgently copy each of `blocks` up to its given number of replicas, for an fsync that is waiting.
@@ -196,14 +183,14 @@ class Repair:
         view = self._view(now)
         if self._to_replan:
             again, self._to_replan = self._to_replan, set()
-            self._order(self._scanner.plan(again, view))
+            self._order(self.scanner.plan(again, view))
         queued = {copy.block for waiting in self._waiting.values() for copy in waiting}
         queued.update(block for running in self._running.values() for block in running)
         if (self._has_ordered and not queued) or (self._is_repairing and self._only_spreads()):
             self._has_ordered, self._is_repairing = bool(queued), False
             self.changed()  # scan again for anything left
         try:
-            await self._scanner.scan(view, queued, self._order_and_dispatch, self._delete)
+            await self.scanner.scan(view, queued, self._order_and_dispatch)
         finally:
             for node in self._registry.all():
                 # dead or unknown during the scan, which may have undone its block report
@@ -236,6 +223,10 @@ class Repair:
         if failed or bad or is_drained:
             self.changed()
         self._dispatch(self._monotonic())
+
+    async def lacks(self, node: NodeId, block: BlockId) -> None:
+        """Record that a datanode has no good replica of a block."""
+        await self.outcome(node, (), (), (block,))
 
     def _view(self, now: float) -> ClusterView:
         readable = {node.id for node in self._registry.readable(now)}
@@ -270,9 +261,6 @@ class Repair:
     def _order_and_dispatch(self, copies: Sequence[Copy], first: bool) -> None:
         self._order(copies, first=first)
         self._dispatch(self._monotonic())
-
-    def _delete(self, drop: Drop) -> None:
-        self._orders.delete([drop.block], [drop.node])
 
     def _dispatch(self, now: float) -> None:
         """Send queued orders to each datanode, up to its limits on running copies."""

@@ -11,28 +11,23 @@ small one would show. It starts over if a datanode comes or goes. After other ch
 from __future__ import annotations
 
 import asyncio
-from collections import Counter, deque
-from collections.abc import Callable, Hashable
+from collections import Counter
+from collections.abc import Hashable
 from functools import partial
-from itertools import islice
 from typing import Final, NamedTuple
 
 from dfslib.model import REPLICATION_ALL, BlockId, NodeId
+from dfslib.namenode.blocks.context import BlockContext
 from dfslib.namenode.blocks.repair import shards
 from dfslib.namenode.blocks.repair.domains import Groups, by_node, group, is_crowded, only_shrinks
+from dfslib.namenode.blocks.repair.worker import Repair
 from dfslib.namenode.cluster.health.facts import BlockCounts
 from dfslib.namenode.cluster.membership.registry import NodeState, Registry
 from dfslib.tree import holders, keys, records, stripes
 from dfslib.tree.copies import wanted_copies
 from dfslib.tree.records import BlockRecord
-from dfslib.tree.transactions.engine import MetadataEngine, ReadTxn, prefix_end
-
-_STEP_S: Final = 0.003
-_STEP_KEYS: Final = 2000
-_REST: Final = 2
-"""The pause after a step, in multiples of the time that it took."""
-_SHARE: Final = 10
-"""The pause before a pass is repeated, in multiples of the time that its steps took."""
+from dfslib.tree.transactions.engine import ReadTxn
+from dfslib.tree.transactions.scan import Scan
 
 
 class Reach(NamedTuple):
@@ -71,38 +66,28 @@ class _Pass:
     misplaced list. Without indexes all blocks are read.
     """
 
-    def __init__(self, txn: ReadTxn, reach: Reach, replication: int, *, is_indexed: bool) -> None:
+    def __init__(self, context: BlockContext, reach: Reach, txn: ReadTxn, *, is_indexed: bool) -> None:
         self._reach = reach
-        self._replication = replication
+        self._replication = context.replication
+        self._is_indexed = is_indexed
         self._numbers = {node: keys.node_number(node) for node in reach.known}
         away = set(holders.scan_numbers(txn)) - {self._numbers[node] for node in reach.readable}
-        ranges: list[tuple[bytes, int | None]] = [(keys.holdings(number), number) for number in sorted(away)]
-        ranges = [(keys.UNSETTLED, None), (keys.MISPLACED, None), *ranges] if is_indexed else [(keys.BLOCKS, None)]
-        self._ranges = deque((prefix, number, prefix) for prefix, number in ranges)
-        """For each key range still to scan: its prefix, the datanode whose blocks it lists, and the next key."""
+        indexes = [keys.UNSETTLED, keys.MISPLACED, *map(keys.holdings, sorted(away))]
+        self.scan: Final = Scan(indexes if is_indexed else [keys.BLOCKS], context.clock.monotonic_s, in_turns=True)
         self._unavailable = self._lost = self._misplaced = 0
         self._short: Counter[tuple[int, int]] = Counter()
         self._missing_shards: Counter[tuple[int, int]] = Counter()
-        self.spent_s = 0.0
 
     @property
     def counts(self) -> BlockCounts:
         short, missing = dict(self._short), dict(self._missing_shards)
-        return BlockCounts(self._unavailable, self._lost, short, not self._ranges, self._misplaced, missing)
+        return BlockCounts(self._unavailable, self._lost, short, self.scan.is_finished, self._misplaced, missing)
 
-    def step(self, monotonic: Callable[[], float], txn: ReadTxn) -> None:
-        began_s = monotonic()
-        while self._ranges and monotonic() - began_s < _STEP_S:
-            prefix, number, start = self._ranges[0]
-            for seen, (key, _) in enumerate(islice(txn.scan(start, prefix_end(prefix)), _STEP_KEYS), 1):
-                self._count(txn, bytes(key), number, is_indexed=prefix != keys.BLOCKS)
-                self._ranges[0] = (prefix, number, bytes(key) + b"\0")
-                if seen == _STEP_KEYS or monotonic() - began_s >= _STEP_S:
-                    self._ranges.rotate(-1)
-                    return
-            self._ranges.popleft()
+    def step(self, txn: ReadTxn) -> None:
+        for key, _ in self.scan.step(txn):
+            self._count(txn, key)
 
-    def _count(self, txn: ReadTxn, key: bytes, number: int | None, *, is_indexed: bool) -> None:
+    def _count(self, txn: ReadTxn, key: bytes) -> None:
         block, reach = keys.last_number(key), self._reach
         record = records.find_block(txn, block)
         if record is None or not record.wants_copies:
@@ -110,7 +95,8 @@ class _Pass:
         away = (
             self._numbers.get(node) or keys.node_number(node) for node in record.nodes if node not in reach.readable
         )
-        if is_indexed and min(away, default=None) != number:
+        listed_under = keys.owner(key) if key.startswith(keys.HOLDINGS) else None
+        if self._is_indexed and min(away, default=None) != listed_under:
             return
         if record.stripe:
             self._count_shard(txn, block, record)
@@ -143,20 +129,13 @@ def _severity(counts: BlockCounts) -> tuple[int, bool, bool]:
 
 
 class Census:
-    def __init__(
-        self,
-        engine: MetadataEngine,
-        registry: Registry,
-        replication: int,
-        monotonic: Callable[[], float],
-        repair_progress: Callable[[], Hashable],
-    ) -> None:
-        """Set up the block census. The result of `repair_progress` changes whenever repair finds or fixes something."""
-        self._engine = engine
-        self._registry = registry
-        self._replication = replication
-        self._monotonic = monotonic
-        self._repair_progress = repair_progress
+    def __init__(self, context: BlockContext, repair: Repair) -> None:
+        self._context = context
+        self._engine = context.engine
+        self._registry = context.registry
+        self._replication = context.replication
+        self._monotonic = context.clock.monotonic_s
+        self._repair = repair
         self._reach: Reach | None = None
         self._is_indexed = False
         self._pass: _Pass | None = None
@@ -180,28 +159,27 @@ class Census:
 
     async def run_once(self) -> None:
         """Run a scan of the blocks to its end, if one is due."""
-        for took_s in iter(self._step, None):
-            await asyncio.sleep(_REST * took_s)
+        for rest_s in iter(self._step, None):
+            await asyncio.sleep(rest_s)
 
     def _step(self) -> float | None:
-        """Advance the scan by a few milliseconds. Return the time taken, or None if there is nothing more to do."""
+        """Advance the scan by one step. Return the pause after it, or None if there is nothing more to do."""
         began_s = self._monotonic()
         reach = Reach.of(self._registry, began_s)
         is_indexed = self._engine.read(partial(self._can_use_indexes, reach))
         if (reach, is_indexed) != (self._reach, self._is_indexed):
             self._reach, self._is_indexed, self._pass, self._last = reach, is_indexed, None, None
         if self._pass is None:
-            now_at = (self._repair_progress(), self._engine.history.head.number)
+            now_at = (self._repair.progress, self._engine.history.head.number)
             if not self._is_due(now_at, began_s):
                 return None
-            self._pass = self._engine.read(lambda txn: _Pass(txn, reach, self._replication, is_indexed=is_indexed))
+            self._pass = self._engine.read(partial(_Pass, self._context, reach, is_indexed=is_indexed))
             self._began_at = now_at
-        self._engine.read(partial(self._pass.step, self._monotonic))
-        took_s = self._monotonic() - began_s
-        self._pass.spent_s += took_s
+        self._engine.read(self._pass.step)
+        rest_s = self._pass.scan.rest_s()
         if not (counts := self._pass.counts).is_complete:
-            return took_s
-        self._next_s = self._monotonic() + _SHARE * self._pass.spent_s
+            return rest_s
+        self._next_s = self._monotonic() + self._pass.scan.pause_s
         self._pass, self._last = None, counts
         return None
 

@@ -11,11 +11,11 @@ from typing import Final
 import aiohttp
 
 from dfslib.namenode.cluster.health.facts import Skew
+from dfslib.namenode.cluster.health.status import Namenodes
 from dfslib.runtime.logs import event
 from dfslib.runtime.tls import ClientTls
 from dfslib.transfer.peer_session import open_peer_session
 from dfslib.wire import routes
-from dfslib.wire.group import GroupBody
 
 log = logging.getLogger("dfs.group")
 
@@ -23,14 +23,14 @@ _TIMEOUT: Final = aiohttp.ClientTimeout(total=2)
 
 
 class FollowerClocks:
-    def __init__(self, group: Callable[[], GroupBody], tls: ClientTls, wall_ns: Callable[[], int]) -> None:
+    def __init__(self, group: Namenodes, tls: ClientTls, wall_ns: Callable[[], int]) -> None:
         self._group = group
         self._tls = tls
         self._wall_ns = wall_ns
         self.skews: list[Skew] = []
 
     async def run_once(self) -> None:
-        urls = [one.url for one in self._group().namenodes if one.role != "leader"]
+        urls = [one.url for one in self._group.status().namenodes if one.role != "leader"]
         if not urls:
             self.skews = []
             return

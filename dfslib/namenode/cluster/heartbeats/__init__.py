@@ -1,1 +1,1 @@
-"""Handles the joins, block reports and heartbeats of datanodes."""
+"""Handles the joins, block reports, heartbeats and removal of datanodes."""

@@ -23,21 +23,20 @@ from dfslib.errors import (
     VersionMismatch,
 )
 from dfslib.model import NodeId
-from dfslib.namenode.blocks.repair.worker import Repair
+from dfslib.namenode.blocks.layer import BlockLayer
 from dfslib.namenode.cluster.identity import State
 from dfslib.namenode.cluster.membership.acceptance import Acceptance
 from dfslib.namenode.cluster.membership.incarnations import Decision, Verdict, admit_new, decide
-from dfslib.namenode.cluster.membership.orders import Orders
-from dfslib.namenode.cluster.membership.registry import Registry
 from dfslib.namenode.cluster.membership.signed_requests import SignedRequest
-from dfslib.namenode.cluster.membership.trust import Signed, Trust
+from dfslib.namenode.cluster.membership.trust import Signed
 from dfslib.namenode.recovery.joiner import Joiner
 from dfslib.namenode.recovery.startup.lifecycle import Recovery
+from dfslib.namenode.replication.archive.shipper import Shipper
 from dfslib.runtime.logs import event
 from dfslib.server_urls import server_url
 from dfslib.tree import records
 from dfslib.tree.approvals import ApprovalRecord, put_approval
-from dfslib.tree.transactions.engine import MetadataEngine, ReadTxn, Txn
+from dfslib.tree.transactions.engine import ReadTxn, Txn
 from dfslib.wire import messages
 from dfslib.wire.versions import Role, require_protocol
 
@@ -47,33 +46,15 @@ _NODE_ID: Final = re.compile(r"[0-9a-f]{32}", re.ASCII)
 
 
 class JoinHandler:
-    def __init__(
-        self,
-        engine: MetadataEngine,
-        trust: Trust,
-        acceptance: Acceptance,
-        recovery: Recovery,
-        registry: Registry,
-        orders: Orders,
-        repair: Repair,
-        monotonic: Callable[[], float],
-        now_ns: Callable[[], int],
-        on_joined: Callable[[NodeId], None],
-    ) -> None:
-        """Set up the handling of joins.
-
-        `on_joined` is called when a datanode joins or rejoins, which invalidates what was known about it.
-        """
-        self._engine = engine
-        self._trust = trust
+    def __init__(self, blocks: BlockLayer, acceptance: Acceptance, recovery: Recovery, shipper: Shipper) -> None:
+        self._blocks = blocks
+        self._engine = blocks.context.engine
+        self._registry = blocks.context.registry
+        self._now_ns, self._monotonic = blocks.context.clock
         self._acceptance = acceptance
+        self._trust = acceptance.trust
         self._recovery = recovery
-        self._registry = registry
-        self._orders = orders
-        self._repair = repair
-        self._monotonic = monotonic
-        self._now_ns = now_ns
-        self._on_joined = on_joined
+        self._shipper = shipper
 
     async def enrol(
         self, message: messages.EnrolRequest, address: str, vouches: Callable[[], bool]
@@ -143,9 +124,8 @@ class JoinHandler:
             raise Fenced(reason)
         node = self._registry.join(message, url, self._monotonic(), self._now_ns())
         node.sequence = by.signature.number
-        self._orders.forget(node.id)
-        self._repair.joined(node.id)
-        self._on_joined(node.id)
+        self._blocks.joined(node.id)
+        self._shipper.joined(node.id)
         standing = self._acceptance.joined(node.id)
         try:
             await self._engine.transact(partial(put_join, node.record(), admitted, standing))

@@ -4,29 +4,25 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from functools import partial
-from typing import Final
+from typing import Final, Protocol
 
 from dfslib.errors import InvalidArgument, NoSpace, UnknownNode
 from dfslib.model import NodeId
-from dfslib.namenode.blocks.in_flight import InFlight
+from dfslib.namenode.blocks.layer import BlockLayer
 from dfslib.namenode.blocks.reconcile import Page, deletable, has_every_block, reconcile
-from dfslib.namenode.blocks.repair.survey import Survey
-from dfslib.namenode.blocks.repair.worker import Repair
 from dfslib.namenode.cluster.heartbeats.joining import put_join
 from dfslib.namenode.cluster.membership.acceptance import Acceptance
-from dfslib.namenode.cluster.membership.orders import Orders
 from dfslib.namenode.cluster.membership.readiness import Other, is_ready
-from dfslib.namenode.cluster.membership.registry import Datanode, Registry
+from dfslib.namenode.cluster.membership.registry import Datanode
 from dfslib.namenode.cluster.membership.signed_requests import SignedRequest
-from dfslib.namenode.cluster.membership.trust import Trust
 from dfslib.namenode.recovery.restore.lost_blocks import Finder
 from dfslib.namenode.recovery.startup.lifecycle import Recovery
+from dfslib.namenode.replication.standby.sender import Standby
 from dfslib.runtime.logs import event
 from dfslib.tree import records
-from dfslib.tree.transactions.engine import MetadataEngine
 from dfslib.wire import messages
 
 log = logging.getLogger("dfs.membership")
@@ -39,46 +35,34 @@ _HOLD_BUSY_S: Final = 0.1
 """The hold time while a datanode copies blocks. More copies are ordered only when it reports finished ones."""
 
 
+class DownloadCounter(Protocol):
+    """Adds up the bytes that datanodes have sent to each client. `Traffic` implements it."""
+
+    def count_downloads(self, downloaded: Mapping[str, int], /) -> None: ...
+
+
 class ReportHandler:
     def __init__(
         self,
-        engine: MetadataEngine,
-        trust: Trust,
+        blocks: BlockLayer,
         acceptance: Acceptance,
         recovery: Recovery,
         finder: Finder,
-        registry: Registry,
-        orders: Orders,
-        in_flight: InFlight,
-        repair: Repair,
-        survey: Survey,
-        monotonic: Callable[[], float],
-        now_ns: Callable[[], int],
-        on_alive: Callable[[], None],
-        on_lost: Callable[[NodeId, Sequence[int]], None],
-        on_downloads: Callable[[Mapping[str, int]], None],
+        standby: Standby,
+        downloads: DownloadCounter,
     ) -> None:
-        """Set up the handling of block reports and heartbeats.
-
-        `on_alive` is called when a datanode has completed a block report, and `on_lost` with the blocks that a datanode
-        has lost.
-        """
-        self._on_alive = on_alive
-        self._on_lost = on_lost
-        self._on_downloads = on_downloads
-        self._engine = engine
-        self._trust = trust
+        self._blocks = blocks
+        self._engine = blocks.context.engine
+        self._registry = blocks.context.registry
+        self._repair = blocks.repair
+        self._now_ns, self._monotonic = blocks.context.clock
         self._acceptance = acceptance
+        self._trust = acceptance.trust
         self._recovery = recovery
         self._finder = finder
-        self._registry = registry
-        self._orders = orders
-        self._in_flight = in_flight
-        self._repair = repair
-        self._survey = survey
-        self._monotonic = monotonic
-        self._began_s = monotonic()
-        self._now_ns = now_ns
+        self._standby = standby
+        self._downloads = downloads
+        self._began_s = self._monotonic()
 
     async def report(self, signed: SignedRequest) -> messages.ReportAnswer:
         message = messages.decode(signed.body, messages.ReportRequest)
@@ -100,7 +84,7 @@ class ReportHandler:
         self._registry.report(node, self._monotonic(), first=message.after == 0, last=message.last)
         if message.last:
             self._repair.changed()
-            self._on_alive()
+            self._standby.await_first_follower()
             log.info(event("datanode is alive", node=node.id, url=node.url))
         node.answered_s = self._monotonic()
         return messages.ReportAnswer(unknown)
@@ -112,11 +96,9 @@ class ReportHandler:
         has lost blocks is refused with NoSpace: repair would count those replicas, and might delete real ones as
         surplus.
         """
-        is_indexed = self._survey.is_kept
+        is_indexed, in_flight = self._repair.scanner.is_indexed, self._blocks.context.in_flight
         try:
-            return await self._engine.transact(
-                lambda txn: reconcile(txn, node, page, self._in_flight, is_indexed=is_indexed)
-            )
+            return await self._engine.transact(lambda txn: reconcile(txn, node, page, in_flight, is_indexed=is_indexed))
         except NoSpace:
             if not await self._engine.transact(lambda txn: has_every_block(txn, node, page, is_indexed=is_indexed)):
                 raise
@@ -135,7 +117,7 @@ class ReportHandler:
         self._sender(signed, message.node_id, message.incarnation)
         node = self._registry.heartbeat(message, self._monotonic(), self._now_ns())
         beat = node.beat  # saved now: another heartbeat may arrive while this one is held
-        self._on_downloads(message.downloaded)
+        self._downloads.count_downloads(message.downloaded)
         self._record_keys(node, message.readings)
         await self._acceptance.note_key(signed.by)
         if node.is_join_pending:
@@ -143,7 +125,7 @@ class ReportHandler:
         if not self._recovery.agrees(message.position):
             self._registry.dismiss(node.id)
             raise UnknownNode(f"datanode {node.id} has received metadata from another namenode and must rejoin")
-        self._on_lost(node.id, message.bad)
+        self._blocks.writer.lost_at(node.id, message.bad)
         try:
             await self._repair.outcome(node.id, message.copied, message.failed, message.bad)
             self._registry.joined(node.id, node.incarnation)  # it may have been replaced during the await
@@ -152,7 +134,7 @@ class ReportHandler:
                 return messages.HeartbeatAnswer([])
             hold_s = _HOLD_BUSY_S if self._repair.is_busy(node.id) else _HOLD_S
             lacks_keys = self._trust.has_new_keys_for(signed.by, message.readings)
-            orders = await self._orders.wait(node.id, 0.0 if lacks_keys else hold_s)
+            orders = await self._blocks.context.orders.wait(node.id, 0.0 if lacks_keys else hold_s)
         except asyncio.CancelledError:
             signed.disconnected(partial(self._lost, node, beat))
             raise

@@ -1,4 +1,4 @@
-"""Decides which datanodes and exporters get a key, and lets administrators approve and revoke them.
+"""Decides which datanodes and exporters get a key, and lets administrators approve them.
 
     requests a key --> has a key --> joins        in an open cluster, on the join port, or with an admin token
               |          ^
@@ -11,33 +11,29 @@ A server with the cluster secret derives its key itself.
 
 from __future__ import annotations
 
-import asyncio
 import logging
-from collections.abc import Callable
 from functools import partial
-from typing import Final, Protocol
+from typing import Final
 
 from msgspec.structs import replace
 
 from dfslib.errors import InvalidArgument, NotFound, Unproven
 from dfslib.model import NodeId
+from dfslib.namenode.access.clients import Clients
 from dfslib.namenode.access.policy import Policy
 from dfslib.namenode.cluster.identity import Cluster, State
-from dfslib.namenode.cluster.membership.approvals import WAITING_MAX, WaitingList
-from dfslib.namenode.cluster.membership.orders import Orders
+from dfslib.namenode.cluster.membership.approvals import WAITING_MAX
 from dfslib.namenode.cluster.membership.registry import Registry
 from dfslib.namenode.cluster.membership.trust import Signed, Trust
 from dfslib.runtime.logs import event
 from dfslib.security.keys import OF_SECRET
-from dfslib.tree import holders, keys, records, stripes
+from dfslib.tree import keys, records
 from dfslib.tree.approvals import (
     ApprovalRecord,
     ApprovalState,
-    GenerationRecord,
-    end_generation,
     put_approval,
 )
-from dfslib.tree.transactions.engine import MetadataEngine, ReadTxn, Txn
+from dfslib.tree.transactions.engine import MetadataEngine, Txn
 from dfslib.wire.members import MemberBody
 from dfslib.wire.messages import EnrolAnswer
 
@@ -45,18 +41,6 @@ log = logging.getLogger("dfs.membership")
 
 LETTERS_MIN: Final = 8
 """The shortest id prefix accepted in a command. With fewer characters, a typo could name another datanode."""
-_SOLE_REPLICAS_COUNTED: Final = 1000
-_POLL_S: Final = 0.05
-_POLLS: Final = 100
-"""Revocation waits up to five seconds for in-flight blocks. The datanode gets no new ones meanwhile."""
-
-
-class NewBlocks(Protocol):
-    """Counts a datanode's blocks that are not in the metadata yet. BlockWriter implements this."""
-
-    def count_sent_to(self, node: NodeId) -> int: ...
-
-    def count_granted_on(self, node: NodeId) -> int: ...
 
 
 class Acceptance:
@@ -66,37 +50,28 @@ class Acceptance:
         trust: Trust,
         cluster: Cluster,
         registry: Registry,
-        orders: Orders,
-        new_blocks: NewBlocks,
-        monotonic: Callable[[], float],
-        now_ns: Callable[[], int],
+        clients: Clients,
         policy: Policy,
-        had_token: Callable[[], bool],
     ) -> None:
+        self.trust: Final = trust
         self._engine = engine
-        self._trust = trust
         self._cluster = cluster
         self._registry = registry
         self._approvals = registry.approvals
-        self._orders = orders
-        self._new_blocks = new_blocks
-        self._monotonic = monotonic
-        self._now_ns = now_ns
+        self._waiting = registry.waiting
+        self._now_ns, self._monotonic = trust.clock
+        self._clients = clients
         self._policy = policy
-        self._had_token = had_token
         self._approved_addresses: dict[NodeId, str] = {}
         """The addresses of approved servers that have not joined yet, for approvals that are kept only in memory (the
         metadata may not be open). Once a server has joined, it is known and needs no approval.
         """
-        self._waiting = WaitingList()
-        self._revoking = asyncio.Lock()
-        """Serializes revocations. Two concurrent ones could each rely on the other datanode's replicas."""
 
     @property
     def _is_closed(self) -> bool:
         """Whether new servers need the secret or an approval."""
         needs_approval = self._policy.needs_approval
-        return self._trust.has_secret or (self._had_token() if needs_approval is None else needs_approval)
+        return self.trust.has_secret or (self._clients.had_token() if needs_approval is None else needs_approval)
 
     async def enrol(self, node: NodeId, address: str, *, is_vouched: bool) -> EnrolAnswer:
         """Issue a key to a server. With `is_vouched`, the request counts as an approval, unless the server was revoked.
@@ -104,7 +79,7 @@ class Acceptance:
         Raises Unproven if the server already has a key or must wait for approval.
         """
         known = self._registry.admitted(node, self._monotonic())
-        if known is not None and self._trust.root.named(known.record.root):
+        if known is not None and self.trust.root.named(known.record.root):
             raise Unproven(
                 f"datanode {node} already has a key, but this process did not present it. If the key was lost from "
                 f"its volume, run `dfs forget {node[:8]}` so that it can get a new one"
@@ -119,10 +94,10 @@ class Acceptance:
             is_approved = record is not None and record.standing is ApprovalState.APPROVED and record.address == address
         # An id proves nothing. It suffices only on loopback, or for a member that joined before keys existed.
         is_member = known is not None and not (known.record.root and self._policy.is_public)
-        is_allowed = not self._is_closed or (is_member and not self._trust.has_secret)
+        is_allowed = not self._is_closed or (is_member and not self.trust.has_secret)
         if not is_approved and not (is_free and is_allowed):
             raise self._wait(node, address)
-        salt, key = self._trust.enrol(node, is_known=known is not None, is_approved=is_approved)
+        salt, key = self.trust.enrol(node, is_known=known is not None, is_approved=is_approved)
         if record is not None:
             await self._put(replace(record, salt=salt))
         log.info(event("datanode key issued", node=node, address=address))
@@ -135,7 +110,7 @@ class Acceptance:
 
     def require(self, by: Signed, address: str) -> None:
         """Raise Unproven unless a joining server has a valid key and any approval that it needs."""
-        self._trust.require_valid_key(by)
+        self.trust.require_valid_key(by)
         if self._needs_approval(by):
             raise self._wait(by.node, address)
 
@@ -143,7 +118,7 @@ class Acceptance:
         """Return whether a request's signer is a new or unapproved server, whose claim to have newer metadata is not
         trusted.
         """
-        return self._trust.is_newcomer(by) or (self._needs_approval(by) and not by.is_approved)
+        return self.trust.is_newcomer(by) or (self._needs_approval(by) and not by.is_approved)
 
     def _needs_approval(self, by: Signed) -> bool:
         """Return whether a server needs approval despite its key, which it got while the cluster was open."""
@@ -157,7 +132,7 @@ class Acceptance:
         approve = f"dfs node approve {node[:LETTERS_MIN]}"
         if self._waiting.ask(node, address, self._monotonic(), self._now_ns()):
             log.warning(event("datanode awaits approval", node=node, address=address, action=approve))
-        secret = ", or give it the cluster secret (DFS_SECRET_FILE)" if self._trust.has_secret else ""
+        secret = ", or give it the cluster secret (DFS_SECRET_FILE)" if self.trust.has_secret else ""
         return Unproven(f"datanode {node} is not approved: run `{approve}`{secret}")
 
     def joined(self, node: NodeId) -> ApprovalRecord | None:
@@ -198,7 +173,7 @@ class Acceptance:
             record = replace(known.record, root=by.root, keyed_ns=self._now_ns())
             self._registry.remember(record)
             if known.url:
-                self._trust.register_address(known.url, by)  # it will soon stop accepting the old key
+                self.trust.register_address(known.url, by)  # it will soon stop accepting the old key
             await self._engine.transact(partial(_remember, record))
 
     async def approve(self, wanted: str) -> None:
@@ -225,96 +200,13 @@ class Acceptance:
             self._note_approval(one.node, one.address)
         log.info(event("datanode approved", node=one.node, address=one.address))
 
-    async def revoke(self, node: NodeId, *, by_force: bool) -> None:
-        """Ban a datanode and invalidate its keys. Raises InvalidArgument if blocks would be lost, unless `by_force`."""
-        async with self._revoking:
-            await self._ban(node, by_force=by_force)
-
-    async def _ban(self, node: NodeId, *, by_force: bool) -> None:
-        record, datanode = self._approvals.get(node), self._registry.get(node)
-        if record is not None and record.standing is ApprovalState.REVOKED:
-            return
-        if datanode is not None and not by_force:
-            with self._registry.avoiding(node):
-                await self._require_other_copies(node)
-        url = datanode.url if datanode is not None else record.address if record is not None else ""
-        revoked = ApprovalRecord(node, ApprovalState.REVOKED, self._now_ns(), url)
-        self._approvals.put(revoked)  # before the commit, so that its requests are rejected from now on
-        self._remove(node)
-        generation = await self._engine.transact(lambda txn: _revoke(txn, revoked))
-        self._trust.readings.opened(generation)
-        log.warning(event("datanode revoked", node=node, url=url))
-
-    async def _require_other_copies(self, node: NodeId) -> None:
-        """Raise InvalidArgument if the datanode has the only reachable replica of any block.
-
-        The caller must keep new blocks away from it. Blocks already in flight are waited for: no snapshot shows them
-        yet, and they may be about to replace file data that is stored in the metadata.
-        """
-        for _ in range(_POLLS):
-            if self._new_blocks.count_sent_to(node):
-                await asyncio.sleep(_POLL_S)
-                continue
-            granted = self._new_blocks.count_granted_on(node)
-            if alone := await asyncio.to_thread(
-                self._engine.read_long, lambda txn: self._count_sole_replicas(txn, node)
-            ):
-                more = "at least " if alone == _SOLE_REPLICAS_COUNTED else ""
-                raise InvalidArgument(
-                    f"{more}{alone} blocks have no replica on another reachable datanode: "
-                    f"run `dfs drain {node[:LETTERS_MIN]} --wait` first, or pass `--force` to lose them",
-                    node,
-                )
-            # A mount may have committed one meanwhile.
-            if self._new_blocks.count_granted_on(node) == granted and not self._new_blocks.count_sent_to(node):
-                return
-        raise InvalidArgument(
-            "blocks are still being written to this datanode and may have no other replica: retry, or pass `--force`",
-            node,
-        )
-
-    async def forget(self, node: NodeId) -> None:
-        """Remove a datanode from the cluster. If it returns, it is treated as new and may need approval.
-
-        If an operator has ever approved or revoked it, all keys issued to it become invalid, because one of them may
-        have been revoked.
-        """
-        ended = None
-        if self._approvals.get(node) is not None:
-            self._approvals.put(ended := ApprovalRecord(node, ApprovalState.MEMBER, self._now_ns()))
-        self._remove(node)  # before the commit, so that a concurrent join is committed after the deletion
-        await self._engine.transact(partial(_forget, node, ended))
-
-    def _remove(self, node: NodeId) -> None:
+    def withdraw_approval(self, node: NodeId) -> None:
+        """Drop an approval that is kept only in memory, because its server is being removed."""
         self._approved_addresses.pop(node, None)
-        self._registry.forget(node)
-        self._trust.forget(node)
-        self._orders.forget(node)
-
-    def _count_sole_replicas(self, txn: ReadTxn, node: NodeId) -> int:
-        """Count the blocks in use that cannot be read or computed from the other readable datanodes."""
-        reachable = {other.id for other in self._registry.readable(self._monotonic())} - {node}
-        index = holders.find_index(txn)
-        if index is not None and index.is_kept:
-            held = ((block, records.find_block(txn, block)) for block in holders.scan_held(txn, node))
-        else:
-            held = ((block, record) for block, record in records.scan_blocks(txn) if node in record.nodes)
-        count = 0
-        for _, record in held:
-            if record is not None and record.wants_copies and reachable.isdisjoint(record.nodes):
-                shards = stripes.shards_of(txn, record)
-                count += shards is None or not shards.is_readable_from(reachable)
-                if count == _SOLE_REPLICAS_COUNTED:
-                    break
-        return count
 
     async def _put(self, record: ApprovalRecord) -> None:
         self._approvals.put(record)
         await self._engine.transact(lambda txn: put_approval(txn, record))
-
-    def count_waiting(self) -> int:
-        """Return how many servers wait for approval."""
-        return len(self._waiting.all(self._monotonic()))
 
     def members(self) -> list[MemberBody]:
         """List all datanodes, including those that await approval and those that were revoked."""
@@ -353,19 +245,6 @@ def _admit(record: records.AdmittedRecord, standing: ApprovalRecord | None, txn:
     records.put_admitted(txn, record)
     if standing is not None:
         put_approval(txn, standing)
-
-
-def _forget(node: NodeId, standing: ApprovalRecord | None, txn: Txn) -> None:
-    holders.delete_node(txn, node)
-    if standing is not None:
-        put_approval(txn, standing)
-
-
-def _revoke(txn: Txn, record: ApprovalRecord) -> GenerationRecord:
-    """Commit a revocation, and rotate the shared read key, which the revoked datanode knows."""
-    holders.delete_node(txn, record.node_id)
-    put_approval(txn, record)
-    return end_generation(txn, record.since_ns)
 
 
 def _seconds(time_ns: int) -> float | None:

@@ -17,7 +17,7 @@ from urllib.parse import urlsplit
 
 from dfslib.errors import Fenced, Unavailable, UnknownNode
 from dfslib.model import BLOCK_SIZE, NodeId, ServerKind, kind_of
-from dfslib.namenode.cluster.membership.approvals import Approvals
+from dfslib.namenode.cluster.membership.approvals import Approvals, WaitingList
 from dfslib.namenode.cluster.membership.incarnations import GONE_S, Admitted, Presence
 from dfslib.runtime.clock_offset import ClockOffset
 from dfslib.server_urls import place_of
@@ -202,6 +202,7 @@ class Registry:
         self._admitted: dict[NodeId, AdmittedRecord] = {}
         self._avoided: set[NodeId] = set()
         self.approvals: Final = Approvals()
+        self.waiting: Final = WaitingList()
         self.out_of_space_s = float("-inf")
         """When a write was last refused for lack of space."""
 
@@ -491,6 +492,10 @@ class Registry:
     def readable(self, now_s: float) -> list[Datanode]:
         """Return the datanodes that blocks can be fetched from: those alive, and those drained but still running."""
         return [node for node in self.all() if self._is_reachable(node, now_s)]
+
+    def urls(self, nodes: Sequence[NodeId], now_s: float) -> list[str]:
+        """Return the internal URLs of those of `nodes` that are readable."""
+        return [node.url for node in self.readable(now_s) if node.id in nodes]
 
     def not_dead(self, among: Iterable[NodeId], now_s: float) -> list[NodeId]:
         """Return the datanodes of `among` that are reachable or expected back. This excludes those that were dead

@@ -80,7 +80,7 @@ class Trust:
         """
         self.root: Final = root
         self.has_secret: Final = has_secret
-        self._clock = clock
+        self.clock: Final = clock
         self._chance = chance
         self._accepts = accepts
         self._began_s = clock.wall_ns() / 1e9 - clock.monotonic_s()
@@ -100,7 +100,7 @@ class Trust:
     @property
     def now_s(self) -> float:
         """The clock by which access tokens expire. It does not jump with the wall clock."""
-        return self._began_s + self._clock.monotonic_s()
+        return self._began_s + self.clock.monotonic_s()
 
     def take_secret(self, keys: Sequence[RootKey]) -> None:
         """Switch to the cluster secrets that were just reloaded.

@@ -20,17 +20,17 @@ from typing import Final, NamedTuple
 
 from dfslib.model import REPLICATION_ALL, REPLICATION_DEFAULT, BlockId, NodeId
 from dfslib.namenode.blocks.capacity import Space, storable
+from dfslib.namenode.blocks.context import BlockContext
 from dfslib.namenode.blocks.write import BlockWriter
-from dfslib.namenode.cluster.membership.registry import Datanode, Registry
+from dfslib.namenode.cluster.membership.registry import Datanode
 from dfslib.namenode.history.snapshots import freeing, table
 from dfslib.namenode.history.snapshots.measuring import Meter, Usage
 from dfslib.runtime.logs import event
 from dfslib.tree import keys, records, stripes
-from dfslib.tree.transactions.engine import MetadataEngine, ReadTxn, Txn
+from dfslib.tree.transactions.engine import ReadTxn, Txn
 
 log = logging.getLogger("dfs.snapshots")
 
-EVERY_S: Final = 0.5
 _HEADROOM_SHARE: Final = 10
 _HEADROOM_BYTES: Final = 32 << 30
 """The headroom is a tenth of the space, up to this much: what a writer at 3 GB/s takes until freed space arrives."""
@@ -87,23 +87,14 @@ class _LowDisk(NamedTuple):
 
 
 class SnapshotSpace:
-    def __init__(
-        self,
-        engine: MetadataEngine,
-        registry: Registry,
-        writer: BlockWriter,
-        meter: Meter,
-        monotonic: Callable[[], float],
-        is_suspended: Callable[[], bool],
-    ) -> None:
-        """Set up the space rules. `is_suspended` returns whether no block may be deleted, as after a restore."""
-        self._engine = engine
-        self._registry = registry
+    def __init__(self, context: BlockContext, writer: BlockWriter, meter: Meter) -> None:
+        self._engine = context.engine
+        self._registry = context.registry
+        self._deletions = context.deletions
+        self._monotonic = context.clock.monotonic_s
         self._writer = writer
         self._held = writer.held
         self._meter = meter
-        self._monotonic = monotonic
-        self._is_suspended = is_suspended
         self._automatic: tuple[table.Head | None, frozenset[int]] = None, frozenset()
         self._summary: _Summary | None = None
         self._dropped_s = float("-inf")
@@ -117,7 +108,7 @@ class SnapshotSpace:
         is_short = has_data and self._available(Counter()) < self._headroom()
         await self._meter.advance(*(_AWAITED if held.demands else _SHORT if is_short else _RELAXED))
         usage, as_of_s, automatic = self._meter.usage, self._meter.as_of_s, self._read_automatic()
-        if self._is_suspended():
+        if self._deletions.held:
             automatic = frozenset()
         gains, total, compaction_bytes = self._holdings(usage, automatic)
         is_short = is_short and self._available(Counter()) < _FREE_SHARE * self._available(total)

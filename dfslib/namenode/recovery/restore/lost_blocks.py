@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Iterable, Sequence
 from functools import partial
 from typing import Final
 
@@ -18,15 +18,15 @@ from msgspec.structs import replace
 
 from dfslib.errors import InputOutput
 from dfslib.model import BlockId, BlockRef, NodeId, format_block
+from dfslib.namenode.blocks.context import BlockContext
 from dfslib.namenode.history.snapshots.engine import change_tree
 from dfslib.namenode.recovery.restore import lost_shards
 from dfslib.namenode.recovery.restore.lost_shards import GATHER_S, FoundStripe
 from dfslib.runtime.logs import event
 from dfslib.transfer.block_source import describe_block
-from dfslib.transfer.peer_session import PeerSession
 from dfslib.tree import records, stripes
 from dfslib.tree.fsck.lost_found import FoundBlock, adopt
-from dfslib.tree.transactions.engine import MetadataEngine, Txn
+from dfslib.tree.transactions.engine import Txn
 from dfslib.wire.stripes import Stripe
 
 log = logging.getLogger("dfs.checkpoint")
@@ -35,32 +35,16 @@ _BATCH: Final = 200
 
 
 class Finder:
-    def __init__(
-        self,
-        session: PeerSession,
-        engine: MetadataEngine,
-        urls: Callable[[Sequence[NodeId]], list[str]],
-        wall_ns: Callable[[], int],
-        monotonic: Callable[[], float] = float,
-        is_held: Callable[[], bool] = bool,
-        delete: Callable[[Sequence[BlockId], Sequence[NodeId]], None] = lambda blocks, nodes: None,
-    ) -> None:
-        """Recover unreferenced blocks into /lost+found. `urls` maps datanode IDs to the URLs of the reachable ones.
-
-        `is_held` returns whether unknown blocks are still kept on the datanodes. `delete` orders their deletion.
-        """
-        self._monotonic = monotonic
-        self._is_held = is_held
-        self._delete = delete
+    def __init__(self, context: BlockContext) -> None:
+        self._context = context
+        self._engine = context.engine
+        self._urls = context.urls
+        self._wall_ns, self._monotonic = context.clock
         self._stripes: dict[Stripe, FoundStripe] = {}
         self._tried: dict[Stripe, int] = {}
         """How many shards each incomplete stripe had at its last recovery. It is tried again when more are found."""
         self._late: set[BlockId] = set()
         """The waiting blocks that were reported after the hold. Only needed shards among them are kept."""
-        self._session = session
-        self._engine = engine
-        self._urls = urls
-        self._wall_ns = wall_ns
         self._waiting: dict[BlockId, set[NodeId]] = {}
 
     def found(self, blocks: Iterable[int], node: NodeId) -> None:
@@ -122,7 +106,7 @@ class Finder:
             is_readable = self._engine.read(partial(lost_shards.is_source_readable, stripe=stripe, urls=self._urls))
             is_due = found.is_decodable or self._monotonic() - found.since_s >= GATHER_S
             is_done = False
-            if not self._is_held() and (
+            if not self._context.deletions.held and (
                 is_readable or not self._engine.read(partial(lost_shards.is_needed, stripe=stripe))
             ):
                 self._discard(found.shards.values())
@@ -141,12 +125,12 @@ class Finder:
         """Delete those of the found blocks that the metadata still lacks."""
         for ref in (one.ref for one in found):
             if self._engine.read(partial(records.find_block, block=ref.block)) is None:
-                self._delete([ref.block], ref.nodes)
+                self._context.orders.delete([ref.block], ref.nodes)
 
     async def _describe(self, block: BlockId, nodes: set[NodeId]) -> FoundBlock | None:
         holders = tuple(sorted(nodes))
         try:
-            found = await describe_block(self._session, self._urls(holders), block)
+            found = await describe_block(self._context.session, self._urls(holders), block)
         except InputOutput as error:
             log.info(event("unknown block cannot be described yet", block=format_block(block), reason=error))
             return None

@@ -15,9 +15,9 @@ from dfslib.runtime.system import EXECUTOR
 from dfslib.transfer.block_source import BlockDescription
 from dfslib.tree.create import make_root
 from dfslib.tree.transactions.engine import Txn
+from tests.fixtures.blocks import block_context
 from tests.fixtures.memory_engine import MemoryEngine
 from tests.interleaving import chance, run
-from tests.unit.namenode.nobody import NOBODY
 
 T = TypeVar("T")
 NODE = NodeId("n")
@@ -43,7 +43,7 @@ def test_a_disk_that_is_full_or_a_datanode_that_is_away_only_puts_it_off(monkeyp
     async def scenario() -> None:
         engine = FullEngine(EXECUTOR, chance())
         await engine.transact(lambda txn: make_root(txn, 1))
-        finder = Finder(NOBODY, engine, lambda nodes: ["http://n/"], lambda: 5)  # `describe` stands in for datanodes
+        finder = Finder(block_context(engine, wall_ns=lambda: 5))  # `describe` stands in for datanodes
         finder.found([1, 2, 3], NODE)
         engine.full = True
         with pytest.raises(NoSpace):

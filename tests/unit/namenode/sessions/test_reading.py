@@ -4,12 +4,10 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Sequence
-from typing import cast
 from unittest.mock import patch
 
 from dfslib.model import REPLICATION_MAX, ROOT, BlockId, BlockRef, Extent, FileType, NodeId
 from dfslib.namenode.access.entries import Entries
-from dfslib.namenode.cluster.health.status import ClusterStatus
 from dfslib.namenode.operations.service import Service
 from dfslib.namenode.operations.steps import Steps
 from dfslib.namenode.sessions.reading import Reading
@@ -41,7 +39,7 @@ def listing(counts: Sequence[int]) -> wire.Entries:
         await engine.transact(fill)
         service, session, steps = Service(engine, lambda: 0, lambda: 0), Session("s", "mount", 0.0), Steps(engine)
         session.leases.may_read = True
-        reading = Reading(service, Entries(engine, steps), steps, cast(ClusterStatus, None))
+        reading = Reading(service, Entries(engine, steps), steps, None)
         return reading.read_directory(session, wire.ReadDirectory(ROOT, b"", len(counts), files=True))
 
     return asyncio.run(run())

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import itertools
 import time
 from collections.abc import Callable
 from random import Random
@@ -19,11 +18,7 @@ from dfslib.model import ROOT, BlockId, FileType, InodeId
 from dfslib.namenode.access.entries import Entries
 from dfslib.namenode.access.reclaim_tokens import ReclaimTokens
 from dfslib.namenode.blocks.deferral import Deferral
-from dfslib.namenode.blocks.discarding import BlockDiscarder
-from dfslib.namenode.blocks.in_flight import InFlight
-from dfslib.namenode.blocks.write import BlockWriter
 from dfslib.namenode.cluster.identity import Cluster
-from dfslib.namenode.cluster.membership.orders import Orders
 from dfslib.namenode.cluster.membership.registry import Registry
 from dfslib.namenode.operations.service import Service
 from dfslib.namenode.operations.steps import Steps
@@ -48,11 +43,11 @@ from dfslib.tree.transactions.engine import T, Txn, prefix_end
 from dfslib.wire import session as wire
 from dfslib.wire.messages import JoinRequest
 from tests.deadline import DEADLINE_S
+from tests.fixtures.blocks import block_context, block_writer
 from tests.fixtures.memory_engine import MemoryEngine
 from tests.interleaving import chance, memory_engine, run
 from tests.model.namenode_parts import NO_GATEWAYS
 from tests.unit.namenode.no_limits import NO_LIMITS
-from tests.unit.namenode.nobody import NOBODY
 
 FILE = NewInode(type=FileType.FILE, mode=0o644)
 LOCK = wire.SetLock(InodeId(5), 1, 1, 0, 100)
@@ -77,14 +72,8 @@ class FakeSocket:
 
 def table(engine: MemoryEngine, registry: Registry | None = None) -> Sessions:
     registry = Registry(1e9, 1e9) if registry is None else registry  # an empty one is false
-    in_flight = InFlight(time.monotonic)
     clocks = Clocks(time.time_ns, time.monotonic, Stamps(time.time_ns, time.monotonic, 600, EXECUTOR))
-    discarding = BlockDiscarder(engine, Orders(), in_flight)
-    ids = itertools.count(1)
-    writer = BlockWriter(
-        NOBODY, registry, in_flight, discarding, Tasks(), lambda: BlockId(next(ids)), time.monotonic,
-        replication=1, min_replicas=1, stall_timeout_s=1,
-    )  # fmt: skip
+    writer = block_writer(block_context(engine, registry, time.monotonic, replication=1, min_replicas=1))
     return Sessions(engine, writer, registry, 60, time.monotonic, clocks.stamps.now, CHANCE, EXECUTOR)
 
 

@@ -21,7 +21,6 @@ from dfslib.namenode.access.clients import Clients
 from dfslib.namenode.access.permissions import READ, require
 from dfslib.namenode.access.views import ReadView
 from dfslib.namenode.blocks.deferral import Deferral
-from dfslib.namenode.cluster.health.status import ClusterStatus
 from dfslib.namenode.cluster.membership.registry import Registry
 from dfslib.namenode.cluster.membership.signed_requests import SignedRequest, signed_handler
 from dfslib.namenode.cluster.membership.trust import Trust
@@ -85,7 +84,6 @@ class LocationRoutes:
         clients: Clients,
         trust: Trust,
         registry: Registry,
-        status: ClusterStatus,
         deferral: Deferral,
         monotonic: Callable[[], float],
     ) -> None:
@@ -95,7 +93,6 @@ class LocationRoutes:
         self._steps = Steps(engine)
         self._trust = trust
         self._registry = registry
-        self._status = status
         self._deferral = deferral
         self._monotonic = monotonic
 
@@ -269,7 +266,7 @@ class LocationRoutes:
         record = self._engine.read(lambda txn: records.find_block(txn, block))
         if record is None:
             raise NotFound("no file uses this block", text)
-        urls = self._status.urls(record.nodes)
+        urls = self._registry.urls(record.nodes, self._monotonic())
         if shards := self._engine.read(lambda txn: stripes.shards_of(txn, records.find_block(txn, block))):
             now_s = self._monotonic()
             reachable = {node.id: node.url for node in self._registry.readable(now_s)}
