@@ -7,5 +7,5 @@ FORMAT_VERSION = 11
 PROTOCOL_VERSION = 11
 """The version of the protocol between namenodes, datanodes, exporters and mounts. Peers with another are refused.
 
-Releases up to 0.2.0 send a number from 1 to 6 in its place. The public HTTP API has its own version (wire/routes.py).
+The public HTTP API has its own version (wire/routes.py).
 """

@@ -52,9 +52,6 @@ from dfslib.wire.versions import Role
 log = logging.getLogger("dfs.registration")
 T = TypeVar("T", bound=msgspec.Struct)
 
-_WITHOUT_VERSION_CHECK: Final = "namenode/0.2.0"
-"""This release does not answer VersionMismatch: it refuses a newer peer with other errors, or lets it join."""
-
 _TIMEOUT: Final = aiohttp.ClientTimeout(total=10, sock_connect=5)
 """The namenode holds a heartbeat for about a second, so ten seconds means that it is unresponsive."""
 _IN_GROUP_TIMEOUT: Final = aiohttp.ClientTimeout(total=3)
@@ -337,12 +334,6 @@ class NamenodeClient:
                 if wrong := wrong_server(response.status, response.headers, Role.NAMENODE):
                     self._fail_over(url)
                     raise Unavailable(f"{url}/ {wrong}")
-                if response.headers.get(routes.HEADER_SERVER) == _WITHOUT_VERSION_CHECK:
-                    self._fail_over(url)
-                    raise VersionMismatch(
-                        f"the namenode speaks protocol 6 (DFS 0.2.0) and this server speaks protocol "
-                        f"{PROTOCOL_VERSION} (DFS {VERSION}): update the namenode"
-                    )
                 return signed, _Reply(url, response.status, response.headers, await response.read())
         except (aiohttp.ClientError, TimeoutError, OSError) as error:
             self._unanswered += 1

@@ -108,7 +108,7 @@ def test_nobody_votes_or_is_elected_without_their_key(group: Group, purpose: Pur
         """The connection's secret, how it was begun, and what came of that."""
         async with client.ws_connect(f"{server.url}/group/{purpose}") as socket:
             greeting = decode_greeting(await socket.receive_bytes())
-            hello = Hello(b"n" * 16, STRANGE, greeting.name, protocol=greeting.protocol)
+            hello = Hello(b"n" * 16, STRANGE, greeting.name, b"", greeting.protocol)
             secret = Secret(key, purpose, greeting, hello)
             hello = msgspec.structs.replace(hello, proof=secret.proof("connects"))
             await socket.send_bytes(encode(hello))
@@ -143,7 +143,7 @@ def test_a_frame_that_is_sent_again_or_changed_ends_the_connection(group: Group)
     async def speak(server: Server, *changes: int) -> WSMsgType:
         async with aiohttp.ClientSession() as client, client.ws_connect(f"{server.url}/group/messages") as socket:
             greeting = decode_greeting(await socket.receive_bytes())
-            hello = Hello(b"n" * 16, STRANGE, greeting.name, protocol=greeting.protocol)
+            hello = Hello(b"n" * 16, STRANGE, greeting.name, b"", greeting.protocol)
             secret = Secret(key, "messages", greeting, hello)
             await socket.send_bytes(encode(msgspec.structs.replace(hello, proof=secret.proof("connects"))))
             await socket.receive_bytes()

@@ -22,8 +22,6 @@ from dfslib.security.keys import derived, joined, mac
 
 NONCE_BYTES: Final = 16
 MAC_BYTES: Final = 16
-_UNSTATED: Final = 6
-"""The protocol version of release 0.2.0, whose members do not state one."""
 
 Purpose = Literal["messages", "snapshot", "parting"]
 Nonce = Annotated[bytes, msgspec.Meta(min_length=NONCE_BYTES, max_length=NONCE_BYTES)]
@@ -32,7 +30,7 @@ Nonce = Annotated[bytes, msgspec.Meta(min_length=NONCE_BYTES, max_length=NONCE_B
 class Greeting(msgspec.Struct, frozen=True, array_like=True):
     nonce: Nonce
     name: str
-    protocol: int = _UNSTATED
+    protocol: int
 
 
 class Hello(msgspec.Struct, frozen=True, array_like=True):
@@ -41,8 +39,8 @@ class Hello(msgspec.Struct, frozen=True, array_like=True):
     nonce: Nonce
     peer: Peer
     to: str
-    proof: bytes = b""
-    protocol: int = _UNSTATED
+    proof: bytes
+    protocol: int
 
 
 encode = msgspec.msgpack.Encoder().encode

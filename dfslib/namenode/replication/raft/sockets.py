@@ -143,7 +143,7 @@ async def _handshake(raw: aiohttp.ClientWebSocketResponse, identity: Identity, t
                     f"{to.url} no longer has the data directory of namenode {to.id}: remove that namenode, then add "
                     "it again"
                 )
-            hello = Hello(identity.chance.randbytes(NONCE_BYTES), identity.own, to.folder, protocol=PROTOCOL_VERSION)
+            hello = Hello(identity.chance.randbytes(NONCE_BYTES), identity.own, to.folder, b"", PROTOCOL_VERSION)
             secret = Secret(identity.keys()[0], purpose, greeting, hello)
             await raw.send_bytes(encode(msgspec.structs.replace(hello, proof=secret.proof("connects"))))
             secret.require("answers", await raw.receive_bytes())

@@ -4,9 +4,9 @@ import { showDetails } from "./details.js";
 import { $, button, element } from "./elements.js";
 import { SEARCH_TIMEOUT_MS, versionOf } from "./history.js";
 import { icon, kindOf } from "./icons.js";
-import { askOrLogIn } from "./login-state.js";
 import { counted, shown, size, urlOf, when } from "./names.js";
 import { Records, rowActions, rowButton } from "./records.js";
+import { ask } from "./requests.js";
 import { restore } from "./restores.js";
 import { mayWriteTo } from "./session.js";
 import { downloadVersion, viewer } from "./versions.js";
@@ -17,7 +17,7 @@ export function showDeleted(path, signal) {
   const restoreAll = button({ id: "restore-all", hidden: true, onclick: () => restoreSome(records.matches) });
 
   async function load(loading) {
-    const { versions, more } = await askOrLogIn("GET", urlOf("history", path, "op=deleted"), { signal: loading, timeoutMs: SEARCH_TIMEOUT_MS });
+    const { versions, more } = await ask("GET", urlOf("history", path, "op=deleted"), { signal: loading, timeoutMs: SEARCH_TIMEOUT_MS });
     const items = versions.map(versionOf).sort((a, b) => b.snapshotTime - a.snapshotTime);
     return { items, note: more ? "There are more: open a subfolder to see them." : "" };
   }

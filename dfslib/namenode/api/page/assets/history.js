@@ -4,8 +4,8 @@
 // different directories can share a name, so requests that change something always use NAME@ID.
 
 import { lookUp } from "./folder.js";
-import { askOrLogIn } from "./login-state.js";
 import { encode, pathOf, shown, urlOf } from "./names.js";
+import { ask } from "./requests.js";
 
 export const SNAPSHOTS = ".snapshots";
 /** Searching the history of a large tree can take minutes. */
@@ -20,7 +20,7 @@ const isInSnapshot = (entry) => FIRST_INODE <= inodeOf(entry) && inodeOf(entry) 
 export const exactLabel = ({ name, id }) => encode(`${name}@${id}`);
 
 /** Returns the snapshots that contain a directory and those of its subdirectories, oldest first. */
-export const snapshotsOf = async (path, query, signal) => (await askOrLogIn("GET", urlOf("snapshots", path, query), { signal })).snapshots;
+export const snapshotsOf = async (path, query, signal) => (await ask("GET", urlOf("snapshots", path, query), { signal })).snapshots;
 
 /** Returns the snapshot that a source refers to. */
 export async function identify({ base, label }, signal) {

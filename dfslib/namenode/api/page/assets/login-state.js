@@ -4,7 +4,6 @@
 import { ask, onUnauthorized } from "./requests.js";
 
 const TIMEOUT_MS = 8000; // a namenode without a leader takes 3 s to say so
-const OUTDATED = "DFS was upgraded since you logged in. Log in again.";
 const ROOT = new URL(".", document.baseURI);
 const PAGE = new URLSearchParams({ page: ROOT.pathname }); // the namenode does not know a proxy's prefix
 const otherTabs = new BroadcastChannel(`dfs-login ${ROOT.pathname}`);
@@ -80,24 +79,6 @@ export async function logOut() {
   await ask("POST", `logout?${PAGE}`, { timeoutMs: TIMEOUT_MS });
   otherTabs.postMessage("You logged out in another tab.");
   await restart("You have logged out.", ROOT);
-}
-
-/**
- * Like `ask`, for the routes that older releases lack. The cookie is set for each route, so a login from before the
- * upgrade is valid but does not reach them. It is then ended, and the user is asked to log in again.
- */
-export async function askOrLogIn(method, address, options) {
-  try {
-    return await ask(method, address, options);
-  } catch (failure) {
-    if (failure.status !== 401 || !failure.code || (await fetchLogin()).status !== "valid") throw failure;
-    await changing;
-    return withoutRestart(async () => { // another request that noticed the logout would restart without the reason
-      await ask("POST", `logout?${PAGE}`, { timeoutMs: TIMEOUT_MS, checksLogin: false });
-      otherTabs.postMessage(OUTDATED);
-      await restart(OUTDATED);
-    });
-  }
 }
 
 onUnauthorized(checkLogin);

@@ -2,9 +2,9 @@
 
 import { question, say } from "./dialogs.js";
 import { $, button, element } from "./elements.js";
-import { askOrLogIn } from "./login-state.js";
 import { counted, pathOf, shownPath, size, typed, urlOf, viewOf } from "./names.js";
 import { Records, rowActions, rowButton } from "./records.js";
+import { ask } from "./requests.js";
 import { isAdmin, mayReach } from "./session.js";
 import { badge, choice, labelled, update } from "./widgets.js";
 
@@ -42,7 +42,7 @@ function setQuota(path, project, signal) {
     if (bytes === 0) throw new Error("Enter more than 0, or leave the field empty for no limit.");
     if (!project && !space.value && !files.value) throw new Error("Enter at least one limit.");
     const query = `max_bytes=${bytes}&max_files=${files.value ? Number(files.value) : "none"}`;
-    const set = await askOrLogIn("PUT", urlOf("quotas", path ?? typed(folder.value.trim()), query));
+    const set = await ask("PUT", urlOf("quotas", path ?? typed(folder.value.trim()), query));
     const isOver = set.bytes > (set.max_bytes ?? Infinity) || set.files > (set.max_files ?? Infinity);
     say(`Set the quota of ${shownPath(pathOf(set))}.${isOver ? " It already uses more, so nothing can be added to it." : ""}`);
   }
@@ -62,7 +62,7 @@ function remove(project, signal) {
   const [route, what, effect] = hasQuota(project)
     ? ["quotas", "quota of", "The folder can then fill the cluster. It stays a project, and its usage is still counted."]
     : ["projects", "project", "The folder and its files stay. Its usage is no longer counted."];
-  const act = () => askOrLogIn("DELETE", urlOf(route, path));
+  const act = () => ask("DELETE", urlOf(route, path));
   return question({ title: `Remove the ${what} ${shownPath(path)}?`, verb: "Remove", isDangerous: true, signal, act }, element("p", {}, effect));
 }
 
@@ -73,7 +73,7 @@ export function showProjects(card, signal) {
     records.reload();
   };
   const text = (project) => shownPath(pathOf(project));
-  const load = async (loading) => ({ items: (await askOrLogIn("GET", "projects/", { signal: loading })).projects });
+  const load = async (loading) => ({ items: (await ask("GET", "projects/", { signal: loading })).projects });
   const cells = (project) => [
     element("span", { className: "name" }, element("a", { href: viewOf(pathOf(project)) }, text(project)), stateBadge(project)),
     usage(`Space used by ${text(project)}`, project.bytes, project.max_bytes, size),
@@ -111,7 +111,7 @@ export class FolderQuota {
     while (this.#isStale && !this.#signal.aborted) {
       this.#isStale = false;
       try {
-        [this.#project] = (await askOrLogIn("GET", urlOf("projects", this.#path, "containing=true"), { signal: this.#signal })).projects;
+        [this.#project] = (await ask("GET", urlOf("projects", this.#path, "containing=true"), { signal: this.#signal })).projects;
         this.#draw();
       } catch (error) {
         if (!this.#signal.aborted) update($("quota"), error.status !== 404 && element("span", { title: error.message }, "The quota could not be loaded."));

@@ -4,8 +4,9 @@ import { question, say } from "./dialogs.js";
 import { element } from "./elements.js";
 import { lookUp, reportChange } from "./folder.js";
 import { exactLabel, identify } from "./history.js";
-import { askOrLogIn, onRestart } from "./login-state.js";
+import { onRestart } from "./login-state.js";
 import { counted, numbered, shown, shownPath, urlOf, when } from "./names.js";
+import { ask } from "./requests.js";
 import { mayWriteTo } from "./session.js";
 
 const MODES = {
@@ -37,7 +38,7 @@ class Steps {
     try {
       while (!stopped.aborted) {
         onStep();
-        const step = await askOrLogIn("POST", this.#url + (this.#after ? `&after=${encodeURIComponent(this.#after)}` : ""));
+        const step = await ask("POST", this.#url + (this.#after ? `&after=${encodeURIComponent(this.#after)}` : ""));
         for (const count of ["restored", "kept", "removed"]) this.#totals[count] += step[count];
         this.#totals.savedAs ||= step.saved_as;
         this.#after = step.after;

@@ -2,9 +2,9 @@
 
 import { question } from "./dialogs.js";
 import { button, element } from "./elements.js";
-import { askOrLogIn } from "./login-state.js";
 import { pathOf, shownPath, urlOf, when } from "./names.js";
 import { Records, rowActions, rowButton } from "./records.js";
+import { ask } from "./requests.js";
 import { isAdmin } from "./session.js";
 import { badge, labelled, update } from "./widgets.js";
 
@@ -18,7 +18,7 @@ function edit(path, schedule, signal) {
 
   async function act() {
     if (!fields.some(({ value }) => value > 0)) throw new Error("Keep at least one snapshot.");
-    await askOrLogIn("PUT", urlOf("schedules", path, fields.map(({ name, value }) => `${name}=${Number(value)}`).join("&")));
+    await ask("PUT", urlOf("schedules", path, fields.map(({ name, value }) => `${name}=${Number(value)}`).join("&")));
   }
 
   return question({ title: `Schedule of ${shownPath(path)}`, verb: "Save", signal, act },
@@ -27,13 +27,13 @@ function edit(path, schedule, signal) {
 }
 
 function remove(schedule, signal) {
-  const act = () => askOrLogIn("DELETE", urlOf("schedules", pathOf(schedule)));
+  const act = () => ask("DELETE", urlOf("schedules", pathOf(schedule)));
   return question({ title: `Remove the schedule of ${text(schedule)}?`, verb: "Remove", isDangerous: true, signal, act },
     element("p", {}, "Its snapshots stay until you delete them."));
 }
 
 function switchAutomatic(isOn, signal) {
-  const act = () => askOrLogIn("PUT", `schedules/?auto=${isOn}`);
+  const act = () => ask("PUT", `schedules/?auto=${isOn}`);
   const word = isOn ? "on" : "off";
   return question({ title: `Turn automatic snapshots ${word}?`, verb: `Turn ${word}`, isDangerous: !isOn, signal, act },
     element("p", {}, `This applies to the whole cluster. ${isOn
@@ -53,7 +53,7 @@ export function schedulesCard(path, signal, onChange) {
   const set = button({ id: "set-schedule", hidden: true, onclick: thenReload(() => edit(path, own ?? SUGGESTED, signal)) }, "Set schedule");
 
   async function load(loading) {
-    const { auto, schedules } = await askOrLogIn("GET", urlOf("schedules", path), { signal: loading });
+    const { auto, schedules } = await ask("GET", urlOf("schedules", path), { signal: loading });
     own = schedules.find((one) => pathOf(one).join("/") === path.join("/"));
     set.hidden = !isAdmin;
     update(automatic, element("span", {}, "Automatic snapshots of the whole cluster ", auto ? badge("On", "good") : badge("Off", "warn")),

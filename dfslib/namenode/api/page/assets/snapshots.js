@@ -5,9 +5,9 @@ import { question, say } from "./dialogs.js";
 import { $, button, element } from "./elements.js";
 import { lookUp } from "./folder.js";
 import { exactLabel, locate, snapshotsOf } from "./history.js";
-import { askOrLogIn } from "./login-state.js";
 import { encode, isWithin, pathOf, shownPath, size, urlOf, viewOf, when } from "./names.js";
 import { Records, rowActions, rowButton } from "./records.js";
+import { ask } from "./requests.js";
 import { rollBack } from "./restores.js";
 import { schedulesCard } from "./schedules.js";
 import { isAdmin, mayWriteTo, seesEverything, uid } from "./session.js";
@@ -32,7 +32,7 @@ function create(path, signal) {
 
   async function act() {
     const query = `name=${encode(name.value.trim())}${lifetime.value && `&ttl=${lifetime.value}`}`;
-    const { snapshot, exports } = await askOrLogIn("POST", urlOf("snapshots", path, query));
+    const { snapshot, exports } = await ask("POST", urlOf("snapshots", path, query));
     const retains = snapshot.retains === snapshot.path ? "" : ` It keeps old data of the whole ${snapshot.retains === "/" ? "cluster" : `project ${snapshot.retains}`}.`;
     say(`Took the snapshot “${snapshot.name}”.${retains}${exports.length ? ` It does not include the exports ${exports.join(", ")}.` : ""}`);
   }
@@ -45,7 +45,7 @@ function create(path, signal) {
 
 function remove(snapshot, signal) {
   async function act() {
-    await askOrLogIn("DELETE", urlOf("snapshots", pathOf(snapshot), `name=${exactLabel(snapshot)}`));
+    await ask("DELETE", urlOf("snapshots", pathOf(snapshot), `name=${exactLabel(snapshot)}`));
     say(`Deleted the snapshot “${snapshot.name}”.`);
   }
 

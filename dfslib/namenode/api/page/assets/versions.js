@@ -4,9 +4,9 @@ import { openDialog } from "./dialogs.js";
 import { download } from "./downloads.js";
 import { button, element } from "./elements.js";
 import { versionOf } from "./history.js";
-import { askOrLogIn } from "./login-state.js";
 import { shown, size, urlOf, viewOf, when } from "./names.js";
 import { Records, rowActions, rowButton } from "./records.js";
+import { ask } from "./requests.js";
 import { restore } from "./restores.js";
 import { mayWriteTo } from "./session.js";
 import { badge } from "./widgets.js";
@@ -27,7 +27,7 @@ export function showVersions(path, inspect, signal) {
   let exists = false;
 
   async function load(loading) {
-    const items = (await askOrLogIn("GET", urlOf("history", path), { signal: loading })).versions.map(versionOf);
+    const items = (await ask("GET", urlOf("history", path), { signal: loading })).versions.map(versionOf);
     exists = !items[0].source;
     return { items, note: items.some(({ source }) => source) ? "" : "No snapshot has an older one." };
   }
