@@ -2,6 +2,7 @@
 
 VERSION = "0.4.0"
 """The release, as in pyproject.toml."""
+FIRST_FORMAT = 1
 FORMAT_VERSION = 11
 """The version of all stored data. Older data is migrated when it is opened (migrations/); newer data is refused."""
 PROTOCOL_VERSION = 11
@@ -9,3 +10,11 @@ PROTOCOL_VERSION = 11
 
 The public HTTP API has its own version (wire/routes.py).
 """
+
+
+def too_new(what: str, format: int) -> str:
+    """Return the error message for data that a newer release has written."""
+    return (
+        f"{what} has format {format}, and DFS {VERSION} reads formats up to {FORMAT_VERSION}: "
+        "start the version that wrote it, or a newer one"
+    )

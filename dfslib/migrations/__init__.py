@@ -9,7 +9,7 @@
 | 5 | a checksum with each value | format_5.py |
 | 6 | the write-ahead log (release 0.2.0) | none: an absent log is an empty one |
 | 7 | committed exclusive leases | none: new keys only |
-| 8 | one log in segments; ACLs in the inode; extent pages | format_8.py; namenode/store/format_7.py reads old logs |
+| 8 | one log in segments; ACLs in the inode; extent pages | format_8.py; format_7_log.py reads old logs |
 | 9 | snapshots, projects, and the index of names | format_9.py |
 | 10 | S3 keys and erasure coding (release 0.3.0) | format_10.py |
 | 11 | volumes (release 0.4.0) | format_11.py |
@@ -28,20 +28,10 @@ from typing import Final
 
 from dfslib.migrations import format_5, format_8, format_9, format_10, format_11
 from dfslib.migrations.step import Step
-from dfslib.version import FORMAT_VERSION, VERSION
 
-FIRST_FORMAT: Final = 1
 _STEPS: Final = (format_5.STEP, format_8.STEP, format_9.STEP, format_10.STEP, format_11.STEP)
 
 
 def steps_from(format: int) -> list[Step]:
     """Return the migration steps that upgrade metadata from `format` to the current format, in order."""
     return [step for step in _STEPS if step.format > format]
-
-
-def too_new(what: str, format: int) -> str:
-    """Return the error message for data that a newer release has written."""
-    return (
-        f"{what} has format {format}, and DFS {VERSION} reads formats up to {FORMAT_VERSION}: "
-        "start the version that wrote it, or a newer one"
-    )

@@ -11,7 +11,6 @@ import msgspec
 from crc32c import crc32c
 
 from dfslib.errors import Exported, NoSpace, NotADirectory, NotFound
-from dfslib.migrations import FIRST_FORMAT
 from dfslib.model import (
     BLOCK_SIZE,
     FILE_SIZE_MAX,
@@ -29,7 +28,7 @@ from dfslib.model import (
 )
 from dfslib.tree import keys
 from dfslib.tree.transactions.engine import CHECKSUMS, DamagedMetadata, ReadTxn, Txn, prefix_end
-from dfslib.version import FORMAT_VERSION
+from dfslib.version import FIRST_FORMAT, FORMAT_VERSION
 
 _SKIPPED_MAX: Final = 4
 """The most unwanted keys that a scan skips before it seeks instead. A seek costs as much as a few keys."""

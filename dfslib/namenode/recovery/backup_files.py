@@ -12,11 +12,11 @@ from pathlib import Path
 from typing import BinaryIO, Final, NamedTuple
 
 from dfslib.errors import IncompleteBody, InputOutput, InvalidArgument, Unavailable
-from dfslib.migrations import too_new
 from dfslib.namenode.recovery.restore.from_backup import Backup, examine
 from dfslib.namenode.recovery.startup.verifier import Written
 from dfslib.namenode.store.checker import CheckFailed
 from dfslib.namenode.store.checkpoint_format import HEADER_BYTES, Damaged, Header, TooNew, read_header
+from dfslib.version import too_new
 
 FOLDER: Final = "backups"
 AT_ONCE: Final = 4

@@ -13,17 +13,16 @@ from __future__ import annotations
 import re
 import struct
 import zlib
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Annotated, BinaryIO, Final, NamedTuple, TypeVar
 
 import msgspec
 from crc32c import crc32c
 
-from dfslib.migrations import FIRST_FORMAT, too_new
 from dfslib.tree.transactions.engine import KEY_MAX
 from dfslib.tree.transactions.hash_chain import LINEAGE, RUNS, decode_lineage, decode_timelines
 from dfslib.tree.transactions.history import History, Lineage, Timeline
-from dfslib.version import FORMAT_VERSION
+from dfslib.version import FIRST_FORMAT, FORMAT_VERSION, too_new
 from dfslib.wire.positions import Position
 from dfslib.wire.undecodable import UNDECODABLE
 from dfslib.wire.versions import VersionNumber
@@ -190,10 +189,6 @@ def in_frames(records: Iterable[T], size_of: Callable[[T], int]) -> Iterator[lis
 
 def _size_of(commit: Commit) -> int:
     return sum(len(key) + len(value or b"") for key, value in commit[1])
-
-
-def commit_of(number: int, writes: Mapping[bytes, bytes | None]) -> Commit:
-    return number, list(writes.items())
 
 
 def lineage_in(commit: Commit) -> Lineage | None:

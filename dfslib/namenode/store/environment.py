@@ -11,8 +11,8 @@ from typing import Any, Final
 import lmdb
 
 from dfslib.errors import InputOutput, Unavailable
+from dfslib.migrations.format_7_log import remove_old_log, roll_back_unsynced
 from dfslib.namenode.replication.log.local import remove_log
-from dfslib.namenode.store.format_7 import remove_old_log, roll_back_unsynced
 from dfslib.namenode.store.map_size import initial_map_bytes
 from dfslib.runtime.disk import Disk, write_at
 

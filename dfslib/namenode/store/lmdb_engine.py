@@ -21,6 +21,7 @@ from typing import Final, NamedTuple, TypeVar
 import lmdb
 
 from dfslib.errors import InputOutput, NoSpace, Unavailable
+from dfslib.migrations.format_7_log import has_old_log
 from dfslib.namenode.replication.log.local import LocalLog, LogContents, remove_log
 from dfslib.namenode.replication.log.port import CommitLog
 from dfslib.namenode.replication.log.tail import LogTail
@@ -30,7 +31,7 @@ from dfslib.namenode.store.draft import Draft, TooLong
 from dfslib.namenode.store.environment import DATA, Syncs, own_folder
 from dfslib.namenode.store.failures import DAMAGE, NO_DAMAGE, caller_error, is_disk_failure, is_full
 from dfslib.namenode.store.follower import open_member_store
-from dfslib.namenode.store.format_7 import has_old_log, read_old_log
+from dfslib.namenode.store.replay import read_old_log
 from dfslib.namenode.store.sequencer import Finish, InThread, Queued, Sequencer, Settlement
 from dfslib.namenode.store.store_file import WrittenByOthers
 from dfslib.namenode.store.undo import UndoLog

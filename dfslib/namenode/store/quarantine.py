@@ -10,9 +10,9 @@ import time
 from pathlib import Path
 from typing import Final
 
+from dfslib.migrations.format_7_log import OLD_FILES
 from dfslib.namenode.replication.log.local import FOLDER as LOG
 from dfslib.namenode.store.environment import DATA, LOCKS
-from dfslib.namenode.store.format_7 import OLD_FILES
 from dfslib.runtime.disk import Disk
 
 PREFIX: Final = "damaged-"

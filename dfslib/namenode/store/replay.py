@@ -4,9 +4,10 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from dfslib.namenode.replication.log.encoding import decode_writes
-from dfslib.namenode.replication.log.local import LogContents, read_log
-from dfslib.namenode.store.format_7 import has_old_log, read_old_log
+from dfslib.migrations.format_7_log import OldStretch, has_old_log, read_old_commits
+from dfslib.namenode.replication.log.encoding import decode_writes, encode_writes
+from dfslib.namenode.replication.log.local import LogContents, Stretch, read_log
+from dfslib.namenode.replication.log.port import Record
 from dfslib.tree.transactions.engine import DamagedMetadata, ReadTxn
 from dfslib.tree.transactions.hash_chain import LINEAGE, lineage_of
 from dfslib.tree.transactions.memtable import EMPTY, Memtable
@@ -15,6 +16,16 @@ from dfslib.tree.transactions.memtable import EMPTY, Memtable
 def read_any_log(folder: Path) -> LogContents:
     """Read the local log of a folder of any format. Raises DamagedMetadata, InputOutput or OSError."""
     return read_old_log(folder) if has_old_log(folder) else read_log(folder)
+
+
+def read_old_log(folder: Path) -> LogContents:
+    """Read the log of a folder of format 6 or 7. Raises DamagedMetadata, InputOutput or OSError."""
+    stretches = list(map(convert_stretch, read_old_commits(folder)))
+    return LogContents(stretches, max((one.head.number for stretch in stretches for one in stretch.records), default=0))
+
+
+def convert_stretch(old: OldStretch) -> Stretch:
+    return Stretch(old.header, [Record(one.head, one.before, encode_writes(one.writes)) for one in old.commits])
 
 
 def replay(store: ReadTxn, contents: LogContents) -> Memtable:

@@ -17,7 +17,6 @@ import msgspec
 from msgspec.structs import replace
 
 from dfslib.errors import DfsError, Unavailable
-from dfslib.migrations import too_new
 from dfslib.model import ROOT
 from dfslib.namenode.history.snapshots.check import check
 from dfslib.namenode.store.checkpoint import write_snapshot
@@ -36,7 +35,7 @@ from dfslib.tree import keys, records
 from dfslib.tree.fsck.problem import Problem
 from dfslib.tree.transactions.engine import CHECKSUMS, KEY_MAX, ReadTxn, prefix_end
 from dfslib.tree.transactions.hash_chain import LINEAGE, Digest, decode_lineage, timelines_of
-from dfslib.version import FORMAT_VERSION
+from dfslib.version import FORMAT_VERSION, too_new
 from dfslib.wire.undecodable import UNDECODABLE
 
 PROGRESS_KEYS: Final = 100_000

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final
 
+from dfslib.migrations.format_7_log import remove_old_log
 from dfslib.namenode.api.events.feed import FOLDER as EVENTS
 from dfslib.namenode.api.events.feed import Feed
 from dfslib.namenode.operations.once import last_stamp
@@ -21,7 +22,6 @@ from dfslib.namenode.replication.log.local import FOLDER as LOG
 from dfslib.namenode.replication.log.port import Deposed
 from dfslib.namenode.replication.standby.sender import Standby
 from dfslib.namenode.replication.standby.stream import StandbyStream
-from dfslib.namenode.store.format_7 import remove_old_log
 from dfslib.namenode.wiring.context import NodeContext
 from dfslib.namenode.wiring.peers import Peers
 from dfslib.namenode.wiring.store import Store

@@ -18,14 +18,13 @@ import msgspec
 from msgspec.structs import replace
 from yarl import URL
 
-from dfslib.errors import InvalidArgument, Unavailable, UnknownNode, Unproven, VersionMismatch
+from dfslib.errors import InvalidArgument, Unavailable, UnknownNode, Unproven
 from dfslib.model import BlockId, InodeId
 from dfslib.peer.enrolment.trust import Signed, Trust
 from dfslib.runtime.logs import event
 from dfslib.runtime.shown_token import authorization, token_of_file
 from dfslib.security.signatures import Message
 from dfslib.transfer.peer_session import why_no_answer
-from dfslib.version import PROTOCOL_VERSION, VERSION
 from dfslib.wire import messages, routes
 from dfslib.wire.batch_layouts import LayoutsBody, LayoutsRequest
 from dfslib.wire.entries import EntriesBody

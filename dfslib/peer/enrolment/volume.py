@@ -30,7 +30,6 @@ from typing import Final
 import msgspec
 
 from dfslib.errors import ForeignVolume, InputOutput, Unavailable
-from dfslib.migrations import FIRST_FORMAT, too_new
 from dfslib.model import ID_SUFFIXES, NodeId, ServerKind
 from dfslib.peer.enrolment import incarnation
 from dfslib.peer.enrolment.incarnation import Incarnation
@@ -38,7 +37,7 @@ from dfslib.peer.enrolment.mount_points import MountPoints
 from dfslib.runtime.disk import Disk
 from dfslib.runtime.logs import event
 from dfslib.runtime.pinned_folders import real_names_in_errors
-from dfslib.version import FORMAT_VERSION
+from dfslib.version import FIRST_FORMAT, FORMAT_VERSION, too_new
 from dfslib.wire.undecodable import UNDECODABLE
 
 log = logging.getLogger("dfs.volume")

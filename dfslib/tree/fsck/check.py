@@ -12,7 +12,6 @@ from typing import Final
 
 from crc32c import crc32c
 
-from dfslib.migrations import FIRST_FORMAT
 from dfslib.model import BLOCK_SIZE, FILE_SIZE_MAX, ROOT, Attr, BlockId, Extent, FileType, InodeId
 from dfslib.tree import extents, keys, records
 from dfslib.tree.deferred import find_deferred, scan_deferred
@@ -24,7 +23,7 @@ from dfslib.tree.fsck.stripe_check import check_shard, check_stripes
 from dfslib.tree.holders import find_index
 from dfslib.tree.records import BlockRecord, Totals
 from dfslib.tree.transactions.engine import CHECKSUMS, ReadTxn, prefix_end
-from dfslib.version import FORMAT_VERSION
+from dfslib.version import FIRST_FORMAT, FORMAT_VERSION
 
 _PAGE_BITS: Final = 1 << 15
 _PAGES_CACHED: Final = 4096

@@ -7,7 +7,7 @@ import shutil
 
 import pytest
 
-from dfslib.namenode.store.format_7 import OLD_FILES
+from dfslib.migrations.format_7_log import OLD_FILES
 from dfslib.namenode.store.lmdb_file import reading
 from tests.fixtures.stored import ENDINGS, RECIPES, unpacked
 

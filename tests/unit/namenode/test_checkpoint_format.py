@@ -9,7 +9,6 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from dfslib.migrations import FIRST_FORMAT
 from dfslib.model import BLOCK_SIZE, BlockId, Extent
 from dfslib.namenode.store import checkpoint_format
 from dfslib.namenode.store.checkpoint_check import check
@@ -26,7 +25,7 @@ from dfslib.namenode.store.checkpoint_format import (
     read_header,
     read_records,
 )
-from dfslib.version import FORMAT_VERSION
+from dfslib.version import FIRST_FORMAT, FORMAT_VERSION
 
 KEYS, VALUES = st.binary(min_size=1, max_size=20), st.binary(max_size=40)
 RECORDS = st.lists(st.lists(st.tuples(KEYS, VALUES), max_size=5), max_size=5)

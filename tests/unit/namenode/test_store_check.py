@@ -12,7 +12,6 @@ from hypothesis import assume, given, settings
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from dfslib.migrations import FIRST_FORMAT
 from dfslib.namenode.store import checkpoint_check as checking
 from dfslib.namenode.store import checkpoint_format as files
 from dfslib.namenode.store.checkpoint_format import Header, name_of, read_records
@@ -24,7 +23,7 @@ from dfslib.tree import keys, records
 from dfslib.tree.records import RestoringRecord, Totals
 from dfslib.tree.transactions.engine import UNCOUNTED, Txn
 from dfslib.tree.transactions.hash_chain import LINEAGE, RUNS, decode_lineage
-from dfslib.version import FORMAT_VERSION
+from dfslib.version import FIRST_FORMAT, FORMAT_VERSION
 from tests.cluster.harness.store_harms import meta_numbers
 from tests.unit.namenode.stores import CLUSTER, HARMS, change_store, everything, harm_store, make_store, open_store
 

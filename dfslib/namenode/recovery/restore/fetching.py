@@ -17,7 +17,6 @@ from typing import Final, NamedTuple
 from urllib.parse import unquote_to_bytes, urlsplit
 
 from dfslib.errors import DfsError, InputOutput, InvalidArgument, NotFound, Unavailable
-from dfslib.migrations import too_new
 from dfslib.model import NodeId
 from dfslib.namenode.recovery.joiner import Joiner
 from dfslib.namenode.replication.archive.branches import Branch, branches, describe_diverged, described, is_past, joins
@@ -29,6 +28,7 @@ from dfslib.runtime.logs import event
 from dfslib.transfer.metadata_files import get_file, get_head, list_files
 from dfslib.transfer.peer_session import PeerSession
 from dfslib.tree.transactions.history import was_dropped
+from dfslib.version import too_new
 
 log = logging.getLogger("dfs.checkpoint")
 

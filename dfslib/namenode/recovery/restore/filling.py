@@ -15,7 +15,6 @@ from typing import Final
 from msgspec.structs import replace
 
 from dfslib.errors import InputOutput, Unavailable
-from dfslib.migrations import too_new
 from dfslib.model import InodeId
 from dfslib.namenode.recovery.restore.batches import KEPT, Batch, batches_of
 from dfslib.namenode.recovery.restore.fetching import Copy, Fetched
@@ -28,7 +27,7 @@ from dfslib.tree import keys, records
 from dfslib.tree.records import RestoredRecord, RestoringRecord
 from dfslib.tree.transactions.engine import CHECKSUMS, KEY_MAX, MetadataEngine, Txn
 from dfslib.tree.transactions.hash_chain import Digest
-from dfslib.version import FORMAT_VERSION
+from dfslib.version import FORMAT_VERSION, too_new
 
 _CLEARED_KEYS: Final = 20_000
 """Keys deleted per transaction, so that millions of keys need few syncs."""

@@ -19,12 +19,11 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
-from dfslib.migrations import too_new
 from dfslib.model import NodeId
 from dfslib.namenode.recovery.joiner import Joiner
 from dfslib.namenode.replication.archive.branches import Branch, describe_diverged
 from dfslib.tree.transactions.history import Relation
-from dfslib.version import FORMAT_VERSION
+from dfslib.version import FORMAT_VERSION, too_new
 
 HOW_TO_BEGIN: Final = (
     "`dfs restore` restores the metadata from the datanodes, and `dfs restore FILE` from a backup; "

@@ -21,15 +21,16 @@ from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
+from dfslib.migrations.format_7_log import read_recent
 from dfslib.namenode.replication.archive.stretches import from_local, write_archived
 from dfslib.namenode.replication.log.local import FOLDER as LOG
 from dfslib.namenode.replication.log.local import read_log
 from dfslib.namenode.store.checker import Checker, CheckFailed
 from dfslib.namenode.store.checkpoint_format import Damaged, FileName, Header, parse_name, read_header
 from dfslib.namenode.store.environment import DATA, LOCKS
-from dfslib.namenode.store.format_7 import read_recent
 from dfslib.namenode.store.marker import NO_COMMIT, Marker, Quarantined, read_marker, write_marker
 from dfslib.namenode.store.quarantine import PREFIX, quarantine_store
+from dfslib.namenode.store.replay import convert_stretch
 from dfslib.namenode.store.store_check import Verdict, check_store
 from dfslib.runtime.disk import NO_SPACE
 from dfslib.runtime.logs import event
@@ -327,7 +328,7 @@ class Verifier:
             for path in (folder / COPIES).iterdir() if (folder / COPIES).is_dir() else ():
                 if (name := parse_name(path.name)) is not None:
                     found[name] = path
-            stretches = [*read_recent(folder), *read_log(folder).stretches]
+            stretches = [*map(convert_stretch, read_recent(folder)), *read_log(folder).stretches]
             found |= write_archived((part for stretch in stretches for part in from_local(stretch)), target)
         return found
 

@@ -18,6 +18,7 @@ from typing import Final, TypeVar
 from msgspec.structs import replace
 
 from dfslib.errors import InputOutput, Unavailable
+from dfslib.migrations.format_7_log import roll_back_unsynced
 from dfslib.namenode.recovery.startup.verifier import SMALL_BYTES
 from dfslib.namenode.replication.log.encoding import decode_writes
 from dfslib.namenode.replication.log.port import Commit
@@ -26,7 +27,6 @@ from dfslib.namenode.store.checkpoint_format import Header
 from dfslib.namenode.store.crashes import Crashes
 from dfslib.namenode.store.environment import DATA, LOCKS, Syncs
 from dfslib.namenode.store.follower import FollowerStore
-from dfslib.namenode.store.format_7 import roll_back_unsynced
 from dfslib.namenode.store.lmdb_engine import LmdbEngine
 from dfslib.namenode.store.lmdb_file import is_lmdb_file
 from dfslib.namenode.store.marker import Marker, read_marker, write_marker

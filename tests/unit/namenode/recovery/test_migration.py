@@ -10,7 +10,6 @@ from types import SimpleNamespace
 import pytest
 
 from dfslib.errors import Unavailable
-from dfslib.migrations import FIRST_FORMAT
 from dfslib.model import NodeId
 from dfslib.namenode.cluster.identity import State
 from dfslib.namenode.cluster.membership.registry import Registry
@@ -20,7 +19,7 @@ from dfslib.namenode.recovery.startup import lifecycle
 from dfslib.namenode.recovery.startup.lifecycle import Recovery
 from dfslib.namenode.recovery.startup.migration import Migration
 from dfslib.namenode.store.checkpoint import write_snapshot
-from dfslib.namenode.store.checkpoint_format import Encoder, Header, commit_of, name_of, read_header
+from dfslib.namenode.store.checkpoint_format import Encoder, Header, name_of, read_header
 from dfslib.namenode.store.lmdb_engine import LmdbEngine
 from dfslib.runtime.system import CHANCE, CLOCK, DISK, SYSTEM
 from dfslib.transfer.peer_session import PeerSession, open_peer_session
@@ -29,7 +28,7 @@ from dfslib.tree.create import make_root
 from dfslib.tree.fsck.check import check
 from dfslib.tree.records import ClusterRecord
 from dfslib.tree.transactions.engine import CHECKSUMS, Txn
-from dfslib.version import FORMAT_VERSION
+from dfslib.version import FIRST_FORMAT, FORMAT_VERSION
 from dfslib.wire.positions import Position
 from tests.deadline import DEADLINE_S
 from tests.unit.namenode.fake_datanode import FakeDatanode
@@ -105,7 +104,7 @@ def put_files(datanode: FakeDatanode, path: Path, format: int) -> None:
     number = checkpoint.last + 1
     record = records.encode(ClusterRecord(CLUSTER, 1, format, 3))
     header, encoder = Header("journal", CLUSTER, 3, number, number, 2, format), Encoder()
-    body = encoder.header(header) + encoder.records([commit_of(number, {keys.CLUSTER: record})]) + encoder.end()
+    body = encoder.header(header) + encoder.records([(number, [(keys.CLUSTER, record)])]) + encoder.end()
     datanode.files[str(name_of(header))] = body
 
 

@@ -15,7 +15,6 @@ import lmdb
 import pytest
 
 from dfslib.errors import Unavailable
-from dfslib.migrations import FIRST_FORMAT
 from dfslib.namenode.recovery.startup import verifier as verifier_module
 from dfslib.namenode.recovery.startup.verifier import COPIES, Verifier
 from dfslib.namenode.store.checker import Checker, CheckFailed
@@ -32,7 +31,7 @@ from dfslib.runtime.clocks import Clock
 from dfslib.runtime.system import DISK, SYSTEM
 from dfslib.tree import keys
 from dfslib.tree.records import ClusterRecord, encode
-from dfslib.version import FORMAT_VERSION
+from dfslib.version import FIRST_FORMAT, FORMAT_VERSION
 from tests.deadline import DEADLINE_S
 from tests.unit.namenode.stores import CLUSTER, HARMS, change_store, harm_store, make_store, open_store
 

@@ -15,16 +15,14 @@ from collections.abc import Iterator
 from contextlib import suppress
 from io import BytesIO
 from pathlib import Path
-from typing import Final
+from typing import Final, NamedTuple
 
 import msgspec
 
-from dfslib.namenode.replication.log.encoding import encode_writes
-from dfslib.namenode.replication.log.local import LogContents, Stretch
-from dfslib.namenode.replication.log.port import Record
 from dfslib.runtime.disk import Disk
 from dfslib.tree.transactions.engine import DamagedMetadata, Writes
 from dfslib.tree.transactions.hash_chain import LINEAGE, decode_lineage
+from dfslib.tree.transactions.history import Lineage
 from dfslib.wire.frames import read_frames
 from dfslib.wire.undecodable import UNDECODABLE
 
@@ -37,28 +35,43 @@ _PAGE_BYTES: Final = 4096
 _SALT_BYTES: Final = 16
 
 
+class OldCommit(NamedTuple):
+    """`before` is the hash chain of the previous commit, or empty if it is not known."""
+
+    head: Lineage
+    before: bytes
+    writes: Writes
+
+
+class OldStretch(NamedTuple):
+    """Consecutive commits, with the header of their file."""
+
+    header: bytes
+    commits: list[OldCommit]
+
+
 def has_old_log(folder: Path) -> bool:
     return any((folder / name).exists() for name in OLD_LOG)
 
 
-def read_old_log(folder: Path) -> LogContents:
+def read_old_commits(folder: Path) -> list[OldStretch]:
     """Return the commits of `recent/`, then those of `commits.wal`. Raises DamagedMetadata, InputOutput or OSError."""
     stretches = read_recent(folder)
     if (folder / _WAL).exists():
-        stretches.append(Stretch(b"", sorted(_wal_records(folder / _WAL), key=lambda record: record.head.number)))
-    return LogContents(stretches, max((one.head.number for stretch in stretches for one in stretch.records), default=0))
+        stretches.append(OldStretch(b"", sorted(_wal_commits(folder / _WAL), key=lambda commit: commit.head.number)))
+    return stretches
 
 
-def read_recent(folder: Path) -> list[Stretch]:
-    """Return what can be read of `recent/`. Its records do not name the commit before them. Raises OSError."""
+def read_recent(folder: Path) -> list[OldStretch]:
+    """Return what can be read of `recent/`. Its commits do not name the one before them. Raises OSError."""
     stretches = []
     for path in sorted((folder / _RECENT).glob("*-*")):
         payloads = read_frames(BytesIO(data := path.read_bytes()), len(data))
-        stretches.append(Stretch(next(payloads, b""), []))
+        stretches.append(OldStretch(next(payloads, b""), []))
         with suppress(*UNDECODABLE):
             for payload in payloads:
                 _, pairs = msgspec.msgpack.decode(payload, type=tuple[int, list[tuple[bytes, bytes | None]]])
-                stretches[-1].records.append(_record(b"", dict(pairs)))
+                stretches[-1].commits.append(_commit(b"", dict(pairs)))
     return stretches
 
 
@@ -100,7 +113,7 @@ def roll_back_unsynced(store: Path, locks: Path, disk: Disk) -> str:
     return ""
 
 
-def _wal_records(path: Path) -> Iterator[Record]:
+def _wal_commits(path: Path) -> Iterator[OldCommit]:
     file = BytesIO(data := path.read_bytes())
     head = next(read_frames(file, _PAGE_BYTES), b"")
     if head[_SALT_BYTES:] != len(data).to_bytes(8):
@@ -110,8 +123,8 @@ def _wal_records(path: Path) -> Iterator[Record]:
             file.seek(at + _SALT_BYTES)
             if payload := next(read_frames(file, len(data)), None):
                 _, before, writes = msgspec.msgpack.decode(payload, type=tuple[int, bytes, Writes])
-                yield _record(before, writes)
+                yield _commit(before, writes)
 
 
-def _record(before: bytes, writes: Writes) -> Record:
-    return Record(decode_lineage(writes.get(LINEAGE) or b""), before, encode_writes(writes))
+def _commit(before: bytes, writes: Writes) -> OldCommit:
+    return OldCommit(decode_lineage(writes.get(LINEAGE) or b""), before, writes)
