@@ -8,7 +8,7 @@ import sys
 
 from dfslib.cli.arguments import local_name
 from dfslib.cli.command import Command
-from dfslib.cli.invocation import Invocation
+from dfslib.cli.invocation import Invocation, UsageError
 from dfslib.cli.paths import remote_path
 
 
@@ -27,8 +27,7 @@ def _configure(parser: argparse.ArgumentParser) -> None:
 
 def _run(args: argparse.Namespace, invocation: Invocation) -> None:
     if args.text is not None and args.files:
-        invocation.complain("give either FILE or --text, not both")
-        raise SystemExit(2)
+        raise UsageError("give either FILE or --text, not both")
     if args.text is not None:
         with invocation.reporting():
             invocation.namenode.append(args.path, os.fsencode(args.text))

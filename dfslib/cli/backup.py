@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 
 from dfslib.cli.arguments import local_name
 from dfslib.cli.command import Command, add_json
-from dfslib.cli.invocation import Invocation
+from dfslib.cli.invocation import Invocation, UsageError
 from dfslib.cli.progress_bar import progress_bar
 from dfslib.cli.sizes import human
 from dfslib.cli.status import format_time
@@ -34,8 +34,7 @@ def _configure(parser: argparse.ArgumentParser) -> None:
 def _run(args: argparse.Namespace, invocation: Invocation) -> None:
     to_output = args.file == "-" or is_special(resolved(args.file))
     if to_output and (args.json or (args.file == "-" and invocation.on_terminal)):
-        invocation.complain("a backup is binary: write it to a pipe or a file; --json requires a regular file")
-        raise SystemExit(2)
+        raise UsageError("a backup is binary: write it to a pipe or a file; --json requires a regular file")
     with progress_bar(invocation, "backup") as progress:
         target = sys.stdout.buffer if args.file == "-" else args.file
         backup = invocation.namenode.backup(target, force=args.force, progress=progress)

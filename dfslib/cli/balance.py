@@ -12,7 +12,7 @@ from dfslib.cli.sizes import human, percent
 from dfslib.cli.tables import align
 
 if TYPE_CHECKING:
-    from dfslib.client.balance import Balance
+    from dfslib.client.results import Balance
 
 _POLL_S: Final = 1.0
 _UNDER_WAY: Final = ("moving", "waiting")
@@ -27,8 +27,7 @@ def _run(args: argparse.Namespace, invocation: Invocation) -> None:
     balance = invocation.namenode.balance()
     shown = ""
     if not args.json:
-        for line in (*table(balance), shown := summary(balance)):
-            invocation.line(line)
+        invocation.lines((*table(balance), shown := summary(balance)))
     while not args.dry_run and balance.state in _UNDER_WAY:
         invocation.flush()
         invocation.pause(_POLL_S)

@@ -8,7 +8,7 @@ from typing import Final
 
 from dfslib.cli.arguments import local_path, nonempty, whole_number
 from dfslib.cli.command import Command
-from dfslib.cli.invocation import Invocation
+from dfslib.cli.invocation import Invocation, UsageError
 
 _DAYS: Final = 825
 """The longest validity that Apple systems accept for a server certificate (support.apple.com/103769)."""
@@ -44,18 +44,15 @@ def _run(args: argparse.Namespace, invocation: Invocation) -> None:
 
     if args.action == "init":
         if args.names or args.out or args.days:
-            invocation.complain("NAME, --out and --days apply only to: dfs ca issue")
-            raise SystemExit(2)
+            raise UsageError("NAME, --out and --days apply only to: dfs ca issue")
         invocation.line(f"created: {private_ca.make(args.dir)}")
         return
     if not args.names:
-        invocation.complain("missing host names; usage: dfs ca issue NAME...")
-        raise SystemExit(2)
+        raise UsageError("missing host names; usage: dfs ca issue NAME...")
     try:
         names = private_ca.parse_names(args.names)
     except ValueError as error:
-        invocation.complain(str(error))
-        raise SystemExit(2) from error
+        raise UsageError(str(error)) from error
     prefix = args.out or str(args.dir / args.names[0].replace("*", "_").replace(":", "_"))
     for path in private_ca.issue(args.dir, names, prefix, args.days or _DAYS):
         invocation.line(f"created: {path}")

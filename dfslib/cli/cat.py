@@ -9,7 +9,7 @@ from collections.abc import Sequence
 
 from dfslib.cli.arguments import byte_range
 from dfslib.cli.command import Command
-from dfslib.cli.invocation import Invocation
+from dfslib.cli.invocation import Invocation, UsageError
 from dfslib.cli.paths import expand_for_read, remote_path
 from dfslib.client.parallel import Tally
 
@@ -23,8 +23,7 @@ def _configure(parser: argparse.ArgumentParser) -> None:
 
 def _run(args: argparse.Namespace, invocation: Invocation) -> None:
     if "-" in args.paths and args.range != (0, None):
-        invocation.complain("--range applies only to files in DFS, not to standard input")
-        raise SystemExit(2)
+        raise UsageError("--range applies only to files in DFS, not to standard input")
     write_out(args.paths, invocation, *args.range)
 
 

@@ -4,14 +4,14 @@ from __future__ import annotations
 
 import os
 
-from dfslib.cli.invocation import Invocation
+from dfslib.cli.invocation import Invocation, UsageError
 from dfslib.cli.paths import CLUSTER_SCHEME, SCHEME
 
 
 def split_cluster(invocation: Invocation, word: str) -> tuple[Invocation, str]:
     """Return the context of the cluster that a path argument names, and the argument without its host.
 
-    Another cluster gets only the token stored for it, never DFS_TOKEN. Raises SystemExit for an invalid host.
+    Another cluster gets only the token stored for it, never DFS_TOKEN. Raises UsageError for an invalid host.
     """
     if not word.startswith(CLUSTER_SCHEME):
         return invocation, word
@@ -26,8 +26,7 @@ def split_cluster(invocation: Invocation, word: str) -> tuple[Invocation, str]:
             raise ValueError("it needs a host and a path")
         urls = _urls_of(host)
     except (ValueError, ConfigError) as error:
-        invocation.complain(f"invalid dfs://HOST/PATH: {error}")  # do not echo it: it may contain a token
-        raise SystemExit(2) from None
+        raise UsageError(f"invalid dfs://HOST/PATH: {error}") from None  # do not echo it: it may contain a token
     if set(urls) == set(full_urls(invocation.url)):
         return invocation, f"{SCHEME}/{path}"
     return invocation.at(",".join(urls), stored_token(urls)), f"{SCHEME}/{path}"

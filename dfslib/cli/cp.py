@@ -12,7 +12,7 @@ from dfslib.cli.cat import write_out
 from dfslib.cli.command import Command
 from dfslib.cli.destinations import destination_pairs, remote_is_directory, remote_source_is_directory
 from dfslib.cli.get import download_pairs
-from dfslib.cli.invocation import Invocation
+from dfslib.cli.invocation import Invocation, UsageError
 from dfslib.cli.paths import SidedPath, classify_paths, either_path, expand_for_write, with_local_hint
 from dfslib.cli.put import put_data, upload_pairs
 from dfslib.cli.transferring import add_archive_argument, add_transfer_arguments, counting, transferring
@@ -52,11 +52,10 @@ def _run(args: argparse.Namespace, invocation: Invocation) -> None:
 def classify_arguments(
     invocation: Invocation, sources: Sequence[str], destination: str
 ) -> tuple[list[SidedPath], SidedPath]:
-    """Classify the sources and destination as local or in DFS. Raises SystemExit if the sources are mixed."""
+    """Classify the sources and destination as local or in DFS. Raises UsageError if the sources are mixed."""
     *found, target = classify_paths([*sources, destination])
     if any(source.is_remote != found[0].is_remote for source in found):
-        invocation.complain("some sources are local and some are in DFS: use a separate command for each kind")
-        raise SystemExit(2)
+        raise UsageError("some sources are local and some are in DFS: use a separate command for each kind")
     return found, target
 
 

@@ -13,8 +13,7 @@ from dfslib.cli.sizes import human, kibibytes, percent
 from dfslib.cli.tables import align
 
 if TYPE_CHECKING:
-    from dfslib.client.projects import ProjectInfo
-    from dfslib.client.results import DiskUsage
+    from dfslib.client.results import DiskUsage, ProjectInfo
 
 
 def _configure(parser: argparse.ArgumentParser) -> None:
@@ -58,8 +57,7 @@ def _run(args: argparse.Namespace, invocation: Invocation) -> None:
     if usage.erasure_saved_bytes > 0:
         header.append("Saved")
         row.append(size(usage.erasure_saved_bytes))
-    for line in align([header, row], "l".ljust(len(row), "r")):
-        invocation.line(line)
+    invocation.lines(align([header, row], "l".ljust(len(row), "r")))
 
 
 COMMAND = Command(

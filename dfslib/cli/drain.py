@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Final
 
 from dfslib.cli.arguments import nonempty
 from dfslib.cli.command import Command
-from dfslib.cli.invocation import Invocation
+from dfslib.cli.invocation import Invocation, UsageError
 from dfslib.cli.status import blocks
 
 if TYPE_CHECKING:
@@ -34,14 +34,13 @@ def find_node(status: ClusterStatus, wanted: str) -> DatanodeInfo | None:
 def confirm_node_id(invocation: Invocation, wanted: str) -> str:
     """Return `wanted`, or the full datanode id after the user confirms a prefix short enough to be a typo.
 
-    Raises SystemExit if the user declines or there is no terminal.
+    Raises UsageError if the user declines or there is no terminal.
     """
     node = None if len(wanted) >= _SHORT_ID_LENGTH else find_node(invocation.namenode.status(), wanted)
     if node is None or node.id == wanted:
         return wanted
     if not sys.stdin.isatty():
-        invocation.complain(f"{wanted}: give at least {_SHORT_ID_LENGTH} characters of the id that dfs status shows")
-        raise SystemExit(2)
+        raise UsageError(f"{wanted}: give at least {_SHORT_ID_LENGTH} characters of the id that dfs status shows")
     if not invocation.confirmed(f"Is it {node.id[:_SHORT_ID_LENGTH]} ({node.url})? [y/N] "):
         invocation.complain("nothing was changed")
         raise SystemExit(1)

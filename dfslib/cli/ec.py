@@ -9,16 +9,15 @@ from pathlib import PurePosixPath
 from typing import TYPE_CHECKING, Final
 
 from dfslib.cli.command import Command, add_json
-from dfslib.cli.invocation import Invocation
+from dfslib.cli.invocation import Invocation, UsageError
 from dfslib.cli.moments import age_s
 from dfslib.cli.paths import remote_path
-from dfslib.cli.project import usage_error
 from dfslib.cli.quoting import on_one_line
 from dfslib.cli.sizes import human
 from dfslib.cli.tables import align
 
 if TYPE_CHECKING:
-    from dfslib.client.erasure import ErasurePolicy, ErasureStatus
+    from dfslib.client.results import ErasurePolicy, ErasureStatus
 
 _COUNT_POLLS: Final = 10
 _POLL_S: Final = 0.3
@@ -78,9 +77,9 @@ def _joined(words: list[str]) -> list[str]:
 
 def _run(args: argparse.Namespace, invocation: Invocation) -> None:
     if args.action != "enable" and (args.scheme is not None or args.after is not None or args.force):
-        raise usage_error(invocation, "--scheme, --after and --force apply only to: dfs ec enable")
+        raise UsageError("--scheme, --after and --force apply only to: dfs ec enable")
     if args.action != "status" and args.path is None:
-        raise usage_error(invocation, f"give the directory: dfs ec {args.action} DIR")
+        raise UsageError(f"give the directory: dfs ec {args.action} DIR")
     namenode = invocation.namenode
     if args.action == "enable":
         policy = namenode.enable_erasure_coding(args.path, args.scheme, after_s=args.after, force=args.force)

@@ -14,7 +14,7 @@ from typing import Final, NamedTuple
 
 from dfslib.cli.arguments import nonempty, whole_number
 from dfslib.cli.command import Command
-from dfslib.cli.invocation import Invocation
+from dfslib.cli.invocation import Invocation, UsageError
 from dfslib.cli.servers import LOOPBACK, add_server_options, is_loopback_address, serve
 from dfslib.config import parse_tree_paths
 from dfslib.server_urls import full_urls
@@ -99,8 +99,7 @@ def _run(args: argparse.Namespace, invocation: Invocation) -> None:
         case [str(hosts), int(their_port)] if folders:
             namenode = ",".join(full_urls(hosts, their_port))
         case _:
-            invocation.complain("invalid arguments; usage: dfs export FOLDER=/path... [HOST [PORT]]")
-            raise SystemExit(2)
+            raise UsageError("invalid arguments; usage: dfs export FOLDER=/path... [HOST [PORT]]")
     options = {
         **{name: ("FOLDER=/path", value) for name, value in variables_of(folders).items()},
         "DFS_EXPORT_STATE": ("--data-dir", args.data_dir),

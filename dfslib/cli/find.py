@@ -14,7 +14,7 @@ from dfslib.cli import find_tests
 from dfslib.cli.arguments import whole_number
 from dfslib.cli.command import Command, add_json
 from dfslib.cli.find_tests import Test
-from dfslib.cli.invocation import Invocation
+from dfslib.cli.invocation import Invocation, UsageError
 from dfslib.cli.listing import as_json
 from dfslib.cli.paths import expand_for_read, expand_for_removal, remote_path
 from dfslib.cli.subtree import ANY_DEPTH, Found, subtree
@@ -246,8 +246,7 @@ def _run(args: argparse.Namespace, invocation: Invocation) -> None:
     try:
         expression = _Expression(invocation, args.expression, json=args.json)
     except ValueError as error:
-        invocation.complain(str(error))
-        raise SystemExit(2) from error
+        raise UsageError(str(error)) from error
     deletes = any(name == "delete" for name, _ in args.expression)
     deepest = ANY_DEPTH if args.maxdepth is None else args.maxdepth
     for path in (

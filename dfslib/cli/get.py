@@ -10,7 +10,7 @@ from dfslib.cli.arguments import local_name
 from dfslib.cli.cat import write_out
 from dfslib.cli.command import Command
 from dfslib.cli.destinations import destination_pairs, local_is_directory, remote_source_is_directory
-from dfslib.cli.invocation import Invocation
+from dfslib.cli.invocation import Invocation, UsageError
 from dfslib.cli.paths import expand_for_write, remote_path
 from dfslib.cli.put import add_tree_arguments, report_skipped
 from dfslib.cli.quoting import quote
@@ -31,8 +31,7 @@ def _configure(parser: argparse.ArgumentParser) -> None:
 def _run(args: argparse.Namespace, invocation: Invocation) -> None:
     args.recursive |= args.archive
     if not args.sources:
-        invocation.complain(f"missing destination; for example: dfs get {quote(args.destination)} .")
-        raise SystemExit(2)
+        raise UsageError(f"missing destination; for example: dfs get {quote(args.destination)} .")
     if args.destination == "-":
         write_out(args.sources, invocation, rate_bytes_s=args.bwlimit)
         return

@@ -5,7 +5,7 @@ from __future__ import annotations
 import argparse
 from typing import TYPE_CHECKING, Final
 
-from dfslib.cli.invocation import Invocation
+from dfslib.cli.invocation import Invocation, UsageError
 from dfslib.cli.tables import align
 
 if TYPE_CHECKING:
@@ -19,8 +19,7 @@ _BY_DATABASE: Final = "other namenodes that share this database are standbys: on
 def run(args: argparse.Namespace, invocation: Invocation) -> None:
     """Run `args.action`, which is one of ACTIONS."""
     if problem := _usage_error(args):
-        invocation.complain(problem)
-        raise SystemExit(2)
+        raise UsageError(problem)
     if args.action == "ls":
         _list(args, invocation)
         return
@@ -49,8 +48,7 @@ def _list(args: argparse.Namespace, invocation: Invocation) -> None:
     elif args.json:
         invocation.json([one.as_json() for one in group.namenodes])
     else:
-        for line in [*describe(group), *([f"warning: {waiting}"] if waiting else [])] or [_ALONE]:
-            invocation.line(line)
+        invocation.lines([*describe(group), *([f"warning: {waiting}"] if waiting else [])] or [_ALONE])
 
 
 def _usage_error(args: argparse.Namespace) -> str:

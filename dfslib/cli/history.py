@@ -33,8 +33,7 @@ def _run(args: argparse.Namespace, invocation: Invocation) -> None:
         size = size_of(version, is_human=args.human)
         snapshot = on_one_line(version.snapshot or "(live)")
         rows.append([format_time(version.info.mtime), size, snapshot, on_one_line(version.source)])
-    for line in align(rows, "lrll"):
-        invocation.line(line)
+    invocation.lines(align(rows, "lrll"))
     if found.more:
         invocation.write_error(f"dfs: only the newest {len(found.versions)} versions are shown")
 

@@ -9,7 +9,7 @@ import select
 import sys
 import threading
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from functools import cached_property
 from typing import TYPE_CHECKING, Any, Final
 
@@ -24,6 +24,10 @@ if TYPE_CHECKING:
 _CONNECT_TIMEOUT_S: Final = 5.0
 _QUIET_WAIT_S: Final = 1.0
 """Retries that succeed within this time are not reported."""
+
+
+class UsageError(Exception):
+    """The command line is invalid. The command prints the message and exits with status 2."""
 
 
 class OutputFailed(Exception):
@@ -106,6 +110,10 @@ class Invocation:
     def line(self, text: str = "") -> None:
         """Write a line to standard output, preserving the bytes of file names that are not UTF-8."""
         self.write(os.fsencode(text) + b"\n")
+
+    def lines(self, texts: Iterable[str]) -> None:
+        for text in texts:
+            self.line(text)
 
     def write(self, data: bytes) -> None:
         """Write bytes to standard output. Raises OutputFailed."""

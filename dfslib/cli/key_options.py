@@ -6,7 +6,7 @@ import argparse
 from pathlib import Path
 
 from dfslib.cli.arguments import local_path, nonempty
-from dfslib.cli.invocation import Invocation
+from dfslib.cli.invocation import Invocation, UsageError
 
 
 def add_key_options(parser: argparse.ArgumentParser, *, has_data_dir: bool = False) -> None:
@@ -24,7 +24,7 @@ def add_key_options(parser: argparse.ArgumentParser, *, has_data_dir: bool = Fal
 
 
 def use_key(args: argparse.Namespace, invocation: Invocation) -> None:
-    """Send the cluster's key if an option names it. Raises OSError, and SystemExit for bad usage."""
+    """Send the cluster's key if an option names it. Raises OSError, and UsageError for bad usage."""
     if args.data_dir is None and args.secret_file is None:
         return
     from dfslib.cli import root_key  # imported late to keep --help fast
@@ -32,8 +32,7 @@ def use_key(args: argparse.Namespace, invocation: Invocation) -> None:
     from dfslib.security.keys import ROOT_FILE
 
     if args.data_dir is not None and args.secret_file is not None:
-        invocation.complain("give either --data-dir or --secret-file, not both")
-        raise SystemExit(2)
+        raise UsageError("give either --data-dir or --secret-file, not both")
     if args.data_dir is not None:
         folder = Path(args.data_dir)
         (folder / ROOT_FILE).open("rb").close()  # otherwise a missing key would look like a refused one
@@ -42,5 +41,4 @@ def use_key(args: argparse.Namespace, invocation: Invocation) -> None:
     try:
         invocation.token = root_key.token_from_secret(args.secret_file)
     except ConfigError as error:
-        invocation.complain(f"--secret-file: {error}")
-        raise SystemExit(2) from error
+        raise UsageError(f"--secret-file: {error}") from error

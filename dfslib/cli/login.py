@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Final
 
 from dfslib.cli.arguments import nonempty, whole_number
 from dfslib.cli.command import Command
-from dfslib.cli.invocation import Invocation, describe
+from dfslib.cli.invocation import Invocation, UsageError, describe
 from dfslib.security.setup_codes import read_setup_code
 
 if TYPE_CHECKING:
@@ -40,7 +40,7 @@ def add_address(parser: argparse.ArgumentParser) -> None:
 def urls_of(args: argparse.Namespace, invocation: Invocation) -> tuple[str, ...]:
     """Return the namenode URLs from the HOST and PORT arguments or, without HOST, the configured ones.
 
-    Raises SystemExit for bad usage.
+    Raises UsageError for bad usage.
     """
     from dfslib.security.tokens import read_token
     from dfslib.server_urls import DEFAULT_PORT, check_url, full_urls  # imported late to keep --help fast
@@ -57,8 +57,7 @@ def urls_of(args: argparse.Namespace, invocation: Invocation) -> tuple[str, ...]
         for url in urls:
             check_url(url)
     except ValueError as error:
-        invocation.complain(f"HOST {error}")  # do not echo the argument: it may be a token in the wrong place
-        raise SystemExit(2) from error
+        raise UsageError(f"HOST {error}") from error  # do not echo the argument: it may be a token in the wrong place
     return urls
 
 
@@ -91,8 +90,7 @@ def _run(args: argparse.Namespace, invocation: Invocation) -> None:
     invocation.url = ",".join(urls)
     secret = _read_secret(args.code)
     if not secret:
-        invocation.complain("no setup code or token was given: use the prompt, --code or standard input")
-        raise SystemExit(2)
+        raise UsageError("no setup code or token was given: use the prompt, --code or standard input")
     logins.make_folder()  # fail before the code, which works only once, is spent
     code = read_setup_code(secret)
     login = _exchange(code, invocation) if code else _check(secret, invocation)
@@ -127,7 +125,7 @@ def _read_secret(given: str | None) -> str:
 
 
 def _exchange(code: str, invocation: Invocation) -> Login:
-    from dfslib.client.tokens import exchange_setup_code
+    from dfslib.client.administration import exchange_setup_code
     from dfslib.errors import Unavailable
     from dfslib.runtime.logins import Login, token_name
 

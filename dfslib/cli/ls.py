@@ -123,8 +123,7 @@ class _Lister:
             lines = [self._name(name, info) for name, info in files]
             if invocation.on_terminal and not self._args.single:
                 lines = in_columns(lines, shutil.get_terminal_size().columns)
-        for line in lines:
-            invocation.line(line)
+        invocation.lines(lines)
 
 
 def _arrow(invocation: Invocation, info: FileInfo) -> str:

@@ -14,7 +14,7 @@ from typing import Final
 
 from dfslib.cli import interruption
 from dfslib.cli.command_line import parse
-from dfslib.cli.invocation import Invocation, OutputFailed, describe, flush_output, write_error
+from dfslib.cli.invocation import Invocation, OutputFailed, UsageError, describe, flush_output, write_error
 from dfslib.cli.mount_arguments import is_fuse_helper_call
 from dfslib.cli.quoting import quote
 from dfslib.errors import NoToken
@@ -78,6 +78,9 @@ def _run(arguments: list[str]) -> int:
         args.run(args, invocation)
     except SystemExit as end:
         return int(end.code or 0)
+    except UsageError as error:
+        write_error(f"dfs: {error}")
+        return 2
     except BrokenPipeError:
         return BROKEN_PIPE
     except OSError as error:

@@ -8,7 +8,6 @@ import logging
 import logging.handlers
 import os
 import signal
-import sys
 from collections.abc import Callable, Sequence
 from contextlib import AbstractContextManager, nullcontext
 from functools import partial
@@ -22,7 +21,6 @@ from dfslib.cli.invocation import Invocation, describe
 from dfslib.cli.mount_arguments import configure
 from dfslib.cli.parsers import Parser
 from dfslib.cli.root_key import token_from_environment
-from dfslib.client.namenode import HttpNameNode
 from dfslib.config import ConfigError, load
 from dfslib.errors import DfsError
 from dfslib.model import ID_MAX
@@ -32,7 +30,7 @@ from dfslib.runtime import held_signals
 from dfslib.runtime.local_sockets import folders_of_mount
 from dfslib.runtime.logs import configure_logging
 from dfslib.runtime.redaction import RedactingFormatter
-from dfslib.runtime.shown_token import ShownToken, TokenSource, token_of_file
+from dfslib.runtime.shown_token import ShownToken, token_of_file
 from dfslib.runtime.tls import ClientTls
 from dfslib.server_urls import DEFAULT_PORT, server_url
 from dfslib.units import parse_duration, parse_size
@@ -75,8 +73,6 @@ def serve(args: argparse.Namespace, settings: MountSettings, invocation: Invocat
     """Mount DFS. A background mount returns once it is ready; a foreground mount returns when it is unmounted."""
     if settings.ca is not None:
         os.environ["DFS_TLS_CA"] = str(settings.ca)  # every connection reads the CA from the environment
-    if args.mkfs and not _make_empty(settings.url, settings.token, invocation, yes=args.yes):
-        return
     try:
         _log_to(args.log if args.foreground or args.log is not None else _SYSLOG)
     except OSError as error:
@@ -214,24 +210,6 @@ def _url(host: str, port: int) -> str:
     if not host or any(character in host for character in "/ @?#"):
         raise ValueError(f"{host!r} is not a valid host")
     return server_url(host, port)
-
-
-def _make_empty(url: str, token: TokenSource | None, invocation: Invocation, *, yes: bool) -> bool:
-    """Remove everything in the tree, after confirmation unless `yes` is set. Return whether that succeeded."""
-    if not yes:
-        sys.stderr.write(f"dfs: --mkfs removes every file of {url}. Type yes to continue: ")
-        sys.stderr.flush()
-        if sys.stdin.readline().strip() != "yes":
-            invocation.complain("nothing was removed, nothing is mounted")
-            return False
-    try:
-        with HttpNameNode(url, token=token) as namenode:
-            for entry in namenode.ls("/"):
-                namenode.rm(f"/{entry.name}", recursive=True)
-    except OSError as error:
-        invocation.complain(describe(error))
-        return False
-    return True
 
 
 def _in_background(settings: MountSettings, exports: Sequence[Folder], invocation: Invocation) -> None:

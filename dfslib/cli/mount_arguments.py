@@ -51,10 +51,6 @@ def add_options(parser: argparse.ArgumentParser) -> None:
         default=[],
         help="also share a local directory at this path in the tree, like `dfs export`; append :rw to allow writes",
     )
-    parser.add_argument(
-        "--mkfs", action="store_true", help="first remove everything in the tree; asks for confirmation"
-    )
-    parser.add_argument("--yes", action="store_true", help="do not ask for confirmation")
     parser.add_argument("--log", metavar="FILE", type=local_path, help="log to FILE (default: syslog, if available)")
     parser.add_argument("--data-dir", type=local_path, help=argparse.SUPPRESS)
     parser.add_argument("--source", default="", help=argparse.SUPPRESS)

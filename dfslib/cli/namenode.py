@@ -12,7 +12,7 @@ from urllib.parse import urlsplit
 from dfslib.cli import group
 from dfslib.cli.arguments import nonempty, whole_number
 from dfslib.cli.command import Command, add_json
-from dfslib.cli.invocation import Invocation
+from dfslib.cli.invocation import Invocation, UsageError
 from dfslib.cli.key_options import add_key_options, use_key
 from dfslib.cli.login import add_setup_code
 from dfslib.cli.servers import LOOPBACK, add_server_options, is_loopback_address, serve
@@ -75,22 +75,17 @@ def _configure(parser: argparse.ArgumentParser) -> None:
 def _run(args: argparse.Namespace, invocation: Invocation) -> None:
     if args.action is None:
         if args.secret_file is not None:
-            invocation.complain(
-                "--secret-file is for ls, add, remove, transfer and open: a server reads DFS_SECRET_FILE"
-            )
-            raise SystemExit(2)
+            raise UsageError("--secret-file is for ls, add, remove, transfer and open: a server reads DFS_SECRET_FILE")
         _serve(args, invocation)
         return
     if any((args.port, args.host, args.replication, args.new_cluster, args.peers, args.id)):
-        invocation.complain(f"server options cannot be combined with {args.action}: select the namenode with --url")
-        raise SystemExit(2)
+        raise UsageError(f"server options cannot be combined with {args.action}: select the namenode with --url")
     use_key(args, invocation)
     if args.action in group.ACTIONS:
         group.run(args, invocation)
         return
     if args.namenode is not None or args.json:
-        invocation.complain("dfs namenode open accepts neither an ID nor --json")
-        raise SystemExit(2)
+        raise UsageError("dfs namenode open accepts neither an ID nor --json")
     before = invocation.namenode.status().metadata
     if not args.force:
         if before.state == "open":
@@ -105,16 +100,14 @@ def _run(args: argparse.Namespace, invocation: Invocation) -> None:
     if before.state == "open" and same:  # a forced open would have changed restored_until
         invocation.line(_ALREADY_OPEN)
         return
-    for line in describe_metadata(after, time.time()):
-        invocation.line(line)
+    invocation.lines(describe_metadata(after, time.time()))
     if after.held:
         invocation.line("Check the files, /lost+found and `dfs fsck`, then run `dfs release`.")
 
 
 def _serve(args: argparse.Namespace, invocation: Invocation) -> None:
     if args.force or args.yes:
-        invocation.complain("--force and --yes apply only to: dfs namenode open")
-        raise SystemExit(2)
+        raise UsageError("--force and --yes apply only to: dfs namenode open")
     given = {
         "DFS_DB_PATH": ("--data-dir", args.data_dir),
         "DFS_REPLICATION": ("--replication", args.replication),
@@ -144,10 +137,8 @@ def _host(args: argparse.Namespace) -> str:
 
 def _confirm_open(invocation: Invocation, before: MetadataState) -> bool:
     if not sys.stdin.isatty():
-        invocation.complain("namenode open --force needs confirmation: run it on a terminal, or add --yes")
-        raise SystemExit(2)
-    for line in describe_metadata(before, time.time()):
-        invocation.line(line)
+        raise UsageError("namenode open --force needs confirmation: run it on a terminal, or add --yes")
+    invocation.lines(describe_metadata(before, time.time()))
     if invocation.confirmed("Serve this namenode's metadata? Changes that only other nodes have will be lost. [y/N] "):
         return True
     invocation.complain("cancelled: the metadata was not opened")

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Final
 
 from dfslib.cli.arguments import nonempty
 from dfslib.cli.command import Command, add_json
-from dfslib.cli.invocation import Invocation
+from dfslib.cli.invocation import Invocation, UsageError
 from dfslib.cli.key_options import add_key_options, use_key
 from dfslib.cli.login import add_setup_code
 from dfslib.cli.sizes import human
@@ -15,7 +15,7 @@ from dfslib.cli.status import format_time
 from dfslib.cli.tables import align
 
 if TYPE_CHECKING:
-    from dfslib.client.members import MemberInfo
+    from dfslib.client.results import MemberInfo
 
 _SHORT_ID_LENGTH: Final = 8
 """Length of a datanode id as `dfs status` shows it."""
@@ -43,8 +43,7 @@ def _run(args: argparse.Namespace, invocation: Invocation) -> None:
     use_key(args, invocation)
     problem = _usage_error(args)
     if problem:
-        invocation.complain(problem)
-        raise SystemExit(2)
+        raise UsageError(problem)
     if args.action == "ls":
         _list(invocation.namenode.datanodes(), invocation, as_json=args.json)
         return
@@ -83,8 +82,7 @@ def _list(nodes: list[MemberInfo], invocation: Invocation, *, as_json: bool) -> 
         rows.append(
             [node.id[:_SHORT_ID_LENGTH], state, node.root or "-", since, str(node.blocks), human(node.used), node.url]
         )
-    for line in align(rows, "llllrrl"):
-        invocation.line(line)
+    invocation.lines(align(rows, "llllrrl"))
 
 
 COMMAND = Command(

@@ -9,7 +9,7 @@ from typing import Any, Final, NoReturn
 
 _DESTRUCTIVE: Final = frozenset({
     "rm", "rmdir", "delete", "remove", "purge", "forget", "evict", "revoke", "drain", "restore", "release",
-    "rollback", "force", "yes", "mkfs", "new-cluster", "insecure",
+    "rollback", "force", "yes", "new-cluster", "insecure",
 })  # fmt: skip
 """Commands and options that destroy data or skip a safeguard. A similar word may mean the opposite: `unevict`."""
 

@@ -8,7 +8,7 @@ from typing import Final
 
 from dfslib.cli import profiles
 from dfslib.cli.command import Command, add_json
-from dfslib.cli.invocation import Invocation
+from dfslib.cli.invocation import Invocation, UsageError
 from dfslib.cli.tables import align
 from dfslib.config import ConfigError, load
 
@@ -26,8 +26,7 @@ def _configure(parser: argparse.ArgumentParser) -> None:
 def _run(args: argparse.Namespace, invocation: Invocation) -> None:
     given = sum(word is not None for word in (args.name, args.address))
     if given != _USAGE[args.action].count(" "):
-        invocation.complain(f"usage: dfs profile {_USAGE[args.action]}")
-        raise SystemExit(2)
+        raise UsageError(f"usage: dfs profile {_USAGE[args.action]}")
     path = profiles.profiles_path(os.environ)
     try:
         if args.action == "ls":
@@ -48,8 +47,7 @@ def _run(args: argparse.Namespace, invocation: Invocation) -> None:
                 del found.urls[args.name]
                 found.default = None if found.default == args.name else found.default
     except (ConfigError, ValueError) as error:
-        invocation.complain(str(error).removeprefix("DFS_URL="))
-        raise SystemExit(2) from error
+        raise UsageError(str(error).removeprefix("DFS_URL=")) from error
 
 
 def _list(found: profiles.Profiles, invocation: Invocation, *, as_json: bool) -> None:
@@ -58,8 +56,7 @@ def _list(found: profiles.Profiles, invocation: Invocation, *, as_json: bool) ->
         invocation.json([{"name": name, "url": url, "default": name == found.default} for name, url in urls])
         return
     rows = [["*" if name == found.default else " ", name, url] for name, url in sorted(found.urls.items())]
-    for line in align(rows, "lll"):
-        invocation.line(line)
+    invocation.lines(align(rows, "lll"))
 
 
 COMMAND = Command(

@@ -8,14 +8,14 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING, Final
 
 from dfslib.cli.command import Command, add_json
-from dfslib.cli.invocation import Invocation
+from dfslib.cli.invocation import Invocation, UsageError
 from dfslib.cli.paths import remote_path
 from dfslib.cli.quoting import on_one_line
 from dfslib.cli.sizes import human
 from dfslib.cli.tables import align
 
 if TYPE_CHECKING:
-    from dfslib.client.projects import ProjectInfo
+    from dfslib.client.results import ProjectInfo
 
 _POLL_S: Final = 0.25
 
@@ -24,11 +24,6 @@ def add_project_arguments(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("-p", "--parents", action="store_true", help="create the directory if it is missing")
     parser.add_argument("--no-wait", action="store_true", help="return while the existing files are still processed")
     add_json(parser)
-
-
-def usage_error(invocation: Invocation, text: str) -> SystemExit:
-    invocation.complain(text)
-    return SystemExit(2)
 
 
 def show(projects: Sequence[ProjectInfo], args: argparse.Namespace, invocation: Invocation, kind: str) -> None:
@@ -47,8 +42,7 @@ def _table(projects: Sequence[ProjectInfo], invocation: Invocation) -> None:
         size = [human(one.bytes), human(one.max_bytes) if one.max_bytes else "-", _percent(one.bytes, one.max_bytes)]
         files = [str(one.files), str(one.max_files or "-"), _percent(one.files, one.max_files)]
         rows.append([*size, *files, one.state, on_one_line(one.path)])
-    for line in align(rows, "rrrrrrll"):
-        invocation.line(line)
+    invocation.lines(align(rows, "rrrrrrll"))
 
 
 def _percent(used: int, limit: int | None) -> str:
@@ -96,11 +90,11 @@ def _configure(parser: argparse.ArgumentParser) -> None:
 
 def _run(args: argparse.Namespace, invocation: Invocation) -> None:
     if args.parents and args.action != "create":
-        raise usage_error(invocation, "--parents applies only to: dfs project create")
+        raise UsageError("--parents applies only to: dfs project create")
     if args.action == "ls":
         show(invocation.namenode.projects(args.path or "/"), args, invocation, "projects")
     elif args.path is None:
-        raise usage_error(invocation, f"usage: dfs project {args.action} DIR")
+        raise UsageError(f"usage: dfs project {args.action} DIR")
     elif args.action == "create":
         report(invocation.namenode.create_project(args.path, parents=args.parents), args, invocation)
     else:

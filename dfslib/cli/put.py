@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 from dfslib.cli.arguments import local_name
 from dfslib.cli.command import Command
 from dfslib.cli.destinations import destination_pairs, local_source_is_directory, remote_is_directory
-from dfslib.cli.invocation import Invocation
+from dfslib.cli.invocation import Invocation, UsageError
 from dfslib.cli.paths import remote_path
 from dfslib.cli.quoting import quote
 from dfslib.cli.transferring import Transfer, add_archive_argument, add_transfer_arguments, counting, transferring
@@ -59,8 +59,7 @@ def _run(args: argparse.Namespace, invocation: Invocation) -> None:
         _put_text(args, invocation)
         return
     if "-" in args.sources and len(args.sources) > 1:
-        invocation.complain("- (standard input) must be the only source; for a file named -, write ./-")
-        raise SystemExit(2)
+        raise UsageError("- (standard input) must be the only source; for a file named -, write ./-")
     if args.sources == ["-"]:
         put_data(args, invocation, args.destination, sys.stdin.buffer)
         return
@@ -78,11 +77,9 @@ def _run(args: argparse.Namespace, invocation: Invocation) -> None:
 
 def _put_text(args: argparse.Namespace, invocation: Invocation) -> None:
     if args.text is None:
-        invocation.complain(f"missing destination; for example: dfs put {quote(args.destination)} /")
-        raise SystemExit(2)
+        raise UsageError(f"missing destination; for example: dfs put {quote(args.destination)} /")
     if args.sources:
-        invocation.complain("--text cannot be combined with source files: give only the destination")
-        raise SystemExit(2)
+        raise UsageError("--text cannot be combined with source files: give only the destination")
     put_data(args, invocation, args.destination, os.fsencode(args.text))
 
 

@@ -6,13 +6,13 @@ import argparse
 from typing import TYPE_CHECKING
 
 from dfslib.cli.command import Command
-from dfslib.cli.invocation import Invocation
+from dfslib.cli.invocation import Invocation, UsageError
 from dfslib.cli.paths import remote_path
-from dfslib.cli.project import add_project_arguments, report, show, usage_error
+from dfslib.cli.project import add_project_arguments, report, show
 from dfslib.units import parse_size
 
 if TYPE_CHECKING:
-    from dfslib.client.projects import Limit
+    from dfslib.client.administration import Limit
 
 
 def _size(text: str) -> Limit:
@@ -47,16 +47,16 @@ def _run(args: argparse.Namespace, invocation: Invocation) -> None:
     has_limit = args.size is not None or args.files is not None
     if args.action == "set":
         if args.path is None or not has_limit:
-            raise usage_error(invocation, "usage: dfs quota set DIR [SIZE] [--files N], with at least one limit")
+            raise UsageError("usage: dfs quota set DIR [SIZE] [--files N], with at least one limit")
         project = invocation.namenode.set_quota(args.path, args.size, args.files, parents=args.parents)
         report(project, args, invocation)
     elif has_limit or args.parents:
-        raise usage_error(invocation, "SIZE, --files and --parents apply only to: dfs quota set")
+        raise UsageError("SIZE, --files and --parents apply only to: dfs quota set")
     elif args.action == "ls":
         projects = invocation.namenode.projects(args.path or "/")
         show([one for one in projects if one.max_bytes or one.max_files], args, invocation, "quotas")
     elif args.path is None:
-        raise usage_error(invocation, "usage: dfs quota rm DIR")
+        raise UsageError("usage: dfs quota rm DIR")
     else:
         report(invocation.namenode.remove_quota(args.path), args, invocation)
 

@@ -22,8 +22,7 @@ def _run(args: argparse.Namespace, invocation: Invocation) -> None:
         invocation.line("released: unused blocks will be deleted from the datanodes again")
     else:
         invocation.line("nothing was held: unused blocks are already being deleted from the datanodes")
-    for line in describe_metadata(status.metadata, time.time()):
-        invocation.line(line)
+    invocation.lines(describe_metadata(status.metadata, time.time()))
 
 
 COMMAND = Command(

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 from dfslib.cli.arguments import local_name
 from dfslib.cli.backup import describe_backup
 from dfslib.cli.command import Command
-from dfslib.cli.invocation import Invocation
+from dfslib.cli.invocation import Invocation, UsageError
 from dfslib.cli.key_options import add_key_options, use_key
 from dfslib.cli.login import add_setup_code
 from dfslib.cli.status import describe_metadata
@@ -37,14 +37,11 @@ def _configure(parser: argparse.ArgumentParser) -> None:
 def _run(args: argparse.Namespace, invocation: Invocation) -> None:
     use_key(args, invocation)
     if args.file is not None and args.source is not None:
-        invocation.complain("give either FILE or --from, not both")
-        raise SystemExit(2)
+        raise UsageError("give either FILE or --from, not both")
     if args.file is not None and (args.file == "-" or is_special(resolved(args.file))):
-        invocation.complain("cannot restore from a stream, because the backup is read twice: save it to a file first")
-        raise SystemExit(2)
+        raise UsageError("cannot restore from a stream, because the backup is read twice: save it to a file first")
     if not args.yes and not sys.stdin.isatty():
-        invocation.complain("restore needs confirmation: run it on a terminal, or add --yes")
-        raise SystemExit(2)
+        raise UsageError("restore needs confirmation: run it on a terminal, or add --yes")
     before = invocation.namenode.status()
     _print_metadata_state(invocation, before)
     if before.cluster_id:  # an empty namenode has no cluster id and counts no datanode as alive
@@ -68,8 +65,7 @@ def _run(args: argparse.Namespace, invocation: Invocation) -> None:
 
 
 def _print_metadata_state(invocation: Invocation, status: ClusterStatus) -> None:
-    for line in describe_metadata(status.metadata, time.time()):
-        invocation.line(line)
+    invocation.lines(describe_metadata(status.metadata, time.time()))
 
 
 COMMAND = Command(

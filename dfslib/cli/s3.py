@@ -9,10 +9,9 @@ from typing import Final, NamedTuple
 from dfslib.cli import tokens
 from dfslib.cli.arguments import local_path, nonempty, whole_number
 from dfslib.cli.command import Command, add_json
-from dfslib.cli.invocation import Invocation
+from dfslib.cli.invocation import Invocation, UsageError
 from dfslib.cli.key_options import add_key_options
 from dfslib.cli.paths import remote_path
-from dfslib.cli.project import usage_error
 from dfslib.cli.quoting import on_one_line
 from dfslib.cli.servers import CLASSES, LOOPBACK, S3_PORT_OFFSET, serve_gateway
 from dfslib.cli.tables import align
@@ -28,7 +27,7 @@ def _serve(args: argparse.Namespace, invocation: Invocation) -> None:
 
 def _create_key(args: argparse.Namespace, invocation: Invocation) -> None:
     if args.uid is None and (args.gid is not None or args.groups is not None):
-        raise usage_error(invocation, "--gid and --groups require --uid")
+        raise UsageError("--gid and --groups require --uid")
     dfs = invocation.namenode
     existed = args.path is None or dfs.exists(args.path)
     linked = [] if existed else [bucket.path for bucket in dfs.buckets() if bucket.linked]
@@ -59,7 +58,7 @@ def _list_keys(args: argparse.Namespace, invocation: Invocation) -> None:
 def _remove_key(args: argparse.Namespace, invocation: Invocation) -> None:
     access_key = args.target if args.target.startswith("DFS") else access_key_of(args.target)  # never a bearer token
     if len(access_key) > len(access_key_of("0" * 8)):  # it may be a secret, which must not get into a URL
-        raise usage_error(invocation, "give the access key, such as DFS3F2A77C1; `dfs s3 key ls` lists them")
+        raise UsageError("give the access key, such as DFS3F2A77C1; `dfs s3 key ls` lists them")
     left = invocation.namenode.revoke_token(access_key)
     if args.json:
         invocation.json([token.as_json() for token in left if token.access_key])
@@ -75,8 +74,7 @@ def _list_buckets(args: argparse.Namespace, invocation: Invocation) -> None:
         invocation.line("there are no buckets")
     else:
         rows = [[one.name, "public" if one.public else "private", on_one_line(one.path)] for one in buckets]
-        for line in align([["NAME", "ACCESS", "PATH"], *rows], "lll"):
-            invocation.line(line)
+        invocation.lines(align([["NAME", "ACCESS", "PATH"], *rows], "lll"))
 
 
 def _link(args: argparse.Namespace, invocation: Invocation) -> None:
@@ -162,13 +160,13 @@ def _run(args: argparse.Namespace, invocation: Invocation) -> None:
     name = " ".join(filter(None, (args.topic, args.action)))
     if (action := _ACTIONS.get(name)) is None:
         known = [" ".join((one, *_ACTIONS[one].operands)) for one in _ACTIONS if one.startswith(args.topic)]
-        raise usage_error(invocation, f"usage: dfs s3 {' | '.join(known)}")
+        raise UsageError(f"usage: dfs s3 {' | '.join(known)}")
     if sum(operand is not None for operand in (args.target, args.directory)) != len(action.operands):
-        raise usage_error(invocation, f"usage: dfs s3 {' '.join((name, *action.operands))}")
+        raise UsageError(f"usage: dfs s3 {' '.join((name, *action.operands))}")
     for option in _OPTIONS:
         if option not in action.options and (value := getattr(args, option)) is not None and value is not False:
             flag = value if option == "rights" else option.replace("_", "-")
-            raise usage_error(invocation, f"--{flag} does not apply to: dfs s3 {name}")
+            raise UsageError(f"--{flag} does not apply to: dfs s3 {name}")
     if name != "serve":
         tokens.use_root_key(args, invocation)
     action.run(args, invocation)

@@ -7,7 +7,7 @@ import shlex
 from typing import Final
 
 from dfslib.cli.command import Command
-from dfslib.cli.invocation import Invocation
+from dfslib.cli.invocation import Invocation, UsageError
 
 _OURS: Final = {"master": "namenode", "volume": "datanode"}
 _OPTIONS: Final = (("--host", "ip"), ("--port", "port"), ("--data-dir", "name"), ("--namenode", "master"))
@@ -29,8 +29,7 @@ def _run(args: argparse.Namespace, invocation: Invocation) -> None:
         given.setdefault("--namenode", "localhost:8180")
     given.setdefault("--data-dir", f"./{ours}")
     words = ["dfs", ours, *(word for pair in given.items() for word in pair)]
-    invocation.complain(f"a {args.command} is called {ours} here: {shlex.join(words)}")
-    raise SystemExit(2)
+    raise UsageError(f"a {args.command} is called {ours} here: {shlex.join(words)}")
 
 
 COMMAND = Command(

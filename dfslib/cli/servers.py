@@ -15,7 +15,7 @@ from typing import Final
 from dfslib.cli import interruption
 from dfslib.cli.arguments import nonempty, whole_number
 from dfslib.cli.commands import require_extra
-from dfslib.cli.invocation import Invocation
+from dfslib.cli.invocation import Invocation, UsageError
 from dfslib.config import ConfigError, load_for
 from dfslib.server_urls import DEFAULT_PORT, full_urls, is_local_url, server_url
 
@@ -100,8 +100,7 @@ def serve(
         load_for("server", env)
         load_for(role, env)
     except ConfigError as error:
-        invocation.complain(_as_typed(str(error), options))
-        raise SystemExit(2) from error
+        raise UsageError(_as_typed(str(error), options)) from error
     if role != "namenode":
         env = with_login(env, refresh=role != "datanode")
     url = server_url(env["DFS_HOST"], env["DFS_PORT"], "https" if env.get("DFS_TLS_CERT") else "http")

@@ -8,9 +8,8 @@ from urllib.parse import urlsplit
 
 from dfslib.cli.arguments import nonempty, parsed, period
 from dfslib.cli.command import Command, add_json
-from dfslib.cli.invocation import Invocation
+from dfslib.cli.invocation import Invocation, UsageError
 from dfslib.cli.paths import remote_path
-from dfslib.cli.project import usage_error
 from dfslib.cli.quoting import on_one_line
 from dfslib.cli.sizes import human
 from dfslib.cli.status import format_time
@@ -19,7 +18,7 @@ from dfslib.server_urls import is_loopback
 from dfslib.units import parse_size
 
 if TYPE_CHECKING:
-    from dfslib.client.shares import ShareInfo
+    from dfslib.client.results import ShareInfo
 
 
 def _size(text: str) -> int:
@@ -43,11 +42,11 @@ def _configure(parser: argparse.ArgumentParser) -> None:
 
 def _run(args: argparse.Namespace, invocation: Invocation) -> None:
     if bool(args.links) != (args.path == "rm"):
-        raise usage_error(invocation, "usage: dfs share PATH | ls | rm LINK...")
+        raise UsageError("usage: dfs share PATH | ls | rm LINK...")
     if args.path in ("ls", "rm") and (args.ttl or args.upload or args.max_size):
-        raise usage_error(invocation, "--ttl, --upload and --max-size apply only to: dfs share PATH")
+        raise UsageError("--ttl, --upload and --max-size apply only to: dfs share PATH")
     if args.max_size and not args.upload:
-        raise usage_error(invocation, "--max-size requires --upload")
+        raise UsageError("--max-size requires --upload")
     {"ls": _list, "rm": _remove}.get(args.path, _create)(args, invocation)
 
 
@@ -74,8 +73,7 @@ def _list(args: argparse.Namespace, invocation: Invocation) -> None:
     elif not links:
         invocation.line("there are no share links")
     else:
-        for line in align([["ID", "KIND", "EXPIRES", "RECEIVED", "TOKEN", "PATH"], *map(_row, links)], "llllll"):
-            invocation.line(line)
+        invocation.lines(align([["ID", "KIND", "EXPIRES", "RECEIVED", "TOKEN", "PATH"], *map(_row, links)], "llllll"))
 
 
 def _row(link: ShareInfo) -> list[str]:
@@ -85,19 +83,19 @@ def _row(link: ShareInfo) -> list[str]:
 
 
 def _remove(args: argparse.Namespace, invocation: Invocation) -> None:
-    from dfslib.client.shares import id_of
+    from dfslib.client.administration import share_id
 
     try:
-        ids = list(dict.fromkeys(map(id_of, args.links)))
+        ids = list(dict.fromkeys(map(share_id, args.links)))
     except ValueError as error:
-        raise usage_error(invocation, f"{error}; `dfs share ls` lists them") from None
+        raise UsageError(f"{error}; `dfs share ls` lists them") from None
     removed = []
-    for share_id in ids:
+    for link in ids:
         with invocation.reporting():
-            invocation.namenode.remove_share(share_id)
-            removed.append(share_id)
+            invocation.namenode.remove_share(link)
+            removed.append(link)
             if not args.json:
-                invocation.line(f"removed: {share_id}")
+                invocation.line(f"removed: {link}")
     if args.json:
         invocation.json({"removed": removed})
 

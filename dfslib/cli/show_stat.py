@@ -66,8 +66,7 @@ def _run(args: argparse.Namespace, invocation: Invocation) -> None:
             if args.json:
                 found.append(as_json(path, info))
                 continue
-            for line in _lines(invocation, path, info):
-                invocation.line(line)
+            invocation.lines(_lines(invocation, path, info))
     if args.json:
         invocation.json(found)
 

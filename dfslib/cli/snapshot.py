@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 from dfslib.cli import snapshot_schedule
 from dfslib.cli.arguments import nonempty, period
 from dfslib.cli.command import Command, add_json
-from dfslib.cli.invocation import Invocation
+from dfslib.cli.invocation import Invocation, UsageError
 from dfslib.cli.paths import SCHEME, remote_path
 from dfslib.cli.quoting import on_one_line
 from dfslib.cli.sizes import human
@@ -51,8 +51,7 @@ def _configure(parser: argparse.ArgumentParser) -> None:
 
 def _run(args: argparse.Namespace, invocation: Invocation) -> None:
     if problem := _usage_error(args):
-        invocation.complain(problem)
-        raise SystemExit(2)
+        raise UsageError(problem)
     _ACTIONS[args.action].run(args, invocation)
 
 
@@ -106,8 +105,7 @@ def _list(args: argparse.Namespace, invocation: Invocation) -> None:
         frees = "?" if one.frees is None else human(one.frees)
         created = format_time(one.created_ns / 1e9)
         rows.append([on_one_line(one.name), one.kind, created, expires, frees, on_one_line(one.path)])
-    for line in align(rows, "llllrl"):
-        invocation.line(line)
+    invocation.lines(align(rows, "llllrl"))
 
 
 def _remove(args: argparse.Namespace, invocation: Invocation) -> None:
@@ -136,10 +134,7 @@ def _rollback(args: argparse.Namespace, invocation: Invocation) -> None:
 def _purge(args: argparse.Namespace, invocation: Invocation) -> None:
     path = on_one_line(args.path)
     if not args.yes and not sys.stdin.isatty():
-        invocation.complain(
-            "snapshot purge cannot be undone and needs confirmation: run it on a terminal, or add --yes"
-        )
-        raise SystemExit(2)
+        raise UsageError("snapshot purge cannot be undone and needs confirmation: run it on a terminal, or add --yes")
     question = f"Remove all files at or below {path} from every snapshot? This cannot be undone. [y/N] "
     if not args.yes and not invocation.confirmed(question):
         invocation.complain("nothing was purged")

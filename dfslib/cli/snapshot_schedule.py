@@ -6,7 +6,7 @@ import argparse
 from typing import Final
 
 from dfslib.cli.arguments import whole_number
-from dfslib.cli.invocation import Invocation
+from dfslib.cli.invocation import Invocation, UsageError
 from dfslib.cli.quoting import on_one_line
 from dfslib.cli.status import format_time
 from dfslib.cli.tables import align
@@ -27,8 +27,7 @@ def configure(parser: argparse.ArgumentParser) -> None:
 def run(args: argparse.Namespace, invocation: Invocation) -> None:
     kept = {kind: count for kind in _KINDS if (count := getattr(args, kind)) is not None}
     if problem := _usage_error(args, bool(kept)):
-        invocation.complain(problem)
-        raise SystemExit(2)
+        raise UsageError(problem)
     note = ""
     if args.auto is not None:
         invocation.namenode.set_auto_snapshots(args.auto == "on")
@@ -71,8 +70,7 @@ def _list(path: str, as_json: bool, invocation: Invocation) -> None:
         last = "-" if one.last_ns is None else format_time(one.last_ns / 1e9)
         state = "overdue" if one.overdue else "retrying" if one.problem else "ok"
         rows.append([str(one.hourly), str(one.daily), str(one.monthly), last, state, on_one_line(one.path)])
-    for line in align(rows, "rrrlll"):
-        invocation.line(line)
+    invocation.lines(align(rows, "rrrlll"))
     for one in found.schedules:
         if one.problem:
             invocation.line(on_one_line(f"{one.path}: {one.problem}"))

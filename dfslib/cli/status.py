@@ -18,13 +18,13 @@ from dfslib.cli.tables import align
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-    from dfslib.client.mounts import MountInfo
     from dfslib.client.results import (
         ClusterHealth,
         ClusterStatus,
         DatanodeInfo,
         ExportInfo,
         MetadataState,
+        MountInfo,
         RepairProgress,
     )
 
@@ -223,8 +223,7 @@ def _check(args: argparse.Namespace, invocation: Invocation) -> int:
     if args.json:
         invocation.json({"health": health.as_json()})
     elif not args.quiet:
-        for line in describe_health(health):
-            invocation.line(line)
+        invocation.lines(describe_health(health))
     return _EXITS.get(health.state, _EXIT_CRITICAL)
 
 
@@ -238,8 +237,7 @@ def _run(args: argparse.Namespace, invocation: Invocation) -> None:
         known = None if mounts is None else [mount.as_json() for mount in mounts]
         invocation.json(status.as_json() | {"mounts": known})
         return
-    for line in lines(status, time.time(), mounts or (), verbose=args.verbose):
-        invocation.line(line)
+    invocation.lines(lines(status, time.time(), mounts or (), verbose=args.verbose))
 
 
 COMMAND = Command(

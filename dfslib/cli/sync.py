@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Final
 
 from dfslib.cli.arguments import period
 from dfslib.cli.command import Command
-from dfslib.cli.invocation import Invocation
+from dfslib.cli.invocation import Invocation, UsageError
 from dfslib.cli.paths import SCHEME, any_cluster_path
 from dfslib.cli.quoting import on_one_line
 from dfslib.cli.transferring import Transfer, add_archive_argument, add_transfer_arguments, counting, transferring
@@ -54,8 +54,7 @@ def _configure(parser: argparse.ArgumentParser) -> None:
 
 def _run(args: argparse.Namespace, invocation: Invocation) -> None:
     if problem := _usage_error(args):
-        invocation.complain(problem)
-        raise SystemExit(2)
+        raise UsageError(problem)
     a, b = two_trees(invocation, args.a, args.b, may_be_new=True, lists_xattrs=args.archive)
     from dfslib.client.trees.comparing import Reading  # imported late to keep --help fast
     from dfslib.client.trees.copier import EmptySource, Mirroring

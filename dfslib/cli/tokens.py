@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Final
 
 from dfslib.cli.arguments import nonempty, period, whole_number
 from dfslib.cli.command import Command, add_json
-from dfslib.cli.invocation import Invocation
+from dfslib.cli.invocation import Invocation, UsageError
 from dfslib.cli.key_options import add_key_options, use_key
 from dfslib.cli.paths import remote_path
 from dfslib.cli.quoting import on_one_line
@@ -20,7 +20,7 @@ from dfslib.cli.tables import align
 from dfslib.model import ID_MAX
 
 if TYPE_CHECKING:
-    from dfslib.client.tokens import TokenInfo
+    from dfslib.client.results import TokenInfo
 
 _TOKEN: Final = re.compile(r"dfs_([0-9a-f]{8})_.*")
 CREATE_OPTIONS: Final = ("rights", "ttl", "name", "uid", "gid", "groups")
@@ -76,8 +76,7 @@ def add_create_options(parser: argparse.ArgumentParser, kind: str, *, has_admin:
 def _run(args: argparse.Namespace, invocation: Invocation) -> None:
     problem = _usage_error(args)
     if problem:
-        invocation.complain(problem)
-        raise SystemExit(2)
+        raise UsageError(problem)
     use_root_key(args, invocation)
     if args.action == "create":
         _create(args, invocation)
@@ -179,8 +178,7 @@ def show(tokens: list[TokenInfo], invocation: Invocation, kind: str, *, as_json:
                 on_one_line(token.name),
             ]
         )
-    for line in align(rows, "lllllll"):
-        invocation.line(line)
+    invocation.lines(align(rows, "lllllll"))
 
 
 def validity(token: TokenInfo) -> str:

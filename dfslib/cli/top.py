@@ -12,7 +12,7 @@ from dfslib.cli.command import Command, add_json
 from dfslib.cli.invocation import Invocation
 from dfslib.cli.sizes import human
 from dfslib.cli.tables import align
-from dfslib.client.traffic import Traffic
+from dfslib.client.results import Traffic
 
 _CLEAR: Final = "\033[H\033[J"
 _HEADER: Final = ("KIND", "CLIENT", "TOKEN", "REQ/S", "READ/S", "WRITE/S", "REQUESTS", "READ", "WRITTEN")
@@ -93,8 +93,7 @@ def _run(args: argparse.Namespace, invocation: Invocation) -> None:
         if is_live:
             _draw(invocation, rows)
             continue
-        for line in [json.dumps({"clients": [row._asdict() for row in rows]})] if args.json else _table(rows):
-            invocation.line(line)
+        invocation.lines([json.dumps({"clients": [row._asdict() for row in rows]})] if args.json else _table(rows))
         return
 
 

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any
 
 from dfslib.cli.arguments import nonempty
 from dfslib.cli.clusters import split_cluster
-from dfslib.cli.invocation import Invocation
+from dfslib.cli.invocation import Invocation, UsageError
 from dfslib.cli.paths import SCHEME, SidedPath, classify_paths, local_only_error
 
 if TYPE_CHECKING:
@@ -45,7 +45,7 @@ def two_trees(
 ) -> tuple[Side, Side]:
     """Return the local or DFS tree for each of two path arguments.
 
-    Raises SystemExit if it is unclear which path is in DFS. Raises OSError if the first is missing, the second is
+    Raises UsageError if it is unclear which path is in DFS. Raises OSError if the first is missing, the second is
     missing without `may_be_new`, only one is a directory, or they overlap.
     """
     (of_a, word_a), (of_b, word_b) = (split_cluster(invocation, word) for word in (first, second))
@@ -58,8 +58,7 @@ def two_trees(
     ]
     both = all(place.is_remote for place in places)
     if both and not all(word.startswith(("/", SCHEME)) for word in (first, second)):
-        invocation.complain("cannot determine which path is in DFS: begin it with dfs:, as in dfs:/projects")
-        raise SystemExit(2)
+        raise UsageError("cannot determine which path is in DFS: begin it with dfs:, as in dfs:/projects")
     a, b = _side(of_a, places[0], lists_xattrs=lists_xattrs), _side(of_b, places[1], lists_xattrs=lists_xattrs)
     found, there = a.status("", follow=True), b.status("", follow=True)
     if found is None:

@@ -7,7 +7,7 @@ import errno
 
 from dfslib.cli.command import Command, add_human, add_json
 from dfslib.cli.history import size_of
-from dfslib.cli.invocation import Invocation
+from dfslib.cli.invocation import Invocation, UsageError
 from dfslib.cli.moments import moment
 from dfslib.cli.paths import remote_path
 from dfslib.cli.quoting import on_one_line
@@ -32,8 +32,7 @@ def _run(args: argparse.Namespace, invocation: Invocation) -> None:
     if not args.list:
         _restore(args, invocation)
     elif args.force or any(option is not None for option in (args.at, args.snapshot, args.to)):
-        invocation.complain("--list cannot be combined with --at, --snapshot, --to or --force")
-        raise SystemExit(2)
+        raise UsageError("--list cannot be combined with --at, --snapshot, --to or --force")
     else:
         _list(args, invocation)
 
@@ -77,8 +76,7 @@ def _list(args: argparse.Namespace, invocation: Invocation) -> None:
     for version in found.versions:
         seen, size = format_time((version.snapshot_ns or 0) / 1e9), size_of(version, is_human=args.human)
         rows.append([seen, size, on_one_line(version.snapshot or ""), on_one_line(version.path)])
-    for line in align(rows, "lrll"):
-        invocation.line(line)
+    invocation.lines(align(rows, "lrll"))
     if found.more:
         invocation.write_error(f"dfs: only the first {len(found.versions)} are shown; list a subdirectory for more")
 

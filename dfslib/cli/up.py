@@ -26,7 +26,7 @@ from dfslib.cli.arguments import local_path, nonempty, whole_number
 from dfslib.cli.command import Command
 from dfslib.cli.footprint import Footprint
 from dfslib.cli.interruption import status_of
-from dfslib.cli.invocation import Invocation, describe, write_error
+from dfslib.cli.invocation import Invocation, UsageError, describe, write_error
 from dfslib.cli.processes import Child, labels
 from dfslib.cli.root_key import token_from_environment
 from dfslib.cli.servers import CLASSES, S3_PORT_OFFSET
@@ -660,14 +660,12 @@ def _configure(parser: argparse.ArgumentParser) -> None:
 def _run(args: argparse.Namespace, invocation: Invocation) -> None:
     plans = plan(args)
     if max(item.port for item in plans) > 65535:
-        invocation.complain(f"--port {args.port} leaves no ports for {args.datanodes} datanodes")
-        raise SystemExit(2)
+        raise UsageError(f"--port {args.port} leaves no ports for {args.datanodes} datanodes")
     copies = args.replication or os.environ.get("DFS_REPLICATION", "all")
     if copies.isdigit() and int(copies) > args.datanodes:
-        invocation.complain(
+        raise UsageError(
             f"{copies} replicas of each block need {copies} datanodes, and --datanodes is {args.datanodes}"
         )
-        raise SystemExit(2)
     _check_ports(args.host, plans)
     plans = _with_gateway(args, plans)
     near = {"0.0.0.0": "127.0.0.1", "::": "::1"}.get(args.host, args.host)

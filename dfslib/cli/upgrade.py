@@ -26,8 +26,7 @@ def _run(args: argparse.Namespace, invocation: Invocation) -> None:
     if args.json:
         invocation.json(status.as_json())
         return
-    for line in lines(status):
-        invocation.line(line)
+    invocation.lines(lines(status))
 
 
 def lines(status: UpgradeStatus) -> list[str]:

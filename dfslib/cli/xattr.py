@@ -7,7 +7,7 @@ import os
 
 from dfslib.cli.arguments import nonempty
 from dfslib.cli.command import Command, add_json
-from dfslib.cli.invocation import Invocation
+from dfslib.cli.invocation import Invocation, UsageError
 from dfslib.cli.paths import expand_for_write, remote_path
 
 _ARGUMENTS = {"list": 0, "get": 1, "set": 2, "remove": 1}
@@ -33,8 +33,7 @@ def _run(args: argparse.Namespace, invocation: Invocation) -> None:
     given = sum(word is not None for word in (args.name, args.value))
     if given != _ARGUMENTS[args.action]:
         wanted = " ".join(["PATH", "NAME", "VALUE"][: 1 + _ARGUMENTS[args.action]])
-        invocation.complain(f"usage: dfs xattr {args.action} {wanted}")
-        raise SystemExit(2)
+        raise UsageError(f"usage: dfs xattr {args.action} {wanted}")
     name = args.name or ""
     if name and "." not in name:
         name = f"user.{name}"

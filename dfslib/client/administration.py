@@ -7,40 +7,78 @@ does not respond in time.
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Sequence
-from typing import TYPE_CHECKING
+import os
+import re
+from collections.abc import Iterator, Sequence
+from typing import Any, Final, Literal
+from urllib.parse import urlsplit
 
-from dfslib.client.bodies import LocalFile
-from dfslib.client.operations import query
+import msgspec
+from msgspec.structs import replace
+
+from dfslib.client import remote_paths
+from dfslib.client.bodies import Body, LocalFile
+from dfslib.client.operations import directory_request, file_request, query
 from dfslib.client.parallel import Progress
+from dfslib.client.remote_paths import RemotePath
 from dfslib.client.results import (
     BackupInfo,
+    Balance,
+    BucketInfo,
     ClusterStatus,
     DiskUsage,
+    ErasurePolicy,
+    ErasureStatus,
     Health,
+    MemberInfo,
+    MountInfo,
     NamenodeInfo,
+    NewS3Key,
+    NewShare,
+    NewToken,
+    ProjectInfo,
+    ShareInfo,
+    TokenInfo,
+    Traffic,
     UpgradeStatus,
-    backup_of_body,
-    health_of_body,
-    status_of_body,
-    upgrade_of_body,
-    usage_of_body,
+    result_of,
+    status_of,
 )
-from dfslib.client.transport import LONG_ANSWER_S, HttpRequest, NoAnswer, Repeat, Transport
-from dfslib.errors import DfsError
-from dfslib.wire import messages, routes
+from dfslib.client.transport import CHANGE_ANSWER_S, GONE, LONG_ANSWER_S, HttpRequest, NoAnswer, Repeat, Transport
+from dfslib.errors import DfsError, Unavailable
+from dfslib.wire import routes
 
-if TYPE_CHECKING:
-    from dfslib.client.balance import Balance
-    from dfslib.client.buckets import BucketInfo
-    from dfslib.client.erasure import ErasurePolicy, ErasureStatus
-    from dfslib.client.members import MemberInfo
-    from dfslib.client.mounts import MountInfo
-    from dfslib.client.projects import Limit, ProjectInfo
-    from dfslib.client.remote_paths import RemotePath
-    from dfslib.client.shares import NewShare, ShareInfo
-    from dfslib.client.tokens import NewS3Key, NewToken, TokenInfo
-    from dfslib.client.traffic import Traffic
+Limit = int | Literal["none"] | None
+"""A new limit of a quota: None leaves it as it is, and `"none"` removes it."""
+
+
+def admin_request(
+    method: str, route: str, text: str = "", name: str | bytes | None = None, **fields: Any
+) -> HttpRequest:
+    """Return a request with the query string `text`. Its errors have the namenode's message and the file name `name`.
+
+    `fields` are further fields of `HttpRequest`.
+    """
+    return HttpRequest(method, f"{route}?{text}" if text else route, filename=name, server_message=True, **fields)
+
+
+def share_id(link: str) -> str:
+    """Return the id in a link's URL, or `link` itself if it is an id. Raises ValueError, without repeating `link`."""
+    found = re.fullmatch(r"([0-9a-f]{8})", link) or re.search(rf"{routes.SHARED}/dfs_([0-9a-f]{{8}})_", link)
+    if found is None:
+        raise ValueError("give a link's URL or its id, such as 3f2a77c1")
+    return found[1]
+
+
+def exchange_setup_code(transport: Transport, code: str, name: str) -> NewToken:
+    """Exchange a new cluster's setup code for its first admin token, which gets this name."""
+    body, headers = Body(msgspec.json.encode({"code": code, "name": name})), {"Content-Type": "application/json"}
+    return transport.call(
+        admin_request("POST", routes.LOGIN, body=body, headers=headers, repeat=Repeat.UNCHANGED), NewToken
+    )
+
+
+_NAMENODES: Final = admin_request("GET", routes.CLUSTER_NAMENODES)
 
 
 class Administration:
@@ -63,46 +101,37 @@ class Administration:
 
     def df(self) -> DiskUsage:
         """Return the cluster's capacity and usage in bytes."""
-        answer = self.transport.send(HttpRequest("GET", routes.CLUSTER_DF))
-        return usage_of_body(self.transport.decode(answer, messages.DfBody))
+        return self.transport.call(HttpRequest("GET", routes.CLUSTER_DF), DiskUsage)
 
     def projects(self, path: RemotePath = "/") -> list[ProjectInfo]:
         """Return the project that contains `path`, or else the projects below it, sorted by path."""
-        from dfslib.client import projects  # imported on demand, for a fast start
-
-        return projects.existing(self.transport, path)
+        return self.transport.call(file_request("GET", path, "", routes.PROJECTS), list[ProjectInfo], "projects")
 
     def project_of(self, path: RemotePath, *, flush: bool = False) -> ProjectInfo | None:
         """Return the project that contains `path`, or None.
 
         With `flush`, its usage reflects the changes that mounts have queued below `path`, and recursive deletes.
         """
-        from dfslib.client import projects
-
-        return next(iter(projects.existing(self.transport, path, containing=True, flush=flush)), None)
+        request = file_request("GET", path, query(containing=True, flush=flush), routes.PROJECTS)
+        return next(iter(self.transport.call(request, list[ProjectInfo], "projects")), None)
 
     def create_project(self, path: RemotePath, *, parents: bool = False) -> ProjectInfo:
         """Make a directory a project, and with `parents` create it if it is missing. Needs an admin token.
 
         Its existing files are counted in the background, while the result's `state` is `marking`.
         """
-        from dfslib.client import projects
-
-        return projects.change(self.transport, "PUT", routes.PROJECTS, path, parents=parents)
+        return self.transport.call(directory_request("PUT", routes.PROJECTS, path, query(parents=parents)), ProjectInfo)
 
     def mkdir_project(
         self, path: RemotePath, max_bytes: int | None = None, max_files: int | None = None
     ) -> ProjectInfo:
         """Create a new directory as a project with a quota. Needs no admin token. Raises FileExistsError."""
-        from dfslib.client import projects
-
-        return projects.change(self.transport, "POST", routes.PROJECTS, path, max_bytes=max_bytes, max_files=max_files)
+        text = query(max_bytes=max_bytes, max_files=max_files)
+        return self.transport.call(directory_request("POST", routes.PROJECTS, path, text), ProjectInfo)
 
     def remove_project(self, path: RemotePath) -> None:
         """Make a project a plain directory, keeping its files. It ends in the background. Needs an admin token."""
-        from dfslib.client import projects
-
-        projects.remove(self.transport, path)
+        self.transport.send(directory_request("DELETE", routes.PROJECTS, path))
 
     def set_quota(
         self, path: RemotePath, max_bytes: Limit = None, max_files: Limit = None, *, parents: bool = False
@@ -111,29 +140,20 @@ class Administration:
 
         A limit of None stays as it is, and `"none"` removes it.
         """
-        from dfslib.client import projects
-
-        return projects.change(
-            self.transport, "PUT", routes.QUOTAS, path, max_bytes=max_bytes, max_files=max_files, parents=parents
-        )
+        text = query(max_bytes=max_bytes, max_files=max_files, parents=parents)
+        return self.transport.call(directory_request("PUT", routes.QUOTAS, path, text), ProjectInfo)
 
     def remove_quota(self, path: RemotePath) -> ProjectInfo:
         """Remove both limits of a project. Needs an admin token."""
-        from dfslib.client import projects
-
-        return projects.change(self.transport, "DELETE", routes.QUOTAS, path)
+        return self.transport.call(directory_request("DELETE", routes.QUOTAS, path), ProjectInfo)
 
     def balance(self) -> Balance:
         """Return the plan and the progress of rebalancing, which moves blocks between datanodes automatically."""
-        from dfslib.client import balance  # imported on demand, for a fast start
-
-        return balance.balance(self.transport)
+        return self.transport.call(admin_request("GET", routes.CLUSTER_BALANCE), Balance)
 
     def erasure_status(self, path: RemotePath = "/") -> ErasureStatus:
         """Return the erasure coding policies that apply at or below `path`, and the whole cluster's progress."""
-        from dfslib.client import erasure  # imported on demand, for a fast start
-
-        return erasure.status(self.transport, path)
+        return self.transport.call(directory_request("GET", routes.ERASURE, path), ErasureStatus)
 
     def enable_erasure_coding(
         self, path: RemotePath, scheme: str | None = None, *, after_s: int | None = None, force: bool = False
@@ -144,42 +164,32 @@ class Administration:
         fits, and 7 days. Raises OSError(EINVAL) if the failure domains are too few, or if the scheme survives fewer
         failures than the replicas do and `force` is not set.
         """
-        from dfslib.client import erasure
-
-        return erasure.enable(self.transport, path, scheme, after_s, force)
+        text = query(scheme=scheme, after_s=after_s, force=force)
+        return self.transport.call(directory_request("PUT", routes.ERASURE, path, text), ErasurePolicy)
 
     def disable_erasure_coding(self, path: RemotePath) -> None:
         """Remove a directory's policy. Its data returns to replicas in the background. Needs an admin token."""
-        from dfslib.client import erasure
-
-        erasure.disable(self.transport, path)
+        self.transport.send(directory_request("DELETE", routes.ERASURE, path))
 
     def fsck(self) -> Health:
         """Verify the metadata and count the replicas of every block."""
-        answer = self.transport.send(HttpRequest("GET", routes.CLUSTER_FSCK, answer_timeout_s=LONG_ANSWER_S))
-        return health_of_body(self.transport.decode(answer, messages.FsckBody))
+        return self.transport.call(HttpRequest("GET", routes.CLUSTER_FSCK, answer_timeout_s=LONG_ANSWER_S), Health)
 
     def traffic(self) -> Traffic:
         """Return the request and byte counters of each token and mount. Raises PermissionError for a scoped token."""
-        from dfslib.client import traffic
-
-        return traffic.traffic(self.transport)
+        return self.transport.call(HttpRequest("GET", routes.CLUSTER_TRAFFIC), Traffic)
 
     def mounts(self) -> list[MountInfo]:
         """List connected mounts and those that may reconnect. Mounts that lost changes come first.
 
         Raises PermissionError if the token is limited to a subtree.
         """
-        from dfslib.client import mounts
-
-        return mounts.mounts(self.transport)
+        return self.transport.call(HttpRequest("GET", routes.CLUSTER_MOUNTS), list[MountInfo], "mounts")
 
     def evict(self, mount: str) -> None:
         """End a mount's session, so that others stop waiting for its directories and locks. `mount`: its name in
         `mounts`. Raises FileNotFoundError if no mount has that name."""
-        target = f"{routes.CLUSTER_EVICT}?{query(mount=mount)}"
-        done = frozenset({"ENOENT"})
-        self.transport.send(HttpRequest("POST", target, filename=mount, server_message=True, done_codes=done))
+        self.transport.send(admin_request("POST", routes.CLUSTER_EVICT, query(mount=mount), mount, done_codes=GONE))
 
     def drain(self, node: str, cancel: bool = False) -> ClusterStatus:
         """Copy a datanode's blocks to other datanodes so that it can be removed. `cancel` stops a drain.
@@ -187,32 +197,26 @@ class Administration:
         `node` is the datanode's id, an id prefix or its URL. It is safe to remove once its `to_move` in the status is
         0. Raises FileNotFoundError for an unknown datanode.
         """
-        target = f"{routes.CLUSTER_DRAIN}?{query(node=node, cancel=cancel)}"
-        return self._cluster(HttpRequest("POST", target, filename=node, server_message=True))
+        return self._cluster(admin_request("POST", routes.CLUSTER_DRAIN, query(node=node, cancel=cancel), node))
 
     def forget(self, node: str) -> None:
         """Remove a permanently lost datanode from the cluster.
 
         Raises FileNotFoundError if it is unknown, and OSError(EINVAL) if it is still running.
         """
-        target = f"{routes.CLUSTER_FORGET}?{query(node=node)}"
-        done = frozenset({"ENOENT"})
-        self.transport.send(HttpRequest("POST", target, filename=node, server_message=True, done_codes=done))
+        self.transport.send(admin_request("POST", routes.CLUSTER_FORGET, query(node=node), node, done_codes=GONE))
 
     def datanodes(self) -> list[MemberInfo]:
         """List all datanodes, including those that await approval and those that were revoked."""
-        from dfslib.client import members
-
-        return members.members(self.transport)
+        return self.transport.call(admin_request("GET", routes.CLUSTER_NODES), list[MemberInfo], "nodes")
 
     def approve(self, node: str) -> list[MemberInfo]:
         """Let a waiting datanode join the cluster.
 
         `node` is its id, an id prefix or its address. Raises FileNotFoundError if no such datanode is waiting.
         """
-        from dfslib.client import members
-
-        return members.approve(self.transport, node)
+        request = admin_request("POST", routes.CLUSTER_APPROVE, query(node=node), node)
+        return self.transport.call(request, list[MemberInfo], "nodes")
 
     def revoke(self, node: str, *, force: bool = False) -> list[MemberInfo]:
         """Ban a datanode from the cluster, even if it is running. Its blocks are replicated from other datanodes.
@@ -220,24 +224,20 @@ class Administration:
         Raises OSError(EINVAL) if it holds the last replica of a block, unless `force`, and FileNotFoundError if it is
         unknown.
         """
-        from dfslib.client import members
-
-        return members.revoke(self.transport, node, force=force)
+        request = admin_request("POST", routes.CLUSTER_REVOKE, query(node=node, force=force), node)
+        return self.transport.call(request, list[MemberInfo], "nodes")
 
     def namenodes(self) -> list[NamenodeInfo]:
         """List the group's namenodes with their roles and log positions. Empty for a standalone namenode."""
-        from dfslib.client import group
-
-        return group.namenodes(self.transport)
+        return self.transport.call(_NAMENODES, list[NamenodeInfo], "namenodes")
 
     def add_namenode(self, number: int, url: str) -> list[NamenodeInfo]:
         """Add a namenode to the group. It must be running with an empty data directory, and reachable at `url`.
 
         Raises OSError(EINVAL) if it cannot be added, and ConnectionError if it does not respond.
         """
-        from dfslib.client import group
-
-        return group.add(self.transport, number, url)
+        self._change_group(routes.CLUSTER_NAMENODES_ADD, f"{number}@{url}")
+        return self.namenodes()
 
     def remove_namenode(self, number: int) -> list[NamenodeInfo]:
         """Remove a namenode from the group, which ends its process, and return the remaining ones.
@@ -245,22 +245,42 @@ class Administration:
         If this client's only URL stops responding, the result shows their state before the removal. Raises
         FileNotFoundError for an unknown number, and OSError(EINVAL) for the last namenode.
         """
-        from dfslib.client import group
-
-        return group.remove(self.transport, number)
+        has_one_address = len(self.transport.urls) == 1
+        before = self.namenodes() if has_one_address else []
+        self._change_group(routes.CLUSTER_NAMENODES_REMOVE, str(number), done_codes=GONE)
+        if not has_one_address:
+            return self.namenodes()
+        try:
+            return self.transport.convert(self.transport.attempt(_NAMENODES), list[NamenodeInfo], "namenodes")
+        except (NoAnswer, Unavailable):  # the client's only URL may be that of the removed namenode
+            return [one for one in before if one.id != number]
 
     def transfer_leadership(self, number: int) -> list[NamenodeInfo]:
         """Make namenode `number` the leader. If this client talks to the old leader, wait until it has rejoined.
 
         Raises OSError(EINVAL) if that namenode cannot become the leader.
         """
-        from dfslib.client import group
+        self._change_group(routes.CLUSTER_NAMENODES_TRANSFER, str(number))
+        answer = self.transport.send(_NAMENODES)
+        # The namenode that forwarded this request may be the old leader, which is restarting. Wait for it, because the
+        # next command may have no other address.
+        if routes.HEADER_LEADER in answer.headers:
+            with contextlib.suppress(OSError):  # the transfer has succeeded anyway
+                self.transport.send(HttpRequest("GET", f"{routes.HEALTHZ}?{routes.READY}"))
+                answer = self.transport.send(_NAMENODES)
+        return self.transport.convert(answer, list[NamenodeInfo], "namenodes")
 
-        return group.transfer(self.transport, number)
+    def _change_group(self, route: str, namenode: str, **fields: Any) -> None:
+        """Send an idempotent request that changes the group's membership or leader.
+
+        The response has no body, because a namenode that has just stepped down does not know the group's new state.
+        """
+        fields["answer_timeout_s"] = max(self.transport.timeout_s, CHANGE_ANSWER_S)  # the leader finishes its uploads
+        self.transport.send(admin_request("POST", route, query(namenode=namenode), namenode, **fields))
 
     def release(self) -> ClusterStatus:
         """Resume the deletion of unreferenced blocks on the datanodes, which is suspended after a metadata restore."""
-        return self._cluster(HttpRequest("POST", routes.CLUSTER_RELEASE, server_message=True))
+        return self._cluster(admin_request("POST", routes.CLUSTER_RELEASE))
 
     def backup(self, file: LocalFile, *, force: bool = False, progress: Progress | None = None) -> BackupInfo:
         """Save a consistent snapshot of the metadata (names, attributes, block locations) for `restore`.
@@ -278,10 +298,8 @@ class Administration:
 
         Raises the same errors as `restore`.
         """
-        from dfslib.client.backups import send
-
-        answer = send(self.transport, routes.CLUSTER_BACKUP_CHECK, file, Repeat.ALWAYS)
-        return backup_of_body(self.transport.decode(answer, messages.BackupBody))
+        with _request_with(file, routes.CLUSTER_BACKUP_CHECK) as request:
+            return self.transport.call(request, BackupInfo)
 
     def restore(
         self, source: str | None = None, *, file: LocalFile | None = None, older: bool = False
@@ -294,26 +312,13 @@ class Administration:
 
         The result's `metadata` shows the restore point. No blocks are deleted until `release` is called.
         """
-        if file is not None:
-            if source is not None:
-                raise ValueError("cannot restore from both a datanode and a file: pass either source or file")
-            from dfslib.client.backups import send
-
-            target = f"{routes.CLUSTER_BACKUP}?older=true" if older else routes.CLUSTER_BACKUP
-            return status_of_body(
-                self.transport.decode(send(self.transport, target, file, Repeat.UNCHANGED), messages.ClusterBody)
-            )
-        text = query(**{"from": source})
-        target = f"{routes.CLUSTER_RESTORE}?{text}" if text else routes.CLUSTER_RESTORE
-        request = HttpRequest(
-            "POST",
-            target,
-            repeat=Repeat.UNCHANGED,
-            server_message=True,
-            answer_timeout_s=LONG_ANSWER_S,
-            filename=source,
-        )
-        return self._cluster(request)
+        if file is None:
+            request = admin_request("POST", routes.CLUSTER_RESTORE, query(**{"from": source}), source)
+            return self._cluster(replace(request, repeat=Repeat.UNCHANGED, answer_timeout_s=LONG_ANSWER_S))
+        if source is not None:
+            raise ValueError("cannot restore from both a datanode and a file: pass either source or file")
+        with _request_with(file, routes.CLUSTER_BACKUP, query(older=older)) as request:
+            return self._cluster(replace(request, repeat=Repeat.UNCHANGED))
 
     def open_metadata(self, *, force: bool = False) -> ClusterStatus:
         """Make the namenode start serving its metadata, if it is still waiting for datanodes to confirm that it is
@@ -323,19 +328,15 @@ class Administration:
         raises ConnectionError unless half of the datanodes confirm the metadata within the timeout. Raises
         OSError(EINVAL) if the namenode has no metadata.
         """
-        target = f"{routes.CLUSTER_OPEN}?force=true" if force else routes.CLUSTER_OPEN
-        return self._cluster(HttpRequest("POST", target, server_message=True))
+        return self._cluster(admin_request("POST", routes.CLUSTER_OPEN, query(force=force)))
 
     def upgrade_status(self) -> UpgradeStatus:
         """Return the versions of the namenode, the datanodes and the mounts."""
-        answer = self.transport.send(HttpRequest("GET", routes.CLUSTER_UPGRADE))
-        return upgrade_of_body(self.transport.decode(answer, messages.UpgradeBody))
+        return self.transport.call(HttpRequest("GET", routes.CLUSTER_UPGRADE), UpgradeStatus)
 
     def tokens(self) -> list[TokenInfo]:
         """List the cluster's tokens and S3 keys, without their secrets."""
-        from dfslib.client import tokens
-
-        return tokens.existing(self.transport)
+        return self.transport.call(admin_request("GET", routes.TOKENS), list[TokenInfo], "tokens")
 
     def create_token(
         self, path: RemotePath = "/", rights: str = "rw", *, ttl_s: int | None = None, name: str = "",
@@ -347,9 +348,10 @@ class Administration:
         None means until revoked. With `uid`, the client acts as that user and file permissions apply; otherwise it acts
         as root. `gid` defaults to `uid`.
         """
-        from dfslib.client import tokens
-
-        return tokens.create(self.transport, tokens.Wanted(path, rights, ttl_s, name, uid, gid, groups))
+        request = _token_request(
+            routes.TOKENS, path, groups, rights=rights, ttl=ttl_s, name=name or None, uid=uid, gid=gid
+        )
+        return self.transport.call(request, NewToken)
 
     def create_s3_key(
         self, path: RemotePath = "/", rights: str = "rw", *, ttl_s: int | None = None, name: str = "",
@@ -359,20 +361,23 @@ class Administration:
 
         `rights` is `ro` or `rw`. If NAME is a linked bucket, the path `/buckets/NAME` means its directory.
         """
-        from dfslib.client import tokens
-
-        return tokens.create_s3_key(self.transport, tokens.Wanted(path, rights, ttl_s, name, uid, gid, groups))
+        request = _token_request(
+            routes.S3_KEYS, path, groups, rights=rights, ttl=ttl_s, name=name or None, uid=uid, gid=gid
+        )
+        return self.transport.call(request, NewS3Key)
 
     def revoke_token(self, token_id: str | None = None, *, path: RemotePath | None = None) -> list[TokenInfo]:
         """Revoke one token by id or access key, or all tokens for the directory `path`. Return the remaining ones.
 
         Raises FileNotFoundError if no token matches.
         """
-        from dfslib.client import tokens
-
         if (token_id is None) == (path is None):
             raise ValueError("pass exactly one of token_id and path")
-        return tokens.revoke(self.transport, token_id, path)
+        text = query(id=token_id, path=None if path is None else remote_paths.absolute(path))
+        name = token_id if path is None else os.fspath(path)
+        answer = self.transport.send(admin_request("DELETE", routes.TOKENS, text, name, done_codes=GONE))
+        # The answer is empty if a lost first attempt had succeeded.
+        return self.transport.convert(answer, list[TokenInfo], "tokens") if answer.data else self.tokens()
 
     def share(
         self, path: RemotePath, *, ttl_s: int | None = None, upload: bool = False, max_bytes: int | None = None
@@ -381,45 +386,62 @@ class Administration:
 
         With `upload`, it is a drop box: it accepts new files of `max_bytes` in all (by default 1 GiB), and shows none.
         """
-        from dfslib.client import shares
-
-        return shares.create(self.transport, path, ttl_s, upload, max_bytes)
+        text = query(path=remote_paths.absolute(path), ttl=ttl_s, drop=upload, max_bytes=max_bytes)
+        # The namenode does not deduplicate this request, so a retry could create a second link.
+        body = self.transport.call(
+            admin_request("POST", routes.SHARES, text, os.fspath(path), repeat=Repeat.UNCHANGED), dict
+        )
+        base = urlsplit(self.transport.url)
+        host = base.netloc.rpartition("@")[2]  # without a proxy's password
+        return result_of(body | {"url": f"{base.scheme}://{host}{base.path.rstrip('/')}/{body['link']}"}, NewShare)
 
     def shares(self) -> list[ShareInfo]:
         """List this token's share links, or all links for an admin, oldest first."""
-        from dfslib.client import shares
-
-        return shares.existing(self.transport)
+        return self.transport.call(admin_request("GET", routes.SHARES), list[ShareInfo], "shares")
 
     def remove_share(self, link: str) -> None:
         """Remove a share link by its id or URL. Raises FileNotFoundError if there is none."""
-        from dfslib.client import shares
-
-        shares.remove(self.transport, link)
+        name = share_id(link)
+        self.transport.send(admin_request("DELETE", routes.SHARES, query(id=name), name, done_codes=GONE))
 
     def buckets(self) -> list[BucketInfo]:
         """List the S3 buckets in name order."""
-        from dfslib.client import buckets
-
-        return buckets.existing(self.transport)
+        found: list[BucketInfo] = []
+        after = None
+        while True:
+            page = self.transport.call(admin_request("GET", routes.S3_BUCKETS, query(after=after)), dict)
+            found += result_of(page["buckets"], list[BucketInfo])
+            if (after := page.get("next")) is None:
+                return found
 
     def link_bucket(self, name: str, path: RemotePath) -> BucketInfo:
         """Serve an existing directory as the S3 bucket `name`. Raises FileExistsError if the name is in use."""
-        from dfslib.client import buckets
-
-        return buckets.link(self.transport, name, path)
+        text = query(bucket=name, path=remote_paths.absolute(path))
+        return self.transport.call(admin_request("PUT", routes.S3_BUCKETS, text, f"{name} -> {path!s}"), BucketInfo)
 
     def unlink_bucket(self, name: str) -> None:
         """Remove the name of a linked bucket. Its directory and files stay."""
-        from dfslib.client import buckets
-
-        buckets.unlink(self.transport, name)
+        self.transport.send(admin_request("DELETE", routes.S3_BUCKETS, query(bucket=name), name, done_codes=GONE))
 
     def set_bucket_public(self, name: str, public: bool = True) -> BucketInfo:
         """Let anyone read the world-readable files of a bucket without a key, or with `public=False` end that."""
-        from dfslib.client import buckets
-
-        return buckets.set_public(self.transport, name, public)
+        text = query(bucket=name, public="true" if public else "false")
+        return self.transport.call(admin_request("POST", routes.S3_BUCKETS, text, name), BucketInfo)
 
     def _cluster(self, request: HttpRequest) -> ClusterStatus:
-        return status_of_body(self.transport.decode(self.transport.send(request), messages.ClusterBody))
+        return status_of(self.transport.call(request, dict))
+
+
+def _token_request(route: str, path: RemotePath, groups: Sequence[int], **parameters: str | int | None) -> HttpRequest:
+    text = query(path=remote_paths.absolute(path), **parameters, groups=",".join(map(str, groups)) or None)
+    # The namenode does not deduplicate this request, so a retry could create a second token.
+    return admin_request("POST", route, text, repeat=Repeat.UNCHANGED)
+
+
+@contextlib.contextmanager
+def _request_with(backup: LocalFile, route: str, text: str = "") -> Iterator[HttpRequest]:
+    """Yield a request whose body is a backup. A file that is given by its path stays open meanwhile."""
+    with contextlib.ExitStack() as stack:
+        if isinstance(backup, str | os.PathLike):
+            backup = stack.enter_context(open(backup, "rb"))  # noqa: PTH123
+        yield admin_request("POST", route, text, body=Body(backup), answer_timeout_s=LONG_ANSWER_S)

@@ -6,7 +6,6 @@ from dfslib.client.datanode import HttpDataNode
 from dfslib.client.entry import Entry
 from dfslib.client.namenode import HttpNameNode
 from dfslib.client.path import DfsPath
-from dfslib.client.projects import ProjectInfo
 from dfslib.client.results import (
     BackupInfo,
     ClusterHealth,
@@ -19,13 +18,15 @@ from dfslib.client.results import (
     Health,
     MetadataState,
     Problem,
+    ProjectInfo,
     RepairProgress,
     Restored,
+    Schedule,
+    Schedules,
     SnapshotInfo,
     Version,
     Versions,
 )
-from dfslib.client.schedules import Schedule, Schedules
 from dfslib.client.watching import Event
 
 __all__ = [

@@ -5,7 +5,6 @@
 from __future__ import annotations
 
 import base64
-import contextlib
 import errno
 import hashlib
 import os
@@ -15,18 +14,15 @@ from typing import BinaryIO, Final
 import urllib3.exceptions
 
 from dfslib.client import special_files
-from dfslib.client.bodies import Body, LocalFile
+from dfslib.client.bodies import LocalFile
 from dfslib.client.connections import Response
 from dfslib.client.parallel import Progress
 from dfslib.client.part_files import create_part, naming, own_part
-from dfslib.client.results import BackupInfo, backup_of_body
+from dfslib.client.results import BackupInfo
 from dfslib.client.special_files import write_all
 from dfslib.client.transport import (
     LONG_ANSWER_S,
-    HttpAnswer,
-    HttpRequest,
     NoAnswer,
-    Repeat,
     Transport,
     WrongServer,
     error_of,
@@ -80,17 +76,6 @@ def _save_to_stream(transport: Transport, sink: BinaryIO, progress: Progress | N
     return found
 
 
-def send(transport: Transport, target: str, source: LocalFile, repeat: Repeat) -> HttpAnswer:
-    """POST a backup file to the namenode's route `target` and return the response. Raises OSError."""
-    with contextlib.ExitStack() as stack:
-        if isinstance(source, (str, os.PathLike)):
-            source = stack.enter_context(open(source, "rb"))  # noqa: PTH123
-        request = HttpRequest(
-            "POST", target, Body(source), repeat=repeat, server_message=True, answer_timeout_s=LONG_ANSWER_S
-        )
-        return transport.send(request)
-
-
 def _require_free(place: str, force: bool) -> None:
     if os.path.isdir(place):
         raise IsADirectoryError(errno.EISDIR, os.strerror(errno.EISDIR), place)
@@ -128,7 +113,7 @@ def _fetch_once(transport: Transport, file: BinaryIO, name: str, progress: Progr
     try:
         if response.status_code >= 400:
             raise error_of(response, read_all(response, url), url)
-        about = messages.decode(response.headers.get(routes.HEADER_BACKUP, "").encode(), messages.BackupBody)
+        about = messages.decode(response.headers.get(routes.HEADER_BACKUP, "").encode(), BackupInfo)
         digest, size = hashlib.sha256(), 0
         while piece := _read(response, url):
             file.write(piece)
@@ -139,7 +124,7 @@ def _fetch_once(transport: Transport, file: BinaryIO, name: str, progress: Progr
         received = f"sha-256=:{base64.b64encode(digest.digest()).decode()}:"
         if size != about.bytes or received != response.headers.get(routes.HEADER_DIGEST):
             raise NoAnswer(url, "the backup was corrupted in transit", never_sent=False, number=errno.EBADMSG)
-        return backup_of_body(about)
+        return about
     finally:
         response.close()
 

@@ -10,7 +10,7 @@ from typing import Self
 
 from dfslib.client.bodies import Body, Data
 from dfslib.client.retrying import Timing
-from dfslib.client.transport import HttpRequest, NoAnswer, Repeat, Transport
+from dfslib.client.transport import GONE, HttpRequest, NoAnswer, Repeat, Transport
 from dfslib.errors import DfsError
 from dfslib.model import BlockId
 from dfslib.security.access_tokens import EVERYTHING, sign_access_token
@@ -116,9 +116,7 @@ class HttpDataNode:
         """Remove a block. Raises FileNotFoundError."""
         target = routes.block(block)
         self._transport.send(
-            HttpRequest(
-                "DELETE", target, headers=self._auth_headers(), filename=target, done_codes=frozenset({"ENOENT"})
-            )
+            HttpRequest("DELETE", target, headers=self._auth_headers(), filename=target, done_codes=GONE)
         )
 
     def metrics(self) -> str:

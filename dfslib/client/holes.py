@@ -8,10 +8,10 @@ from collections.abc import Iterable, Iterator
 from itertools import groupby
 from typing import Final
 
-from dfslib.client import remote_paths
 from dfslib.client.content import ContentChanged
+from dfslib.client.operations import file_request
 from dfslib.client.results import FileInfo
-from dfslib.client.transport import HttpRequest, Transport
+from dfslib.client.transport import Transport
 from dfslib.model import FIRST_EXPORT_INODE
 from dfslib.wire import routes
 from dfslib.wire.trees import DataRanges
@@ -32,8 +32,8 @@ def data_ranges(transport: Transport, path: str, info: FileInfo, start: int) -> 
         return
     position: int | None = start
     while position is not None:
-        target = remote_paths.target(path, f"start={position}", routes.RANGES)
-        page = transport.decode(transport.send(HttpRequest("GET", target, filename=path)), DataRanges)
+        answer = transport.send(file_request("GET", path, f"start={position}", routes.RANGES))
+        page = transport.decode(answer, DataRanges)
         if page.etag != info.etag:
             raise ContentChanged(path)
         joined: list[tuple[int, int]] = []

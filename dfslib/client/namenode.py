@@ -8,12 +8,11 @@ import hashlib
 import io
 import os
 from collections.abc import Callable, Iterable, Iterator
-from datetime import datetime
 from pathlib import Path
 from types import TracebackType
 from typing import IO, TYPE_CHECKING, Any, ClassVar, Literal, Self, overload
 
-from dfslib.client import file_objects, remote_paths, schedules, walking
+from dfslib.client import file_objects, remote_paths, walking
 from dfslib.client.administration import Administration
 from dfslib.client.bodies import Body, Data, Sent
 from dfslib.client.content import ContentChanged, RemoteContent
@@ -22,9 +21,8 @@ from dfslib.client.entry import Entry
 from dfslib.client.operations import AttributeChange, Operations, WriteOptions
 from dfslib.client.parallel import Progress
 from dfslib.client.remote_paths import RemotePath, local_path
-from dfslib.client.results import Difference, FileInfo, NewSnapshot, Restored, SnapshotInfo, Versions
+from dfslib.client.results import FileInfo
 from dfslib.client.retrying import Timing
-from dfslib.client.schedules import Schedules
 from dfslib.client.snapshots import Snapshots
 from dfslib.client.special_files import Sink, write_all
 from dfslib.client.transfers import JOBS, TransferOptions, ignore_file, raise_error
@@ -51,7 +49,7 @@ _READ_AGAIN_MAX = 10
 """How often `cat` restarts if the file is replaced while it is being read."""
 
 
-class HttpNameNode(Administration):
+class HttpNameNode(Administration, Snapshots):
     """A client for the DFS cluster whose namenode is at `url`.
 
     Paths are strings, bytes or path objects; the leading slash is optional, and strings are encoded with `os.fsencode`.
@@ -86,7 +84,6 @@ class HttpNameNode(Administration):
         """
         super().__init__(self.transport_kind(url, timeout_s, timing, token=token, session=session))
         self._operations = Operations(self.transport)
-        self._snapshots = Snapshots(self.transport)
 
     def __repr__(self) -> str:
         return f"{type(self).__name__}({self.url!r})"
@@ -109,11 +106,6 @@ class HttpNameNode(Administration):
         return self._operations.transport.url
 
     # The cluster
-
-    def mkfs(self) -> None:
-        """Empty the file system: delete everything below the root."""
-        for entry in list(self._operations.entries("/")):
-            self._operations.delete(remote_paths.join("/", entry.name), recursive=True)
 
     def checker(self) -> Checker:
         """Return a `Checker`, which verifies files by reading all their replicas."""
@@ -148,26 +140,17 @@ class HttpNameNode(Administration):
 
     def exists(self, path: RemotePath) -> bool:
         """Return whether `path` exists (False for a broken link). Other errors, such as an outage, are raised."""
-        return self._found(path) is not None
+        return self._operations.find(path) is not None
 
     def isdir(self, path: RemotePath) -> bool:
         """Return whether `path` is a directory or a link to one. Raises if that cannot be determined."""
-        info = self._found(path)
+        info = self._operations.find(path)
         return info is not None and info.is_dir
 
     def isfile(self, path: RemotePath) -> bool:
         """Return whether `path` is a regular file or a link to one. Raises if that cannot be determined."""
-        info = self._found(path)
+        info = self._operations.find(path)
         return info is not None and info.is_file
-
-    def _found(self, path: RemotePath, *, follow: bool = True) -> FileInfo | None:
-        """Return the attributes of `path`, or None if it does not exist."""
-        try:
-            return self._operations.attributes(path, follow=follow)
-        except OSError as error:
-            if error.errno in (errno.ENOENT, errno.ENOTDIR, errno.ELOOP, errno.ENAMETOOLONG):
-                return None
-            raise
 
     def makedirs(self, path: RemotePath, mode: int | None = None, exist_ok: bool = False) -> None:
         """Create a directory and any missing parents. Raises FileExistsError if it exists, unless `exist_ok`."""
@@ -577,100 +560,6 @@ class HttpNameNode(Administration):
             jobs=jobs, rate_bytes_s=rate_bytes_s, on_error=on_error, on_file=on_file, archive=archive, keep_times=False
         )
         self.copy_within(src, dst, options)
-
-    # Snapshots and history
-
-    def history(self, path: RemotePath) -> Versions:
-        """Return the versions of a path, newest first. Raises FileNotFoundError if it is neither live nor in a
-        snapshot.
-        """
-        return self._snapshots.versions(path)
-
-    def deleted(self, path: RemotePath = "/") -> Versions:
-        """Return the deleted entries below a directory, sorted by path. A directory stands for everything in it."""
-        return self._snapshots.deleted(path)
-
-    def undelete(
-        self,
-        path: RemotePath,
-        *,
-        snapshot: str | None = None,
-        at: float | datetime | None = None,
-        to: RemotePath | None = None,
-        force: bool = False,
-        on_error: Callable[[OSError], None] = raise_error,
-    ) -> Restored:
-        """Restore a file or a tree from history, with its owners, times, links and extended attributes.
-
-        The source is `snapshot`, or the last snapshot before the time `at` (seconds since the epoch, or a datetime), or
-        else the newest that has the path. Without either, a directory that still exists gets back each entry that
-        `deleted` lists, and `on_error` is called for those that fail.
-
-        `to` is the full path of the result, by default `path`. Directories are merged. Existing files are kept unless
-        `force` is set; if the path itself is such a file, FileExistsError is raised.
-        """
-        live = self._found(path, follow=False)
-        is_directory = live is not None and live.is_dir
-        return self._snapshots.undelete(
-            path, snapshot=snapshot, at=at, to=to, force=force, is_directory=is_directory, on_error=on_error
-        )
-
-    def snapshots(self, path: RemotePath = "/", *, sizes: bool = False) -> list[SnapshotInfo]:
-        """Return the snapshots that contain a directory, and those of its subdirectories, oldest first.
-
-        With `sizes`, also report what deleting each one would free.
-        """
-        return self._snapshots.existing(path, sizes=sizes)
-
-    def create_snapshot(self, path: RemotePath, name: str, *, ttl_s: int | None = None) -> NewSnapshot:
-        """Take a snapshot of a directory, readable at `path/.snapshots/name`. Raises FileExistsError for a used name.
-
-        It has every file that was closed on any mount before the call. With `ttl_s`, it deletes itself after that time.
-        """
-        return self._snapshots.create(path, name, ttl_s)
-
-    def delete_snapshot(self, path: RemotePath, name: str) -> None:
-        """Delete a snapshot of a directory. Needs an admin token."""
-        self._snapshots.delete(path, name)
-
-    def diff_snapshots(self, path: RemotePath, old: str, new: str | None = None) -> list[Difference]:
-        """Return what changed in a directory from the snapshot `old` to `new`, or to the live tree. Sorted by path."""
-        return self._snapshots.differences(path, old, new)
-
-    def rollback(self, path: RemotePath, name: str) -> Restored:
-        """Make a directory equal to a snapshot, after taking a snapshot of its present state.
-
-        This is not atomic. After an interruption, call it again.
-        """
-        return self._snapshots.rollback(path, name)
-
-    def purge(self, path: RemotePath) -> int:
-        """Remove the files at or below `path` from every snapshot, for good, and return their number.
-
-        Live files stay. Needs an admin token.
-        """
-        return self._snapshots.purge(path)
-
-    def snapshot_schedules(self, path: RemotePath = "/") -> Schedules:
-        """Return whether automatic snapshots are on, and the schedules of a directory and its subdirectories."""
-        return schedules.read(self.transport, path)
-
-    def set_snapshot_schedule(
-        self, path: RemotePath, *, hourly: int | None = None, daily: int | None = None, monthly: int | None = None
-    ) -> None:
-        """Set how many snapshots of each kind a directory keeps. Needs an admin token.
-
-        None leaves a kind unchanged. 0 stops it, and leaves its snapshots.
-        """
-        schedules.change(self.transport, path, hourly=hourly, daily=daily, monthly=monthly)
-
-    def remove_snapshot_schedule(self, path: RemotePath) -> None:
-        """Remove a directory's schedule, but not its snapshots. Needs an admin token."""
-        schedules.remove(self.transport, path)
-
-    def set_auto_snapshots(self, on: bool) -> None:
-        """Turn automatic snapshots on or off. The existing ones expire as usual. Needs an admin token."""
-        schedules.change(self.transport, "/", auto="true" if on else "false")
 
     # Watching
 

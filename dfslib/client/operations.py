@@ -10,7 +10,7 @@ import base64
 import errno
 import os
 from collections.abc import Iterator
-from typing import Final
+from typing import Any, Final
 
 import msgspec
 
@@ -29,14 +29,16 @@ from dfslib.client.transport import (
 )
 from dfslib.client.uploads import Limits, Upload, send_single
 from dfslib.errors import DfsError
-from dfslib.model import clamped_time
-from dfslib.wire import messages
+from dfslib.model import NAME_MAX, clamped_time
+from dfslib.wire import attributes, messages, routes
 from dfslib.wire.attributes import attr_of_headers, name_of_body
 from dfslib.wire.paths import decode_component, encode_name, encode_path
 
 PAGE_ENTRIES: Final = 1000
 """Directory entries per request: about 500 KB of JSON, and a few milliseconds."""
-_NAME_MAX: Final = 255
+NOTHING_THERE: Final = (errno.ENOENT, errno.ENOTDIR, errno.ELOOP, errno.ENAMETOOLONG)
+"""The errors of a path that leads to no file."""
+Parameter = str | int | bool | bytes | None
 
 
 class WriteOptions(msgspec.Struct, frozen=True):
@@ -63,11 +65,11 @@ class WriteOptions(msgspec.Struct, frozen=True):
 
     def query(self) -> str:
         return query(
-            mode=self.mode if self.mode is None else format_mode(self.mode),
-            umask=None if self.mode is None or self.umask is None else format_mode(self.umask),
+            mode=format_mode(self.mode),
+            umask=None if self.mode is None else format_mode(self.umask),
             uid=self.uid,
             gid=self.gid,
-            mtime=self.mtime_ns if self.mtime_ns is None else format_time(self.mtime_ns),
+            mtime=format_time(self.mtime_ns),
             parents=self.parents,
             replication=self.replication,
         )
@@ -91,32 +93,39 @@ class AttributeChange(msgspec.Struct, frozen=True):
     mtime_ns: int | None = None
 
 
-def format_mode(mode: int) -> str:
-    return f"{mode & 0o7777:o}"
+def format_mode(mode: int | None) -> str | None:
+    return None if mode is None else f"{mode & 0o7777:o}"
 
 
-def format_time(time_ns: int) -> str:
+def format_time(time_ns: int | None) -> str | None:
     """Format a time as decimal seconds with nanosecond precision, clamped to the range that an inode can store."""
-    time_ns = clamped_time(time_ns)
-    sign, rest = ("-", -time_ns) if time_ns < 0 else ("", time_ns)
-    return f"{sign}{rest // 1_000_000_000}.{rest % 1_000_000_000:09d}"
+    return None if time_ns is None else attributes.format_time(clamped_time(time_ns))
 
 
-def query(**parameters: str | int | bool | bytes | None) -> str:
+def query(**parameters: Parameter) -> str:
     """Build a query string, omitting None and False. Values are percent-encoded, except for slashes."""
-    parts = []
-    for key, value in parameters.items():
-        if value is None or value is False:
-            continue
-        text = (
-            "true"
-            if value is True
-            else encode_path(value)
-            if isinstance(value, bytes)
-            else encode_path(str(value).encode())
-        )
-        parts.append(f"{key}={text}")
-    return "&".join(parts)
+    given = {key: "true" if value is True else value for key, value in parameters.items()}
+    return "&".join(
+        f"{key}={encode_path(value if isinstance(value, bytes) else os.fsencode(str(value)))}"
+        for key, value in given.items()
+        if value is not None and value is not False
+    )
+
+
+def file_request(method: str, path: RemotePath, text: str = "", route: str = routes.FS, **fields: Any) -> HttpRequest:
+    """Return a request for `path` below `route`, with the query string `text`. A change is applied only once.
+
+    `fields` are further fields of `HttpRequest`, or override these.
+    """
+    repeat = Repeat.ALWAYS if method in routes.SAFE_METHODS else Repeat.ONCE
+    given: dict[str, Any] = {"repeat": repeat, "filename": os.fspath(path), **fields}
+    return HttpRequest(method, remote_paths.target(path, text, route), **given)
+
+
+def directory_request(method: str, route: str, path: RemotePath, text: str = "", **fields: Any) -> HttpRequest:
+    """Return a `file_request` for a directory's history or settings. Its errors keep the namenode's message."""
+    timeout_s = None if method == "GET" else CHANGE_ANSWER_S  # a change may wait for mounts to flush
+    return file_request(method, path, text, route, server_message=True, answer_timeout_s=timeout_s, **fields)
 
 
 def name_before(name: bytes) -> bytes | None:
@@ -124,7 +133,7 @@ def name_before(name: bytes) -> bytes | None:
     last = name[-1] - 1 if name else 0
     if last == ord("/"):  # no name contains a slash
         last -= 1
-    return name[:-1] + bytes([last]) + b"\xff" * (_NAME_MAX - len(name)) if last > 0 else None
+    return name[:-1] + bytes([last]) + b"\xff" * (NAME_MAX - len(name)) if last > 0 else None
 
 
 class Operations:
@@ -138,12 +147,20 @@ class Operations:
 
     def attributes(self, path: RemotePath, *, follow: bool = True) -> FileInfo:
         """Return a file's attributes. If `follow` is false, a final symbolic link is not followed."""
-        target = remote_paths.target(path, "" if follow else "follow=false")
-        answer = self._send(HttpRequest("HEAD", target, filename=os.fspath(path)))
+        answer = self.transport.send(file_request("HEAD", path, "" if follow else "follow=false"))
         try:
             return info_of_attr(attr_of_headers(answer.headers))
         except DfsError as error:
             raise os_error(error, os.fspath(path)) from error
+
+    def find(self, path: RemotePath, *, follow: bool = True) -> FileInfo | None:
+        """Return the attributes of `path`, or None if it does not exist."""
+        try:
+            return self.attributes(path, follow=follow)
+        except OSError as error:
+            if error.errno in NOTHING_THERE:
+                return None
+            raise
 
     def entries(self, path: RemotePath, begin: str = "") -> Iterator[Entry]:
         """Yield a directory's entries in byte order, page by page, from the first name that is at least `begin`."""
@@ -151,7 +168,7 @@ class Operations:
         after = name_before(os.fsencode(begin))
         while True:
             parameters = f"limit={PAGE_ENTRIES}" + ("" if after is None else f"&after={encode_name(after)}")
-            answer = self._send(HttpRequest("GET", remote_paths.target(path, parameters), filename=os.fspath(path)))
+            answer = self.transport.send(file_request("GET", path, parameters))
             if answer.status in (301, 302, 303, 307, 308):
                 raise NotADirectoryError(errno.ENOTDIR, os.strerror(errno.ENOTDIR), os.fspath(path))
             listing = self.transport.decode(answer, messages.ListingBody)
@@ -164,7 +181,7 @@ class Operations:
             after = os.fsencode(entry.name)
 
     def extended_attributes(self, path: RemotePath) -> dict[str, bytes]:
-        answer = self._send(HttpRequest("GET", remote_paths.target(path, "op=xattrs"), filename=os.fspath(path)))
+        answer = self.transport.send(file_request("GET", path, "op=xattrs"))
         body = self.transport.decode(answer, messages.XattrsBody)
         return {os.fsdecode(decode_component(name)): base64.b64decode(value) for name, value in body.xattrs.items()}
 
@@ -172,16 +189,13 @@ class Operations:
 
     def write(self, path: RemotePath, body: Body, options: WriteOptions) -> FileInfo:
         """Atomically create or replace a file with `body`. On failure the old content stays."""
-        target = remote_paths.target(path, options.query())
-        request = HttpRequest("PUT", target, None, options.headers(), Repeat.ONCE, os.fspath(path))
+        request = file_request("PUT", path, options.query(), headers=options.headers())
         begin = query(parents=options.parents, replication=options.replication)
         return self._store(path, request, body, begin, options.query())
 
     def append(self, path: RemotePath, body: Body) -> FileInfo:
         """Add `body` to the end of a file, atomically."""
-        target = remote_paths.target(path, "op=append")
-        request = HttpRequest("POST", target, repeat=Repeat.ONCE, filename=os.fspath(path))
-        return self._store(path, request, body, "append=true", "append=true")
+        return self._store(path, file_request("POST", path, "op=append"), body, "append=true", "append=true")
 
     def _store(self, path: RemotePath, request: HttpRequest, body: Body, begin: str, commit: str) -> FileInfo:
         """Upload `body` with the single `request`, or as a multipart upload if it is large, and return the file's
@@ -191,11 +205,7 @@ class Operations:
         """
         if (answer := send_single(self.transport, self.limits, request, body)) is not None:
             return self._info(answer)
-
-        def post(text: str) -> HttpRequest:
-            return HttpRequest("POST", remote_paths.target(path, text), filename=os.fspath(path))
-
-        upload = Upload(self.transport, self.limits, body, post)
+        upload = Upload(self.transport, self.limits, body, path)
         try:
             upload.begin(begin, request.headers)
         except OSError as error:
@@ -212,28 +222,13 @@ class Operations:
 
         With `if_match`, raises FileExistsError unless the file has that ETag.
         """
-        self._send(
-            HttpRequest(
-                "DELETE",
-                remote_paths.target(path, query(recursive=recursive)),
-                headers={"If-Match": if_match} if if_match else {},
-                repeat=Repeat.ONCE,
-                filename=os.fspath(path),
-            )
-        )
+        headers = {"If-Match": if_match} if if_match else {}
+        self.transport.send(file_request("DELETE", path, query(recursive=recursive), headers=headers))
 
     def make_directory(self, path: RemotePath, *, mode: int | None = None, parents: bool = False) -> bool:
         """Create a directory and return True if it is new. `parents` works like `mkdir -p`."""
-        text = query(op="mkdir", parents=parents, mode=None if mode is None else format_mode(mode))
-        answer = self._send(
-            HttpRequest(
-                "POST",
-                remote_paths.target(path, text),
-                repeat=Repeat.ONCE,
-                filename=os.fspath(path),
-            )
-        )
-        return answer.status == 201
+        text = query(op="mkdir", parents=parents, mode=format_mode(mode))
+        return self.transport.send(file_request("POST", path, text)).status == 201
 
     def rename(self, source: RemotePath, destination: RemotePath, *, replace: bool = True) -> FileInfo:
         """Rename `source` to exactly `destination`, like rename(2), replacing it unless `replace` is false."""
@@ -250,27 +245,11 @@ class Operations:
     def symlink(self, target: RemotePath, path: RemotePath) -> FileInfo:
         """Make `path` a symbolic link to `target`."""
         text = query(op="symlink", to=remote_paths.to_bytes(target))
-        return self._change(
-            HttpRequest(
-                "POST",
-                remote_paths.target(path, text),
-                repeat=Repeat.ONCE,
-                filename=os.fspath(target),
-                filename2=os.fspath(path),
-            )
-        )
+        return self._change(file_request("POST", path, text, filename=os.fspath(target), filename2=os.fspath(path)))
 
     def _two_paths(self, source: RemotePath, destination: RemotePath, text: str) -> FileInfo:
-        to = encode_path(remote_paths.absolute(destination))
-        return self._change(
-            HttpRequest(
-                "POST",
-                remote_paths.target(source, f"{text}&to={to}"),
-                repeat=Repeat.ONCE,
-                filename=os.fspath(source),
-                filename2=os.fspath(destination),
-            )
-        )
+        text += "&" + query(to=remote_paths.absolute(destination))
+        return self._change(file_request("POST", source, text, filename2=os.fspath(destination)))
 
     # Attributes
 
@@ -278,57 +257,34 @@ class Operations:
         """Change a file's attributes atomically."""
         text = query(
             op="setattr",
-            mode=None if change.mode is None else format_mode(change.mode),
+            mode=format_mode(change.mode),
             uid=change.uid,
             gid=change.gid,
-            atime=None if change.atime_ns is None else format_time(change.atime_ns),
-            mtime=None if change.mtime_ns is None else format_time(change.mtime_ns),
+            atime=format_time(change.atime_ns),
+            mtime=format_time(change.mtime_ns),
+            follow=not follow and "false",
         )
-        if not follow:
-            text += "&follow=false"
-        return self._change_path(path, text)
+        return self._change(file_request("POST", path, text))
 
     def touch(self, path: RemotePath) -> FileInfo:
         """Create an empty file, or set an existing file's times to now."""
-        return self._change_path(path, "op=touch")
+        return self._change(file_request("POST", path, "op=touch"))
 
     def truncate(self, path: RemotePath, size: int) -> FileInfo:
         """Set a file's length to `size` bytes, truncating it or extending it with zeros."""
-        text = query(op="truncate", size=size)
-        return self._change_path(path, text)
+        return self._change(file_request("POST", path, query(op="truncate", size=size)))
 
     def set_extended_attribute(
         self, path: RemotePath, name: str, value: bytes, *, create: bool = False, replace: bool = False
     ) -> None:
-        self._send(
-            HttpRequest(
-                "POST",
-                remote_paths.target(path, query(op="setxattr", name=os.fsencode(name), create=create, replace=replace)),
-                body=Body(value),
-                repeat=Repeat.ONCE,
-                filename=os.fspath(path),
-            )
-        )
+        text = query(op="setxattr", name=name, create=create, replace=replace)
+        self.transport.send(file_request("POST", path, text, body=Body(value)))
 
     def remove_extended_attribute(self, path: RemotePath, name: str) -> None:
-        self._send(
-            HttpRequest(
-                "POST",
-                remote_paths.target(path, query(op="removexattr", name=os.fsencode(name))),
-                repeat=Repeat.ONCE,
-                filename=os.fspath(path),
-            )
-        )
-
-    def _send(self, request: HttpRequest) -> HttpAnswer:
-        return self.transport.send(request)
-
-    def _change_path(self, path: RemotePath, text: str) -> FileInfo:
-        target = remote_paths.target(path, text)
-        return self._change(HttpRequest("POST", target, repeat=Repeat.ONCE, filename=os.fspath(path)))
+        self.transport.send(file_request("POST", path, query(op="removexattr", name=name)))
 
     def _change(self, request: HttpRequest) -> FileInfo:
-        return self._info(self._send(request))
+        return self._info(self.transport.send(request))
 
     def _info(self, answer: HttpAnswer) -> FileInfo:
         return info_of_body(self.transport.decode(answer, messages.AttrBody))

@@ -6,27 +6,17 @@ Unless noted, sizes are in bytes, times in nanoseconds since the epoch, and mode
 from __future__ import annotations
 
 import os
-import stat
 from typing import Any, Final, TypeVar
 
 import msgspec
 
-from dfslib.model import Attr, FileType, format_etag
+from dfslib.model import TYPE_BITS, Attr, FileType, format_etag
 from dfslib.wire import attributes, messages
-from dfslib.wire.group import GroupBody
 from dfslib.wire.paths import decode_component
 
 T = TypeVar("T")
 
-_TYPE_BITS: Final = {
-    "file": stat.S_IFREG,
-    "directory": stat.S_IFDIR,
-    "symlink": stat.S_IFLNK,
-    "fifo": stat.S_IFIFO,
-    "character": stat.S_IFCHR,
-    "block": stat.S_IFBLK,
-    "socket": stat.S_IFSOCK,
-}
+_TYPE_BITS: Final = {kind.name.lower(): bits for kind, bits in TYPE_BITS.items()}
 
 
 class FileInfo(msgspec.Struct, frozen=True):
@@ -476,6 +466,297 @@ class Restored(Result, frozen=True):
     saved_as: str | None
 
 
+class TokenInfo(Result, frozen=True):
+    """A token's properties, without its secret.
+
+    `rights` is `ro`, `rw` or `admin`, and applies to the tree at `path`. The client acts as `uid`, `gid` and `groups`,
+    or as root if `uid` is None. Times are in seconds since the epoch; `expires_s` is None if it never expires.
+    `access_key` is None unless the token is an S3 key.
+    """
+
+    id: str
+    name: str
+    path: str
+    rights: str
+    created_s: int
+    expires_s: int | None
+    uid: int | None
+    gid: int | None
+    groups: tuple[int, ...]
+    access_key: str | None
+
+
+class NewToken(TokenInfo, frozen=True):
+    """A newly created token. `token` is the secret that clients send, and cannot be retrieved again."""
+
+    token: str
+
+    def __repr__(self) -> str:  # keeps the secret out of logs
+        return f"NewToken({self.id})"
+
+
+class NewS3Key(TokenInfo, frozen=True):
+    """A newly created S3 key. `secret_key` cannot be retrieved again."""
+
+    access_key: str
+    secret_key: str
+
+    def __repr__(self) -> str:  # keeps the secret out of logs
+        return f"NewS3Key({self.access_key})"
+
+
+class MemberInfo(Result, frozen=True):
+    """A datanode that belongs to the cluster or has asked to join.
+
+    - `state`: `alive`, `suspect`, `draining`, `dead`, `waiting`, `approved` (but not joined yet) or `revoked`.
+    - `url`: its URL, or its address if it has never joined.
+    - `root`: the name of the root key from which its key is derived, or "".
+    - `since`: when it presented that key or entered this state, in seconds since the epoch.
+    - `blocks`, `used`: the blocks and bytes that it stores.
+    - `asks`: whether it is waiting for approval.
+    """
+
+    id: str
+    url: str
+    state: str
+    root: str
+    since: float | None
+    blocks: int
+    used: int
+    asks: bool
+
+
+class MountInfo(Result, frozen=True):
+    """The state of one mount.
+
+    Unless `-o meta=sync` is set, a mount holds exclusive leases on directories, applies changes there locally and
+    flushes them later.
+
+    - `connected`: if false, it may still reconnect.
+    - `locks`, `directories`: how many file locks and directory leases it holds.
+    - `recalls`: leases recalled for other clients since it was mounted or the namenode started.
+    - `fences`: leases taken from it by eviction.
+    - `untold`: its unflushed changes, as last reported.
+    - `lost`: files with conflicts or errors that no program has been notified of.
+    - `blocking_s`: how long other clients have been waiting for it, if that is unusually long.
+    - `evicted`: why it was evicted within the last day, or "".
+    """
+
+    name: str
+    connected: bool
+    version: str
+    locks: int
+    directories: int
+    recalls: int
+    fences: int
+    untold: int
+    lost: int
+    blocking_s: float = 0.0
+    evicted: str = ""
+
+
+class ClientCounters(Result, frozen=True):
+    """The counters of a token or a mount. `token` is, for a mount, the id of its token."""
+
+    id: str
+    name: str
+    requests: int
+    read_bytes: int
+    written_bytes: int
+    token: str
+
+
+class Traffic(Result, frozen=True):
+    """The request and byte counters of each token and each mount, over the last `uptime_s` seconds.
+
+    A token's counters include the traffic of the mounts that use it.
+    """
+
+    uptime_s: float
+    tokens: tuple[ClientCounters, ...]
+    mounts: tuple[ClientCounters, ...]
+
+
+class DiskBalance(Result, frozen=True):
+    """A file system and the ids of the datanodes on it. `size` is the space available to blocks, used or free. `change`
+    is what the plan adds to `used`; it is negative if the disk gives blocks away."""
+
+    nodes: tuple[str, ...]
+    domain: str
+    size: int
+    used: int
+    change: int
+
+
+class Balance(Result, frozen=True):
+    """The progress of disk rebalancing.
+
+    `state` is `balanced`, `moving`, `waiting`, `limited` or `off`; `reason` explains the last three. `moved` and
+    `moved_blocks` count since the namenode became the leader. `rate` is the current limit in bytes per second.
+    """
+
+    state: str
+    reason: str
+    to_move: int
+    moved: int
+    moved_blocks: int
+    rate: int
+    disks: tuple[DiskBalance, ...]
+
+
+class ErasurePolicy(Result, frozen=True):
+    """Data below `path` is encoded with `scheme` once it has been unchanged for `after_s` seconds.
+
+    It then `survives` the loss of that many failure domains. Files that ask for more replicas than `replaces`, a number
+    or `all`, stay replicated. `problem` says why nothing can be encoded now, or is empty.
+    """
+
+    path: str
+    scheme: str
+    survives: int
+    after_s: int
+    replaces: str
+    problem: str
+    encoded_bytes: int
+    waiting_bytes: int
+
+
+class ErasureStatus(Result, frozen=True):
+    """Some policies, sorted by path, and the state of erasure coding in the whole cluster.
+
+    The counts come from a background scan, and are out of date unless `counted`. `encoded_bytes` of data take
+    `stored_bytes` on disk, `saved_bytes` less than replicas would. Other data is `waiting` to be encoded, too `recent`,
+    in files too `small`, or `decoding` back to replicas. Degraded stripes lack a shard but can be read.
+    `default_scheme` is the widest that the failure `domains` allow, or empty. `rate` is the limit in bytes per second.
+    """
+
+    policies: tuple[ErasurePolicy, ...]
+    counted: bool
+    stripes: int
+    encoded_bytes: int
+    stored_bytes: int
+    saved_bytes: int
+    waiting_bytes: int
+    recent_bytes: int
+    small_bytes: int
+    decoding_bytes: int
+    degraded_stripes: int
+    unreadable_stripes: int
+    domains: int
+    default_scheme: str
+    rate: int
+
+
+class ProjectInfo(Result, frozen=True):
+    """A project: a directory with usage counters and an optional quota. `id` is the directory's inode number.
+
+    `state` is `ready`, `marking` while its existing files are being counted, or `removing`. `bytes` is its file data,
+    without holes and replicas. That includes `unnamed_bytes`: unfinished uploads, and deleted files that are not freed
+    yet. `files` counts inodes of all types, including the `directories`. A limit is None if there is none.
+    `shared_files` have hard links both inside and outside. The files of its `exports` are not counted.
+    """
+
+    id: int
+    path: str
+    state: str
+    bytes: int
+    files: int
+    directories: int
+    max_bytes: int | None
+    max_files: int | None
+    unnamed_bytes: int
+    shared_files: int
+    exports: int
+
+
+class ShareInfo(Result, frozen=True):
+    """A share link, without its secret.
+
+    `kind` is `file`, `directory` or `upload`. `token` is the id of the token that created it, or None. Times are in
+    seconds since the epoch. If `missing`, what it shares was moved or deleted. A drop box accepts `max_bytes`
+    in all, and has received `received_bytes` in `received_files`.
+    """
+
+    id: str
+    kind: str
+    path: str
+    token: str | None
+    created_s: int
+    expires_s: int
+    missing: bool
+    max_bytes: int | None
+    received_bytes: int
+    received_files: int
+
+
+class NewShare(ShareInfo, frozen=True):
+    """A newly created link. `url` contains its secret, and cannot be retrieved again."""
+
+    url: str
+
+    def __repr__(self) -> str:  # keeps the secret out of logs
+        return f"NewShare({self.id})"
+
+
+class BucketInfo(Result, frozen=True):
+    """An S3 bucket. `path` is its directory, which is `/buckets/NAME` unless the bucket is `linked`.
+
+    If it is `public`, anyone can read its world-readable files through a gateway without a key.
+    """
+
+    name: str
+    path: str
+    linked: bool
+    public: bool
+
+
+class Schedule(Result, frozen=True):
+    """How many hourly, daily and monthly snapshots the directory `path` keeps.
+
+    `last_ns` is when the schedule last ran. It is `overdue` if a snapshot is more than 15 minutes late, or the
+    directory was removed. `problem` says why the last attempt failed.
+    """
+
+    path: str
+    hourly: int
+    daily: int
+    monthly: int
+    last_ns: int | None
+    overdue: bool
+    problem: str
+
+
+class Schedules(Result, frozen=True):
+    """Whether automatic snapshots are on, and some schedules, sorted by path."""
+
+    auto: bool
+    schedules: tuple[Schedule, ...]
+
+
+def result_of(fields: object, kind: type[T]) -> T:
+    """Convert decoded JSON to the result type `kind`. Raises msgspec.ValidationError if it does not fit."""
+    return msgspec.convert(_exact(fields), kind)
+
+
+def _exact(value: object) -> object:
+    """Return decoded JSON in which each `path` that is not valid UTF-8 has its exact bytes, from `path_bytes`."""
+    if isinstance(value, list):
+        return [_exact(one) for one in value]
+    if not isinstance(value, dict):
+        return value
+    fields = {name: _exact(one) if isinstance(one, list | dict) else one for name, one in value.items()}
+    if encoded := value.get("path_bytes"):
+        fields["path"] = os.fsdecode(decode_component(encoded))
+    return fields
+
+
+def status_of(body: dict[str, Any]) -> ClusterStatus:
+    """Convert the JSON of `/cluster`, in which each of the group's warnings has two parts."""
+    group = body.get("group", {})
+    warnings = [f"{one['about']}: {one['command']}" for one in group.get("warnings", ())]
+    return result_of(body | {"group": group | {"warnings": warnings}}, ClusterStatus)
+
+
 def info_of_attr(attr: Attr) -> FileInfo:
     """Convert attributes parsed from the headers of a HEAD response."""
     return FileInfo(
@@ -519,49 +800,3 @@ def info_of_body(body: messages.AttrBody) -> FileInfo:
         replication=body.replication,
         replicas=body.replicas,
     )
-
-
-def usage_of_body(body: messages.DfBody) -> DiskUsage:
-    return DiskUsage(**fields_of(body, DiskUsage))
-
-
-def status_of_body(body: messages.ClusterBody) -> ClusterStatus:
-    composed = {
-        "nodes": tuple(DatanodeInfo(**fields_of(node, DatanodeInfo)) for node in body.nodes),
-        "repair": RepairProgress(**fields_of(body.repair, RepairProgress)),
-        "metadata": MetadataState(**fields_of(body.metadata, MetadataState)),
-        "exports": tuple(ExportInfo(**fields_of(export, ExportInfo)) for export in body.exports),
-        "health": ClusterHealth(
-            body.health.state, tuple(Finding(**fields_of(one, Finding)) for one in body.health.findings)
-        ),
-        "group": GroupState(
-            namenodes_of_body(body.group), tuple(f"{one.about}: {one.command}" for one in body.group.warnings)
-        ),
-    }
-    return ClusterStatus(**(fields_of(body, ClusterStatus) | composed))
-
-
-def namenodes_of_body(body: GroupBody) -> tuple[NamenodeInfo, ...]:
-    return tuple(NamenodeInfo(**fields_of(one, NamenodeInfo)) for one in body.namenodes)
-
-
-def backup_of_body(body: messages.BackupBody) -> BackupInfo:
-    return BackupInfo(**fields_of(body, BackupInfo))
-
-
-def upgrade_of_body(body: messages.UpgradeBody) -> UpgradeStatus:
-    composed = {
-        "nodes": tuple(DatanodeUpgrade(**fields_of(node, DatanodeUpgrade)) for node in body.nodes),
-        "mounts": tuple(MountUpgrade(**fields_of(mount, MountUpgrade)) for mount in body.mounts),
-    }
-    return UpgradeStatus(**(fields_of(body, UpgradeStatus) | composed))
-
-
-def fields_of(body: msgspec.Struct, kind: type[Any]) -> dict[str, Any]:
-    """Return the values in `body` of the fields that the struct type `kind` declares."""
-    return {name: getattr(body, name) for name in kind.__struct_fields__}
-
-
-def health_of_body(body: messages.FsckBody) -> Health:
-    problems = tuple(Problem(**fields_of(problem, Problem)) for problem in body.problems)
-    return Health(body.healthy, body.inodes, body.blocks, body.problem_count, problems)

@@ -8,29 +8,27 @@ from collections.abc import Callable
 from datetime import datetime
 
 from dfslib.client import remote_paths
-from dfslib.client.operations import format_time, query
+from dfslib.client.operations import Operations, directory_request, format_time, query
 from dfslib.client.remote_paths import RemotePath
 from dfslib.client.results import (
     Difference,
     NewSnapshot,
     Restored,
+    Schedules,
     SnapshotInfo,
     Version,
     Versions,
-    fields_of,
     info_of_body,
+    result_of,
 )
-from dfslib.client.transport import CHANGE_ANSWER_S, HttpAnswer, HttpRequest, Repeat, Transport
+from dfslib.client.transfers import raise_error
+from dfslib.client.transport import GONE, Repeat, Transport
 from dfslib.model import SNAPSHOTS
 from dfslib.wire import routes
 from dfslib.wire.attributes import exact_bytes
 from dfslib.wire.snapshots import (
-    DifferencesBody,
-    NewSnapshotBody,
     PurgeBody,
     RestoreBody,
-    SnapshotBody,
-    SnapshotsBody,
     VersionBody,
     VersionsBody,
 )
@@ -42,61 +40,118 @@ def view_of(directory: RemotePath, name: str) -> str:
 
 
 class Snapshots:
-    """Sends the requests of `/snapshots` and `/history`. The methods of `HttpNameNode` describe the arguments."""
+    """The methods of `HttpNameNode` for snapshots and history."""
 
     def __init__(self, transport: Transport) -> None:
-        self._transport = transport
+        self.transport = transport
 
-    def existing(self, path: RemotePath, *, sizes: bool = False) -> list[SnapshotInfo]:
-        answer = self._send("GET", routes.SNAPSHOTS, path, query(sizes=sizes))
-        return [_info_of(one) for one in self._transport.decode(answer, SnapshotsBody).snapshots]
-
-    def create(self, path: RemotePath, name: str, ttl_s: int | None = None) -> NewSnapshot:
-        answer = self._send("POST", routes.SNAPSHOTS, path, query(name=_name(name), ttl=ttl_s), Repeat.ONCE)
-        body = self._transport.decode(answer, NewSnapshotBody)
-        return NewSnapshot(**fields_of(_info_of(body.snapshot), SnapshotInfo), exports=tuple(body.exports))
-
-    def delete(self, path: RemotePath, name: str) -> None:
-        self._send("DELETE", routes.SNAPSHOTS, path, query(name=_name(name)), done_codes=frozenset({"ENOENT"}))
-
-    def differences(self, path: RemotePath, old: str, new: str | None = None) -> list[Difference]:
-        text = query(op="diff", to=None if new is None else _name(new), **{"from": _name(old)})
-        body = self._transport.decode(self._send("GET", routes.HISTORY, path, text), DifferencesBody)
-        found = [Difference(one.change, _path(one.path, one.path_bytes), one.type) for one in body.differences]
-        return sorted(found, key=lambda one: one.path.split("/"))  # stable, so a removal precedes its replacement
-
-    def versions(self, path: RemotePath) -> Versions:
+    def history(self, path: RemotePath) -> Versions:
+        """Return the versions of a path, newest first. Raises FileNotFoundError if it is neither live nor in a
+        snapshot.
+        """
         return self._versions(path, "op=versions")
 
-    def deleted(self, path: RemotePath) -> Versions:
+    def deleted(self, path: RemotePath = "/") -> Versions:
+        """Return the deleted entries below a directory, sorted by path. A directory stands for everything in it."""
         return self._versions(path, "op=deleted")
 
     def undelete(
         self,
         path: RemotePath,
         *,
-        snapshot: str | None,
-        at: float | datetime | None,
-        to: RemotePath | None,
-        force: bool,
-        is_directory: bool,
-        on_error: Callable[[OSError], None],
+        snapshot: str | None = None,
+        at: float | datetime | None = None,
+        to: RemotePath | None = None,
+        force: bool = False,
+        on_error: Callable[[OSError], None] = raise_error,
     ) -> Restored:
-        """Restore a path from history. `is_directory` says whether it exists now as a directory."""
+        """Restore a file or a tree from history, with its owners, times, links and extended attributes.
+
+        The source is `snapshot`, or the last snapshot before the time `at` (seconds since the epoch, or a datetime), or
+        else the newest that has the path. Without either, a directory that still exists gets back each entry that
+        `deleted` lists, and `on_error` is called for those that fail.
+
+        `to` is the full path of the result, by default `path`. Directories are merged. Existing files are kept unless
+        `force` is set; if the path itself is such a file, FileExistsError is raised.
+        """
         if snapshot is not None and at is not None:
             raise ValueError("give either a snapshot or a time, not both")
-        if is_directory and snapshot is None and at is None:
+        live = Operations(self.transport).find(path, follow=False)
+        if live is not None and live.is_dir and snapshot is None and at is None:
             return self._restore_deleted(path, to, force, on_error)
         at_s = at.timestamp() if isinstance(at, datetime) else at
         return self._restore(path, snapshot, None if at_s is None else format_time(round(at_s * 1e9)), to, force)
 
+    def snapshots(self, path: RemotePath = "/", *, sizes: bool = False) -> list[SnapshotInfo]:
+        """Return the snapshots that contain a directory, and those of its subdirectories, oldest first.
+
+        With `sizes`, also report what deleting each one would free.
+        """
+        request = directory_request("GET", routes.SNAPSHOTS, path, query(sizes=sizes))
+        return self.transport.call(request, list[SnapshotInfo], "snapshots")
+
+    def create_snapshot(self, path: RemotePath, name: str, *, ttl_s: int | None = None) -> NewSnapshot:
+        """Take a snapshot of a directory, readable at `path/.snapshots/name`. Raises FileExistsError for a used name.
+
+        It has every file that was closed on any mount before the call. With `ttl_s`, it deletes itself after that time.
+        """
+        request = directory_request("POST", routes.SNAPSHOTS, path, query(name=_name(name), ttl=ttl_s))
+        body = self.transport.call(request, dict)
+        return result_of(body["snapshot"] | {"exports": body["exports"]}, NewSnapshot)
+
+    def delete_snapshot(self, path: RemotePath, name: str) -> None:
+        """Delete a snapshot of a directory. Needs an admin token."""
+        text = query(name=_name(name))
+        self.transport.send(
+            directory_request("DELETE", routes.SNAPSHOTS, path, text, repeat=Repeat.ALWAYS, done_codes=GONE)
+        )
+
+    def diff_snapshots(self, path: RemotePath, old: str, new: str | None = None) -> list[Difference]:
+        """Return what changed in a directory from the snapshot `old` to `new`, or to the live tree. Sorted by path."""
+        text = query(op="diff", to=None if new is None else _name(new), **{"from": _name(old)})
+        found = self.transport.call(
+            directory_request("GET", routes.HISTORY, path, text), list[Difference], "differences"
+        )
+        return sorted(found, key=lambda one: one.path.split("/"))  # stable, so a removal precedes its replacement
+
     def rollback(self, path: RemotePath, name: str) -> Restored:
+        """Make a directory equal to a snapshot, after taking a snapshot of its present state.
+
+        This is not atomic. After an interruption, call it again.
+        """
         return self._steps(path, "op=rollback", _name(name))
 
     def purge(self, path: RemotePath) -> int:
-        while not (body := self._transport.decode(self._send("DELETE", routes.HISTORY, path, ""), PurgeBody)).done:
+        """Remove the files at or below `path` from every snapshot, for good, and return their number.
+
+        Live files stay. Needs an admin token.
+        """
+        request = directory_request("DELETE", routes.HISTORY, path, repeat=Repeat.ALWAYS)
+        while not (body := self.transport.call(request, PurgeBody)).done:
             pass  # the namenode waits before each answer
         return body.files
+
+    def snapshot_schedules(self, path: RemotePath = "/") -> Schedules:
+        """Return whether automatic snapshots are on, and the schedules of a directory and its subdirectories."""
+        return self.transport.call(directory_request("GET", routes.SCHEDULES, path), Schedules)
+
+    def set_snapshot_schedule(
+        self, path: RemotePath, *, hourly: int | None = None, daily: int | None = None, monthly: int | None = None
+    ) -> None:
+        """Set how many snapshots of each kind a directory keeps. Needs an admin token.
+
+        None leaves a kind unchanged. 0 stops it, and leaves its snapshots.
+        """
+        text = query(hourly=hourly, daily=daily, monthly=monthly)
+        self.transport.send(directory_request("PUT", routes.SCHEDULES, path, text))
+
+    def remove_snapshot_schedule(self, path: RemotePath) -> None:
+        """Remove a directory's schedule, but not its snapshots. Needs an admin token."""
+        self.transport.send(directory_request("DELETE", routes.SCHEDULES, path))
+
+    def set_auto_snapshots(self, on: bool) -> None:
+        """Turn automatic snapshots on or off. The existing ones expire as usual. Needs an admin token."""
+        self.transport.send(directory_request("PUT", routes.SCHEDULES, "/", query(auto="true" if on else "false")))
 
     def _restore_deleted(
         self, path: RemotePath, to: RemotePath | None, force: bool, on_error: Callable[[OSError], None]
@@ -134,35 +189,17 @@ class Snapshots:
         after = None
         while True:
             step = "&".join(filter(None, [text, query(snapshot=snapshot, at=at, after=after)]))
-            body = self._transport.decode(self._send("POST", routes.HISTORY, path, step, Repeat.ONCE), RestoreBody)
+            body = self.transport.call(directory_request("POST", routes.HISTORY, path, step), RestoreBody)
             results.append(Restored((body.snapshot,), body.restored, body.kept, body.removed, body.saved_as))
             if body.after is None:
                 return _total(results)
             snapshot, at, after = _name(body.snapshot), None, body.after
 
     def _versions(self, path: RemotePath, text: str) -> Versions:
-        body = self._transport.decode(self._send("GET", routes.HISTORY, path, text), VersionsBody)
-        return Versions(tuple(map(_version_of, body.versions)), body.more)
-
-    def _send(
-        self,
-        method: str,
-        route: str,
-        path: RemotePath,
-        text: str,
-        repeat: Repeat = Repeat.ALWAYS,
-        done_codes: frozenset[str] = frozenset(),
-    ) -> HttpAnswer:
-        request = HttpRequest(
-            method,
-            remote_paths.target(path, text, route),
-            repeat=repeat,
-            filename=os.fspath(path),
-            server_message=True,
-            done_codes=done_codes,
-            answer_timeout_s=None if method == "GET" else CHANGE_ANSWER_S,  # a change may wait for mounts to flush
+        body = self.transport.decode(
+            self.transport.send(directory_request("GET", routes.HISTORY, path, text)), VersionsBody
         )
-        return self._transport.send(request)
+        return Versions(tuple(map(_version_of, body.versions)), body.more)
 
 
 def _name(name: str) -> bytes:
@@ -180,10 +217,6 @@ def _below(top: str, path: str) -> str:
     if not path.startswith(f"{top}/"):
         raise OSError(errno.EINVAL, f"not below {top}: give the directory without symbolic links and '..'", path)
     return path[len(top) + 1 :]
-
-
-def _info_of(body: SnapshotBody) -> SnapshotInfo:
-    return SnapshotInfo(**fields_of(body, SnapshotInfo) | {"path": _path(body.path, body.path_bytes)})
 
 
 def _version_of(body: VersionBody) -> Version:

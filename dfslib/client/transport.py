@@ -26,6 +26,7 @@ import urllib3.exceptions
 from dfslib import errors
 from dfslib.client.bodies import Payload, SourceFailed
 from dfslib.client.connections import QUIET_S, Response
+from dfslib.client.results import result_of
 from dfslib.client.retrying import Retries, Timing
 from dfslib.client.sessions import NETWORK_ERRORS, Sender
 from dfslib.errors import AccessDenied, DfsError, NoToken, NotPermitted
@@ -48,6 +49,9 @@ CHANGE_ANSWER_S: Final = 240.0
 """The response timeout of slow changes, such as syncing a large file. Must be well below REMEMBERED_S."""
 REMEMBERED_S: Final = 540.0
 """How long a change may be retried. The namenode remembers request ids for 600 s; 60 s are left for transit."""
+
+GONE: Final = frozenset({"ENOENT"})
+"""The `done_codes` of a removal."""
 
 _USER_AGENT: Final = f"dfs-client/{VERSION}"
 """The namenode returns file content instead of a redirect only to clients that state their version."""
@@ -195,9 +199,9 @@ class WrongServer(NoAnswer):
 class _LostResponses:
     """Records the attempts of one request that got no response, to decide whether another retry is safe."""
 
-    def __init__(self, request: HttpRequest, clock: Callable[[], float], answer_timeout_s: float) -> None:
+    def __init__(self, request: HttpRequest, timing: Timing, answer_timeout_s: float) -> None:
         self._repeat = request.repeat
-        self._clock = clock
+        self._clock = timing.clock
         self._answer_timeout_s = answer_timeout_s
         self._remembered_until: float | None = None
         self.any = False
@@ -315,7 +319,7 @@ class Transport:
             answer_timeout_s = min(answer_timeout_s, CHANGE_ANSWER_S)
             named = {**request.headers, routes.HEADER_REQUEST_ID: uuid.uuid4().hex}
             request = msgspec.structs.replace(request, headers=named, answer_timeout_s=answer_timeout_s)
-        lost = _LostResponses(request, self.timing.clock, answer_timeout_s)
+        lost = _LostResponses(request, self.timing, answer_timeout_s)
         server, asked = self.url, 1
         while True:
             error: OSError
@@ -345,12 +349,27 @@ class Transport:
                 finally:
                     del error  # break the cycle through the traceback, which would keep all callers' frames alive
 
+    def call(self, request: HttpRequest, kind: type[T], field: str = "") -> T:
+        """Send `request` like `send`, and return its JSON response, or one `field` of it, as the result type `kind`."""
+        return self.convert(self.send(request), kind, field)
+
+    def convert(self, answer: HttpAnswer, kind: type[T], field: str = "") -> T:
+        """Convert a JSON response, or one `field` of it, to the result type `kind`. Raises like `decode`."""
+        body = self.decode(answer, dict)
+        try:
+            return result_of(body.get(field) if field else body, kind)
+        except msgspec.ValidationError as error:
+            raise self._invalid(error) from error
+
     def decode(self, answer: HttpAnswer, kind: type[T]) -> T:
         """Decode a JSON response as `kind`. Raises OSError(EIO) if it is invalid, which suggests a wrong server."""
         try:
             return messages.decode(answer.data, kind)
         except DfsError as error:
-            raise OSError(errno.EIO, f"{self.url} did not send a valid namenode response: {error}") from error
+            raise self._invalid(error) from error
+
+    def _invalid(self, error: Exception) -> OSError:
+        return OSError(errno.EIO, f"{self.url} did not send a valid namenode response: {error}")
 
     def attempt(self, request: HttpRequest, server: str | None = None) -> HttpAnswer:
         """Send `request` once and read the response. Raises NoAnswer, or the DfsError that the server reports."""

@@ -11,9 +11,10 @@ Sending a part twice is harmless, so every failure is retried with that part alo
 from __future__ import annotations
 
 import errno
+import os
 import threading
 from collections import deque
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Iterator, Mapping
 from concurrent.futures import Future
 from contextlib import suppress
 from functools import partial
@@ -21,7 +22,10 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from dfslib.client import remote_paths
 from dfslib.client.bodies import PIECE_BYTES, Body, SourceFailed, Span
+from dfslib.client.remote_paths import RemotePath
+from dfslib.client.retrying import Timing
 from dfslib.client.transport import CHANGE_ANSWER_S, HttpAnswer, HttpRequest, NoAnswer, Repeat, Transport
 from dfslib.errors import DfsError
 from dfslib.model import BLOCK_SIZE
@@ -78,9 +82,9 @@ class _Single:
     It aborts a transfer that is too slow, unless the namenode may already have received the whole body.
     """
 
-    def __init__(self, body: Body, clock: Callable[[], float]) -> None:
+    def __init__(self, body: Body, timing: Timing) -> None:
         self._body = body
-        self._clock = clock
+        self._clock = timing.clock
         self.size, self.replayable = body.size, body.replayable
         self._count = 0
         self.may_be_stored = False
@@ -105,7 +109,7 @@ def send_single(transport: Transport, limits: Limits, request: HttpRequest, body
     if not body.fits(limits.single_bytes):
         return None
     assert body.size is not None
-    single = _Single(body, transport.timing.clock)
+    single = _Single(body, transport.timing)
     try:
         return transport.send(replace(request, body=single))
     except _TooSlow:
@@ -119,17 +123,14 @@ def send_single(transport: Transport, limits: Limits, request: HttpRequest, body
 
 
 class Upload:
-    """A multipart upload of one file. Call `begin`, then `finish`.
+    """A multipart upload of the file at `path`. Call `begin`, then `finish`."""
 
-    `request` builds a POST to the file's path from a query string.
-    """
-
-    def __init__(self, transport: Transport, limits: Limits, body: Body, request: Callable[[str], HttpRequest]) -> None:
+    def __init__(self, transport: Transport, limits: Limits, body: Body, path: RemotePath) -> None:
         self._transport = transport
         self._body = body
-        self._request = request
+        self._path = path
         self._id = ""
-        self._source = _Source(body, limits, transport.timing.clock)
+        self._source = _Source(body, limits, transport.timing)
         self._limits = limits
         self._copies: list[int] = []
 
@@ -161,6 +162,9 @@ class Upload:
                 abort = replace(self._request(f"op=abort&upload={self._id}"), answer_timeout_s=_ABORT_S)
                 self._transport.attempt(abort)
             raise
+
+    def _request(self, query: str) -> HttpRequest:
+        return HttpRequest("POST", remote_paths.target(self._path, query), filename=os.fspath(self._path))
 
     def _send_parts(self) -> int:
         """Upload all parts concurrently, wait until they are stored, and return the offset at which the data ends."""
@@ -223,10 +227,10 @@ class _Source:
     A lock serialises reads of the file and calls of the progress callback.
     """
 
-    def __init__(self, body: Body, limits: Limits, clock: Callable[[], float]) -> None:
+    def __init__(self, body: Body, limits: Limits, timing: Timing) -> None:
         self._body = body
         self.limits = limits
-        self.clock = clock
+        self.clock = timing.clock
         self.part_s = PART_S
         self.is_stopped = False
         self._lock = threading.Lock()

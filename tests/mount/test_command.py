@@ -107,17 +107,6 @@ def test_options(cluster: Cluster, place: Path) -> None:
     run([*DFS, "umount", str(place)])
 
 
-def test_mkfs_asks_and_empties(cluster: Cluster, place: Path) -> None:
-    run([*DFS, "--url", cluster.url, "mkdir", "-p", "/old/tree"])
-    asked = attempt([*DFS, "--mkfs", str(place), *address(cluster)])
-    assert asked.returncode == 1
-    assert "Type yes" in asked.stderr
-    assert not is_mounted(place)
-    run([*DFS, "--mkfs", "--yes", str(place), *address(cluster)])
-    assert run("ls", place) == ""
-    run([*DFS, "umount", str(place)])
-
-
 def test_somebody_who_is_not_root_mounts(
     cluster: Cluster, tmp_path: Path, place: Path, request: pytest.FixtureRequest
 ) -> None:

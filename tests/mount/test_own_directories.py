@@ -13,8 +13,8 @@ from pathlib import Path
 
 import pytest
 
-from dfslib.client.mounts import MountInfo
 from dfslib.client.namenode import HttpNameNode
+from dfslib.client.results import MountInfo
 from tests.cluster.harness.plain_http import call, read_file
 from tests.cluster.harness.real_cluster import ROOT, Cluster, MakeCluster, wait_until
 from tests.deadline import DEADLINE_S

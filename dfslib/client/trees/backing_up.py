@@ -99,7 +99,7 @@ class _Directory:
 
     def find(self, records: Sequence[Held]) -> list[_View]:
         """Return those of the recorded snapshots that still exist and show the same directory."""
-        existing = {(one.id, one.created_ns): one for one in self.requests.existing(self.path)} if records else {}
+        existing = {(one.id, one.created_ns): one for one in self.requests.snapshots(self.path)} if records else {}
         found = []
         for held in records:
             snapshot = existing.get((held.id, held.created_ns))
@@ -108,7 +108,7 @@ class _Directory:
         return found
 
     def create(self, name: str, ttl_s: int) -> tuple[NewSnapshot, _View]:
-        made = self.requests.create(self.path, name, ttl_s)
+        made = self.requests.create_snapshot(self.path, name, ttl_s=ttl_s)
         if (view := self.view(made, is_own=True)) is None:
             self.discard(name)
             raise OSError(errno.EEXIST, "cannot read its snapshots: rename the entry .snapshots in it", self.path)
@@ -117,13 +117,13 @@ class _Directory:
     def discard(self, name: str) -> None:
         """Delete a snapshot. Without an admin token it stays until its lifetime ends."""
         with contextlib.suppress(PermissionError, FileNotFoundError):
-            self.requests.delete(self.path, name)
+            self.requests.delete_snapshot(self.path, name)
 
     def differences(self, old: _View, new: _View | None) -> list[Difference]:
         """Compare two snapshots, or one with the live tree."""
         if new is not None and new.name == old.name:
             return []
-        return self.requests.differences(self.path, old.name, None if new is None else new.name)
+        return self.requests.diff_snapshots(self.path, old.name, None if new is None else new.name)
 
 
 class _Plan(NamedTuple):
@@ -222,7 +222,7 @@ class _Run:
         """Choose the newest existing snapshot, for a token that may not create one."""
         source = self._source
         problem = "the directory is in none"
-        for snapshot in reversed(source.requests.existing(source.path)):
+        for snapshot in reversed(source.requests.snapshots(source.path)):
             if (view := source.view(snapshot, is_own=False)) is None:
                 continue
             taken = time.strftime("%Y-%m-%d %H:%M:%S", time.localtime(snapshot.created_ns / 1e9))
@@ -236,7 +236,7 @@ class _Run:
 
     def _named(self) -> _View:
         top = self._a.status("", follow=True)
-        for snapshot in self._source.requests.existing(self._source.path):
+        for snapshot in self._source.requests.snapshots(self._source.path):
             if self._given in (snapshot.name, f"{snapshot.name}@{snapshot.id}"):
                 view = self._source.view(snapshot, is_own=False)
                 if view is not None and top is not None and view.held.ino == top.st_ino:

@@ -19,9 +19,9 @@ from dfslib.client import remote_paths
 from dfslib.client.bodies import Body, Sent
 from dfslib.client.content import RemoteContent
 from dfslib.client.copying import copy_file
-from dfslib.client.operations import AttributeChange, Operations, name_before, query
+from dfslib.client.operations import AttributeChange, Operations, file_request, name_before, query
 from dfslib.client.results import FileInfo, info_of_attr
-from dfslib.client.transport import HttpRequest, Repeat, Transport
+from dfslib.client.transport import Transport
 from dfslib.client.trees.sides import Side, Status, Xattrs, changed, is_portable
 from dfslib.model import CAPABILITY_XATTR, SNAPSHOTS, TYPE_BITS, FileType
 from dfslib.security.acl import ACCESS_XATTR, ACL_XATTRS
@@ -158,9 +158,7 @@ class RemoteSide:
         return self._get(text, self.place(os.fsdecode(path)))
 
     def _get(self, text: str, place: str) -> Scan:
-        answer = self.operations.transport.send(
-            HttpRequest("GET", remote_paths.target(self.top, text, routes.TREE), filename=place)
-        )
+        answer = self.operations.transport.send(file_request("GET", self.top, text, routes.TREE, filename=place))
         try:
             return msgspec.msgpack.decode(answer.data, type=Scan)
         except UNDECODABLE as error:
@@ -173,14 +171,9 @@ class RemoteSide:
         export.
         """
         text = "" if source is None else query(source=remote_paths.absolute(source.top))
-        request = HttpRequest(
-            "POST",
-            remote_paths.target(self.top, text, routes.TREE),
-            body=Body(msgspec.msgpack.encode(Batch(changes))),
-            headers={"Content-Type": CONTENT_TYPE},
-            repeat=Repeat.ONCE,
-            filename=self.place(os.fsdecode(changes[-1].path)),
-        )
+        body, headers = Body(msgspec.msgpack.encode(Batch(changes))), {"Content-Type": CONTENT_TYPE}
+        place = self.place(os.fsdecode(changes[-1].path))
+        request = file_request("POST", self.top, text, routes.TREE, body=body, headers=headers, filename=place)
         return int(self.operations.transport.send(request).headers.get(routes.HEADER_OWNERS_DROPPED, 0))
 
     def target(self, path: str, found: Status) -> str:

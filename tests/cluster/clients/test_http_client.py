@@ -249,12 +249,3 @@ def test_a_namenode_that_restarts_is_waited_for(make_cluster: MakeCluster) -> No
         restart.start()
         assert dfs.cat("/f") == b"content"
         restart.join()
-
-
-def test_mkfs(make_cluster: MakeCluster) -> None:
-    with HttpNameNode(make_cluster(1).url) as dfs:
-        dfs.mkdir("/a/b", parents=True)
-        dfs.tee("/a/b/c", b"x")
-        dfs.tee("/f", b"x")
-        dfs.mkfs()
-        assert dfs.ls() == []

@@ -30,7 +30,8 @@ ODD = ["plain", "two words", "new\nline", "*", "[a]", "-rf", ".hidden", "dfs:x",
 def dfs(cluster: Cluster) -> Iterator[HttpNameNode]:
     with HttpNameNode(cluster.url) as client:
         yield client
-        client.mkfs()
+        for entry in client.ls():
+            client.rm(entry, recursive=True)
 
 
 @pytest.fixture

@@ -621,5 +621,6 @@ def test_the_whole_cluster_burns(make_cluster, tmp_path):
         with HttpNameNode(new.url, token=tokens[new]) as restored:
             restored.get("/team", Path(tmp_path, str(number)), archive=True)
             assert restored.fsck().healthy
-            restored.mkfs()
+            for entry in restored.ls():
+                restored.rm(entry, recursive=True)
         assert describe(tmp_path / str(number)) == describe(first)

@@ -15,7 +15,7 @@ import pytest
 from dfslib.client.async_namenode import AsyncNameNode
 from dfslib.client.filesystem_spec import DfsFileSystem
 from dfslib.client.namenode import HttpNameNode
-from dfslib.client.projects import ProjectInfo
+from dfslib.client.results import ProjectInfo
 from tests.cluster.clients.test_cli import Dfs, dfs
 from tests.cluster.harness.admin_token import administering
 from tests.cluster.harness.exporter import Exporter

@@ -9,8 +9,8 @@ from contextlib import asynccontextmanager
 from prometheus_client.parser import text_string_to_metric_families
 from selenium import webdriver
 
-from dfslib.client.mounts import MountInfo
 from dfslib.client.namenode import HttpNameNode
+from dfslib.client.results import MountInfo
 from dfslib.model import ROOT, FileType, InodeId
 from dfslib.wire import session as wire
 from tests.cluster.api.test_sessions import Client, greeting

@@ -8,8 +8,10 @@ from asyncio import sleep
 from pathlib import Path
 from unittest.mock import patch
 
+import msgspec
+
 from dfslib.cli.status import lines
-from dfslib.client.results import status_of_body
+from dfslib.client.results import status_of
 from dfslib.errors import NoSpace
 from dfslib.namenode.store.committer import Committer
 from dfslib.wire.messages import MetadataBody
@@ -103,7 +105,7 @@ async def test_without_a_second_log_small_files_reach_datanodes_after_the_answer
 
 
 async def tells_of_small_files_alone(scene: Scene) -> bool:
-    status = status_of_body(await scene.status())
+    status = status_of(msgspec.to_builtins(await scene.status()))
     is_told = any("small files may be only on" in line for line in lines(status, time.time(), verbose=True))
     assert is_told == status.metadata.small_files_alone
     return is_told

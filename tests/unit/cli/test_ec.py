@@ -6,8 +6,8 @@ import shlex
 
 import pytest
 
-from dfslib.client.erasure import ErasurePolicy
 from dfslib.client.namenode import HttpNameNode
+from dfslib.client.results import ErasurePolicy
 
 
 @pytest.mark.parametrize(

@@ -43,9 +43,9 @@ def start() -> Iterator[Start]:
     signal.signal(signal.SIGINT, signal.default_int_handler)  # a shell's background jobs ignore it, and all they start
     running: list[subprocess.Popen[bytes]] = []
 
-    def call(*arguments: str, **environment: str) -> subprocess.Popen[bytes]:
+    def call(*arguments: str, stdin: int = subprocess.PIPE, **environment: str) -> subprocess.Popen[bytes]:
         process = subprocess.Popen(
-            [sys.executable, str(DFS), *arguments], stdin=subprocess.PIPE, stdout=subprocess.PIPE,
+            [sys.executable, str(DFS), *arguments], stdin=stdin, stdout=subprocess.PIPE,
             stderr=subprocess.PIPE, env={**os.environ, **environment},
         )  # fmt: skip
         running.append(process)
@@ -55,6 +55,15 @@ def start() -> Iterator[Start]:
     for process in running:
         process.kill()
         process.communicate()
+
+
+@pytest.fixture
+def terminal():
+    """The two ends of a terminal: one to type at, and a command's standard input."""
+    ends = os.openpty()
+    yield ends
+    for one in ends:
+        os.close(one)
 
 
 def listen(process: subprocess.Popen[bytes], said: bytes) -> None:
@@ -89,8 +98,8 @@ def test_while_nobody_answers(start: Start, number: signal.Signals) -> None:
 
 
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
-def test_while_it_asks(start: Start, tmp_path: Path, number: signal.Signals) -> None:
-    end(start("mount", "--mkfs", str(tmp_path), "127.0.0.1", "1"), number, b"Type yes to continue: ")
+def test_while_it_asks(start: Start, terminal, number: signal.Signals) -> None:
+    end(start("--url", "127.0.0.1:1", "snapshot", "purge", "/x", stdin=terminal[1]), number, b"[y/N] ")
 
 
 @pytest.mark.parametrize("by_mount", [False, True])
@@ -112,14 +121,15 @@ def test_while_a_mount_waits_for_the_cluster(
                 pass
 
 
-def test_one_that_is_ignored_stays_ignored(start: Start, tmp_path: Path) -> None:
+def test_one_that_is_ignored_stays_ignored(start: Start, terminal) -> None:
     """As nohup and the background jobs of scripts have it."""
     signal.signal(signal.SIGINT, signal.SIG_IGN)
     try:
-        process = start("mount", "--mkfs", str(tmp_path), "127.0.0.1", "1")
+        process = start("--url", "127.0.0.1:1", "snapshot", "purge", "/x", stdin=terminal[1])
     finally:
         signal.signal(signal.SIGINT, signal.default_int_handler)
-    listen(process, b"Type yes to continue: ")
+    listen(process, b"[y/N] ")
     process.send_signal(signal.SIGINT)
-    _, rest = process.communicate(b"no\n", DEADLINE_S)
-    assert (process.returncode, rest) == (1, b"dfs: nothing was removed, nothing is mounted\n")
+    os.write(terminal[0], b"no\n")
+    _, rest = process.communicate(timeout=DEADLINE_S)
+    assert (process.returncode, rest) == (1, b"dfs: nothing was purged\n")

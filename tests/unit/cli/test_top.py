@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from dfslib.cli.top import rows_between
-from dfslib.client.traffic import ClientCounters, Traffic
+from dfslib.client.results import ClientCounters, Traffic
 
 
 def sample(uptime_s, **read_bytes):

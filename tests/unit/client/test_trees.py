@@ -245,14 +245,6 @@ def test_mv_goes_into_a_directory_and_rename_does_not(dfs: HttpNameNode, cluster
     assert b"g" in cluster.attrs
 
 
-def test_mkfs_deletes_everything(dfs: HttpNameNode, cluster: FakeCluster) -> None:
-    cluster.mkdir("/d")
-    cluster.put("/d/f", b"")
-    cluster.put("/" + "\udcff", b"")
-    dfs.mkfs()
-    assert list(cluster.attrs) == [b""]
-
-
 def test_long_listings_come_in_pages(dfs: HttpNameNode, cluster: FakeCluster) -> None:
     for number in range(2500):
         cluster.put(f"/{number:04}", b"")
