@@ -480,13 +480,13 @@ class TokenInfo(Result, frozen=True):
     rights: str
     created_s: int
     expires_s: int | None
-    uid: int | None
-    gid: int | None
-    groups: tuple[int, ...]
-    access_key: str | None
+    uid: int | None = None
+    gid: int | None = None
+    groups: tuple[int, ...] = ()
+    access_key: str | None = None
 
 
-class NewToken(TokenInfo, frozen=True):
+class NewToken(TokenInfo, frozen=True, kw_only=True):
     """A newly created token. `token` is the secret that clients send, and cannot be retrieved again."""
 
     token: str
@@ -495,7 +495,7 @@ class NewToken(TokenInfo, frozen=True):
         return f"NewToken({self.id})"
 
 
-class NewS3Key(TokenInfo, frozen=True):
+class NewS3Key(TokenInfo, frozen=True, kw_only=True):
     """A newly created S3 key. `secret_key` cannot be retrieved again."""
 
     access_key: str

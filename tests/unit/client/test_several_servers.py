@@ -106,6 +106,6 @@ def test_one_that_is_slow_and_alive_is_waited_for(serve: Serve, monkeypatch: pyt
 
 
 def test_namenodes_are_listed_only_behind_a_removal(serve: Serve, connect: Connect) -> None:
-    first = serve(lambda seen: Reply(204) if seen.method == "POST" else Reply(200, b"{}"))
+    first = serve(lambda seen: Reply(204) if seen.method == "POST" else Reply(200, b'{"namenodes": []}'))
     assert connect(f"{first.url},127.0.0.1:{free_port()}").remove_namenode(3) == []
     assert [seen.method for seen in first.seen] == ["POST", "GET"]
