@@ -18,6 +18,11 @@ class Losses:
         self._lock = executor.lock()
         self._lost: dict[BlockId, int] = {}
         self._count = 0
+        self.needs_full_report = False
+        """Whether the namenode may not know some blocks that are here. Sending a block report clears it."""
+
+    def request_full_report(self) -> None:
+        self.needs_full_report = True
 
     def add(self, block: BlockId) -> None:
         with self._lock:

@@ -217,8 +217,8 @@ class DataNode:
                 metrics.findings[finding].inc()
                 if finding is not Finding.UNEXPECTED:
                     losses.add(block)
-                elif self._registration is not None:
-                    self._registration.report_soon()
+                else:
+                    losses.request_full_report()
 
             store = await asyncio.to_thread(
                 BlockStore, volume.pinned, settings.reserved_bytes, clock.wall_ns, disk, executor, on_finding=on_finding
@@ -246,9 +246,7 @@ class DataNode:
             block_client = BlockClient(self._tls)
             stack.push_async_callback(block_client.close)
             pace = Pace(settings.repair_bytes_per_s, clock.monotonic_s)
-            shards = ShardReader(
-                peers, block_client, trust.reading_token, pool, clock.monotonic_s, metrics.decoded_bytes.inc
-            )
+            shards = ShardReader(peers, block_client, trust, pool, clock, metrics)
             replication = Replication(store, sync, pool, peers, pace, shards)
             await stack.enter_async_context(replication.running())
             namenode = NamenodeClient(peers, settings.namenode_urls, trust, settings.token, clock.wall_ns)
@@ -268,43 +266,7 @@ class DataNode:
             log_thread = WorkerThread(executor, "log")
             stack.callback(log_thread.close)
 
-            def position() -> str:
-                known = metadata.position
-                return max(known.value, standby_log.position) if known.is_known else ""
-
-            downloads = Downloads(clock.monotonic_s)
-            self._registration = Registration(
-                namenode,
-                volume,
-                store,
-                pool,
-                replication,
-                losses,
-                settings.addresses,
-                monotonic=clock.monotonic_s,
-                chance=chance,
-                position=position,
-                location=locate(volume.pinned, settings.domain),
-                traffic=metrics.traffic,
-                downloads=downloads,
-                on_registered=lambda: metrics.registered.set(1),
-            )
-            stack.callback(self._forget_registration)
-            recheck = QuarantineRecheck(store, pool, clock.monotonic_s, self._registration.report_soon)
-            jobs.add("recheck quarantine", recheck.run_once, RECHECK_EVERY_S)
-            jobs.start(tasks)
-            scrubber = Scrubber(
-                ScrubTarget(store, metadata, volume.pinned / CURSOR_FILE),
-                settings.scrub_every_s,
-                metrics,
-                clock,
-                disk,
-                executor,
-                # Incremental reports may have raced with the namenode's own changes, so send a full one.
-                on_finished=self._registration.report_soon,
-            )
-            await stack.enter_async_context(scrubber.running())
-            self._running = Services(
+            self._running = services = Services(
                 node_id=volume.node_id,
                 store=store,
                 sync=sync,
@@ -318,7 +280,7 @@ class DataNode:
                 shards=shards,
                 namenode=namenode,
                 layouts=Layouts(namenode),
-                downloads=downloads,
+                downloads=Downloads(clock.monotonic_s),
                 metrics=metrics,
                 metrics_access=MetricsAccess(namenode, is_public=settings.is_public),
                 body_timeout_s=settings.body_timeout_s,
@@ -328,9 +290,18 @@ class DataNode:
                 new_boundary=lambda: chance.randbytes(16).hex(),
                 connection_slots=executor.semaphore(_CONNECTION_THREADS_MAX),
             )
-            local_socket = LocalSocket(self._running, executor)
+            location = locate(volume.pinned, settings.domain)
+            self._registration = Registration(services, volume, replication, settings.addresses, location, ports)
+            stack.callback(self._forget_registration)
+            jobs.add("recheck quarantine", QuarantineRecheck(services, clock).run_once, RECHECK_EVERY_S)
+            jobs.start(tasks)
+            # Incremental reports may have raced with the namenode's own changes, so each scrub ends with a full one.
+            target = ScrubTarget(store, metadata, volume.pinned / CURSOR_FILE)
+            scrubber = Scrubber(target, settings.scrub_every_s, metrics, ports, on_finished=losses.request_full_report)
+            await stack.enter_async_context(scrubber.running())
+            local_socket = LocalSocket(services, executor)
             await stack.enter_async_context(local_socket.open_in(settings.local_folder))
-            yield self._running
+            yield services
 
     def _forget_registration(self) -> None:
         self._registration = None

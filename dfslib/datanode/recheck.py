@@ -8,15 +8,15 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Callable
-from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from typing import Final, NamedTuple
 
-from dfslib.datanode.store.block_store import BlockStore, QuarantinedFile
+from dfslib.datanode.services import Services
+from dfslib.datanode.store.block_store import QuarantinedFile
 from dfslib.datanode.store.block_writer import rewrite_block
 from dfslib.errors import DfsError
 from dfslib.model import format_block
+from dfslib.runtime.clocks import Clock
 from dfslib.runtime.logs import event
 from dfslib.transfer.block_file import BadBlock
 from dfslib.transfer.open_block import OpenBlock
@@ -35,18 +35,11 @@ class _Schedule(NamedTuple):
 class QuarantineRecheck:
     """Rechecks quarantined files at doubling intervals, so that real damage costs a failing disk few reads."""
 
-    def __init__(
-        self,
-        store: BlockStore,
-        pool: ThreadPoolExecutor,
-        monotonic: Callable[[], float],
-        on_restored: Callable[[], None],
-    ) -> None:
-        """Create the rechecker. `monotonic` returns seconds. `on_restored` is called after a block is restored."""
-        self._store = store
-        self._pool = pool
-        self._monotonic = monotonic
-        self._on_restored = on_restored
+    def __init__(self, services: Services, clock: Clock) -> None:
+        self._store = services.store
+        self._pool = services.pool
+        self._losses = services.losses
+        self._monotonic = clock.monotonic_s
         self._schedules: dict[QuarantinedFile, _Schedule] = {}
 
     async def run_once(self) -> None:
@@ -72,7 +65,7 @@ class QuarantineRecheck:
                 opened.check(0, opened.size)
                 rewrite_block(store, opened, intent)
             log.warning(event("quarantined block is intact", block=format_block(block), action="restored"))
-            self._on_restored()
+            self._losses.request_full_report()
             if file.path != store.path(block):
                 file.path.unlink()
         except FileNotFoundError:

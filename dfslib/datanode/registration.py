@@ -14,23 +14,20 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Callable, Iterable, Sequence
-from concurrent.futures import ThreadPoolExecutor
-from random import Random
 from typing import Final, TypeVar
 
-from dfslib.datanode.downloads import Downloads
 from dfslib.datanode.location import Location
-from dfslib.datanode.losses import Losses
 from dfslib.datanode.replication import NO_OUTCOMES, Outcomes, Replication
-from dfslib.datanode.store.block_store import BlockStore
+from dfslib.datanode.services import Services
 from dfslib.datanode.store.listing import Listing
 from dfslib.errors import DfsError, Fenced, ForeignVolume, NotOpen, UnknownNode, VersionMismatch
 from dfslib.model import BlockId
 from dfslib.peer.enrolment import incarnation
-from dfslib.peer.enrolment.namenode_client import NamenodeClient
 from dfslib.peer.enrolment.volume import Volume
+from dfslib.runtime.backoff import Backoff
 from dfslib.runtime.logs import event
 from dfslib.runtime.own_address import Addresses
+from dfslib.runtime.ports import Ports
 from dfslib.runtime.tasks import HeldRequest
 from dfslib.version import PROTOCOL_VERSION, VERSION
 from dfslib.wire.messages import CopyOrder, HeartbeatRequest, JoinRequest, ReportRequest
@@ -41,8 +38,7 @@ T = TypeVar("T")
 
 REPORT_PAGE: Final = 5000
 """Blocks per report page: 50 KB to send, and a transaction of milliseconds for the namenode."""
-_BACKOFF_FIRST_S: Final = 0.1
-_BACKOFF_MAX_S: Final = 0.5
+_BACKOFF_S: Final = (0.1, 0.5)
 """Kept short: a restarted namenode serves nothing until half of its datanodes have joined, and two small requests per
 second do no harm.
 """
@@ -64,43 +60,25 @@ class Registration:
 
     def __init__(
         self,
-        namenode: NamenodeClient,
+        services: Services,
         volume: Volume,
-        store: BlockStore,
-        pool: ThreadPoolExecutor,
         replication: Replication,
-        losses: Losses,
         addresses: Addresses,
-        *,
-        monotonic: Callable[[], float],
-        chance: Random,
-        position: Callable[[], str],
-        downloads: Downloads,
         location: Location,
-        traffic: Callable[[], tuple[int, int]] = lambda: (0, 0),
-        on_registered: Callable[[], None] = lambda: None,
+        ports: Ports,
     ) -> None:
-        """Prepare the datanode's registration with the namenode; `run` starts it.
-
-        `position` returns the ID of the newest metadata commit stored on the volume, `monotonic` the time in seconds,
-        and `traffic` the bytes stored and sent since startup.
-        """
-        self._monotonic = monotonic
-        self._chance = chance
-        self._namenode = namenode
+        self._monotonic = ports.clock.monotonic_s
+        self._services = services
+        self._namenode = services.namenode
+        self._store = services.store
+        self._losses = services.losses
+        self._downloads = services.downloads
         self._volume = volume
-        self._store = store
-        self._pool = pool
         self._replication = replication
-        self._losses = losses
         self._addresses = addresses
-        self._position = position
         self._location = location
-        self._traffic = traffic
-        self._downloads = downloads
-        self._on_registered = on_registered
         self._incarnation = incarnation.NONE
-        self._backoff_s = 0.0
+        self._backoff = Backoff(*_BACKOFF_S, ports.chance.random)
         self._heartbeat_succeeded = False
         """A heartbeat was answered since the last failure."""
         self._logged_waits: dict[str, tuple[str, bool]] = {}
@@ -108,7 +86,6 @@ class Registration:
         self._waits_since_s: float | None = None
         self._stalled_since_s: float | None = None
         self._held = HeldRequest()
-        self._report_wanted = False
         self._to_delete: list[int] = []
         """Pending deletion orders. A block report discards them, because it declares these blocks present."""
         self.registered = False
@@ -165,10 +142,6 @@ class Registration:
             await self._held.close()
         return True
 
-    def report_soon(self) -> None:
-        """Schedule a full block report, because the namenode may not know some blocks. Thread-safe."""
-        self._report_wanted = True
-
     async def _join(self) -> None:
         self._volume.require_present()
         usage = self._store.usage()
@@ -201,7 +174,7 @@ class Registration:
         )
 
     async def _report(self) -> None:
-        self._report_wanted = False
+        self._losses.needs_full_report = False
         self._to_delete.clear()  # the report lists them, so the namenode repeats the orders that still apply
         # The listing reflects earlier losses. It may include blocks that are lost later, so those stay unreported.
         losses = self._losses.unreported()
@@ -237,7 +210,7 @@ class Registration:
         self._losses.acknowledge(losses)
         self._order_copies(answer.copy)
         await self._delete(answer.delete)
-        if self._report_wanted or answer.report:
+        if self._losses.needs_full_report or answer.report:
             await self._report()
         if not answer.delete and not answer.copy and not self._to_delete:
             await asyncio.sleep(max(0.0, _BEAT_MIN_S - (loop.time() - began)))
@@ -252,7 +225,7 @@ class Registration:
         self, outcomes: Outcomes = NO_OUTCOMES, losses: Iterable[BlockId] = (), *, leaving: bool = False
     ) -> HeartbeatRequest:
         usage = self._store.usage()
-        stored, sent = self._traffic()
+        stored, sent = self._services.metrics.traffic()
         return HeartbeatRequest(
             node_id=self._volume.node_id,
             capacity=usage.capacity,
@@ -273,6 +246,11 @@ class Registration:
             downloading=self._downloads.needed_blocks(),
             downloaded=self._downloads.take_counts(),
         )
+
+    def _position(self) -> str:
+        """Return the id of the newest metadata commit that is stored on the volume, or "" if it is not known."""
+        archived = self._services.metadata.position
+        return max(archived.value, self._services.log.position) if archived.is_known else ""
 
     async def _delete(self, blocks: list[int]) -> None:
         self._to_delete.extend(blocks)
@@ -307,12 +285,12 @@ class Registration:
 
     def _connected(self) -> None:
         self._stalled_since_s = None
-        self._backoff_s = 0.0
+        self._backoff.reset()
         self._logged_waits.clear()
         self._waits_since_s = None
         if not self.registered:
             self.registered = True
-            self._on_registered()
+            self._services.metrics.registered.set(1)
 
     async def _wait(self, reason: str) -> None:
         now = self._monotonic()
@@ -326,9 +304,7 @@ class Registration:
         if self._heartbeat_succeeded:  # retry at once: a new leader's writes may be waiting for this datanode
             self._heartbeat_succeeded = False
             return
-        self._backoff_s = min(_BACKOFF_MAX_S, self._backoff_s * 2 or _BACKOFF_FIRST_S)
-        # Jitter keeps the datanodes from all reconnecting at once.
-        await asyncio.sleep(self._backoff_s * self._chance.uniform(0.5, 1))
+        await asyncio.sleep(self._backoff.next_s())
 
     async def _in_thread(self, function: Callable[..., T], *arguments: object) -> T:
-        return await asyncio.get_running_loop().run_in_executor(self._pool, function, *arguments)
+        return await asyncio.get_running_loop().run_in_executor(self._services.pool, function, *arguments)

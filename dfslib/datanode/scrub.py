@@ -25,11 +25,9 @@ from dfslib.datanode.store.block_store import BlockStore
 from dfslib.datanode.store.metadata_files import MetadataFiles
 from dfslib.errors import InputOutput, NotFound
 from dfslib.model import BlockId, format_block
-from dfslib.runtime.clocks import Clock
-from dfslib.runtime.disk import Disk
-from dfslib.runtime.executor import Executor
 from dfslib.runtime.logs import event, traceback_of
 from dfslib.runtime.pacing import Pace
+from dfslib.runtime.ports import Ports
 from dfslib.runtime.priority import lower_io_priority
 from dfslib.transfer.block_file import BadBlock
 from dfslib.wire.undecodable import UNDECODABLE
@@ -83,9 +81,7 @@ class Scrubber:
         volume: ScrubTarget,
         every_s: float,
         metrics: Metrics,
-        clock: Clock,
-        disk: Disk,
-        executor: Executor,
+        ports: Ports,
         *,
         on_finished: Callable[[], None] = lambda: None,
     ) -> None:
@@ -93,17 +89,17 @@ class Scrubber:
 
         `on_finished` is called in the scrubber's thread after each complete scrub.
         """
-        self._disk = disk
-        self._executor = executor
+        self._disk = ports.disk
+        self._executor = ports.executor
         self._store: Final = volume.store
         self._metadata: Final = volume.metadata
         self._path: Final = volume.cursor_path
         self._every_s: Final = every_s
         self._metrics: Final = metrics
         self._on_finished = on_finished
-        self._clock = clock
-        self._stop = executor.event()
-        self._pace = Pace(_RATE_MIN, clock.monotonic_s)
+        self._clock = ports.clock
+        self._stop = ports.executor.event()
+        self._pace = Pace(_RATE_MIN, ports.clock.monotonic_s)
         self._buffer: Final = new_buffer()
         self._cursor = self._load()
         self._saved_s = self._clock.monotonic_s()

@@ -5,13 +5,16 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections import deque
-from collections.abc import AsyncGenerator, Callable, Sequence
+from collections.abc import AsyncGenerator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import aclosing
 from typing import Final
 
+from dfslib.datanode.metrics import Metrics
 from dfslib.errors import DfsError, InputOutput, NotEnoughDatanodes, Unavailable
 from dfslib.model import BlockId, Origin, format_block
+from dfslib.peer.enrolment.trust import Trust
+from dfslib.runtime.clocks import Clock
 from dfslib.runtime.logs import event
 from dfslib.transfer import erasure_code
 from dfslib.transfer.block_client import BlockClient
@@ -30,18 +33,18 @@ _AVOID_S: Final = 10.0
 
 
 class ShardReader:
-    """Reads ranges of shards. Event loop only. `on_computed` is called with the size of each range that is decoded."""
+    """Reads ranges of shards. Event loop only."""
 
     def __init__(
-        self, peers: PeerSession, client: BlockClient, token: Callable[[], str], pool: ThreadPoolExecutor,
-        monotonic: Callable[[], float], on_computed: Callable[[int], None],
+        self, peers: PeerSession, client: BlockClient, trust: Trust, pool: ThreadPoolExecutor,
+        clock: Clock, metrics: Metrics,
     ) -> None:  # fmt: skip
         self._peers = peers
         self._client = client
-        self._token = token
+        self._trust = trust
         self._pool = pool
-        self._monotonic = monotonic
-        self._on_computed = on_computed
+        self._monotonic = clock.monotonic_s
+        self._metrics = metrics
         self._avoid_until_s: dict[str, float] = {}
 
     async def read(self, located: LocatedStripe, block: BlockId, start: int, end: int) -> AsyncGenerator[bytes, None]:
@@ -123,7 +126,7 @@ class ShardReader:
         (data,) = await asyncio.get_running_loop().run_in_executor(
             self._pool, erasure_code.compute, located.stripe.scheme, found, [index], end - start
         )
-        self._on_computed(len(data))
+        self._metrics.decoded_bytes.inc(len(data))
         return bytes(data)
 
     async def _gather(self, located: LocatedStripe, index: int, start: int, end: int) -> dict[int, bytearray]:
@@ -173,7 +176,10 @@ class ShardReader:
         reason = ""
         for url in located.urls[index]:
             try:
-                if len(data := await self._client.read_local(url, block, start, end, self._token())) == end - start:
+                if (
+                    len(data := await self._client.read_local(url, block, start, end, self._trust.reading_token()))
+                    == end - start
+                ):
                     return data
                 reason = f"{url} has a shorter block"
             except DfsError as error:

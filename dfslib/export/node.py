@@ -225,15 +225,7 @@ class ExportNode:
             tunnels = Tunnels(session, self._protocol)
             stack.push_async_callback(tunnels.close)
             self._registration = Registration(
-                namenode,
-                identity,
-                exports,
-                settings.addresses,
-                chance,
-                clock.monotonic_s,
-                watches.forget,
-                settings.relay,
-                tunnels.call,
+                namenode, identity, exports, settings.addresses, ports, watches, settings.relay, tunnels
             )
             deduplicator = Deduplicator()
             stack.push_async_callback(deduplicator.close)

@@ -9,8 +9,7 @@ import asyncio
 import logging
 import os
 import stat
-from collections.abc import Callable, Sequence
-from random import Random
+from collections.abc import Sequence
 from typing import Final
 
 from dfslib.errors import (
@@ -23,12 +22,15 @@ from dfslib.errors import (
     NotEmpty,
 )
 from dfslib.export.services import Export
+from dfslib.export.tunnels import Tunnels
+from dfslib.export.watches import Watches
 from dfslib.model import InodeId
 from dfslib.peer.enrolment.namenode_client import NamenodeClient
 from dfslib.peer.enrolment.volume import Volume
 from dfslib.runtime.backoff import Backoff
 from dfslib.runtime.logs import event
 from dfslib.runtime.own_address import Addresses
+from dfslib.runtime.ports import Ports
 from dfslib.runtime.tasks import HeldRequest
 from dfslib.version import PROTOCOL_VERSION, VERSION
 from dfslib.wire.exporters import ExporterRequest, FolderBody, Relay
@@ -51,29 +53,23 @@ class Registration:
         identity: Volume,
         exports: Sequence[Export],
         addresses: Addresses,
-        chance: Random,
-        monotonic: Callable[[], float],
-        folder_changed: Callable[[], None],
+        ports: Ports,
+        watches: Watches,
         relay: Relay,
-        call: Callable[[str, str], None],
+        tunnels: Tunnels,
     ) -> None:
-        """Prepare the exporter's registration with the namenode; `run` starts it.
-
-        `folder_changed` is called when an exported folder was replaced or removed. `call` opens a reverse tunnel to the
-        namenode (tunnels.py).
-        """
         self._namenode = namenode
         self._identity = identity
         self._exports = exports
         self._addresses = addresses
-        self._monotonic = monotonic
-        self._folder_changed = folder_changed
+        self._monotonic = ports.clock.monotonic_s
+        self._watches = watches
         self._relay: Final = relay
-        self._call = call
+        self._tunnels = tunnels
         self._is_relayed = relay == "always"
         self._reason = ""
         """The last reason for waiting for the namenode, so that it is logged only once."""
-        self._backoff = Backoff(0.1, 2.0, chance.random)
+        self._backoff = Backoff(0.1, 2.0, ports.chance.random)
         self._held = HeldRequest()
         self.offered: Final = asyncio.Event()
         """Set after the first successful registration."""
@@ -113,7 +109,7 @@ class Registration:
         """Send one heartbeat and apply the response. Return whether the namenode requested tunnels."""
         for export in self._exports:
             if await asyncio.to_thread(export.folder.refresh):
-                self._folder_changed()
+                self._watches.forget()
         answer = await self._held.answer(self._namenode.offer(await self._request()))
         if not self.offered.is_set() or (answer.cluster_id, answer.epoch) != self._bound_to:
             await asyncio.to_thread(self._identity.bind, answer.cluster_id, answer.epoch)
@@ -125,7 +121,7 @@ class Registration:
                 log.info(event("exported", path=os.fsdecode(export.path), url=answer.url, inode=export.folder.ino))
         self._warn_if_relayed(answer.relayed)
         for ticket in answer.tickets:
-            self._call(self._namenode.url, ticket)
+            self._tunnels.call(self._namenode.url, ticket)
         return bool(answer.tickets)
 
     def _warn_if_relayed(self, relayed: str) -> None:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from typing import Final
 
 from dfslib.migrations.format_7_log import remove_old_log
@@ -39,13 +38,6 @@ class Durability:
         self.feed: Final = Feed(engine, engine.tail, folder / EVENTS, clock.monotonic_s, disk, executor)
         self.feed.resume()
 
-        self.on_open: Final[list[Callable[[], None]]] = []
-        """Called in order once the metadata is open, just before it is served."""
-
-        def after_open() -> None:
-            for listener in self.on_open:
-                listener()
-
         def is_newest() -> bool:
             """Return whether the shared log can be trusted to hold the latest commits.
 
@@ -61,16 +53,13 @@ class Durability:
             store.verifier,
             registry,
             folder,
-            clock,
-            context.ports.chance,
-            disk,
+            context.ports,
             Migration(engine, folder, store.verifier.write_checkpoint, disk, clock.wall_ns).run,
             # An empty shared log means a new cluster, unless the operator has declared the log lost.
             new_cluster=settings["DFS_NEW_CLUSTER"] or (shared is not None and not settings["DFS_LOG_BEGIN_ANEW"]),
             has_others=shared is not None,
             is_newest=is_newest,
             has_log_copy=has_log_copy,
-            on_open=after_open,
         )
         self.shipper: Final = Shipper(
             peers.session,
@@ -111,7 +100,7 @@ class Durability:
             if not isinstance(error, Deposed):  # a deposed leader restarts by itself (group/member.py)
                 self.recovery.ending.cannot_commit(str(error))
 
-        self.on_open.append(opened)
+        self.recovery.on_open.append(opened)
         engine.on_failed, engine.when_copied = failed, self.standby.when_copied
         context.jobs.add("events", self.feed.run_once, every_s=60)
         context.jobs.add("safe mode", self.recovery.safe_mode.run_once, every_s=COUNT_EVERY_S)

@@ -94,7 +94,9 @@ class Files:
             # deferred bytes are stored twice: in the metadata archive, then in blocks
             lambda: writer.writable_bytes(2 * deferral.size_bytes),
         )
-        durability.on_open.append(self.sessions.load)  # before any change: mounts may still hold earlier leases
+        durability.recovery.on_open.append(
+            self.sessions.load
+        )  # before any change: mounts may still hold earlier leases
         self.traffic: Final = Traffic(engine, self.sessions, lambda: cluster.state is State.OPEN, monotonic_s)
         reclaiming = ReclaimPolicy(blocks.context, cluster, settings["DFS_GARBAGE_DELAY"])
         readers = Readers(self.sessions, reclaiming.arrival_s, monotonic_s)

@@ -15,7 +15,7 @@ from unittest.mock import patch
 
 import pytest
 
-from dfslib.datanode.registration import Registration
+from dfslib.datanode.losses import Losses
 from dfslib.model import ROOT
 from dfslib.namenode.blocks import receive
 from dfslib.namenode.blocks.repair.scanner import Scanner
@@ -268,7 +268,7 @@ async def test_a_copy_that_is_lost_before_its_upload_ends_is_made_again(scene: S
     losing = scene.datanodes[0]
     losing.set("DFS_SCRUB_EVERY", "5")
     await scene.stop(losing)
-    with patch.object(Registration, "report_soon"):  # as where a pass takes a week
+    with patch.object(Losses, "request_full_report"):  # as where a pass takes a week
         losing.start()
         await sleep(20)
 

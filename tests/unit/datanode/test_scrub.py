@@ -20,7 +20,7 @@ from dfslib.datanode.store.block_writer import IncomingBlock, NewBlock
 from dfslib.datanode.store.metadata_files import MetadataFiles, MetadataWriter
 from dfslib.model import BlockId, InodeId, Origin
 from dfslib.runtime.pacing import Pace
-from dfslib.runtime.system import CLOCK, DISK, EXECUTOR
+from dfslib.runtime.system import CLOCK, DISK, EXECUTOR, SYSTEM
 from tests.deadline import DEADLINE_S
 from tests.unit.datanode.fake_cluster import block_file_bytes, block_path
 
@@ -47,7 +47,7 @@ class Disk:
     def scrubber(self, every_s: float = 1e-3) -> Scrubber:
         volume = ScrubTarget(self.store, self.metadata, self.root / CURSOR_FILE)
         clock = CLOCK._replace(wall_ns=lambda: int(self.now * 1e9))
-        return Scrubber(volume, every_s, self.metrics, clock, DISK, EXECUTOR, on_finished=self.finished.set)
+        return Scrubber(volume, every_s, self.metrics, SYSTEM._replace(clock=clock), on_finished=self.finished.set)
 
     def put(self, block: int, data: bytes, origins: list[Origin] | None = None) -> None:
         writer = IncomingBlock(self.store, NewBlock(BlockId(block), origins or []), len(data))

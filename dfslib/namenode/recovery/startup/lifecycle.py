@@ -15,7 +15,6 @@ from collections import deque
 from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 from pathlib import Path
-from random import Random
 from typing import Final, NamedTuple
 
 from dfslib.errors import DfsError, InputOutput, InvalidArgument, Unavailable
@@ -50,9 +49,9 @@ from dfslib.namenode.recovery.startup.gate import Gate
 from dfslib.namenode.replication.log.tail import LogTail
 from dfslib.namenode.store.checker import CheckFailed
 from dfslib.namenode.store.checkpoint_format import FileName, Header, name_of
-from dfslib.runtime.clocks import Clock, format_utc
-from dfslib.runtime.disk import Disk
+from dfslib.runtime.clocks import format_utc
 from dfslib.runtime.logs import event
+from dfslib.runtime.ports import Ports
 from dfslib.runtime.serving import RestartProcess
 from dfslib.transfer.peer_session import PeerSession
 from dfslib.tree import records
@@ -95,25 +94,22 @@ class Recovery:
         gate: Gate,
         registry: Registry,
         folder: Path,
-        clock: Clock,
-        chance: Random,
-        disk: Disk,
+        ports: Ports,
         migrate: Callable[[], Awaitable[None]],
         *,
         new_cluster: bool,
         has_others: bool = False,
         is_newest: Callable[[], bool] = lambda: False,
         has_log_copy: bool = False,
-        on_open: Callable[[], None] = lambda: None,
     ) -> None:
         """Set up the start-up sequence for the metadata in `folder`, which is also used for downloads.
 
         With `new_cluster`, an empty store begins a cluster at once. `has_others` is true in a group of namenodes.
         `is_newest` returns whether the group guarantees that no later commit exists. `has_log_copy` says whether a
-        standby datanode may have later ones. `on_open` is called just before the metadata is served, and whenever a new
-        epoch begins.
+        standby datanode may have later ones.
         """
-        self._disk = disk
+        clock = ports.clock
+        self._disk = ports.disk
         self._migrate = migrate
         self.cluster = Cluster()
         self.safe_mode = SafeMode(engine, clock.monotonic_s)
@@ -121,7 +117,8 @@ class Recovery:
         self._has_others = has_others
         self._is_newest = is_newest
         self._has_log_copy = has_log_copy
-        self._on_open = on_open
+        self.on_open: Final[list[Callable[[], None]]] = []
+        """Called in order just before the metadata is served, and whenever a new epoch begins."""
         self._session = session
         self._engine = engine
         self._tail = tail
@@ -129,7 +126,7 @@ class Recovery:
         self._registry = registry
         self._folder = folder
         self._clock = clock
-        self._chance = chance
+        self._chance = ports.chance
         self._comparison = Comparison(session, engine, tail, self.cluster, folder)
         self._empty = EmptyStore(wants_new_cluster=new_cluster)
         self._stored: UnconfirmedStore | OpenStore | None = None
@@ -141,6 +138,10 @@ class Recovery:
         """Checkpoints that turned out to be invalid, so that every copy is hashed before use."""
         self._busy = asyncio.Lock()
         """Keeps an operator's restore or forced open from overlapping with an automatic step."""
+
+    def _notify_open(self) -> None:
+        for listener in self.on_open:
+            listener()
 
     async def close(self) -> None:
         await self._comparison.close()
@@ -282,7 +283,7 @@ class Recovery:
             if self.ending.has_begun:
                 self.cluster.require_open()
             if self.cluster.state is State.OPEN:  # the datanodes may have confirmed it meanwhile
-                self._on_open()
+                self._notify_open()
                 self._serve()
             else:
                 self._open()
@@ -458,7 +459,7 @@ class Recovery:
             self.cluster.detail = f"from format {record.format} to format {FORMAT_VERSION}"
             return
         self._gate.opened(record.cluster_id)
-        self._on_open()
+        self._notify_open()
         self._load_datanodes()  # their timeouts start now
         self._serve()
 

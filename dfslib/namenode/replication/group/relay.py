@@ -25,6 +25,7 @@ from multidict import CIMultiDict
 from yarl import URL
 
 from dfslib.errors import Unavailable
+from dfslib.runtime.backoff import Backoff
 from dfslib.runtime.logs import event
 from dfslib.runtime.tls import ClientTls
 from dfslib.security.keys import mac
@@ -160,6 +161,7 @@ class Relay:
             return _no_leader_response("the request was relayed to a namenode that is not the leader")
         loop = asyncio.get_running_loop()
         began_s = math.inf
+        backoff = Backoff(*_RETRY_S)
         while True:
             url = self._leader_url()
             reason = no_leader
@@ -173,8 +175,7 @@ class Relay:
             began_s = min(began_s, loop.time())  # only now, since a leader holds an upload during its handover
             if loop.time() >= min(began_s + LEADER_TIMEOUT_S, self._ends_s):
                 return _no_leader_response(f"{reason}; try again in a moment")
-            least_s, most_s = _RETRY_S
-            await asyncio.sleep(min(least_s + (loop.time() - began_s) / 4, most_s))
+            await asyncio.sleep(backoff.next_s())
 
     async def _relay(self, request: web.Request, url: str) -> web.StreamResponse:
         """Forward an HTTP request once. Raises _Retry."""

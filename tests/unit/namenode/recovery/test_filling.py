@@ -33,7 +33,7 @@ from dfslib.namenode.store.checkpoint_format import (
     read_records,
 )
 from dfslib.namenode.store.lmdb_engine import LmdbEngine
-from dfslib.runtime.system import CHANCE, CLOCK, DISK, SYSTEM
+from dfslib.runtime.system import DISK, SYSTEM
 from dfslib.tree import keys, records
 from dfslib.tree.create import NewInode, create, make_root
 from dfslib.tree.fsck.check import check
@@ -157,9 +157,7 @@ def recovery_of(engine: MetadataEngine, folder: Path, *, new_cluster: bool = Fal
         OpenGate(),
         Registry(5, 60),
         folder,
-        CLOCK,
-        CHANCE,
-        DISK,
+        SYSTEM,
         no_migration,
         new_cluster=new_cluster,
     )

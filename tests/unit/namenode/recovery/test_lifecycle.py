@@ -21,7 +21,7 @@ from dfslib.namenode.recovery.startup.lifecycle import Recovery
 from dfslib.namenode.store.checkpoint import write_snapshot
 from dfslib.namenode.store.checkpoint_format import Encoder, Header, name_of
 from dfslib.namenode.store.lmdb_engine import LmdbEngine
-from dfslib.runtime.system import CHANCE, CLOCK, DISK, SYSTEM
+from dfslib.runtime.system import CLOCK, DISK, SYSTEM
 from dfslib.transfer.peer_session import PeerSession, open_peer_session
 from dfslib.tree import holders, records
 from dfslib.tree.create import NewInode, create, make_root
@@ -102,14 +102,10 @@ class Namenode:
             OpenGate(),
             self.registry,
             store.folder,
-            clock,
-            CHANCE,
-            DISK,
+            SYSTEM._replace(clock=clock),
             no_migration,
             new_cluster=False,
-            on_open=lambda: self.on_open(),
         )
-        self.on_open: Callable[[], None] = lambda: None
         self.datanodes: dict[str, FakeDatanode] = {}
 
     async def join(self, number: int, position: str = "") -> None:
@@ -303,7 +299,7 @@ def test_a_forced_open_reports_its_epoch_to_the_archive(tmp_path: Path) -> None:
 
     async def scenario(namenode: Namenode) -> None:
         epochs = []
-        namenode.on_open = lambda: epochs.append(namenode.engine.read(records.get_cluster).epoch)
+        namenode.recovery.on_open.append(lambda: epochs.append(namenode.engine.read(records.get_cluster).epoch))
         await namenode.join(0, store.position)
         await namenode.refused(1, position)
         await namenode.recovery.open_by_force()

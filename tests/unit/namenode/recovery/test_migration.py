@@ -21,7 +21,7 @@ from dfslib.namenode.recovery.startup.migration import Migration
 from dfslib.namenode.store.checkpoint import write_snapshot
 from dfslib.namenode.store.checkpoint_format import Encoder, Header, name_of, read_header
 from dfslib.namenode.store.lmdb_engine import LmdbEngine
-from dfslib.runtime.system import CHANCE, CLOCK, DISK, SYSTEM
+from dfslib.runtime.system import CLOCK, DISK, SYSTEM
 from dfslib.transfer.peer_session import PeerSession, open_peer_session
 from dfslib.tree import keys, records
 from dfslib.tree.create import make_root
@@ -64,9 +64,7 @@ class Namenode:
             OpenGate(),
             Registry(5, 60),
             folder,
-            CLOCK,
-            CHANCE,
-            DISK,
+            SYSTEM,
             migrate,
             new_cluster=False,
         )
