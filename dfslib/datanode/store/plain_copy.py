@@ -7,14 +7,16 @@ takes no space.
 
 from __future__ import annotations
 
+import fcntl
 import os
+import struct
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from functools import partial
 from typing import Final
 
 from dfslib.datanode.store.appender import start_writeback
 from dfslib.datanode.store.block_store import BlockStore
-from dfslib.datanode.store.verity import seal
 from dfslib.errors import InputOutput, InvalidArgument, NoSpace, Unavailable
 from dfslib.model import format_block
 from dfslib.runtime.linux_calls import copy_file_range
@@ -24,6 +26,21 @@ from dfslib.wire.local import WholeBlock
 
 _FREE_PART: Final = 10
 _FREE_BYTES: Final = 4 << 30
+
+
+_FS_IOC_ENABLE_VERITY: Final = 0x40806685
+_ENABLE: Final = struct.pack("=III116x", 1, 1, 4096)
+"""struct fsverity_enable_arg: its version, SHA-256 of each 4 KiB, no salt, no signature."""
+
+
+def seal(descriptor: int) -> None:
+    """Enable fs-verity on a file, so that reading corrupt data fails with EIO.
+
+    `descriptor` must be read-only and the file must have no writers. Does nothing if the kernel or the file system
+    lacks support; ext4 needs `mkfs -O verity`.
+    """
+    with suppress(OSError):
+        fcntl.ioctl(descriptor, _FS_IOC_ENABLE_VERITY, _ENABLE)
 
 
 def bytes_left_to_blocks(capacity: int) -> int:

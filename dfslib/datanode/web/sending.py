@@ -14,7 +14,7 @@ from collections import deque
 from collections.abc import AsyncGenerator, Awaitable, Callable, Iterable, Iterator, Sequence
 from concurrent.futures import Future
 from contextlib import aclosing, suppress
-from functools import partial
+from functools import cache, partial
 from itertools import groupby, islice, takewhile
 from typing import Any, Final
 
@@ -22,10 +22,10 @@ from aiohttp import web
 
 from dfslib.datanode.layouts import BodyPiece, collect, count_short_tail
 from dfslib.datanode.services import Services
-from dfslib.datanode.web.expiring_file import ExpiringFile
 from dfslib.datanode.web.reads import read_together
 from dfslib.errors import DfsError, NotEnoughDatanodes, NotFound
 from dfslib.model import BlockId, format_block
+from dfslib.runtime.linux_calls import memfd_create
 from dfslib.runtime.logs import event
 from dfslib.transfer.block_file import BadBlock
 from dfslib.transfer.block_source import RangeReader, read_block, read_pieces_from
@@ -57,6 +57,30 @@ Replan = Callable[[int], Awaitable[list[BodyPiece] | None]]
 """Given the bytes sent so far, returns the current pieces for the rest of the response, or None if unavailable."""
 Unlisted = Callable[[int, int], Awaitable[Iterator[BodyPiece]]]
 """Given the start and end of an unlisted piece, returns the pieces that it consists of (`Layouts.unlisted`)."""
+
+
+class ExpiringFile:
+    """A file object for `loop.sendfile` that appears empty from the time `until_s` on, which ends the transfer.
+
+    asyncio calls `fileno` once and passes the result to every `os.sendfile`, which calls `__index__` each time.
+    """
+
+    def __init__(self, descriptor: int, until_s: float, now_s: Callable[[], float]) -> None:
+        self._descriptor = descriptor
+        self._empty = _empty_file()
+        self._until_s = until_s
+        self._now_s = now_s
+
+    def fileno(self) -> ExpiringFile:
+        return self
+
+    def __index__(self) -> int:
+        return self._descriptor if self._now_s() < self._until_s else self._empty
+
+
+@cache
+def _empty_file() -> int:
+    return memfd_create("empty")
 
 
 class Sender:

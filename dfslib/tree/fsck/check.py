@@ -12,16 +12,15 @@ from typing import Final
 
 from crc32c import crc32c
 
-from dfslib.model import BLOCK_SIZE, FILE_SIZE_MAX, ROOT, Attr, BlockId, Extent, FileType, InodeId
-from dfslib.tree import extents, keys, records
+from dfslib.model import BLOCK_SIZE, FILE_SIZE_MAX, REPLICATION_ALL, ROOT, Attr, BlockId, Extent, FileType, InodeId
+from dfslib.tree import extents, keys, records, stripes
+from dfslib.tree.copies import lacking, wanted_copies
 from dfslib.tree.deferred import find_deferred, scan_deferred
 from dfslib.tree.exports import scan_exports
-from dfslib.tree.fsck.index_check import check_indexes
 from dfslib.tree.fsck.problem import Problem
 from dfslib.tree.fsck.project_check import check_projects
-from dfslib.tree.fsck.stripe_check import check_shard, check_stripes
 from dfslib.tree.holders import find_index
-from dfslib.tree.records import BlockRecord, Totals
+from dfslib.tree.records import BlockRecord, IndexRecord, Totals
 from dfslib.tree.transactions.engine import CHECKSUMS, ReadTxn, prefix_end
 from dfslib.version import FIRST_FORMAT, FORMAT_VERSION
 
@@ -32,6 +31,67 @@ _NAMES_FORMAT: Final = 9
 """The first format with the index of names."""
 _DIRECTORY_LINKS: Final = 2
 """The link count of a directory without subdirectories: its own name and its '.'."""
+
+
+def check_shard(txn: ReadTxn, block: BlockId, record: BlockRecord) -> Iterator[Problem]:
+    found = stripes.find_stripe(txn, record.stripe)
+    if found is None or block not in found.stripe.shards:
+        yield Problem("shard belongs to a stripe that is missing or does not list it", None, block)
+
+
+def check_stripes(txn: ReadTxn) -> Iterator[Problem]:
+    for found in stripes.scan_stripes(txn):
+        stripe, is_needed = found.stripe, False
+        for index, shard in enumerate(stripe.shards):
+            record = records.find_block(txn, shard)
+            expected = stripe.id, stripe.size_of(index), stripe.sums[index]
+            if record is None or (record.stripe, record.size, record.crc32c) != expected:
+                yield Problem("shard is missing or does not match its stripe", None, shard)
+            elif record.live and index >= stripe.data:
+                yield Problem("a file uses a parity shard", None, shard)
+            else:
+                is_needed |= record.live > 0 or txn.get(keys.garbage(shard)) is not None
+        if not is_needed:
+            yield Problem("stripe is unused, but none of its shards is listed as garbage", None, stripe.id)
+
+
+def check_indexes(txn: ReadTxn, index: IndexRecord) -> Iterator[Problem]:
+    """Yield mismatches between the indexes, which must be complete, and the blocks.
+
+    This reads all blocks and the references of those in use.
+    """
+    for block, record in records.scan_blocks(txn):
+        for node in record.nodes:
+            if txn.get(keys.holding(keys.node_number(node), block)) is None:
+                yield Problem(f"block is missing from the index of datanode {node}", None, block)
+        if not record.wants_copies or index.after is not None:
+            continue
+        if txn.get(keys.unsettled(len(record.nodes), block)) is not None:
+            continue
+        # Repair finds replicas on drained or forgotten datanodes through the index of those datanodes.
+        wanted = wanted_copies(txn, block, index.replication)
+        short = lacking(record.nodes, wanted, index.nodes if wanted == REPLICATION_ALL else record.nodes)
+        files = records.scan_users(txn, block)
+        if short > 0 and all(txn.get(keys.recopied(ino)) is None for ino in files):
+            yield Problem(f"block lacks {short} replicas but is not queued for repair", None, block)
+    for key, _ in txn.scan(keys.HOLDINGS, prefix_end(keys.HOLDINGS)):
+        block = keys.last_number(key)
+        known = records.find_block(txn, block)
+        if known is None or keys.owner(key) not in map(keys.node_number, known.nodes):
+            yield Problem("block is in the index of a datanode that its record does not list", None, block)
+    for key, _ in txn.scan(keys.UNSETTLED, prefix_end(keys.UNSETTLED)):
+        block = keys.last_number(key)
+        known = records.find_block(txn, block)
+        if known is None or not known.wants_copies or key != keys.unsettled(len(known.nodes), block):
+            yield Problem("block is queued for repair but is unused or has a different replica count", None, block)
+    for key, _ in txn.scan(keys.MISPLACED, prefix_end(keys.MISPLACED)):
+        block = keys.last_number(key)
+        known = records.find_block(txn, block)
+        if known is None or not known.wants_copies:
+            yield Problem("a block that is not in use is listed as misplaced", None, block)
+    for number, _ in records.scan_state(txn, keys.RECOPIED):
+        if records.find_attr(txn, InodeId(number)) is None:
+            yield Problem("a missing inode is listed as having changed its replication", InodeId(number))
 
 
 class _Bitmap:

@@ -14,8 +14,8 @@ from typing import Any
 from unittest.mock import AsyncMock, patch
 
 from dfslib.model import ROOT
-from dfslib.namenode.replication.group import disk_probe, disk_watch
-from dfslib.namenode.replication.group.disk_probe import HANGS_S
+from dfslib.namenode.replication.group import disk_watch
+from dfslib.namenode.replication.group.disk_watch import HANGS_S
 from tests.simulation.harness.cluster import Mount, Server
 from tests.simulation.harness.kernel import caller
 from tests.simulation.harness.scenario import scenario
@@ -157,7 +157,7 @@ async def test_a_leader_that_stays_without_descriptors_begins_anew(scene: Scene)
 async def test_no_change_is_in_doubt_as_a_leader_without_descriptors_ends(scene: Scene) -> None:
     for _round in range(3):
         leader, *others = await members(scene)
-        with without_descriptors(leader), patch.multiple(disk_probe, _LACKS_MAX=1, _FRESH_S=0):
+        with without_descriptors(leader), patch.multiple(disk_watch, _LACKS_MAX=1, _FRESH_S=0):
             async with timeout(10):
                 await leave_under_changes(scene, leader, others, sleep(0))  # it leaves by itself
 

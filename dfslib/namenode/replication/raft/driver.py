@@ -14,7 +14,8 @@ from collections import deque
 from collections.abc import Awaitable, Callable, Coroutine, Sequence
 from functools import partial
 from pathlib import Path
-from typing import Any, Final
+from queue import SimpleQueue
+from typing import Any, Final, NamedTuple
 
 import aiohttp
 from aiohttp import web
@@ -24,7 +25,6 @@ from dfslib.namenode.replication.log.port import Commit, Deposed
 from dfslib.namenode.replication.log.shared import Replica
 from dfslib.namenode.replication.raft.connections import Connections
 from dfslib.namenode.replication.raft.core import Core, Stage
-from dfslib.namenode.replication.raft.disk_thread import DiskThread
 from dfslib.namenode.replication.raft.entries import Base
 from dfslib.namenode.replication.raft.leading import Leading
 from dfslib.namenode.replication.raft.log import LogFiles
@@ -34,6 +34,7 @@ from dfslib.namenode.replication.raft.snapshots import Snapshots
 from dfslib.namenode.replication.raft.sockets import Identity
 from dfslib.namenode.replication.raft.store import Store
 from dfslib.namenode.replication.raft.timing import BEAT_S, SILENCE_MAX_S, SILENCE_S
+from dfslib.runtime.executor import Executor
 from dfslib.runtime.logs import event
 from dfslib.runtime.ports import Ports
 from dfslib.runtime.tasks import Tasks, staying_cancelled
@@ -47,6 +48,39 @@ _KEPT_MAX: Final = 4 * KEPT_BYTES
 _CHANGE_S: Final = 10.0
 _FETCH_RETRY_S: Final = 1.0
 _TOO_FEW: Final = "not enough namenodes of the group answer"
+
+
+class _Work(NamedTuple):
+    function: Callable[[], object]
+    done: Callable[[Exception | None], None]
+
+
+class DiskThread:
+    """Runs the Raft log's disk writes one at a time, in order. A thread pool takes twice as long for each."""
+
+    def __init__(self, executor: Executor) -> None:
+        self._loop = asyncio.get_running_loop()
+        self._queue: SimpleQueue[_Work | None] = executor.queue()
+        self._thread = executor.thread(self._run, "group log", daemon=True)
+        self._thread.start()
+
+    def do(self, function: Callable[[], object], done: Callable[[Exception | None], None]) -> None:
+        """Queue `function`. `done` is then called on the event loop with its exception, or None."""
+        self._queue.put(_Work(function, done))
+
+    def _run(self) -> None:
+        while (work := self._queue.get()) is not None:
+            error = None
+            try:
+                work.function()
+            except Exception as raised:  # noqa: BLE001 - passed to the caller
+                error = raised
+            self._loop.call_soon_threadsafe(work.done, error)
+
+    def end(self) -> None:
+        """Finish the queued work and stop. It blocks, so do not call it on the event loop."""
+        self._queue.put(None)
+        self._thread.join()
 
 
 class RaftLog:
