@@ -8,6 +8,9 @@ from threading import Event
 
 import pytest
 
+from dfslib.model import FileType
+from dfslib.namenode.api.events import deriving
+from dfslib.namenode.api.events.changes import Commit
 from dfslib.namenode.api.events.event_store import EventStore
 from dfslib.namenode.store import map_size
 from dfslib.namenode.store.environment import DATA, Syncs
@@ -99,10 +102,12 @@ def test_a_child_keeps_its_snapshot_when_the_store_outgrows_its_map(tmp_path):
     engine.close()
 
 
-def test_the_event_index_grows(tmp_path, monkeypatch):
-    monkeypatch.setattr("dfslib.namenode.api.events.event_store._FILL_NAMES", 1000)
+def test_the_event_store_grows(tmp_path):
     kept = EventStore(tmp_path, SYSTEM.disk, SYSTEM.executor)
-    kept.fill(((ino, (1, b"n" * 200)) for ino in range(2, 80_000)), 7, b"chain")
-    assert kept.done == 7
+    kept.begin(0, b"chain")
+    events = [deriving.Event(deriving.Kind.CREATED, b"n" * 200, FileType.FILE, 2, 0)] * 1000
+    for number in range(1, 81):
+        kept.add([(Commit(number, b"chain", 0, []), events)])
+    assert kept.done == 80
     kept.close(sync=False)
     assert (tmp_path / DATA).stat().st_size > 3 * SPARE

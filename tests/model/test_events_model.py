@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Iterator
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
 from random import Random
 
@@ -13,9 +14,10 @@ import pytest
 from dfslib.errors import DfsError
 from dfslib.model import ROOT, Attr, FileType, InodeId
 from dfslib.namenode.api.events.app import concerns
-from dfslib.namenode.api.events.changes import decode_changes, encode_changes
-from dfslib.namenode.api.events.deriving import Event, Kind
+from dfslib.namenode.api.events.changes import encode_changes
+from dfslib.namenode.api.events.deriving import Event, Kind, derive_next
 from dfslib.namenode.api.events.event_store import LAST, EventCursor, EventStore
+from dfslib.namenode.api.events.names import Names
 from dfslib.namenode.store.lmdb_engine import LmdbEngine
 from dfslib.runtime.system import DISK, EXECUTOR, SYSTEM
 from dfslib.tree import content, records
@@ -91,7 +93,8 @@ def follow(found: Tree, event: Event) -> None:
 
 
 @pytest.mark.parametrize("seed", range(30))
-def test_events_lead_from_one_tree_to_the_next(tmp_path: Path, seed: int) -> None:
+def test_events_lead_from_one_tree_to_the_next(tmp_path: Path, seed: int, monkeypatch) -> None:
+    monkeypatch.setattr("dfslib.namenode.api.events.deriving._ROUND_BYTES", 0 if seed % 2 else 1 << 20)
     random = Random(seed)
     engine, kept = LmdbEngine(tmp_path / "db", SYSTEM), EventStore(tmp_path / "kept", DISK, EXECUTOR)
     now = iter(range(1, 1 << 30))
@@ -110,17 +113,20 @@ def test_events_lead_from_one_tree_to_the_next(tmp_path: Path, seed: int) -> Non
         for _ in range(20):
             await change()
         cursor, engine.tail.annotate = engine.tail.cursor(engine.history.head.number), encode_changes
-        names = engine.read(lambda txn: [(d.ino, (parent, name)) for parent, name, d in records.scan_all_dentries(txn)])
-        kept.fill(names, engine.history.head.number, engine.history.head.chain)
+        names = Names(engine.history.head.number)
+        kept.begin(engine.history.head.number, engine.history.head.chain)
         place = EventCursor(engine.history.head.number, LAST)
         mirror = engine.read(tree)
         corner = {path: value for path, value in mirror.items() if path.startswith(b"/a/b")}
         for _ in range(ROUNDS // 5):
             before = engine.history.head.number
-            await asyncio.gather(*(change() for _ in range(random.randint(1, 9))))
+            for _ in range(random.randint(1, 3)):  # the metadata is then several commits ahead of the events
+                await asyncio.gather(*(change() for _ in range(random.randint(1, 4))))
             if engine.history.head.number == before:
                 continue
-            kept.add([decode_changes(record) for record in cursor.read(after=before)])
+            while kept.done < engine.history.head.number:
+                kept.add(engine.read(partial(derive_next, cursor, names)))
+                cursor.advance(kept.done)
             from_nowhere = False
             while page := kept.read(place, random.randint(1, 5)):
                 for _, event in page.events:

@@ -4,25 +4,22 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Sequence
-from contextlib import suppress
 from typing import Final
 
 from msgspec.structs import asdict, replace
 
-from dfslib.errors import DfsError
-from dfslib.model import Attr, Entry, FileType, InodeId
-from dfslib.namenode.access.known_names import KnownNames
+from dfslib.model import ROOT, FileType, InodeId
 from dfslib.namenode.history.schedules import schedule
 from dfslib.namenode.operations import erasure, projects, snapshots, uploads
 from dfslib.namenode.operations.context import Context
 from dfslib.namenode.operations.objects.changes import ObjectOperation
-from dfslib.namenode.operations.queries import GetAttr, Page, ReadDirectory
 from dfslib.namenode.operations.trees import ApplyBatch
 from dfslib.runtime.audit import ANONYMOUS, audit
 from dfslib.runtime.logs import Event, event
+from dfslib.tree import records
 from dfslib.tree.operations import attributes, contents, names
 from dfslib.tree.operations.mount_requests import Follow
-from dfslib.tree.operations.operation import Done, Operation, Query
+from dfslib.tree.operations.operation import Done, Operation
 from dfslib.tree.operations.places import ByNumber, ByPath, Inode, Named, Place, UnusedName
 from dfslib.tree.tokens import find_token
 from dfslib.tree.transactions.engine import ReadTxn, Txn
@@ -31,6 +28,8 @@ from dfslib.wire.trees import Action, Change
 _Fields = dict[str, object]
 _NOT_LOGGED: Final = (attributes.NoteAccess, uploads.BeginUpload, uploads.WritePart, uploads.AbortUpload)
 """Reads, and the steps of an upload that change no file."""
+_DEPTH_MAX: Final = 256
+"""The most components in a logged path. Renames can nest directories without limit."""
 _CREATES: Final = {FileType.DIRECTORY: "mkdir", FileType.SYMLINK: "symlink"}
 
 
@@ -38,18 +37,7 @@ class ChangeAudit:
     """Writes an audit log line for each change that a client makes. Implements `Audit` (operations/service.py)."""
 
     def __init__(self) -> None:
-        self._names = KnownNames()
         audit.setLevel(logging.INFO)  # DFS_LOG_LEVEL must not turn off an audit that was requested
-
-    def observe(self, query: Query[object], answer: object) -> None:
-        if isinstance(query, GetAttr) and isinstance(query.inode, Named) and isinstance(answer, Attr):
-            self._names.learn(query.inode.parent, query.inode.name, answer.ino)
-        elif isinstance(query, ReadDirectory) and isinstance(answer, Page):
-            self.observe_listing(query.ino, answer.entries)
-
-    def observe_listing(self, directory: InodeId, entries: Sequence[Entry]) -> None:
-        for entry in entries:
-            self._names.learn(directory, entry.name, entry.attr.ino)
 
     def recording(self, txn: ReadTxn, operation: Operation, context: Context, lines: list[Event]) -> Operation:
         return self._wrapped(txn, operation, _actor(txn, context), lines)
@@ -64,7 +52,7 @@ class ChangeAudit:
         if isinstance(operation, Follow):  # a path is valid only at the time of its operation in the batch
             steps = [one._replace(operation=self._wrapped(txn, one.operation, actor, lines)) for one in operation.steps]
             return replace(operation, steps=steps)
-        return _Recorded(operation, txn, self._names, actor, lines)
+        return _Recorded(operation, txn, actor, lines)
 
 
 class _Recorded(Operation, frozen=True):
@@ -75,7 +63,6 @@ class _Recorded(Operation, frozen=True):
 
     operation: Operation
     unrestricted: ReadTxn
-    known: KnownNames
     actor: _Fields
     lines: list[Event]
 
@@ -91,21 +78,8 @@ class _Recorded(Operation, frozen=True):
         done = operation.run(txn, now_ns)
         if isinstance(operation, names.Create | names.MakeDirectories) and not done.created:
             return done
-        self._learn_new_names()
         self.lines.append(event("change", **fields, **self.actor))
         return done
-
-    def _learn_new_names(self) -> None:
-        places: list[Place] = []
-        if isinstance(self.operation, names.Create | names.Link):
-            places = [self.operation.place]
-        elif isinstance(self.operation, names.Rename):
-            places = [self.operation.source, self.operation.target]
-        for place in places:
-            with suppress(DfsError):  # the source of a rename is gone, unless it was an exchange
-                parent, name, attr = place.entry(self.unrestricted)
-                if attr is not None:
-                    self.known.learn(parent, name, attr.ino)
 
     def _describe(self) -> _Fields:
         operation, path = self.operation, self._path
@@ -195,8 +169,17 @@ class _Recorded(Operation, frozen=True):
         if isinstance(where, ByPath):
             return _text(where.target.raw)
         if isinstance(where, Named):
-            return _text(self.known.path(self.unrestricted, where.parent, where.name))
-        return _text(self.known.path(self.unrestricted, where.number(self.unrestricted)))  # type: ignore[union-attr]
+            return _path_of(self.unrestricted, where.parent, where.name)
+        return _path_of(self.unrestricted, where.number(self.unrestricted))  # type: ignore[union-attr]
+
+
+def _path_of(txn: ReadTxn, ino: InodeId, *below: bytes) -> str:
+    """Return a path of `ino`, followed by `below`. It starts with `inode:N` if that inode has no name."""
+    parts = [*reversed(below)]
+    while len(parts) < _DEPTH_MAX and (place := next(records.scan_names(txn, ino), None)) is not None:
+        ino, name = place
+        parts.append(name)
+    return _text(b"/".join([b"" if ino == ROOT else b"inode:%d" % ino, *reversed(parts)]) or b"/")
 
 
 def _describe_change(batch: ApplyBatch, change: Change) -> _Fields:

@@ -1,7 +1,8 @@
 """Tracks the inodes that a path-scoped mount may use by number: those that it looked up inside its scope.
 
-An inode does not record its names. So the session remembers the names through which it found each inode, and they are
-checked again on every use, because the file may have been moved out of the scope.
+A name in the scope is not enough: a guessed number would reach files in a directory that may be searched but not
+listed. So the session remembers the names through which it found each inode. They are checked again on every use,
+because the file may have been moved out of the scope.
 """
 
 from __future__ import annotations

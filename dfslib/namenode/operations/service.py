@@ -17,7 +17,7 @@ from functools import partial
 from typing import Final, NamedTuple, Protocol, TypeVar
 
 from dfslib.errors import DfsError, InputOutput, NoSpace, QuotaExceeded, Stale
-from dfslib.model import Attr, Entry, InodeId
+from dfslib.model import Attr, InodeId
 from dfslib.namenode.operations.context import Context
 from dfslib.namenode.operations.once import Remembered, find_remembered, once
 from dfslib.namenode.operations.projects import check_change
@@ -76,14 +76,6 @@ class Programs(Protocol):
 
 class Audit(Protocol):
     """Logs the changes that clients make."""
-
-    def observe(self, query: Query[object], answer: object) -> None:
-        """Remember the file names in a query's answer, so that changes by inode number can be logged with a path."""
-        ...
-
-    def observe_listing(self, directory: InodeId, entries: Sequence[Entry]) -> None:
-        """Remember the file names in a directory listing, so that changes by inode number can be logged with a path."""
-        ...
 
     def recording(self, txn: ReadTxn, operation: Operation, context: Context, lines: list[Event]) -> Operation:
         """Wrap `operation` so that running it also appends audit log lines for its changes to `lines`."""
@@ -148,7 +140,7 @@ class Service:
         self._recalls = recalls
         self._programs = programs
         self._reclaim = reclaim
-        self.audit: Final = audit
+        self._audit = audit
         self._thread_turn = asyncio.Lock()
         self._settling: set[asyncio.Task[None]] = set()
 
@@ -160,7 +152,7 @@ class Service:
         gate, reclaim = self._gate, self._reclaim
         programs = None if context.session else self._programs
         identity = context.identity if context.session else None
-        trail = None if self.audit is None else _AuditTrail(self.audit)
+        trail = None if self._audit is None else _AuditTrail(self._audit)
 
         def authorise(txn: ReadTxn) -> None:
             """Check the client's rights, unless the request is a mount's retry of one that was already applied.
@@ -299,24 +291,18 @@ class Service:
 
     def look(self, query: Query[T], context: Context) -> T:
         """Authorise a query and return its answer from one snapshot. Raises the query's errors."""
-        return self._observed(query, context, self._engine.read(partial(self._answer, query, context)))
+        return self._engine.read(partial(self._answer, query, context))
 
     async def look_in_thread(self, query: Query[T], context: Context) -> T:
         """Like `look`, for a listing in a snapshot, which may have to skip any number of newer entries."""
         async with self._thread_turn:
-            answer = await asyncio.to_thread(self._engine.read, partial(self._answer, query, context))
-        return self._observed(query, context, answer)
+            return await asyncio.to_thread(self._engine.read, partial(self._answer, query, context))
 
     def _answer(self, query: Query[T], context: Context, txn: ReadTxn) -> T:
         if self._gate is None:
             return query.read(txn)
         self._gate.authorise(txn, query, context)
         return self._gate.read(txn, query, context)
-
-    def _observed(self, query: Query[T], context: Context, answer: T) -> T:
-        if self.audit is not None and context.session:
-            self.audit.observe(query, answer)
-        return answer
 
     def remembered(self, context: Context) -> Remembered | None:
         """Return the result stored under the request's id, which may belong to a different request.

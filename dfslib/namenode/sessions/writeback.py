@@ -87,8 +87,6 @@ class WritebackRequests:
             if grant.attr is None:  # a mount that fails to resume a lease relies on it until it has the answer
                 leases.release(holder, [directory], wire.Level.IDLE if request.resume else wire.Level.READ)
         _grant_listing(session, directory)
-        if self._service.audit is not None:
-            self._service.audit.observe_listing(directory, grant.entries)
         return replace(grant, has_room=self._deferral.allows_write_back)
 
     async def reserve(self, session: Session, seq: int, request: wire.Reserve) -> wire.Numbers:

@@ -237,7 +237,7 @@ def _patch_events(chance: Random, *, may_forget: bool) -> None:
         return written
 
     slow_s = chance.choice((0.002, 0.05, 0.5))
-    for kind, method, longest_s in ((EventStore, "fill", 2 * slow_s), (EventStore, "add", slow_s)):
+    for kind, method, longest_s in ((EventStore, "begin", 2 * slow_s), (EventStore, "add", slow_s)):
         setattr(kind, method, on_disk(getattr(kind, method), longest_s))
     vars(app)["_PAGE"] = chance.choice((1, 3, 200))
     if may_forget:

@@ -6,6 +6,7 @@ import asyncio
 import errno
 import os
 import shutil
+import threading
 from collections.abc import Awaitable, Callable
 from functools import partial
 from pathlib import Path
@@ -26,6 +27,7 @@ from dfslib.namenode.replication.log.local import LocalLog
 from dfslib.namenode.store.lmdb_engine import LmdbEngine
 from dfslib.runtime.system import CLOCK, DISK, EXECUTOR, SYSTEM
 from dfslib.tree.create import NewInode, create, make_root
+from dfslib.tree.rename import Name, rename
 from tests.deadline import DEADLINE_S
 
 DIRECTORY = NewInode(type=FileType.DIRECTORY, mode=0o755)
@@ -352,7 +354,7 @@ def test_nothing_is_done_before_and_a_day_after_somebody_watches(tmp_path: Path)
 
 
 def test_a_disk_that_takes_no_events(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """The tree changes all the same, and its names are not indexed again and again."""
+    """The tree changes all the same, and the feed does not start again and again."""
 
     async def use(process: Process) -> None:
         await process.engine.transact(lambda txn: make_root(txn, 1))
@@ -360,7 +362,7 @@ def test_a_disk_that_takes_no_events(tmp_path: Path, monkeypatch: pytest.MonkeyP
         def full(*_: object) -> None:
             raise OSError(28, "No space left on device")
 
-        monkeypatch.setattr(event_store.EventStore, "fill", full)
+        monkeypatch.setattr(event_store.EventStore, "begin", full)
         await process.feed.begin()
         await given_up(process)
         with pytest.raises(Unavailable, match="cannot be stored"):
@@ -395,6 +397,30 @@ def test_a_watcher_is_not_given_the_error_of_a_commit_that_it_has_waited_in(
         place = process.feed.now()
         await process.mkdir("a")
         assert await process.names(place) == ["a"]
+
+    run(tmp_path / "a", use)
+
+
+def test_paths_are_those_of_the_commit_when_the_metadata_was_unreadable_meanwhile(tmp_path, monkeypatch):
+    """As when the leader lease lapses: the read does its work, and only then fails."""
+
+    async def use(process):
+        place = await begin(process)
+        read, failed = process.engine.read, threading.Event()
+
+        def lapsed(fn, undo=None):
+            read(fn, undo)
+            failed.set()
+            raise Unavailable("the leader lease has lapsed")
+
+        with monkeypatch.context() as patch:
+            patch.setattr(process.engine, "read", lapsed)
+            made = await process.engine.transact(lambda txn: create(txn, ROOT, b"a", DIRECTORY, 5))
+            await process.engine.transact(lambda txn: create(txn, made.ino, b"x", DIRECTORY, 6))
+            await process.engine.transact(lambda txn: rename(txn, Name(ROOT, b"a"), Name(ROOT, b"b"), 7))
+            await process.engine.transact(lambda txn: create(txn, made.ino, b"y", DIRECTORY, 8))
+            assert await asyncio.to_thread(failed.wait, DEADLINE_S)
+        assert await process.names(place) == ["a", "a/x", "b", "b/y"]
 
     run(tmp_path / "a", use)
 

@@ -1,4 +1,4 @@
-"""Derives events from the changes of a transaction. Its only side effect is to update the index of names.
+"""Derives events from the changes of a transaction. Its only side effect is to advance `Names`.
 
 | a transaction | events |
 |---|---|
@@ -20,10 +20,15 @@ import msgspec
 from msgspec.structs import replace
 
 from dfslib.model import Attr, FileType, InodeId
-from dfslib.namenode.api.events.changes import Change
+from dfslib.namenode.api.events.changes import Change, Commit, decode_changes
 from dfslib.namenode.api.events.names import Names, Place
+from dfslib.namenode.replication.log.tail import Cursor
 from dfslib.tree import keys
 from dfslib.tree.records import Dentry
+from dfslib.tree.transactions.engine import ReadTxn
+
+_ROUND_BYTES: Final = 512 << 10
+"""The log bytes processed with one snapshot, and stored in one transaction: about 20 ms of work."""
 
 
 class Kind(enum.StrEnum):
@@ -65,6 +70,24 @@ class _Named(NamedTuple):
 
 _decode_dentry: Final = msgspec.msgpack.Decoder(Dentry).decode
 _decode_attr: Final = msgspec.msgpack.Decoder(Attr).decode
+
+
+def derive_next(cursor: Cursor, names: Names, txn: ReadTxn) -> list[tuple[Commit, list[Event]]]:
+    """Return the next few commits after `cursor` with their events, and advance `names` past them. Raises Trimmed.
+
+    Return none if the snapshot has a commit that the log is only about to get.
+    """
+    for record in cursor.read(after=names.seen):
+        if record.head.number <= txn.number:
+            names.look_ahead(decode_changes(record))
+    if names.seen != txn.number:
+        return []
+    names.txn = txn
+    commits = [decode_changes(record) for record in cursor.read(_ROUND_BYTES) if record.head.number <= txn.number]
+    return [
+        (commit, [event for changes in commit.transactions for event in derive_events(names, changes, commit.time_ns)])
+        for commit in commits
+    ]
 
 
 def derive_events(names: Names, changes: Sequence[Change], time_ns: int) -> list[Event]:

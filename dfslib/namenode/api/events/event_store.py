@@ -1,11 +1,9 @@
-"""A small LMDB store with the events of the last day and the index of names that they are derived from.
+"""A small LMDB store with the events of the last day.
 
-If it is lost, it is rebuilt and watchers get a reset. So it is synced only when the process stops, and adds no fsync to
-a metadata write.
+If it is lost, watchers get a reset. So it is synced only when the process stops, and adds no fsync to a metadata write.
 
 | key | value |
 |---|---|
-| `n` ino parent name | empty (names.py) |
 | `v` commit index | `Event`; the index starts at 1 in each commit |
 | `m` | `_About` |
 """
@@ -13,18 +11,15 @@ a metadata write.
 from __future__ import annotations
 
 import struct
-from collections.abc import Iterable, Iterator, Sequence
-from itertools import islice
+from collections.abc import Sequence
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
 import lmdb
 import msgspec
 
-from dfslib.model import InodeId
 from dfslib.namenode.api.events.changes import Commit
-from dfslib.namenode.api.events.deriving import Event, derive_events
-from dfslib.namenode.api.events.names import Names, key_of
+from dfslib.namenode.api.events.deriving import Event
 from dfslib.namenode.store.environment import DATA
 from dfslib.namenode.store.map_size import due_growth, grow, initial_map_bytes
 from dfslib.namenode.store.reader import Reader
@@ -35,8 +30,6 @@ KEEP_BYTES: Final = 64 << 20
 """The total size of stored events: about 500,000 of them."""
 KEEP_S: Final = 24 * 3600.0
 """How long an event is stored."""
-_FILL_NAMES: Final = 50_000
-"""Per commit of `fill`: the map can grow only between commits."""
 _ABOUT: Final = b"m"
 _EVENT: Final = struct.Struct(">cQI")
 _EVENTS: Final = b"v"
@@ -78,24 +71,8 @@ _decode: Final = msgspec.msgpack.Decoder(Event).decode
 _decode_about: Final = msgspec.msgpack.Decoder(_About).decode
 
 
-class _Index:
-    """Stores the inode-to-name index (`names.Index`) in an LMDB transaction."""
-
-    def __init__(self, txn: Any) -> None:
-        self._txn = txn
-        self.delete = txn.delete
-
-    def put(self, key: bytes, value: bytes) -> None:
-        self._txn.put(key, value)
-
-    def keys_from(self, start: bytes) -> Iterator[bytes]:
-        with self._txn.cursor() as cursor:
-            if cursor.set_range(start):
-                yield from cursor.iternext(keys=True, values=False)
-
-
 class EventStore:
-    """The LMDB database of recent events and of the inode-to-name index from which their paths come.
+    """The LMDB database of recent events.
 
     One thread writes, and any thread may read. Methods raise OSError or lmdb.Error if the disk fails.
     """
@@ -108,14 +85,13 @@ class EventStore:
         self._closed = False
         map_bytes = initial_map_bytes(folder / DATA)
         self._env = lmdb.open(str(folder), map_size=map_bytes, sync=False, metasync=False, max_spare_txns=8)
-        self._paths: dict[InodeId, bytes] = {}
         with Reader(self._env) as txn:
             data = txn.get(_ABOUT)
         self._about = None if data is None else _decode_about(data)
 
     @property
     def done(self) -> int | None:
-        """The number of the last commit whose events are stored, or None until the name index is built."""
+        """The number of the last commit whose events are stored, or None before `begin`."""
         return None if self._about is None else self._about.done
 
     @property
@@ -123,47 +99,27 @@ class EventStore:
         """The hash chain of commit `done`."""
         return b"" if self._about is None else self._about.chain
 
-    def fill(self, names: Iterable[tuple[InodeId, tuple[InodeId, bytes]]], number: int, chain: bytes) -> None:
-        """Build the name index from `names`, the tree's entries at commit `number`.
-
-        If `names` raises, `done` stays None.
-        """
+    def begin(self, number: int, chain: bytes) -> None:
+        """Start a new store after the commit `number`, whose hash chain is `chain`."""
         about = _About(number, number, LAST, 0, chain)
-        with self._write() as txn:
-            txn.drop(self._env.open_db(txn=txn), delete=False)  # what an interrupted attempt has left
-        entries = ((key_of(ino, place), b"") for ino, place in names)
-        while some := list(islice(entries, _FILL_NAMES)):
-            with self._write() as txn, txn.cursor() as cursor:
-                cursor.putmulti(some)
         with self._write() as txn:
             txn.put(_ABOUT, _encode(about))
         self._about = about
 
-    def add(self, commits: Sequence[Commit]) -> bool:
-        """Store the events of the commits after `done`. Return whether there were any."""
-        about = self._about
-        assert about is not None
-        commits = [commit for commit in commits if commit.number > about.done]
-        if not commits:
-            return False
-        size = about.size
-        has_events = False
+    def add(self, commits: Sequence[tuple[Commit, Sequence[Event]]]) -> None:
+        """Store the events of one or more commits that follow `done`."""
+        assert self._about is not None
+        size, last = self._about.size, commits[-1][0]
         with self._write() as txn:
-            names = Names(_Index(txn), self._paths)
-            for commit in commits:
-                events = [
-                    event for changes in commit.transactions for event in derive_events(names, changes, commit.time_ns)
-                ]
+            for commit, events in commits:
                 for index, event in enumerate(events, 1):
                     data = _encode(event)
                     txn.put(_EVENT.pack(_EVENTS, commit.number, index), data)
                     size += len(data)
-                has_events |= bool(events)
-            about = msgspec.structs.replace(about, done=commits[-1].number, size=size, chain=commits[-1].chain)
-            about = _expire(txn, about, commits[-1].time_ns - int(KEEP_S * 1e9))
+            about = msgspec.structs.replace(self._about, done=last.number, size=size, chain=last.chain)
+            about = _expire(txn, about, last.time_ns - int(KEEP_S * 1e9))
             txn.put(_ABOUT, _encode(about))
         self._about = about
-        return has_events
 
     def _write(self) -> Any:
         """Begin an LMDB write transaction, first growing the memory map if necessary."""

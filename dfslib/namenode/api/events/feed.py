@@ -1,9 +1,9 @@
 """Turns commits into events, in its own thread, while anyone watches and for a day afterwards.
 
-    log ─► cursor ─► EventStore: the index of names, and the events ─► each watcher reads on from its position
+    log ─► cursor ─► deriving.py ─► EventStore ─► each watcher reads on from its position
 
-Nothing is stored or done before the first watcher arrives; all names of the tree are indexed then. The events survive a
-restart on the same boot of the machine, or after a clean stop. Otherwise they start over.
+Nothing is stored or done before the first watcher arrives. The events survive a restart on the same boot of the
+machine, or after a clean stop. Otherwise they start over.
 """
 
 from __future__ import annotations
@@ -19,28 +19,28 @@ from pathlib import Path
 from typing import Final
 
 from dfslib.errors import DfsError, Unavailable
-from dfslib.model import InodeId
-from dfslib.namenode.api.events.changes import decode_changes, encode_changes
+from dfslib.namenode.api.events.changes import encode_changes
+from dfslib.namenode.api.events.deriving import derive_next
 from dfslib.namenode.api.events.event_store import KEEP_S, LAST, EventCursor, EventStore, Page
+from dfslib.namenode.api.events.names import Names
 from dfslib.namenode.replication.log.tail import Cursor, LogTail, Trimmed
 from dfslib.runtime.boot import boot_id
 from dfslib.runtime.disk import Disk
 from dfslib.runtime.executor import Executor
 from dfslib.runtime.logs import event
-from dfslib.tree import records
-from dfslib.tree.transactions.engine import MetadataEngine, ReadTxn
-from dfslib.tree.transactions.hash_chain import lineage_of
+from dfslib.tree.transactions.engine import MetadataEngine
+from dfslib.tree.transactions.history import Lineage
 
 log = logging.getLogger("dfs.events")
 
 FOLDER: Final = "events"
 """In the metadata folder."""
-_ROUND_BYTES: Final = 512 << 10
-"""The log bytes processed in one transaction of the event store: about 20 ms of work."""
 _RETRY_S: Final = 10.0
-"""After a failure, such as a full disk, the names are not indexed again sooner than this."""
+"""After a failure, such as a full disk, the feed does not start again sooner than this."""
 _PAUSE_S: Final = 0.01
 """Between rounds, so that commits are taken in batches and the commit thread rarely waits for the GIL."""
+_UNAVAILABLE_S: Final = 0.2
+"""The pause while the metadata cannot be read."""
 _STOPPED_CLEANLY: Final = "ended in order"
 
 
@@ -124,7 +124,7 @@ class Feed:
         assert self._cursor is not None
         head = self._engine.history.head
         if store.done is None or store.done > head.number:
-            raise Trimmed("the stored events have an incomplete name index, or are newer than the metadata")
+            raise Trimmed("the stored events were never begun, or are newer than the metadata")
         following = self._cursor.read(0, after=store.done)
         if store.chain != (following[0].before if following else head.chain):
             raise Trimmed("the events belong to another history of the metadata")
@@ -205,14 +205,12 @@ class Feed:
         except DfsError as error:  # of another transaction in the same commit, as on a full disk
             self._leave_log()
             raise Unavailable(f"events cannot be started: {error}") from error
-        began: asyncio.Future[None] = asyncio.get_running_loop().create_future()
-        self._start(store, began)
-        await began
+        self._start(store, self._engine.history.head)
 
     def read(self, after: EventCursor, most: int) -> Page | None:
         """Return the events after a position, or None if they are no longer stored."""
         store = self._store
-        if store is None or store.done is None:  # the names are being indexed, from a commit before `after`
+        if store is None or store.done is None:  # it is about to begin, at a commit before `after`
             return Page([], after)
         return store.read(after, most)
 
@@ -232,27 +230,22 @@ class Feed:
         if self._cursor is not None:
             self._cursor.close()
 
-    def _start(self, store: EventStore, began: asyncio.Future[None] | None) -> None:
-        """Start the thread that turns commits into events.
-
-        If `began` is given, the thread first builds the name index, and resolves `began` once it has the snapshot for
-        it.
-        """
+    def _start(self, store: EventStore, head: Lineage | None) -> None:
+        """Start the thread that turns commits into events. A new store begins after the commit `head`."""
         assert self._cursor is not None
         self._loop = asyncio.get_running_loop()
         self._is_running = True
         if not self._stopping:
             self._interrupted.clear()
-        self._thread = self._executor.thread(partial(self._run, store, self._cursor, began), "events", daemon=True)
+        self._thread = self._executor.thread(partial(self._run, store, self._cursor, head), "events", daemon=True)
         self._thread.start()
 
-    def _run(self, store: EventStore, cursor: Cursor, began: asyncio.Future[None] | None) -> None:
+    def _run(self, store: EventStore, cursor: Cursor, head: Lineage | None) -> None:
         try:
-            if began is not None:
-                self._engine.read_long(lambda txn: self._index(txn, store, began))
+            if head is not None:
+                store.begin(head.number, head.chain)
                 self._wake()
-            while not self._interrupted.is_set():
-                self._run_round(store, cursor)
+            self._follow(store, cursor)
         except Trimmed as error:
             log.warning(event("events start over", reason=error))
         except Exception as error:  # noqa: BLE001 - of the disk, or of a store that has been closed
@@ -261,42 +254,42 @@ class Feed:
             return
         self._leave_log()
         self._is_running = False
-        self._wake(began)
+        self._wake()
 
-    def _run_round(self, store: EventStore, cursor: Cursor) -> None:
+    def _follow(self, store: EventStore, cursor: Cursor) -> None:
         assert store.done is not None
-        cursor.advance(store.done)
-        self._has_commits.clear()
-        if commits := cursor.read(_ROUND_BYTES):
-            if store.add([decode_changes(record) for record in commits]):
+        names = Names(store.done)
+        while True:
+            cursor.advance(store.done)
+            self._has_commits.clear()
+            if self._interrupted.is_set():
+                return
+            if not cursor.read(0):
+                self._has_commits.wait()
+                continue
+            try:
+                commits = self._engine.read(partial(derive_next, cursor, names))
+            except Unavailable as error:  # the leader lease has lapsed, or the process is about to end
+                log.debug(event("events postponed", reason=error))
+                names = Names(store.done)
+                self._interrupted.wait(_UNAVAILABLE_S)
+                continue
+            if commits:
+                store.add(commits)
+            if any(events for _, events in commits):
                 self._wake()
             self._interrupted.wait(_PAUSE_S)
-        elif not self._interrupted.is_set():
-            self._has_commits.wait()
 
     def _interrupt(self) -> None:
         self._interrupted.set()
         self._has_commits.set()
 
-    def _index(self, txn: ReadTxn, store: EventStore, began: asyncio.Future[None]) -> None:
-        head = lineage_of(txn)
-        self._wake(began)
-        store.fill(self._names(txn), txn.number, b"" if head is None else head.chain)
-
-    def _names(self, txn: ReadTxn) -> Iterator[tuple[InodeId, tuple[InodeId, bytes]]]:
-        for parent, name, dentry in records.scan_all_dentries(txn):
-            if self._stopping:
-                raise Unavailable("the namenode is stopping")
-            yield dentry.ino, (parent, name)
-
-    def _wake(self, began: asyncio.Future[None] | None = None) -> None:
+    def _wake(self) -> None:
         assert self._loop is not None
         with contextlib.suppress(RuntimeError):  # the loop has ended
-            self._loop.call_soon_threadsafe(self._notify, began)
+            self._loop.call_soon_threadsafe(self._notify)
 
-    def _notify(self, began: asyncio.Future[None] | None = None) -> None:
-        if began is not None and not began.done():
-            began.set_result(None)
+    def _notify(self) -> None:
         news, self._news = self._news, asyncio.Event()
         news.set()
 

@@ -1,19 +1,19 @@
-"""An index from inodes to their names. Events need paths, and the metadata only maps names to inodes.
+"""The names that inodes had at the commit whose events are being derived, so that each event has the path of its time.
 
-The index advances commit by commit, so each event has the path that was valid when the change was made.
+The metadata's index of names (the `m` keys) shows the last commit, which may be later. Each change of an entry adds or
+removes one name. So a name existed at the earlier commit if it exists now and has changed an even number of times
+since, or if it is absent now and has changed an odd number of times.
 """
 
 from __future__ import annotations
 
-import struct
-from collections.abc import Iterator
-from typing import Final, Protocol
+from typing import Final
 
 from dfslib.model import ROOT, InodeId
+from dfslib.namenode.api.events.changes import Commit
+from dfslib.tree import keys, records
+from dfslib.tree.transactions.engine import ReadTxn
 
-PREFIX: Final = b"n"
-_KEY: Final = struct.Struct(">cQQ")
-_INODE: Final = struct.Struct(">cQ")
 _PATHS_MAX: Final = 10_000
 """The most directory paths that are cached."""
 _PATH_BYTES_MAX: Final = 4096
@@ -23,41 +23,44 @@ Place = tuple[InodeId, bytes]
 """A directory and a name in it."""
 
 
-class Index(Protocol):
-    """The ordered key-value storage that holds the inode-to-name index."""
-
-    def put(self, key: bytes, value: bytes) -> object: ...
-
-    def delete(self, key: bytes) -> object: ...
-
-    def keys_from(self, start: bytes) -> Iterator[bytes]: ...
-
-
-def key_of(ino: InodeId, place: Place) -> bytes:
-    return _KEY.pack(PREFIX, ino, place[0]) + place[1]
-
-
 class Names:
-    def __init__(self, index: Index, paths: dict[InodeId, bytes]) -> None:
-        """Resolve inodes to paths with `index`. `paths` caches directory paths, and belongs to that index."""
-        self._index = index
-        self._paths = paths
+    """Starts at commit `number`. Each later commit is first passed to `look_ahead`, and then replayed with `add` and
+    `remove`. While names are looked up, `txn` must be a snapshot of the commit `seen`.
+    """
+
+    def __init__(self, number: int) -> None:
+        self.seen = number
+        self.txn: ReadTxn
+        self._flipped: dict[InodeId, set[Place]] = {}
+        """The names that exist either in `txn` or at the replayed change, but not in both."""
+        self._paths: dict[InodeId, bytes] = {}
+
+    def look_ahead(self, commit: Commit) -> None:
+        """Take note of the commit after `seen`, which the snapshot has but the replay has not reached."""
+        for changes in commit.transactions:
+            for key, old, new in changes:
+                if key[:1] == keys.DENTRIES:
+                    for value in filter(None, (old, new)):
+                        self._flip(records.decode_dentry(value).ino, (keys.parent_of(key), keys.name_of(key)))
+        self.seen = commit.number
 
     def add(self, ino: InodeId, place: Place) -> None:
-        self._index.put(key_of(ino, place), b"")
+        self._flip(ino, place)
 
     def remove(self, ino: InodeId, place: Place, *, is_dir: bool) -> None:
-        self._index.delete(key_of(ino, place))
+        self._flip(ino, place)
         if is_dir:  # this invalidates the paths of everything below it
             self._paths.clear()
 
-    def of(self, ino: InodeId) -> Iterator[Place]:
-        """Yield all names of an inode, sorted by directory."""
-        prefix = _INODE.pack(PREFIX, ino)
-        for key in self._index.keys_from(prefix):
-            if not key.startswith(prefix):
-                return
-            yield InodeId(_KEY.unpack_from(key)[2]), key[_KEY.size :]
+    def _flip(self, ino: InodeId, place: Place) -> None:
+        places = self._flipped.setdefault(ino, set())
+        places ^= {place}
+        if not places:
+            del self._flipped[ino]
+
+    def of(self, ino: InodeId) -> list[Place]:
+        """Return all names of an inode, sorted by directory."""
+        return sorted(set(records.scan_names(self.txn, ino)).symmetric_difference(self._flipped.get(ino, ())))
 
     def path(self, place: Place) -> bytes | None:
         """Return the absolute path of a name, or None if its directory is detached from the tree."""
@@ -72,11 +75,10 @@ class Names:
             if (known := self._paths.get(ino)) is not None:
                 path = known
                 break
-            place = next(self.of(ino), None)
-            if place is None:
+            if not (places := self.of(ino)):
                 return None
-            passed.append((ino, place[1]))
-            ino = place[0]
+            passed.append((ino, places[0][1]))
+            ino = places[0][0]
         if len(self._paths) + len(passed) > _PATHS_MAX:
             self._paths.clear()
         while passed and len(path) < _PATH_BYTES_MAX:
