@@ -108,7 +108,7 @@ class NameNode:
         """
         settings, ports, leadership = self._settings, self._ports, self._leadership
         shared = None if leadership is None else leadership.shared
-        stamps = Stamps(ports.clock.wall_ns, ports.clock.monotonic_s, KEEP_S, ports.executor)
+        stamps = Stamps(ports.clock, KEEP_S, ports.executor)
         context = NodeContext(settings, ports, stamps, Tasks(), Jobs(), shared, leadership)
         store = Store(context)
         peers = Peers(context, store, self._credentials, self._policy)

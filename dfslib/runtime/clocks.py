@@ -6,25 +6,12 @@ import time
 from collections.abc import Callable
 from typing import NamedTuple
 
-from dfslib.runtime.stamps import Stamps
-
 
 class Clock(NamedTuple):
     """A wall clock in nanoseconds since the epoch, which may jump, and a monotonic clock for intervals."""
 
     wall_ns: Callable[[], int]
     monotonic_s: Callable[[], float]
-
-
-class Clocks(NamedTuple):
-    """A wall clock, a monotonic clock, and a source of increasing timestamps.
-
-    `stamps` is for measuring the age of stored records, which outlive the process.
-    """
-
-    wall_ns: Callable[[], int]
-    monotonic_s: Callable[[], float]
-    stamps: Stamps
 
 
 def format_utc(time_ns: int) -> str:

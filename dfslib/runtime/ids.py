@@ -7,9 +7,6 @@ from random import Random
 
 from dfslib.model import BlockId
 
-Clock = Callable[[], int]
-"""Nanoseconds since the epoch."""
-
 _RANDOM_BITS = 20
 
 
@@ -20,14 +17,14 @@ class BlockIds:
     collisions after a restart with the clock set back, or after a metadata restore.
     """
 
-    def __init__(self, clock: Clock, chance: Random) -> None:
+    def __init__(self, wall_ns: Callable[[], int], chance: Random) -> None:
         """Create a generator. `chance` must be the system's random source if several processes generate ids."""
-        self._clock = clock
+        self._wall_ns = wall_ns
         self._chance = chance
         self._last = 0
 
     def __call__(self) -> BlockId:
-        now = (self._clock() // 1_000_000) << _RANDOM_BITS | self._chance.getrandbits(_RANDOM_BITS)
+        now = (self._wall_ns() // 1_000_000) << _RANDOM_BITS | self._chance.getrandbits(_RANDOM_BITS)
         self._last = max(now, self._last + 1)
         return BlockId(self._last)
 

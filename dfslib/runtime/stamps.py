@@ -8,9 +8,9 @@ samples of both clocks. Stamps from before the process started count as new at i
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable
 from typing import Final
 
+from dfslib.runtime.clocks import Clock
 from dfslib.runtime.executor import Executor
 
 SAMPLE_EVERY_S: Final = 1.0
@@ -22,16 +22,13 @@ class Stamps:
     Thread-safe, because transactions and the event loop both use it.
     """
 
-    def __init__(
-        self, wall_ns: Callable[[], int], monotonic_s: Callable[[], float], longest_s: float, executor: Executor
-    ) -> None:
+    def __init__(self, clock: Clock, longest_s: float, executor: Executor) -> None:
         """Create a timestamp source. `longest_s` is the greatest age that `older_than` will be called with."""
-        self._wall_ns = wall_ns
-        self._monotonic_s = monotonic_s
+        self._wall_ns, self._monotonic_s = clock
         self._longest_s = longest_s
         self._lock = executor.lock()
-        self._last = wall_ns()
-        self._samples: deque[tuple[float, int]] = deque([(monotonic_s(), self._last)])
+        self._last = clock.wall_ns()
+        self._samples: deque[tuple[float, int]] = deque([(clock.monotonic_s(), self._last)])
         """Pairs of a monotonic time and the highest stamp issued by then."""
 
     def advance_past(self, stamp: int) -> None:

@@ -41,6 +41,7 @@ from dfslib.namenode.sessions.requests import Requests
 from dfslib.namenode.sessions.table import Sessions
 from dfslib.namenode.sessions.writeback import WritebackRequests
 from dfslib.namenode.sessions.writing import Writing
+from dfslib.runtime.clocks import Clock
 from dfslib.runtime.stamps import Stamps
 from dfslib.runtime.system import CHANCE, EXECUTOR
 from dfslib.runtime.tasks import Tasks
@@ -83,7 +84,7 @@ class Parts:
             request = JoinRequest(node.id, "", 1, 80, node.url, "", 1 << 40, 0, 1 << 40, 0)
             self.registry.join(request, node.url, 0.0, 0).reported = True
         self.engine = MemoryEngine(EXECUTOR, random)
-        stamps, self.tasks = Stamps(self.now_ns, self.monotonic, 600, EXECUTOR), Tasks()
+        stamps, self.tasks = Stamps(Clock(self.now_ns, self.monotonic), 600, EXECUTOR), Tasks()
         stand_in: Any = self
         self.context = context = block_context(
             self.engine, self.registry, self.monotonic, self.now_ns, session=self, replication=COPIES, min_replicas=2

@@ -268,7 +268,7 @@ def freed_history() -> None:
 
     async def run_once(collector: GarbageCollector) -> int:
         for block, record in await collector._engine.transact(collect_held):
-            collector._orders.delete([block], record.nodes)
+            collector._context.orders.delete([block], record.nodes)
         return await collect(collector)
 
     GarbageCollector.run_once = run_once  # type: ignore[method-assign,assignment]
@@ -288,7 +288,7 @@ def early_drop() -> None:
         writing = asyncio.ensure_future(write_shards(encoder, block, record, *rest))
         await asyncio.wait([writing], timeout=0.005)  # by then the datanode has read its replica
         for node in encoder._holders(record):
-            await encoder._ports.session.delete(f"{node.url.rstrip('/')}/blocks/{block:016x}")
+            await encoder._context.session.delete(f"{node.url.rstrip('/')}/blocks/{block:016x}")
         return await writing
 
     Encoder._write_shards = drop_first  # type: ignore[method-assign,assignment]

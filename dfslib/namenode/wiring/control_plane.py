@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from functools import partial
 from typing import Final
 
 from aiohttp import web
@@ -13,7 +12,7 @@ from dfslib.namenode.access.setup import SetupCode
 from dfslib.namenode.api.events.app import EventRoutes
 from dfslib.namenode.api.http.cluster import ClusterRoutes
 from dfslib.namenode.api.http.datanodes import DatanodeRoutes
-from dfslib.namenode.api.http.exporters import ExporterRoutes, reader_route
+from dfslib.namenode.api.http.exporters import ExporterLinks, ExporterRoutes, reader_route
 from dfslib.namenode.api.http.gateways import GatewayRoutes
 from dfslib.namenode.api.http.metrics import ArchiveCollector, ClusterCollector, Metrics
 from dfslib.namenode.api.page.app import PageRoutes
@@ -24,7 +23,6 @@ from dfslib.namenode.cluster.heartbeats.joining import JoinHandler
 from dfslib.namenode.cluster.heartbeats.reporting import ReportHandler
 from dfslib.namenode.cluster.membership.acceptance import Acceptance
 from dfslib.namenode.cluster.membership.deaths import Deaths
-from dfslib.namenode.exports.reach import probe_exporter
 from dfslib.namenode.recovery.app import BackupRoutes
 from dfslib.namenode.recovery.restore.lost_blocks import Finder
 from dfslib.namenode.replication.group.metrics import GroupCollector
@@ -54,19 +52,8 @@ class ControlPlane:
         monitor = Monitor(context, store, peers, durability, blocks, files)
         self.setup: Final = SetupCode(clients, recovery.cluster, context.ports.chance, monotonic_s)
         self.authenticator: Final = Authenticator(policy, clients, recovery.cluster, self.setup)
-        self.exporters: Final = ExporterRoutes(
-            engine,
-            trust,
-            acceptance,
-            recovery.cluster,
-            registry,
-            peers.exporters,
-            peers.tunnels,
-            partial(probe_exporter, peers.to_exporters),
-            monotonic_s,
-            files.service,
-            files.sessions.leases,
-        )
+        links = ExporterLinks(peers.exporters, peers.tunnels, peers.to_exporters)
+        self.exporters: Final = ExporterRoutes(engine, acceptance, links, files.service, files.sessions.leases)
         collectors = (
             GroupCollector(peers.namenodes.status, leads=True),
             ClusterCollector(monitor.facts, blocks),
@@ -85,7 +72,7 @@ class ControlPlane:
             *peers.namenodes.routes(),
             *PageRoutes(activity.body).routes(),
             *self.exporters.routes(),
-            *GatewayRoutes(trust, acceptance, recovery.cluster, wall_ns).routes(),
+            *GatewayRoutes(acceptance).routes(),
             *backups.routes(),
             reader_route(trust, clients),
             *EventRoutes(durability.feed, engine, recovery.cluster, clients).routes(),

@@ -31,11 +31,11 @@ from dfslib.tree.approvals import get_generation
 class Durability:
     def __init__(self, context: NodeContext, store: Store, peers: Peers) -> None:
         settings, folder, clock, shared = context.settings, context.folder, context.ports.clock, context.shared
-        disk, executor = context.ports.disk, context.ports.executor
+        disk = context.ports.disk
         engine, registry = store.engine, peers.registry
         has_log_copy = context.log_copies != 0
         archive = ArchiveCursor(engine.tail, folder / LOG / ARCHIVED if shared is None else None, disk)
-        self.feed: Final = Feed(engine, engine.tail, folder / EVENTS, clock.monotonic_s, disk, executor)
+        self.feed: Final = Feed(engine, engine.tail, folder / EVENTS, context.ports)
         self.feed.resume()
 
         def is_newest() -> bool:

@@ -127,9 +127,7 @@ class Files:
         gateway_contents = Contents(service, writer, bodies, writing, uploads)
         followers = context.leadership and FollowerDisks(context.leadership.members, peers.tls, monotonic_s).steps_left
         own_disk = OwnDisk(store.engine, partial(context.ports.disk.space, context.folder), followers)
-        undo = Undo(
-            store.engine, wall_ns, monotonic_s, lambda: own_disk.has_space, default=settings["DFS_AUTO_SNAPSHOTS"]
-        )
+        undo = Undo(store.engine, context.ports.clock, own_disk, default=settings["DFS_AUTO_SNAPSHOTS"])
         callers, locker = Callers(engine, clients, wall_ns), Locker(engine, service, self.sessions)
         webdav = WebDavCalls(service, paths, gateway_contents, locker, Spaces(engine, room, blocks.df), undo)
         session_routes = SessionRoutes(
@@ -152,7 +150,7 @@ class Files:
             context.ports.clock,
             count=self.traffic.count_mount,
         )
-        self.scheduler: Final = Scheduler(store.engine, paths, context.tasks, wall_ns, monotonic_s)
+        self.scheduler: Final = Scheduler(store.engine, paths, context.tasks, context.ports.clock)
         changes = ChangeRoutes(
             service,
             paths,

@@ -56,7 +56,7 @@ class Monitor:
         self._status = ClusterStatus(blocks, self.metadata, peers.clients, peers.exporters, peers.namenodes)
         self._census = Census(blocks.context, blocks.repair)
         self._projects = RecentProjects(store.engine)
-        self._followers = FollowerClocks(peers.namenodes, peers.tls, context.ports.clock.wall_ns)
+        self._followers = FollowerClocks(peers.namenodes, peers.tls, context.ports.clock)
         self._copied: deque[tuple[float, int]] = deque(maxlen=_SPEED_SAMPLES)
         """Samples of (time, total replicas made), taken while repair is busy."""
         self._archived: tuple[int | None, float] | None = None

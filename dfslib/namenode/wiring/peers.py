@@ -27,7 +27,7 @@ class Peers:
         self.root: Final = open_root(context.folder, credentials.secret, chance, context.ports.disk)
         self.registry: Final = Registry(settings["DFS_SUSPECT_AFTER"], settings["DFS_DEAD_AFTER"])
         self.exporters: Final = Exporters(settings["DFS_SUSPECT_AFTER"])
-        self.trust: Final = Trust(self.root, clock, chance, self.registry.approvals.accepts, has_secret=has_secret)
+        self.trust: Final = Trust(self.root, clock, chance, self.registry.approvals, has_secret=has_secret)
         self.tls: Final = credentials.tls
         self.session: Final = open_peer_session(self.trust.headers, self.tls)
         self.to_exporters: Final = open_peer_session(self.trust.headers_for_exporter, self.tls)

@@ -73,7 +73,7 @@ async def test_no_copy_is_deleted_for_a_right_one_that_is_given_up_itself(scene:
     examine, examined = Surplus._examine, Event()
 
     async def examine_late(surplus: Surplus, block: BlockId, record: BlockRecord, nodes: Sequence[NodeId]) -> None:
-        await surplus._on_bad(right, block)
+        await surplus._repair.lacks(right, block)
         await examine(surplus, block, record, nodes)
         examined.set()
 

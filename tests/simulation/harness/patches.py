@@ -20,8 +20,6 @@ from tests.simulation.harness.network import Connected
 from tests.simulation.harness.ports import SYNC_S
 from tests.simulation.harness.processes import CURRENT
 
-_REPLAN_S: Final = 10.0
-"""So often repair looks for what nobody has told it of: waiting for that costs as much as all that is done."""
 _DIRECTORIES: Final = 4
 """Of a volume's blocks, of which there are some dozens here: each sync of a volume looks into all of them."""
 _AHEAD_BYTES: Final = 1 << 14
@@ -69,7 +67,6 @@ def _patch_parts(chance: random.Random) -> None:
     from dfslib.datanode.web import sending
     from dfslib.namenode.api.events import feed
     from dfslib.namenode.blocks import fragments, layer, tails
-    from dfslib.namenode.blocks.repair import worker
     from dfslib.namenode.replication.log import segments
     from dfslib.namenode.store.applier import Applier
     from dfslib.namenode.store.watchers import Watchers
@@ -78,7 +75,6 @@ def _patch_parts(chance: random.Random) -> None:
     vars(sending)["_CHECK_HOLDS_S"] = _CHECK_HOLDS_S
     for module in (block_index, block_store, scrub):
         vars(module)["DIRECTORIES"] = _DIRECTORIES
-    vars(worker)["_REPLAN_EVERY_S"] = _REPLAN_S
     vars(layer)["_TAILS_EVERY_S"] = _TAILS_EVERY_S
     vars(tails).update(_PIECES_MIN=_TAIL_PIECES, _GROWTH=2)
     # The files of a run are small, and must still be split into pages and defragmented.

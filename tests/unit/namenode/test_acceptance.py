@@ -31,7 +31,7 @@ async def _approve_twice() -> None:
     engine, registry, cluster = MemoryEngine(EXECUTOR, chance=random.Random(1)), Registry(2, 5), Cluster()
     cluster.known("c" * 32, 0)
     cluster.state = State.OPEN
-    trust = Trust(root_of(b"secret"), CLOCK, random.Random(1), registry.approvals.accepts, has_secret=True)
+    trust = Trust(root_of(b"secret"), CLOCK, random.Random(1), registry.approvals, has_secret=True)
     clients, policy = Mock(had_token=lambda: False), Policy(False, None, None, None, None, False)
     acceptance = Acceptance(engine, trust, cluster, registry, clients, policy)
     with pytest.raises(Unproven):

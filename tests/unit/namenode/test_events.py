@@ -25,7 +25,7 @@ from dfslib.namenode.recovery.restore.filling import clear, mark
 from dfslib.namenode.replication.log import tail
 from dfslib.namenode.replication.log.local import LocalLog
 from dfslib.namenode.store.lmdb_engine import LmdbEngine
-from dfslib.runtime.system import CLOCK, DISK, EXECUTOR, SYSTEM
+from dfslib.runtime.system import CLOCK, DISK, SYSTEM
 from dfslib.tree.create import NewInode, create, make_root
 from dfslib.tree.rename import Name, rename
 from tests.deadline import DEADLINE_S
@@ -40,7 +40,8 @@ class Process:
         self.folder = folder
         self.now_s = 0.0
         self.engine = LmdbEngine(folder / "db", SYSTEM, opened=False)
-        self.feed = Feed(self.engine, self.engine.tail, folder / "events", lambda: self.now_s, DISK, EXECUTOR)
+        ports = SYSTEM._replace(clock=CLOCK._replace(monotonic_s=lambda: self.now_s))
+        self.feed = Feed(self.engine, self.engine.tail, folder / "events", ports)
         self.feed.resume()
         self.engine.open()
 

@@ -6,6 +6,7 @@ import asyncio
 import re
 import time
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 from aiohttp import web
@@ -17,6 +18,7 @@ from dfslib.namenode.cluster.health.facts import Facts, Skew, Snapshots, Space
 from dfslib.namenode.cluster.health.follower_clocks import FollowerClocks
 from dfslib.namenode.cluster.health.rules import assess
 from dfslib.runtime.clock_offset import ClockOffset
+from dfslib.runtime.clocks import Clock
 from dfslib.runtime.tls import ClientTls
 from dfslib.wire.group import GroupBody, NamenodeBody, WarningBody
 from dfslib.wire.members import ExportBody
@@ -171,7 +173,8 @@ def test_a_follower_s_clock_is_read_from_its_answer(own_offset_s):
     async def story():
         async with TestServer(web.Application(), host="127.0.0.1") as server:
             group = GroupBody([NamenodeBody(2, str(server.make_url("/")), "follower", 1)])
-            clocks = FollowerClocks(lambda: group, ClientTls(), lambda: time.time_ns() + own_offset_s * 10**9)
+            clock = Clock(lambda: time.time_ns() + own_offset_s * 10**9, time.monotonic)
+            clocks = FollowerClocks(SimpleNamespace(status=lambda: group), ClientTls(), clock)
             await clocks.run_once()
             assert [one.ahead_s for one in clocks.skews] == [pytest.approx(-own_offset_s, abs=rules.SKEW_MAX_S)]
         await clocks.run_once()

@@ -6,6 +6,7 @@ import asyncio
 import os
 from datetime import UTC, datetime
 from functools import wraps
+from types import SimpleNamespace
 
 from dfslib.model import ROOT, FileType
 from dfslib.namenode.api.http.history.versions import by_names
@@ -28,6 +29,7 @@ from dfslib.namenode.history.snapshots.table import Kind
 from dfslib.namenode.history.space.own_disk import OwnDisk
 from dfslib.namenode.operations.context import Context
 from dfslib.namenode.operations.principal import Principal
+from dfslib.runtime.clocks import Clock
 from dfslib.tree import records, unlink
 from dfslib.tree.attrs import AttrChange, set_attrs
 from dfslib.tree.create import NewInode, create
@@ -47,7 +49,8 @@ class Tree:
         self.restart()
 
     def restart(self):
-        self.undo = Undo(self.raw, lambda: self.now_ns, lambda: self.now_s, lambda: True, default=True)
+        clock = Clock(lambda: self.now_ns, lambda: self.now_s)
+        self.undo = Undo(self.raw, clock, SimpleNamespace(has_space=True), default=True)
 
     async def make(self, name):
         """Create a directory with a file."""

@@ -7,6 +7,7 @@ import threading
 from hypothesis import given
 from hypothesis import strategies as st
 
+from dfslib.runtime import clocks
 from dfslib.runtime.stamps import SAMPLE_EVERY_S, Stamps
 from dfslib.runtime.system import EXECUTOR
 
@@ -27,7 +28,7 @@ class Clock:
         self.monotonic_s += seconds
 
     def stamps(self, at_least: int = 0) -> Stamps:
-        stamps = Stamps(self.wall_ns, lambda: self.monotonic_s, AGE_S, EXECUTOR)
+        stamps = Stamps(clocks.Clock(self.wall_ns, lambda: self.monotonic_s), AGE_S, EXECUTOR)
         stamps.advance_past(at_least)
         return stamps
 

@@ -13,7 +13,7 @@ import contextlib
 import logging
 import shutil
 import threading
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from functools import partial
 from pathlib import Path
 from typing import Final
@@ -25,9 +25,8 @@ from dfslib.namenode.api.events.event_store import KEEP_S, LAST, EventCursor, Ev
 from dfslib.namenode.api.events.names import Names
 from dfslib.namenode.replication.log.tail import Cursor, LogTail, Trimmed
 from dfslib.runtime.boot import boot_id
-from dfslib.runtime.disk import Disk
-from dfslib.runtime.executor import Executor
 from dfslib.runtime.logs import event
+from dfslib.runtime.ports import Ports
 from dfslib.tree.transactions.engine import MetadataEngine
 from dfslib.tree.transactions.history import Lineage
 
@@ -45,24 +44,16 @@ _STOPPED_CLEANLY: Final = "ended in order"
 
 
 class Feed:
-    def __init__(
-        self,
-        engine: MetadataEngine,
-        tail: LogTail,
-        folder: Path,
-        monotonic_s: Callable[[], float],
-        disk: Disk,
-        executor: Executor,
-    ) -> None:
+    def __init__(self, engine: MetadataEngine, tail: LogTail, folder: Path, ports: Ports) -> None:
         """Derive events from the commits in `tail`, and store them in `folder`, which nothing else may use."""
         self._engine = engine
         self._tail = tail
         self._folder = folder
-        self._disk = disk
-        self._executor = executor
+        self._disk = ports.disk
+        self._executor = executor = ports.executor
         self._mark = folder / "boot"
         """Holds the id of the boot that wrote the event store, or says that the store was synced."""
-        self._monotonic_s = monotonic_s
+        self._monotonic_s = ports.clock.monotonic_s
         self._cursor: Cursor | None = None
         self._store: EventStore | None = None
         self._thread: threading.Thread | None = None
@@ -76,7 +67,7 @@ class Feed:
         self._interrupted = executor.event()
         """Set to end the thread."""
         self._watchers = 0
-        self._watched_s = monotonic_s()
+        self._watched_s = self._monotonic_s()
         """When the last watcher left."""
         self._failed_s = -_RETRY_S
         self._news = asyncio.Event()

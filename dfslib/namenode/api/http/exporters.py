@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Sequence
 from functools import partial
-from typing import Final
+from typing import Final, NamedTuple
 
 from aiohttp import web
 
@@ -14,12 +14,11 @@ from dfslib.errors import Exists, Exported
 from dfslib.model import InodeId, ServerKind
 from dfslib.namenode.access.aliases import named_by
 from dfslib.namenode.access.clients import Clients
-from dfslib.namenode.cluster.identity import Cluster
 from dfslib.namenode.cluster.membership.acceptance import Acceptance
-from dfslib.namenode.cluster.membership.registry import Registry
 from dfslib.namenode.cluster.membership.signed_requests import SignedRequest, signed_handler
 from dfslib.namenode.cluster.membership.trust import Signed, Trust
 from dfslib.namenode.exports.exporters import Exporter, Exporters
+from dfslib.namenode.exports.reach import probe_exporter
 from dfslib.namenode.exports.tunnels import Tunnels
 from dfslib.namenode.operations.service import Service
 from dfslib.namenode.sessions.leases import Leases
@@ -27,6 +26,7 @@ from dfslib.runtime.audit import log_request
 from dfslib.runtime.logs import event
 from dfslib.server_urls import server_url
 from dfslib.transfer.answers import answer_json
+from dfslib.transfer.peer_session import PeerSession
 from dfslib.tree import records
 from dfslib.tree.approvals import ApprovalRecord, put_approval
 from dfslib.tree.attrs import AttrChange
@@ -45,34 +45,25 @@ _HOLD_S: Final = 1.0
 """How long a heartbeat is held. Meanwhile a closed connection shows at once that the exporter is gone."""
 
 
+class ExporterLinks(NamedTuple):
+    """The known exporters, and the two ways to reach them: through their tunnels, or directly with `session`."""
+
+    exporters: Exporters
+    tunnels: Tunnels
+    session: PeerSession
+
+
 class ExporterRoutes:
     def __init__(
-        self,
-        engine: MetadataEngine,
-        trust: Trust,
-        acceptance: Acceptance,
-        cluster: Cluster,
-        registry: Registry,
-        exporters: Exporters,
-        tunnels: Tunnels,
-        probe_exporter: Callable[[str, str], Awaitable[str]],
-        monotonic: Callable[[], float],
-        service: Service,
-        leases: Leases,
+        self, engine: MetadataEngine, acceptance: Acceptance, links: ExporterLinks, service: Service, leases: Leases
     ) -> None:
-        """Set up the handling of exporters' heartbeats.
-
-        `probe_exporter` returns why an exporter cannot be reached at its address, or "" if it can (reach.py).
-        """
         self._engine = engine
-        self._trust = trust
         self._acceptance = acceptance
-        self._cluster = cluster
-        self._registry = registry
-        self._exporters = exporters
-        self._tunnels = tunnels
-        self._probe_exporter = probe_exporter
-        self._monotonic = monotonic
+        self._trust = acceptance.trust
+        self._cluster = acceptance.cluster
+        self._registry = acceptance.registry
+        self._monotonic = acceptance.trust.clock.monotonic_s
+        self._exporters, self._tunnels, self._session = links
         self._leases = leases
         self._service = service
         self._now_ns = service.now_ns
@@ -140,7 +131,7 @@ class ExporterRoutes:
         elif before is not None and (before.life, before.own_url) == (life, own_url):
             relayed = before.relayed
         else:
-            relayed = await self._probe_exporter(own_url, life)
+            relayed = await probe_exporter(self._session, own_url, life)
         if relayed:
             return Exporter(node, self._tunnels.url_of(node), public_url, life, self._monotonic(), own_url, relayed)
         return Exporter(node, own_url, public_url or own_url, life, self._monotonic(), own_url, "")

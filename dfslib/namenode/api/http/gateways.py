@@ -3,16 +3,14 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable
 from functools import partial
 
 from aiohttp import web
 
 from dfslib.model import ServerKind
-from dfslib.namenode.cluster.identity import Cluster
 from dfslib.namenode.cluster.membership.acceptance import Acceptance
 from dfslib.namenode.cluster.membership.signed_requests import SignedRequest, signed_handler
-from dfslib.namenode.cluster.membership.trust import Signed, Trust
+from dfslib.namenode.cluster.membership.trust import Signed
 from dfslib.runtime.logs import event
 from dfslib.security.tokens import gateway_token
 from dfslib.transfer.answers import answer_json
@@ -24,25 +22,23 @@ log = logging.getLogger("dfs.gateways")
 
 
 class GatewayRoutes:
-    def __init__(self, trust: Trust, acceptance: Acceptance, cluster: Cluster, wall_ns: Callable[[], int]) -> None:
-        self._trust = trust
+    def __init__(self, acceptance: Acceptance) -> None:
         self._acceptance = acceptance
-        self._cluster = cluster
-        self._wall_ns = wall_ns
+        self._trust = acceptance.trust
 
     def routes(self) -> list[web.RouteDef]:
         handler = partial(signed_handler, check_version=_check_version, kind=ServerKind.GATEWAY)
         return [web.post(routes.CLUSTER_GATEWAY, handler(self._trust, self.admit))]
 
     async def admit(self, signed: SignedRequest) -> web.Response:
-        message, by, cluster = messages.decode(signed.body, GatewayRequest), signed.by, self._cluster
+        message, by, cluster = messages.decode(signed.body, GatewayRequest), signed.by, self._acceptance.cluster
         signed.require(message.node_id)
         cluster.require_same(ServerKind.GATEWAY, message.cluster_id, message.epoch)
         self._acceptance.require(by, signed.request.remote or "")
         if await self._acceptance.admit(by):
             log.info(event("gateway admitted", node=by.node, address=signed.request.remote))
         root = self._trust.root
-        token = gateway_token(root, by.node, self._wall_ns() / 1e9)
+        token = gateway_token(root, by.node, self._trust.clock.wall_ns() / 1e9)
         return answer_json(GatewayAnswer(cluster.id, cluster.epoch, token, root.first.name, self._trust.key_for(by)))
 
 

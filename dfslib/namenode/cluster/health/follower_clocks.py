@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Callable
 from email.utils import parsedate_to_datetime
 from typing import Final
 
@@ -12,6 +11,7 @@ import aiohttp
 
 from dfslib.namenode.cluster.health.facts import Skew
 from dfslib.namenode.cluster.health.status import Namenodes
+from dfslib.runtime.clocks import Clock
 from dfslib.runtime.logs import event
 from dfslib.runtime.tls import ClientTls
 from dfslib.transfer.peer_session import open_peer_session
@@ -23,10 +23,10 @@ _TIMEOUT: Final = aiohttp.ClientTimeout(total=2)
 
 
 class FollowerClocks:
-    def __init__(self, group: Namenodes, tls: ClientTls, wall_ns: Callable[[], int]) -> None:
+    def __init__(self, group: Namenodes, tls: ClientTls, clock: Clock) -> None:
         self._group = group
         self._tls = tls
-        self._wall_ns = wall_ns
+        self._wall_ns = clock.wall_ns
         self.skews: list[Skew] = []
 
     async def run_once(self) -> None:

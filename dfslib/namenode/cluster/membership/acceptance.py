@@ -44,6 +44,8 @@ LETTERS_MIN: Final = 8
 
 
 class Acceptance:
+    """Admits servers to the cluster. The routes for datanodes, exporters and gateways share it."""
+
     def __init__(
         self,
         engine: MetadataEngine,
@@ -55,8 +57,8 @@ class Acceptance:
     ) -> None:
         self.trust: Final = trust
         self._engine = engine
-        self._cluster = cluster
-        self._registry = registry
+        self.cluster: Final = cluster
+        self.registry: Final = registry
         self._approvals = registry.approvals
         self._waiting = registry.waiting
         self._now_ns, self._monotonic = trust.clock
@@ -78,7 +80,7 @@ class Acceptance:
 
         Raises Unproven if the server already has a key or must wait for approval.
         """
-        known = self._registry.admitted(node, self._monotonic())
+        known = self.registry.admitted(node, self._monotonic())
         if known is not None and self.trust.root.named(known.record.root):
             raise Unproven(
                 f"datanode {node} already has a key, but this process did not present it. If the key was lost from "
@@ -124,7 +126,7 @@ class Acceptance:
         """Return whether a server needs approval despite its key, which it got while the cluster was open."""
         if by.signature.salt == OF_SECRET or (by.is_approved and by.node in self._approved_addresses):
             return False
-        is_new = self._approvals.get(by.node) is None and self._registry.admitted(by.node, self._monotonic()) is None
+        is_new = self._approvals.get(by.node) is None and self.registry.admitted(by.node, self._monotonic()) is None
         return is_new and self._is_closed
 
     def _wait(self, node: NodeId, address: str) -> Unproven:
@@ -154,13 +156,13 @@ class Acceptance:
 
         From now on, no other process is issued a key for its id.
         """
-        if self._registry.admitted(by.node, self._monotonic()) is not None:
+        if self.registry.admitted(by.node, self._monotonic()) is not None:
             await self.note_key(by)
-            record = self._registry.admitted(by.node, self._monotonic())
+            record = self.registry.admitted(by.node, self._monotonic())
             if record is None or self._engine.read(lambda txn: txn.get(keys.admitted(by.node))) is not None:
                 return False  # otherwise the commit of its admission has failed
         admitted = records.AdmittedRecord(by.node, root=by.root, keyed_ns=self._now_ns())
-        self._registry.remember(admitted)
+        self.registry.remember(admitted)
         await self._engine.transact(partial(_admit, admitted, self.joined(by.node)))
         return True
 
@@ -168,10 +170,10 @@ class Acceptance:
         """Record which root key a member's key is derived from, if that has changed, so that no other server can get a
         key for the member's id.
         """
-        known = self._registry.admitted(by.node, self._monotonic())
+        known = self.registry.admitted(by.node, self._monotonic())
         if known is not None and known.record.root != by.root:
             record = replace(known.record, root=by.root, keyed_ns=self._now_ns())
-            self._registry.remember(record)
+            self.registry.remember(record)
             if known.url:
                 self.trust.register_address(known.url, by)  # it will soon stop accepting the old key
             await self._engine.transact(partial(_remember, record))
@@ -194,7 +196,7 @@ class Acceptance:
             raise InvalidArgument(f"give at least {LETTERS_MIN} characters of the datanode's id", wanted)
         # before the await, during which it may join or the approval be retried
         self._waiting.end(one.node, one.address)
-        if self._cluster.state is State.OPEN:
+        if self.cluster.state is State.OPEN:
             await self._put(ApprovalRecord(one.node, ApprovalState.APPROVED, self._now_ns(), one.address))
         else:  # a commit now would fork the history of a store that may be an old copy
             self._note_approval(one.node, one.address)
@@ -212,15 +214,15 @@ class Acceptance:
         """List all datanodes, including those that await approval and those that were revoked."""
         now_s = self._monotonic()
         found = []
-        for node in self._registry.all():
-            admitted = self._registry.admitted(node.id, now_s)
+        for node in self.registry.all():
+            admitted = self.registry.admitted(node.id, now_s)
             root = admitted.record.root if admitted is not None else ""
             keyed_ns = admitted.record.keyed_ns if admitted is not None else 0
-            state = self._registry.state(node, now_s)
+            state = self.registry.state(node, now_s)
             found.append(MemberBody(node.id, node.url, state.value, root, _seconds(keyed_ns), node.blocks, node.used))
         waiting = self._waiting.all(now_s)
         for record in self._approvals.all():
-            if record.standing is ApprovalState.MEMBER or self._registry.get(record.node_id) is not None:
+            if record.standing is ApprovalState.MEMBER or self.registry.get(record.node_id) is not None:
                 continue
             asks = any(one.node == record.node_id for one in waiting)
             found.append(

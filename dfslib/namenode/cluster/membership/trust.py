@@ -6,13 +6,14 @@ salt in the node's signature. The metadata records which nodes have ever present
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from itertools import count
 from random import Random
 from typing import Final, NamedTuple
 
 from dfslib.errors import AccessDenied, Unproven
 from dfslib.model import Attr, BlockId, Extent, InodeId, NodeId, ServerKind, kind_of
+from dfslib.namenode.cluster.membership.approvals import Approvals
 from dfslib.namenode.cluster.membership.reading_keys import ReadingKeys
 from dfslib.runtime.clocks import Clock
 from dfslib.security import access_tokens
@@ -64,25 +65,16 @@ class _Process(NamedTuple):
 
 
 class Trust:
-    def __init__(
-        self,
-        root: Root,
-        clock: Clock,
-        chance: Random,
-        accepts: Callable[[NodeId, str], bool] = lambda node, salt: True,
-        *,
-        has_secret: bool,
-    ) -> None:
+    def __init__(self, root: Root, clock: Clock, chance: Random, approvals: Approvals, *, has_secret: bool) -> None:
         """Set up the authentication of datanodes and exporters.
 
-        `has_secret` says that the root key is the cluster secret, which the datanodes have too. `accepts` returns
-        whether a datanode's key with a given salt is still valid.
+        `has_secret` says that the root key is the cluster secret, which the datanodes have too.
         """
         self.root: Final = root
         self.has_secret: Final = has_secret
         self.clock: Final = clock
         self._chance = chance
-        self._accepts = accepts
+        self._accepts = approvals.accepts
         self._began_s = clock.wall_ns() / 1e9 - clock.monotonic_s()
         self._life = chance.randbytes(LIFE_BYTES).hex()
         self._newcomer = self._life[:8]

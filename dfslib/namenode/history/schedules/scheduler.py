@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable
 from functools import partial
 from typing import Final, NamedTuple
 
@@ -11,6 +10,7 @@ from dfslib.errors import DfsError
 from dfslib.model import InodeId
 from dfslib.namenode.history.schedules.schedule import Schedule, live_path, read_all, take_due
 from dfslib.namenode.operations.by_path.paths import Paths
+from dfslib.runtime.clocks import Clock
 from dfslib.runtime.logs import event
 from dfslib.runtime.tasks import Tasks
 from dfslib.tree.lookup import TreePath
@@ -42,19 +42,11 @@ class _Attempt(NamedTuple):
 
 
 class Scheduler:
-    def __init__(
-        self,
-        engine: MetadataEngine,
-        paths: Paths,
-        tasks: Tasks,
-        wall_ns: Callable[[], int],
-        monotonic: Callable[[], float],
-    ) -> None:
+    def __init__(self, engine: MetadataEngine, paths: Paths, tasks: Tasks, clock: Clock) -> None:
         self._engine = engine
         self._paths = paths
         self._tasks = tasks
-        self._wall_ns = wall_ns
-        self._monotonic = monotonic
+        self._wall_ns, self._monotonic = clock
         self._running: set[InodeId] = set()
         self._attempts: dict[InodeId, _Attempt] = {}
 

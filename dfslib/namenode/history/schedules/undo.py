@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable
-from typing import Final
+from typing import Final, Protocol
 
 from dfslib.errors import DfsError
 from dfslib.model import Attr
 from dfslib.namenode.history.schedules import automatic
 from dfslib.namenode.history.snapshots import table
 from dfslib.namenode.operations.context import Context
+from dfslib.runtime.clocks import Clock
 from dfslib.runtime.logs import event
 from dfslib.tree import records
 from dfslib.tree.operations.places import ByPath
@@ -21,24 +21,18 @@ log = logging.getLogger("dfs.snapshots")
 _EVERY_S: Final = 300.0
 
 
-class Undo:
-    def __init__(
-        self,
-        engine: MetadataEngine,
-        wall_ns: Callable[[], int],
-        monotonic: Callable[[], float],
-        has_space: Callable[[], bool],
-        *,
-        default: bool,
-    ) -> None:
-        """Set up automatic snapshots. `default` says whether they are on until an administrator has chosen.
+class MetadataDisk(Protocol):
+    """Says, to any thread, whether the namenode's disk can take more history. `OwnDisk` implements it."""
 
-        `has_space` returns whether the namenode's disk can take more history. Any thread may call it.
-        """
+    has_space: bool
+
+
+class Undo:
+    def __init__(self, engine: MetadataEngine, clock: Clock, disk: MetadataDisk, *, default: bool) -> None:
+        """Set up automatic snapshots. `default` says whether they are on until an administrator has chosen."""
         self._engine = engine
-        self._wall_ns = wall_ns
-        self._monotonic = monotonic
-        self._has_space = has_space
+        self._wall_ns, self._monotonic = clock
+        self._disk = disk
         self._default = default
         self._due_s: float | None = None
 
@@ -76,7 +70,7 @@ class Undo:
             automatic.take_before_delete(txn, self._wall_ns(), _client(context), source.generation)
 
     def _may_take(self, txn: ReadTxn) -> bool:
-        return self.is_on(txn) and self._has_space()
+        return self.is_on(txn) and self._disk.has_space
 
     def _first_wait_s(self, txn: ReadTxn) -> float:
         last = automatic.newest_periodic(table.read_all(txn)) or records.get_cluster(txn)

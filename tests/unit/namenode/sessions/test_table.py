@@ -32,9 +32,8 @@ from dfslib.namenode.sessions.requests import Requests
 from dfslib.namenode.sessions.table import Sessions
 from dfslib.namenode.sessions.writeback import WritebackRequests
 from dfslib.namenode.sessions.writing import Writing
-from dfslib.runtime.clocks import Clocks
 from dfslib.runtime.stamps import Stamps
-from dfslib.runtime.system import CHANCE, EXECUTOR
+from dfslib.runtime.system import CHANCE, CLOCK, EXECUTOR
 from dfslib.runtime.tasks import Tasks
 from dfslib.security.keys import root_of
 from dfslib.tree import keys, records
@@ -72,9 +71,9 @@ class FakeSocket:
 
 def table(engine: MemoryEngine, registry: Registry | None = None) -> Sessions:
     registry = Registry(1e9, 1e9) if registry is None else registry  # an empty one is false
-    clocks = Clocks(time.time_ns, time.monotonic, Stamps(time.time_ns, time.monotonic, 600, EXECUTOR))
+    stamps = Stamps(CLOCK, 600, EXECUTOR)
     writer = block_writer(block_context(engine, registry, time.monotonic, replication=1, min_replicas=1))
-    return Sessions(engine, writer, registry, 60, time.monotonic, clocks.stamps.now, CHANCE, EXECUTOR)
+    return Sessions(engine, writer, registry, 60, time.monotonic, stamps.now, CHANCE, EXECUTOR)
 
 
 def test_a_mount_that_cannot_be_told_is_cut_off_and_the_others_are_told(
@@ -310,7 +309,7 @@ def test_what_comes_on_a_connection_that_another_one_has_replaced_is_not_done() 
 
 def requests_on(engine: MemoryEngine, sessions: Sessions) -> Requests:
     """Where there are no datanodes."""
-    service = Service(engine, time.time_ns, Stamps(time.time_ns, time.monotonic, 600, EXECUTOR).now)
+    service = Service(engine, time.time_ns, Stamps(CLOCK, 600, EXECUTOR).now)
     asking, nobody = Contexts(sessions.locks.check), cast(Any, SimpleNamespace(shared=lambda *_: None))
     writing = Writing(service, asking, sessions, nobody, nobody, nobody, nobody)
     reading = Reading(service, Entries(engine, Steps(engine)), Steps(engine), nobody)
