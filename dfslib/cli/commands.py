@@ -116,6 +116,7 @@ COMMANDS: Final = (
     Listed("webdav", "run a WebDAV gateway, until Ctrl-C"),
     Listed("ca", "create a private CA and issue server certificates", extra="ca"),
     Listed("upgrade", "show the version of the namenode, each datanode and each mount"),
+    Listed("volume", "list, create, clone, roll back and remove the volumes of containers"),
     Listed("volume-plugin", "serve Docker volumes backed by DFS directories, until Ctrl-C", "volume_plugin", "mount"),
 )
 
@@ -124,6 +125,5 @@ ALIASES: Final = (
     Listed("download", "download files and directories (alias of get)"),
     Listed("delete", "remove files, and directories with -r (alias of rm)", "rm"),
     Listed("master", "explain how to run a namenode", "server_aliases"),
-    Listed("volume", "explain how to run a datanode", "server_aliases"),
 )
 """Commands that work but are not listed in the help."""

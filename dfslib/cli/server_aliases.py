@@ -1,4 +1,4 @@
-"""`dfs master` and `dfs volume`, the server names of other file systems: print the equivalent DFS command."""
+"""`dfs master`, which other file systems have: print the equivalent DFS command."""
 
 from __future__ import annotations
 
@@ -9,27 +9,20 @@ from typing import Final
 from dfslib.cli.command import Command
 from dfslib.cli.invocation import Invocation, UsageError
 
-_OURS: Final = {"master": "namenode", "volume": "datanode"}
-_OPTIONS: Final = (("--host", "ip"), ("--port", "port"), ("--data-dir", "name"), ("--namenode", "master"))
+_OPTIONS: Final = (("--host", "ip"), ("--port", "port"), ("--data-dir", "name"))
 
 
 def _configure(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("-ip", "--ip", metavar="HOST", help="--host")
     parser.add_argument("-p", "--port", metavar="PORT", help="--port")
     parser.add_argument("-n", "--name", metavar="DIR", help="--data-dir")
-    parser.add_argument("--master", "-master", "-mserver", metavar="HOST:PORT", help="--namenode")
 
 
 def _run(args: argparse.Namespace, invocation: Invocation) -> None:
-    ours = _OURS[args.command]
     given = {option: getattr(args, name) for option, name in _OPTIONS if getattr(args, name) is not None}
-    if ours == "namenode":
-        given.pop("--namenode", None)
-    else:
-        given.setdefault("--namenode", "localhost:8180")
-    given.setdefault("--data-dir", f"./{ours}")
-    words = ["dfs", ours, *(word for pair in given.items() for word in pair)]
-    raise UsageError(f"a {args.command} is called {ours} here: {shlex.join(words)}")
+    given.setdefault("--data-dir", "./namenode")
+    words = ["dfs", "namenode", *(word for pair in given.items() for word in pair)]
+    raise UsageError(f"a master is called namenode here: {shlex.join(words)}")
 
 
 COMMAND = Command(

@@ -19,7 +19,7 @@ from dfslib.cli.status import format_time
 from dfslib.cli.tables import align
 
 if TYPE_CHECKING:
-    from dfslib.client.results import NewSnapshot
+    from dfslib.client.results import NewSnapshot, Restored
 
 
 class _Action(NamedTuple):
@@ -70,9 +70,12 @@ def _usage_error(args: argparse.Namespace) -> str:
 
 
 def _create(args: argparse.Namespace, invocation: Invocation) -> None:
+    report_snapshot(invocation.namenode.create_snapshot(args.path, args.names[0], ttl_s=args.ttl), args, invocation)
+
+
+def report_snapshot(made: NewSnapshot, args: argparse.Namespace, invocation: Invocation) -> None:
     from dfslib.client.snapshots import view_of  # imported late to keep --help fast
 
-    made = invocation.namenode.create_snapshot(args.path, args.names[0], ttl_s=args.ttl)
     if args.json:
         invocation.json(made.as_json())
     elif not invocation.quiet:
@@ -122,7 +125,10 @@ def _diff(args: argparse.Namespace, invocation: Invocation) -> None:
 
 
 def _rollback(args: argparse.Namespace, invocation: Invocation) -> None:
-    done = invocation.namenode.rollback(args.path, args.names[0])
+    report_rollback(invocation.namenode.rollback(args.path, args.names[0]), args, invocation)
+
+
+def report_rollback(done: Restored, args: argparse.Namespace, invocation: Invocation) -> None:
     if args.json:
         invocation.json(done.as_json())
     elif not invocation.quiet:

@@ -26,6 +26,8 @@ from dfslib.client.results import (
     SnapshotInfo,
     Version,
     Versions,
+    VolumeInfo,
+    VolumeUser,
 )
 from dfslib.client.watching import Event
 
@@ -54,6 +56,8 @@ __all__ = [
     "SnapshotInfo",
     "Version",
     "Versions",
+    "VolumeInfo",
+    "VolumeUser",
 ]
 
 

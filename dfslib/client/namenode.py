@@ -31,6 +31,7 @@ from dfslib.client.trees.carrying import Summary
 from dfslib.client.trees.copier import copy_trees
 from dfslib.client.trees.local_side import LocalSide
 from dfslib.client.trees.remote_side import RemoteSide
+from dfslib.client.volumes import Volumes
 from dfslib.client.watching import Watch
 from dfslib.runtime.shown_token import TokenSource
 
@@ -49,7 +50,7 @@ _READ_AGAIN_MAX = 10
 """How often `cat` restarts if the file is replaced while it is being read."""
 
 
-class HttpNameNode(Administration, Snapshots):
+class HttpNameNode(Administration, Snapshots, Volumes):
     """A client for the DFS cluster whose namenode is at `url`.
 
     Paths are strings, bytes or path objects; the leading slash is optional, and strings are encoded with `os.fsencode`.

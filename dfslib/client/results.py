@@ -733,6 +733,40 @@ class Schedules(Result, frozen=True):
     schedules: tuple[Schedule, ...]
 
 
+class VolumeUser(Result, frozen=True):
+    """A host that has a volume mounted. `connected` is false while the namenode waits for it to return."""
+
+    host: str
+    writes: bool
+    connected: bool
+
+
+class VolumeInfo(Result, frozen=True):
+    """A volume. `subdir` is its directory; `HttpNameNode.create_volume` describes the other options.
+
+    `state` is `ready`, `cloning` or `rolling-back` until that operation has finished, or `removed`. `bytes` is the data
+    in its files and `max_bytes` its quota; each is None if there is none or it is not known. `exists` says whether the
+    directory is known to exist.
+    """
+
+    name: str
+    definitions: str
+    subdir: str
+    access: str
+    state: str
+    created_ns: int
+    create: bool
+    uid: int | None
+    gid: int | None
+    mode: int | None
+    token_file: str | None
+    timeout: float | None
+    exists: bool
+    bytes: int | None
+    max_bytes: int | None
+    users: tuple[VolumeUser, ...]
+
+
 def result_of(fields: object, kind: type[T]) -> T:
     """Convert decoded JSON to the result type `kind`. Raises msgspec.ValidationError if it does not fit."""
     return msgspec.convert(_exact(fields), kind)

@@ -6,6 +6,7 @@ import errno
 import os
 from collections.abc import Callable
 from datetime import datetime
+from typing import Any
 
 from dfslib.client import remote_paths
 from dfslib.client.operations import Operations, directory_request, format_time, query
@@ -95,20 +96,19 @@ class Snapshots:
 
         It has every file that was closed on any mount before the call. With `ttl_s`, it deletes itself after that time.
         """
-        request = directory_request("POST", routes.SNAPSHOTS, path, query(name=_name(name), ttl=ttl_s))
-        body = self.transport.call(request, dict)
-        return result_of(body["snapshot"] | {"exports": body["exports"]}, NewSnapshot)
+        request = directory_request("POST", routes.SNAPSHOTS, path, query(name=snapshot_name(name), ttl=ttl_s))
+        return new_snapshot_of(self.transport.call(request, dict))
 
     def delete_snapshot(self, path: RemotePath, name: str) -> None:
         """Delete a snapshot of a directory. Needs an admin token."""
-        text = query(name=_name(name))
+        text = query(name=snapshot_name(name))
         self.transport.send(
             directory_request("DELETE", routes.SNAPSHOTS, path, text, repeat=Repeat.ALWAYS, done_codes=GONE)
         )
 
     def diff_snapshots(self, path: RemotePath, old: str, new: str | None = None) -> list[Difference]:
         """Return what changed in a directory from the snapshot `old` to `new`, or to the live tree. Sorted by path."""
-        text = query(op="diff", to=None if new is None else _name(new), **{"from": _name(old)})
+        text = query(op="diff", to=None if new is None else snapshot_name(new), **{"from": snapshot_name(old)})
         found = self.transport.call(
             directory_request("GET", routes.HISTORY, path, text), list[Difference], "differences"
         )
@@ -119,7 +119,7 @@ class Snapshots:
 
         This is not atomic. After an interruption, call it again.
         """
-        return self._steps(path, "op=rollback", _name(name))
+        return self._steps(path, "op=rollback", snapshot_name(name))
 
     def purge(self, path: RemotePath) -> int:
         """Remove the files at or below `path` from every snapshot, for good, and return their number.
@@ -181,19 +181,13 @@ class Snapshots:
         self, path: RemotePath, snapshot: str | None, at: str | None, to: RemotePath | None, force: bool
     ) -> Restored:
         text = query(op="restore", to=None if to is None else remote_paths.absolute(to), force=force)
-        return self._steps(path, text, None if snapshot is None else _name(snapshot), at)
+        return self._steps(path, text, None if snapshot is None else snapshot_name(snapshot), at)
 
     def _steps(self, path: RemotePath, text: str, snapshot: bytes | None, at: str | None = None) -> Restored:
-        """Run a restore or a rollback to its end. Later steps name the snapshot of the first, as newer ones appear."""
-        results: list[Restored] = []
-        after = None
-        while True:
-            step = "&".join(filter(None, [text, query(snapshot=snapshot, at=at, after=after)]))
-            body = self.transport.call(directory_request("POST", routes.HISTORY, path, step), RestoreBody)
-            results.append(Restored((body.snapshot,), body.restored, body.kept, body.removed, body.saved_as))
-            if body.after is None:
-                return _total(results)
-            snapshot, at, after = _name(body.snapshot), None, body.after
+        def send(step: str) -> RestoreBody:
+            return self.transport.call(directory_request("POST", routes.HISTORY, path, step), RestoreBody)
+
+        return run_steps(send, text, snapshot, at)
 
     def _versions(self, path: RemotePath, text: str) -> Versions:
         body = self.transport.decode(
@@ -202,7 +196,24 @@ class Snapshots:
         return Versions(tuple(map(_version_of, body.versions)), body.more)
 
 
-def _name(name: str) -> bytes:
+def run_steps(send: Callable[[str], RestoreBody], text: str, snapshot: bytes | None, at: str | None = None) -> Restored:
+    """Run a restore or a rollback to its end. Later steps name the snapshot of the first, as newer ones appear."""
+    results: list[Restored] = []
+    after = None
+    while True:
+        body = send("&".join(filter(None, [text, query(snapshot=snapshot, at=at, after=after)])))
+        results.append(Restored((body.snapshot,), body.restored, body.kept, body.removed, body.saved_as))
+        if body.after is None:
+            return _total(results)
+        snapshot, at, after = snapshot_name(body.snapshot), None, body.after
+
+
+def new_snapshot_of(body: dict[str, Any]) -> NewSnapshot:
+    return result_of(body["snapshot"] | {"exports": body["exports"]}, NewSnapshot)
+
+
+def snapshot_name(name: str) -> bytes:
+    """Encode a snapshot's name for a query. Raises ValueError if it is empty."""
     if not name:
         raise ValueError("the name of a snapshot must not be empty")
     return os.fsencode(name)

@@ -54,6 +54,8 @@ have entries.
 | `M` parent name     | SharedName      | the file that links to this name give; `parent` may be gone |
 | `Bl` name           | inode number    | the directory that a bucket name is linked to; it may be gone (buckets.py) |
 | `Bc` ino            | BucketSettings  | a bucket's settings, unless they are the defaults; the directory may be gone |
+| `Vr` hash name      | Volume          | a volume, maybe removed; `hash` is of its definitions directory (volumes.py) |
+| `Vu` hash name 0 generation | Use     | a mount of that volume, which is not removed; at most one of them claims it |
 | `Sr` slot           | Snapshot        | a snapshot (snapshots/table.py); its slot follows from its generation |
 | `Sn` name 0 slot    | (empty)         | present exactly if that snapshot has this name |
 | `H` key 0 tag       | Row             | an old value of an `i`, `d`, `m` or `x` key (history/snapshots/rows.py) |
@@ -152,6 +154,8 @@ SHARES: Final = b"L"
 SHARED_NAMES: Final = b"M"
 BUCKET_LINKS: Final = b"Bl"
 BUCKET_SETTINGS: Final = b"Bc"
+VOLUMES: Final = b"Vr"
+VOLUME_USES: Final = b"Vu"
 EXPORTS: Final = b"o"
 PROJECT_COUNT: Final = b"j"
 PROJECTS: Final = b"jp"
@@ -369,6 +373,19 @@ def bucket_of(link_key: bytes) -> str:
 
 def bucket_settings(ino: InodeId) -> bytes:
     return _STATE.pack(BUCKET_SETTINGS, ino)
+
+
+def volume(definitions: str, name: str) -> bytes:
+    """Return a volume's key. Its definitions directory is hashed, because a path may be longer than a key."""
+    return VOLUMES + blake2b(definitions.encode(), digest_size=16).digest() + name.encode()
+
+
+def volume_uses(definitions: str, name: str) -> bytes:
+    return VOLUME_USES + volume(definitions, name)[len(VOLUMES) :] + b"\0"
+
+
+def volume_use(definitions: str, name: str, generation: int) -> bytes:
+    return volume_uses(definitions, name) + _NUMBER.pack(generation)
 
 
 def export(ino: InodeId) -> bytes:

@@ -13,7 +13,7 @@ from typing import Final, Literal, NamedTuple
 
 import msgspec
 
-from dfslib.wire import balance, messages, routes, schedules, snapshots, trees
+from dfslib.wire import balance, messages, routes, schedules, snapshots, trees, volumes
 from dfslib.wire.buckets import BucketBody, BucketsBody
 from dfslib.wire.erasure import ErasureBody, ErasurePolicyBody
 from dfslib.wire.events import CONTENT_TYPE
@@ -69,7 +69,8 @@ class Endpoint(NamedTuple):
 
 
 PARAMETERS: Final = {
-    "after": Parameter("path", "start after this name; for events and restores, after this position"),
+    "access": Parameter("text", "who may write the volume: `exclusive` (one host), `shared`, or `ro` (none)"),
+    "after": Parameter("path", "start after this name; for events, restores and clones, after this position"),
     "after_s": Parameter("number", "encode data once it has been unchanged for this many seconds; by default 7 days"),
     "append": Parameter("flag", "append the upload to the file"),
     "archive": Parameter("text", "`tar`: download a directory recursively as one archive"),
@@ -80,7 +81,15 @@ PARAMETERS: Final = {
     "bucket": Parameter("text", "the name of an S3 bucket"),
     "cancel": Parameter("flag", "stop draining the datanode"),
     "containing": Parameter("flag", "list only the project that contains the path"),
-    "create": Parameter("flag", "fail if the attribute exists"),
+    "create": Parameter("flag", "fail if the attribute exists; for a volume, create a missing `subdir`"),
+    "created": Parameter("seconds", "when the volume was created"),
+    "data": Parameter("flag", "also remove the volume's directory"),
+    "definitions": Parameter("path", "the directory that holds the volumes' names; by default /volumes/.docker"),
+    "host": Parameter("text", "fence only this host"),
+    "removed": Parameter("flag", "include removed volumes (a list: those that left a directory); import as removed"),
+    "subdir": Parameter("path", "the volume's directory; by default /volumes/NAME"),
+    "timeout": Parameter("text", "the seconds after which a volume's calls fail in an outage; `none` in op=set"),
+    "token_file": Parameter("path", "the file on each host with the token that mounts the volume"),
     "daily": Parameter("number", "the number of daily snapshots to keep; 0 stops them"),
     "download": Parameter("flag", "make browsers save the file instead of displaying it"),
     "drop": Parameter("flag", "make a drop box, which accepts new files and shows none"),
@@ -126,10 +135,10 @@ PARAMETERS: Final = {
     "replication": Parameter("text", "replicas of each block: a number, `all`, or `default`"),
     "rights": Parameter("text", "`ro` to read, `rw` to read and write, `admin` for everything"),
     "scheme": Parameter("text", "the numbers of data and parity shards, such as `4+2`; by default the widest possible"),
-    "size": Parameter("number", "the size in bytes"),
-    "sizes": Parameter("flag", "include the space that deleting each snapshot would free"),
+    "size": Parameter("number", "the size in bytes; for a volume, its quota, or `none` in op=set"),
+    "sizes": Parameter("flag", "include the space that deleting each snapshot would free, or measure all volumes"),
     "snapshot": Parameter("text", "the name of a snapshot"),
-    "to": Parameter("path", "the destination path, the target of a symbolic link, or the second snapshot to compare"),
+    "to": Parameter("path", "the destination path or volume, a link's target, or the second snapshot to compare"),
     "ttl": Parameter("number", "the lifetime in seconds; by default 7 days for a share link, otherwise unlimited"),
     "uid": Parameter("number", "the user id"),
     "upload": Parameter("text", "the id that `op=upload` returned"),
@@ -142,6 +151,7 @@ _HISTORY: Final = f"{routes.HISTORY}/{{path}}"
 _PROJECT: Final = f"{routes.PROJECTS}/{{path}}"
 _ERASURE: Final = f"{routes.ERASURE}/{{path}}"
 _QUOTA: Final = f"{routes.QUOTAS}/{{path}}"
+_VOLUME: Final = f"{routes.VOLUMES}/{{volume}}"
 _SHARED: Final = f"{routes.SHARED}/{{link}}/{{path}}"
 _GET: Final = ("redirect", "follow", "limit", "after", "op", "download", "archive")
 _ATTR: Final = messages.AttrBody
@@ -350,6 +360,81 @@ ENDPOINTS: Final = (
         statuses=_MADE,
     ),
     Endpoint(Who.ADMIN, "DELETE", _QUOTA, "Remove a project's quota", ProjectBody),
+    Endpoint(
+        Who.CLIENT,
+        "GET",
+        routes.VOLUMES,
+        "List volumes",
+        volumes.VolumesBody,
+        ("definitions", "removed", "sizes", "after"),
+    ),
+    Endpoint(Who.CLIENT, "GET", _VOLUME, "Describe a volume", volumes.VolumeBody, ("definitions", "removed")),
+    Endpoint(
+        Who.CLIENT,
+        "PUT",
+        _VOLUME,
+        "Create a volume",
+        volumes.VolumeBody,
+        ("definitions", *volumes.VolumeOptions.__struct_fields__),
+        statuses=_MADE,
+    ),
+    Endpoint(Who.CLIENT, "DELETE", _VOLUME, "Remove an unused volume", None, ("definitions", "data"), statuses=(204,)),
+    Endpoint(
+        Who.CLIENT,
+        "POST",
+        _VOLUME,
+        "Change a volume",
+        volumes.VolumeBody,
+        ("definitions", "access", "size", "timeout"),
+        "set",
+    ),
+    Endpoint(
+        Who.CLIENT,
+        "POST",
+        _VOLUME,
+        "Define a volume unless its name was ever defined",
+        volumes.VolumeBody,
+        ("definitions", "subdir", "access", "token_file", "timeout", "created", "removed"),
+        "import",
+        statuses=_MADE,
+    ),
+    Endpoint(
+        Who.CLIENT,
+        "POST",
+        _VOLUME,
+        "Create another volume with the same files and quota",
+        volumes.CloneBody,
+        ("definitions", "to", "snapshot", "subdir", "access", "token_file", "after"),
+        "clone",
+    ),
+    Endpoint(
+        Who.CLIENT,
+        "POST",
+        _VOLUME,
+        "Take a snapshot of a volume",
+        snapshots.NewSnapshotBody,
+        ("definitions", "name", "ttl"),
+        "snapshot",
+        statuses=(201,),
+    ),
+    Endpoint(
+        Who.CLIENT,
+        "POST",
+        _VOLUME,
+        "Return an unused volume to its state in a snapshot",
+        snapshots.RestoreBody,
+        ("definitions", "snapshot", "after"),
+        "rollback",
+    ),
+    Endpoint(
+        Who.CLIENT,
+        "POST",
+        _VOLUME,
+        "Fence the hosts that use a volume",
+        volumes.TakeoverBody,
+        ("definitions", "host"),
+        "takeover",
+    ),
     Endpoint(Who.CLIENT, "GET", f"{routes.BROWSE}/{{path}}", "List a directory as HTML", "text/html"),
     Endpoint(Who.WHOLE, "GET", _ERASURE, "Get the erasure coding policies and their progress", ErasureBody),
     Endpoint(

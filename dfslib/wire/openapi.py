@@ -65,10 +65,16 @@ def _operation(same: Sequence[Endpoint]) -> dict[str, Any]:
         parameters.insert(
             0, {"name": "link", "in": "path", "required": True, "description": about, "schema": _SCHEMAS["text"]}
         )
+    if "{volume}" in first.path:
+        about = "the volume's name"
+        parameters.insert(
+            0, {"name": "volume", "in": "path", "required": True, "description": about, "schema": _SCHEMAS["text"]}
+        )
+    route = "/volume" if "{volume}" in first.path else first.path.partition("/{")[0]
     operation = {
         "summary": first.about if not first.op else "Run the operation that `op` selects",
-        "operationId": f"{first.method.lower()}{first.path.partition('/{')[0].replace('/', '_')}",
-        "tags": ["cluster" if first.path.startswith("/cluster") else "files" if "{path}" in first.path else "server"],
+        "operationId": first.method.lower() + route.replace("/", "_"),
+        "tags": [_tag(first.path)],
         "parameters": parameters,
         "responses": _answers(same),
     }
@@ -79,6 +85,11 @@ def _operation(same: Sequence[Endpoint]) -> dict[str, Any]:
     if (body := next((endpoint.body for endpoint in same if endpoint.body), None)) is not None:
         operation["requestBody"] = {"content": _sent(body), "required": all(endpoint.body for endpoint in same)}
     return operation
+
+
+def _tag(path: str) -> str:
+    top = path.split("/")[1]
+    return top if top in ("cluster", "volumes") else "files" if "{path}" in path else "server"
 
 
 def _sent(body: msgspec.Struct | str) -> dict[str, Any]:

@@ -32,6 +32,13 @@ class Params:
     def raw(self, name: str) -> bytes | None:
         return self._values.get(name)
 
+    def text(self, name: str) -> str | None:
+        """Return a parameter that must be valid UTF-8."""
+        try:
+            return None if (value := self._values.get(name)) is None else value.decode()
+        except UnicodeDecodeError:
+            raise self._wrong(name, "must be valid UTF-8") from None
+
     def required(self, name: str) -> bytes:
         value = self._values.get(name)
         if not value:

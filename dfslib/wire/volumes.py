@@ -18,8 +18,9 @@ namenode then ends the session, and answers every `Hello` with VolumeFenced.
 from __future__ import annotations
 
 import re
+import shlex
 from collections.abc import Callable, Mapping
-from typing import Annotated, Any, Final, Literal, cast, get_args
+from typing import Annotated, Any, Final, Literal, NamedTuple, cast, get_args
 
 import msgspec
 
@@ -30,19 +31,39 @@ from dfslib.wire.projects import LIMIT_MAX
 
 Access = Literal["exclusive", "shared", "ro"]
 """Who may write a volume: one host at a time, any number of hosts, or none."""
+State = Literal["ready", "cloning", "rolling-back", "removed"]
 
 HOME: Final = "/volumes"
 """The parent of the directories of volumes without a `subdir`."""
 DEFINITIONS: Final = "/volumes/.docker"
 """The default definitions directory. Each one has its own volume names, which only tokens that may write it can define.
 
-The records are in the metadata, so the directory need not exist.
+The records are in the metadata, not in the directory.
 """
 KEEP_ALIVE_S: Final = 2.0
 """The interval of `KeepAlive`."""
 SILENCE_S: Final = 10.0
 """A holder that has sent nothing for this long is evicted if another host wants its volume."""
 _TIMEOUT_MAX_S: Final = 365 * 86_400
+
+
+class VolumeId(NamedTuple):
+    """A volume's name, and the definitions directory in which that is unique."""
+
+    definitions: str
+    name: str
+
+    @property
+    def path(self) -> str:
+        """Both in one string."""
+        return f"{self.definitions}/{self.name}"
+
+    def command(self, action: str, *options: str) -> str:
+        """Return the shell command `dfs volume ACTION` for this volume."""
+        if self.definitions != DEFINITIONS:
+            options += ("--definitions", self.definitions)
+        words = (*options, "--", action, self.name) if self.name.startswith("-") else (action, self.name, *options)
+        return shlex.join(["dfs", "volume", *words])
 
 
 class JoinVolume(msgspec.Struct, frozen=True, array_like=True):
@@ -55,6 +76,10 @@ class JoinVolume(msgspec.Struct, frozen=True, array_like=True):
     host: Annotated[str, msgspec.Meta(max_length=255)]
     generation: Annotated[int, msgspec.Meta(ge=0)] = 0
     definitions: Annotated[str, msgspec.Meta(max_length=PATH_MAX)] = DEFINITIONS
+
+    @property
+    def id(self) -> VolumeId:
+        return VolumeId(self.definitions, self.name)
 
 
 class JoinedVolume(msgspec.Struct, frozen=True, array_like=True):
@@ -101,6 +126,12 @@ class VolumeOptions(msgspec.Struct, frozen=True, kw_only=True):
     token_file: str | None = None
     timeout: float | None = None
 
+    def as_text(self) -> dict[str, str]:
+        """Return the options that are set, as `parse_options` takes them."""
+        values = msgspec.structs.asdict(self) | {"mode": None if self.mode is None else f"{self.mode:04o}"}
+        values["create"] = "true" if self.create else None
+        return {name: str(value) for name, value in values.items() if value is not None}
+
 
 class VolumeUserBody(msgspec.Struct, frozen=True):
     """A host that has a volume mounted. `connected` is false while its session waits for it to return."""
@@ -122,7 +153,7 @@ class VolumeBody(msgspec.Struct, frozen=True, kw_only=True):
     definitions: str
     subdir: str
     access: Access
-    state: Literal["ready", "cloning", "rolling-back", "removed"]
+    state: State
     created_ns: int
     create: bool
     uid: int | None
@@ -143,6 +174,32 @@ class VolumesBody(msgspec.Struct, frozen=True):
     next: str | None = None
 
 
+class CloneBody(msgspec.Struct, frozen=True):
+    """The new volume after one step of a clone. Unless `after` is null, repeat the request with that parameter."""
+
+    volume: VolumeBody
+    after: str | None = None
+
+
+class TakeoverBody(msgspec.Struct, frozen=True):
+    """The hosts that were using the volume, and are now fenced."""
+
+    hosts: list[str]
+
+
+def volume_id(name: str, definitions: str = DEFINITIONS) -> VolumeId:
+    """Validate and normalize the parts of a `VolumeId`. Raises InvalidArgument."""
+    check_volume_name(name)
+    return VolumeId(parse_definitions(definitions), name)
+
+
+def parse_definitions(text: str) -> str:
+    try:
+        return plain_directory(text)
+    except ValueError as error:
+        raise InvalidArgument(f"the definitions directory {error}") from None
+
+
 def check_volume_name(name: str) -> None:
     """Raise InvalidArgument unless a volume may have this name, which is also that of its default directory."""
     if not (name.isprintable() and 0 < len(name.encode()) <= NAME_MAX) or "/" in name or name in (".", ".."):
@@ -156,6 +213,8 @@ def plain_directory(text: str) -> str:
     names = [name for name in text.split("/") if name not in ("", ".")]
     if not text.startswith("/") or ".." in names or "\0" in text:
         raise ValueError("must be an absolute path in DFS, without '..'")
+    if not text.isascii() and re.search("[\ud800-\udfff]", text):
+        raise ValueError("must be valid UTF-8")
     if len(text.encode()) >= PATH_MAX or any(len(name.encode()) > NAME_MAX for name in names):
         raise ValueError(f"must be shorter than {PATH_MAX} bytes, with names of at most {NAME_MAX}")
     return "/" + "/".join(names)
@@ -219,7 +278,7 @@ def _mode(text: str) -> int:
 
 
 def _token_file(text: str) -> str:
-    if not text.startswith("/") or "," in text or "\0" in text or len(text.encode()) >= PATH_MAX:
+    if not text.startswith("/") or "," in text or not text.isprintable() or len(text.encode()) >= PATH_MAX:
         raise ValueError("must be the absolute path of a file on the host, without commas")
     return text
 

@@ -14,6 +14,7 @@ from dfslib.namenode.operations import erasure, projects, snapshots, uploads
 from dfslib.namenode.operations.context import Context
 from dfslib.namenode.operations.objects.changes import ObjectOperation
 from dfslib.namenode.operations.trees import ApplyBatch
+from dfslib.namenode.operations.volumes.changes import ImportVolume, VolumeOperation
 from dfslib.runtime.audit import ANONYMOUS, audit
 from dfslib.runtime.logs import Event, event
 from dfslib.tree import records
@@ -76,7 +77,7 @@ class _Recorded(Operation, frozen=True):
             return done
         fields = self._describe()
         done = operation.run(txn, now_ns)
-        if isinstance(operation, names.Create | names.MakeDirectories) and not done.created:
+        if isinstance(operation, names.Create | names.MakeDirectories | ImportVolume) and not done.created:
             return done
         self.lines.append(event("change", **fields, **self.actor))
         return done
@@ -90,6 +91,9 @@ class _Recorded(Operation, frozen=True):
                     action = "copy" if operation.action == "put" else operation.action
                     return {"action": action, "path": sources[0], "to": target}
                 return {"action": operation.action, "path": target}
+            case VolumeOperation(volume):
+                given = {name: value for name, value in operation.details().items() if value is not None}
+                return {"action": operation.action, "volume": volume.name, "definitions": volume.definitions, **given}
             case names.Create(place, new):
                 link = {"target": _text(new.target)} if new.type is FileType.SYMLINK else {}
                 return {"action": _CREATES.get(new.type, "create"), "path": path(place), **link}

@@ -15,6 +15,7 @@ from dfslib.namenode.history.snapshots import numbers, table
 from dfslib.namenode.history.snapshots.restoring import Position, Restore, Stage
 from dfslib.namenode.history.snapshots.table import Kind, Snapshot
 from dfslib.namenode.operations.principal import Principal
+from dfslib.tree import volumes
 from dfslib.tree.create import make_directories
 from dfslib.tree.exports import require_entries
 from dfslib.tree.lookup import TreePath, find, path_of, resolve
@@ -22,6 +23,7 @@ from dfslib.tree.operations.operation import Done, Operation
 from dfslib.tree.operations.places import ByPath
 from dfslib.tree.operations.targets import RequestPath
 from dfslib.tree.transactions.engine import Txn
+from dfslib.tree.volumes import Site
 from dfslib.wire.snapshots import RestoreMode
 
 _NAME_MAX: Final = 200
@@ -110,7 +112,8 @@ class Progress(msgspec.Struct):
 class RestorePart(Operation, frozen=True):
     """Restore the next entries from `inode`, which is in `snapshot`, to `place`, and fill in `progress`.
 
-    Missing parents are created. If `place` is the entry's own path, they get their old owners and permissions.
+    Missing parents are created. If `place` is the entry's own path, they get their old owners and permissions. A
+    rollback raises VolumeInUse if it would change a mounted volume, and keeps mounts out until its last part.
     """
 
     inode: ByPath
@@ -135,7 +138,15 @@ class RestorePart(Operation, frozen=True):
             target = self.place.entry(txn)
             if target.attr is not None and is_in_snapshot(target.attr.ino):
                 raise InvalidArgument("the destination is in a snapshot")
+            is_rollback = self.is_in_place and self.mode is RestoreMode.MIRROR
+            if is_rollback:
+                site = Site(target.parent, (target.name,)) if target.attr is None else Site(target.attr.ino)
+                volumes.revoke_unused(txn, volumes.uses_around(txn, site), "cannot roll back")
             self.progress.position = restore.run(target, self.position)
+            if is_rollback:
+                path = (path_of(txn, target.parent) or b"") + b"/" + target.name
+                is_finished = self.progress.position is None and self.stage is not Stage.FREEING
+                volumes.note_rollback(txn, path, is_finished=is_finished)
         except DfsError as error:
             error.path = b"/".join([b"", *names, *restore.path]).decode("utf-8", "replace")
             raise

@@ -9,6 +9,7 @@ from contextlib import nullcontext, suppress
 from typing import Final
 
 from aiohttp import WSMsgType, web
+from msgspec.structs import replace
 
 from dfslib.errors import (
     AccessDenied,
@@ -21,7 +22,7 @@ from dfslib.errors import (
     TooManyLocks,
     Unavailable,
 )
-from dfslib.model import NAME_MAX, InodeId
+from dfslib.model import NAME_MAX, InodeId, Rights
 from dfslib.namenode.access.admission import payer_of, principal_of
 from dfslib.namenode.access.limits import Limits
 from dfslib.namenode.cluster.identity import Cluster
@@ -32,6 +33,7 @@ from dfslib.namenode.sessions.mounts import mounts_of
 from dfslib.namenode.sessions.requests import Requests
 from dfslib.namenode.sessions.session import Session
 from dfslib.namenode.sessions.table import Sessions, seen_by
+from dfslib.namenode.sessions.volumes import Volumes
 from dfslib.runtime.audit import ANONYMOUS, audit
 from dfslib.runtime.clocks import Clock
 from dfslib.runtime.logs import event
@@ -68,6 +70,7 @@ from dfslib.wire.session import (
 )
 from dfslib.wire.undecodable import UNDECODABLE
 from dfslib.wire.versions import Role, require_protocol
+from dfslib.wire.volumes import KeepAlive
 from dfslib.wire.webdav import Described
 
 log = logging.getLogger("dfs.sessions")
@@ -87,6 +90,7 @@ class SessionRoutes:
         self,
         sessions: Sessions,
         requests: Requests,
+        volumes: Volumes,
         cluster: Cluster,
         tasks: Tasks,
         limits: Limits,
@@ -103,6 +107,7 @@ class SessionRoutes:
         self._may_answer = may_answer
         self._sessions = sessions
         self._requests = requests
+        self._volumes = volumes
         self._cluster = cluster
         self._tasks = tasks
         self._limits = limits
@@ -159,7 +164,7 @@ class SessionRoutes:
     async def _greet(self, socket: web.WebSocketResponse, connection: Connection, request: web.Request) -> Session:
         """Receive the mount's greeting, and begin or resume its session.
 
-        Raises Stale, VersionMismatch, InvalidArgument, LimitReached, TimeoutError.
+        Raises Stale, VersionMismatch, InvalidArgument, LimitReached, TimeoutError, and the errors of `JoinVolume`.
         """
         who, payer = principal_of(request), payer_of(request)
         async with asyncio.timeout(_HELLO_S):
@@ -171,6 +176,8 @@ class SessionRoutes:
             with suppress(Stale, Unavailable):  # it has ended, or is about to
                 await self._sessions.end(self._sessions.resume(dead))
         if hello.session:
+            if hello.volume is not None:
+                self._volumes.check_resume(hello.session, hello.volume, who)
             session = self._sessions.resume(hello.session)
             if who.is_bound and session.opens and session.who.bounds != who.bounds:
                 raise Stale("cannot resume the session: it has files open under a token with a different scope")
@@ -179,8 +186,13 @@ class SessionRoutes:
                 self._tasks.spawn(old.close(), "close old connection")
         else:
             with self._limits.beginning(payer, (one.payer for one in self._sessions.all())):
-                session = await self._sessions.begin(hello.name)
+                if hello.volume is None:
+                    session = await self._sessions.begin(hello.name)
+                else:
+                    session = await self._volumes.begin(hello.name, hello.volume, who, request.remote or "")
                 session.payer = payer
+        if session.use is not None and not session.use.writes:
+            who = replace(who, rights=Rights.READ)
         session.version = hello.version
         self._note_time(session, hello.time_ms)
         session.who, session.payer, session.address = who, payer, request.remote or ""
@@ -196,6 +208,7 @@ class SessionRoutes:
                 who.rights,
                 LEASE_S if session.leases.may_read else 0.0,
                 update.reserve,
+                None if session.use is None else self._volumes.joined(session.use),
             )
         )
         self._sessions.connected(session, connection)
@@ -212,9 +225,14 @@ class SessionRoutes:
             except UNDECODABLE as error:
                 session.send(Failure(-1, InvalidArgument.code, f"invalid session frame: {error}"))
                 return
+            if session.use is not None:
+                self._sessions.heard(session)
+            if type(request.operation) is KeepAlive:
+                continue
             self._sessions.leases.renew(session)
             self._note_time(session, request.time_ms)
             if isinstance(request.operation, Goodbye):
+                session.leaves_volume = True
                 self._sessions.disconnected(session, connection)
                 await self._sessions.end(session)
                 connection.send(Answer(request.seq, self._requests.done))
@@ -227,6 +245,7 @@ class SessionRoutes:
             await connection.until_read()
             session.throttle(self._limits.slow(session.payer))
             while not await session.wait_for_capacity(_KEEPALIVE_S):
+                self._sessions.heard(session)  # its messages are not being read
                 try:
                     await socket.pong()  # the mount's pings are queued behind its unread requests
                 except ConnectionError:

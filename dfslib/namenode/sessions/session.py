@@ -7,6 +7,7 @@ from collections import Counter, OrderedDict, deque
 from collections.abc import Callable, Container, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
+from math import inf
 from typing import Final
 
 from msgspec.structs import replace
@@ -21,8 +22,10 @@ from dfslib.namenode.sessions.lease_table import Holder, Written
 from dfslib.runtime.clock_offset import ClockOffset
 from dfslib.tree import keys, records
 from dfslib.tree.transactions.engine import Writes
+from dfslib.tree.volumes import Use
 from dfslib.wire.quotas import QuotasChanged
 from dfslib.wire.session import Answer, Attributes, Failure, Level, Nodes, Recall, Waiting, encode
+from dfslib.wire.volumes import VolumeWanted
 
 _ANSWERS_BYTES: Final = 32 << 20
 """The limit on answers kept for retries. The oldest go first: so much was sent after them that they have arrived."""
@@ -101,6 +104,14 @@ class Session:
         """The number of exclusive leases recalled from it."""
         self.is_evicted = False
         """It is about to end, and cannot be resumed."""
+        self.use: Use | None = None
+        """The volume that it has mounted, as it joined it."""
+        self.leaves_volume = False
+        """Whether its end also revokes that use. Otherwise the mount may resume in a new session."""
+        self.heard_s = now_s
+        """When its last message arrived."""
+        self.wanted_s = self.wanted_since_s = -inf
+        """When another host last asked for its volume, and since when it has kept asking."""
         self.unflushed = self.lost = 0
         """Its unflushed operations, and its files with errors that no program has received, as last reported."""
         self.looked_up: dict[Name, None] = {}
@@ -168,7 +179,7 @@ class Session:
     def may_ask_for_locks(self) -> bool:
         return len(self.running) - self._changes < _LOCKS_MAX
 
-    def send(self, message: Answer | Failure | Nodes | Recall | Waiting | QuotasChanged) -> None:
+    def send(self, message: Answer | Failure | Nodes | Recall | Waiting | QuotasChanged | VolumeWanted) -> None:
         if self.connection is not None:
             self.connection.send(message)
 

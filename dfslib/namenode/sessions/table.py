@@ -40,6 +40,7 @@ from dfslib.tree import keys, records
 from dfslib.tree.projects import count_projects
 from dfslib.tree.quotas import drop_grants
 from dfslib.tree.transactions.engine import MetadataEngine, ReadTxn, Txn, Writes, prefix_end
+from dfslib.tree.volumes import Use, delete_use, find_use, scan_uses
 from dfslib.wire.quotas import QuotasChanged
 from dfslib.wire.session import ALL_OF_THEM, Node, Nodes
 
@@ -49,6 +50,8 @@ RECOVERY_S: Final = 120.0
 """The time for a reconnected mount to reclaim its open files and locks. No new lock is granted until all have."""
 _ROUND_MAX_S: Final = 2.0
 """`tick` runs twice a second. A longer gap than this means that the namenode was paused or could not serve."""
+_RECONNECT_S: Final = 5.0
+"""After a failover, a mount needs about this long to notice that the old leader is gone. That is not silence."""
 _NAME_MAX: Final = 256
 
 
@@ -110,10 +113,13 @@ class Sessions:
             return
         found = self._engine.read(_read_sessions)  # refused while another namenode may lead; a later call retries
         grants = self._engine.read(read_grants)
+        uses = {use.session: use for use in self._engine.read(scan_uses)}
         self._loop = asyncio.get_running_loop()
         self._ticked_s = now = self._monotonic()
         for session_id, name in found:
-            self._add(Session(session_id, name, now, known_before=True))
+            session = Session(session_id, name, now, known_before=True)
+            session.use, session.heard_s = uses.get(session_id), now + _RECONNECT_S
+            self._add(session)
         self.leases.load(grants)
         self._waiting_for_old = bool(self._sessions)
         self.sharing.expect_reclaims()
@@ -128,13 +134,29 @@ class Sessions:
     def all(self) -> list[Session]:
         return list(self._sessions.values())
 
+    def find(self, session_id: str) -> Session | None:
+        return self._sessions.get(session_id)
+
+    def heard(self, session: Session) -> None:
+        session.heard_s = self._monotonic()
+
+    def silent_s(self, session: Session) -> float:
+        """Return how long a mount has sent nothing while this namenode was serving, as of the last `tick`."""
+        return self._ticked_s - session.heard_s
+
     # ------------------------------------------------------------------------------------------ coming, going
 
-    async def begin(self, name: str) -> Session:
+    async def begin(self, name: str, join: Callable[[Txn, str], Use] | None = None) -> Session:
+        """Begin a session. `join` gives it a volume in the same transaction, or raises to refuse it."""
         self.load()
         session = Session(new_session_id(self._stamp(), self._chance), name[:_NAME_MAX], self._monotonic())
+
+        def store(txn: Txn) -> Use | None:
+            txn.put(keys.session(session.id), session.name.encode())
+            return None if join is None else join(txn, session.id)
+
         try:
-            await self._engine.transact(lambda txn: txn.put(keys.session(session.id), session.name.encode()))
+            session.use = await self._engine.transact(store)
         except BaseException:
             self._ending.append(session)  # it may have been committed anyway
             raise
@@ -158,6 +180,7 @@ class Sessions:
     def connected(self, session: Session, connection: Connection) -> None:
         has_projects = self._engine.read(count_projects)
         session.attach(connection)
+        self.heard(session)
         self.leases.connected(session)
         if session.known_before:  # it reopens all of its files, and nothing is freed until then
             for ino, count in list(session.opens.items()):
@@ -201,9 +224,9 @@ class Sessions:
         if not (named := [one for one in self.all() if one.name == name]):
             raise NotFound("no mount has this name: dfs status lists them")
         away = [one for one in named if one.connection is None]
-        await asyncio.gather(*(self._evict(one, "by an operator", is_reported=True) for one in away or named))
+        await asyncio.gather(*(self.evict(one, "by an operator", is_reported=True) for one in away or named))
 
-    async def _evict(self, session: Session, reason: str, *, is_reported: bool = False) -> None:
+    async def evict(self, session: Session, reason: str, *, is_reported: bool = False) -> None:
         """End a session whose mount may be alive, once its read leases have expired.
 
         With `is_reported`, the eviction is listed in the status even if the mount holds no directory.
@@ -238,7 +261,7 @@ class Sessions:
         """Delete an ended session from the metadata, so that it cannot be resumed even after a restart, and then
         release what it held. `run_once` retries this after a failure.
         """
-        await self._engine.transact(partial(_forget, session.id))
+        await self._engine.transact(partial(_forget, session))
         if session not in self._ending:
             return
         self._ending.remove(session)
@@ -267,6 +290,7 @@ class Sessions:
             for session in self._sessions.values():
                 session.since_s = min(now_s, session.since_s + lost_s)
                 session.leases.progress_s = min(now_s, session.leases.progress_s + lost_s)
+                session.heard_s = max(session.heard_s, min(now_s, session.heard_s + lost_s))
                 if session.gone_s is not None:
                     session.gone_s = min(now_s, session.gone_s + lost_s)
         self.leases.report_waits()
@@ -280,7 +304,7 @@ class Sessions:
             if session.connection is not None and not self._is_valid(session.who):
                 session.connection.abort(b"the token is no longer valid")
             if reason := self._why_evict(session, now):
-                await self._evict(session, reason)
+                await self.evict(session, reason)
         for session in list(self._ending):
             await self._finish(session)
         self.unreported_opens.expire()
@@ -404,9 +428,13 @@ def seen_by(who: Principal, nodes: list[Node]) -> list[Node]:
     return [Node(node.id, node.public_url, "" if who.is_bound else node.reading, node.drained) for node in nodes]
 
 
-def _forget(session_id: str, txn: Txn) -> None:
-    txn.delete(keys.session(session_id))
-    drop_grants(txn, session_id)
+def _forget(session: Session, txn: Txn) -> None:
+    txn.delete(keys.session(session.id))
+    drop_grants(txn, session.id)
+    if session.use is not None and session.leaves_volume:
+        stored = find_use(txn, session.use.volume, session.use.generation)
+        if stored is not None and stored.session == session.id:
+            delete_use(txn, stored)
 
 
 def _read_sessions(txn: ReadTxn) -> list[tuple[str, str]]:

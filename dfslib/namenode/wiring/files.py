@@ -29,6 +29,7 @@ from dfslib.namenode.api.http.shares.drop_boxes import DropBoxes
 from dfslib.namenode.api.http.shares.managing import ShareRoutes
 from dfslib.namenode.api.http.shares.serving import LinkRoutes
 from dfslib.namenode.api.http.traffic import Traffic
+from dfslib.namenode.api.http.volumes import VolumeRoutes
 from dfslib.namenode.api.s3.callers import Callers
 from dfslib.namenode.api.s3.calls import GatewayCalls
 from dfslib.namenode.api.webdav.calls import Spaces, WebDavCalls
@@ -60,6 +61,7 @@ from dfslib.namenode.sessions.quota_grants import QuotaGrants
 from dfslib.namenode.sessions.reading import Reading
 from dfslib.namenode.sessions.requests import Requests
 from dfslib.namenode.sessions.table import Sessions
+from dfslib.namenode.sessions.volumes import Volumes
 from dfslib.namenode.sessions.writeback import WritebackRequests
 from dfslib.namenode.sessions.writing import Writing
 from dfslib.namenode.wiring.context import NodeContext
@@ -130,6 +132,7 @@ class Files:
         undo = Undo(store.engine, context.ports.clock, own_disk, default=settings["DFS_AUTO_SNAPSHOTS"])
         callers, locker = Callers(engine, clients, wall_ns), Locker(engine, service, self.sessions)
         webdav = WebDavCalls(service, paths, gateway_contents, locker, Spaces(engine, room, blocks.df), undo)
+        volumes = Volumes(engine, service, self.sessions, stamp, monotonic_s)
         session_routes = SessionRoutes(
             self.sessions,
             Requests(
@@ -143,6 +146,7 @@ class Files:
                 QuotaGrants(engine, service, room),
                 GatewayCalls(engine, service, callers, paths, gateway_contents, room, limits, webdav),
             ),
+            volumes,
             cluster,
             context.tasks,
             limits,
@@ -170,14 +174,17 @@ class Files:
         drop_boxes = DropBoxes(paths, bodies, writer, room, changes.body_of, lambda: chance.randbytes(4).hex())
         locations = LocationRoutes(engine, paths, clients, trust, registry, deferral, monotonic_s)
         marker = Marker(engine, service, self.sessions.quotas_changed)
+        snapshots = SnapshotRoutes(engine, paths, service, meter.sizes)
+        history = HistoryChangeRoutes(engine, paths, service, undo, monotonic_s)
         self.routes: Final = [
             *file_routes.routes(),
             *TreeRoutes(paths, service, writer, packer, limits, settings["DFS_BODY_TIMEOUT"]).routes(),
-            *SnapshotRoutes(engine, paths, service, meter.sizes).routes(),
+            *snapshots.routes(),
             *ScheduleRoutes(engine, paths, service, self.scheduler, undo).routes(),
             *ErasureRoutes(engine, paths, service, blocks).routes(),
             *HistoryReadRoutes(engine, paths).routes(),
-            *HistoryChangeRoutes(engine, paths, service, undo, monotonic_s).routes(),
+            *history.routes(),
+            *VolumeRoutes(engine, service, paths, volumes, undo, snapshots, history).routes(),
             *ShareRoutes(engine, paths, clients, wall_ns, chance).routes(),
             *LinkRoutes(engine, paths, clients, file_routes, drop_boxes).routes(),
             *BucketRoutes(store.engine, paths).routes(),

@@ -19,6 +19,7 @@ from dfslib.tree.deferred import find_deferred, scan_deferred
 from dfslib.tree.exports import scan_exports
 from dfslib.tree.fsck.problem import Problem
 from dfslib.tree.fsck.project_check import check_projects
+from dfslib.tree.fsck.volume_check import check_volumes
 from dfslib.tree.holders import find_index
 from dfslib.tree.records import BlockRecord, IndexRecord, Totals
 from dfslib.tree.transactions.engine import CHECKSUMS, ReadTxn, prefix_end
@@ -133,6 +134,7 @@ def check(txn: ReadTxn) -> Iterator[Problem]:
     yield from _check_orphans(txn)
     yield from _check_immutable(txn)
     yield from _check_exports(txn)
+    yield from check_volumes(txn)
     yield from _check_xattrs(txn)
     yield from _check_chunks(txn)
     yield from _check_chunk_lists(txn)

@@ -146,9 +146,7 @@ def test_output_that_cannot_be_written(cluster: FakeCluster, command: str) -> No
     ("words", "said"),
     [
         ("master -ip 0.0.0.0 -p 9300", "dfs namenode --host 0.0.0.0 --port 9300 --data-dir ./namenode"),
-        ("volume -ip ::1 -p 9301 -n d1 --master a:9300",
-         "dfs datanode --host ::1 --port 9301 --data-dir d1 --namenode a:9300"),
-        ("volume", "dfs datanode --namenode localhost:8180 --data-dir ./datanode"),
+        ("master -n n1", "dfs namenode --data-dir n1"),
     ],
 )  # fmt: skip
 def test_servers_by_the_names_of_others(run: Run, words: str, said: str) -> None:

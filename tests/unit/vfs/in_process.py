@@ -33,6 +33,7 @@ from dfslib.namenode.sessions.quota_grants import QuotaGrants
 from dfslib.namenode.sessions.reading import Reading
 from dfslib.namenode.sessions.requests import Requests
 from dfslib.namenode.sessions.table import Sessions
+from dfslib.namenode.sessions.volumes import Volumes
 from dfslib.namenode.sessions.writeback import WritebackRequests
 from dfslib.namenode.sessions.writing import Writing
 from dfslib.runtime.system import CHANCE, EXECUTOR, SYSTEM
@@ -170,7 +171,8 @@ class InProcess:
             NO_GATEWAYS,
         )
         cluster = Cluster()
-        self.routes = SessionRoutes(self.sessions, requests, cluster, self._tasks, NO_LIMITS)
+        volumes = Volumes(self.engine, service, self.sessions, stamp, time.monotonic)
+        self.routes = SessionRoutes(self.sessions, requests, volumes, cluster, self._tasks, NO_LIMITS)
 
     async def restart(self) -> None:
         """As a new process on the same metadata."""

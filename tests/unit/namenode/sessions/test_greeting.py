@@ -58,7 +58,9 @@ class Namenode:
         self.requests = SimpleNamespace(
             done=Done(), look=lambda session, operation: None, blocking_directories=lambda session, operation: []
         )
-        self.routes = SessionRoutes(self.sessions, cast(Requests, self.requests), self.cluster, self.tasks, NO_LIMITS)
+        self.routes = SessionRoutes(
+            self.sessions, cast(Requests, self.requests), None, self.cluster, self.tasks, NO_LIMITS
+        )
 
     async def greet(self, hello: Hello) -> Any:
         """The first frame that a mount gets, and its connection."""

@@ -295,7 +295,7 @@ def test_what_comes_on_a_connection_that_another_one_has_replaced_is_not_done() 
         session = await sessions.begin("mount")
         old = Frames(wire.Close(InodeId(5)), wire.Close(InodeId(6)))
         no_cluster = cast(Cluster, None)  # it is asked when a session begins
-        routes = SessionRoutes(sessions, cast(Requests, requests), no_cluster, Tasks(), NO_LIMITS)
+        routes = SessionRoutes(sessions, cast(Requests, requests), None, no_cluster, Tasks(), NO_LIMITS)
         connection = Connection(old)
         sessions.connected(session, connection)
         if replaced:

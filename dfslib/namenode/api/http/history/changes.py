@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from base64 import urlsafe_b64decode, urlsafe_b64encode
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Final
 
@@ -12,6 +12,7 @@ import msgspec
 from aiohttp import web
 
 from dfslib.errors import DfsError, InvalidArgument, NotADirectory, NotFound, QuotaExceeded, Stale
+from dfslib.model import InodeId
 from dfslib.namenode.api.http.files.parsing import open_path, to_of
 from dfslib.namenode.api.http.history.versions import Version, Versions, by_names
 from dfslib.namenode.history.schedules.retention import WEEK_NS, dated_name
@@ -23,8 +24,9 @@ from dfslib.namenode.operations.context import Context
 from dfslib.namenode.operations.service import Service
 from dfslib.namenode.operations.snapshots import Progress, RestorePart, TakeSnapshot
 from dfslib.transfer.answers import answer_json
+from dfslib.tree import volumes
 from dfslib.tree.operations.targets import naming
-from dfslib.tree.transactions.engine import MetadataEngine
+from dfslib.tree.transactions.engine import MetadataEngine, ReadTxn
 from dfslib.wire import routes
 from dfslib.wire.api import allowed
 from dfslib.wire.params import Params
@@ -78,24 +80,34 @@ class HistoryChangeRoutes:
             if (op := request.query.get("op", "")) not in ("restore", "rollback"):
                 raise InvalidArgument(f"unknown op {op!r}; known: restore, rollback")
             params = Params(query, allowed("POST", routes.HISTORY, op) | {"op"})
-            versions, token = Versions(self._engine, path), _parse_token(params)
-            mode = RestoreMode.OVERWRITE if params.flag("force") else RestoreMode.KEEP
+            context = Context(who=path.who, address=request.remote or "")
             if op == "rollback":
-                mode = RestoreMode.MIRROR
-                params.required("snapshot")
-            source = await self._choose(versions, params, token)
-            saved_as = None
-            if op == "rollback" and token is None:
-                saved_as = await self._save(request, path, versions, source)
-            try:
-                body = await self._restore(request, path, params, source, mode, token)
-            except DfsError as error:
-                if saved_as is not None:
-                    error.message += (
-                        f"; the rollback is incomplete, and the snapshot {saved_as} has the state before it"
-                    )
-                raise
-        return answer_json(msgspec.structs.replace(body, saved_as=saved_as))
+                return answer_json(await self.roll_back(path, params, context))
+            token, to = _parse_token(params), path.target if params.raw("to") is None else to_of(params)
+            source = await self._choose(Versions(self._engine, path), params, token)
+            mode = RestoreMode.OVERWRITE if params.flag("force") else RestoreMode.KEEP
+            return answer_json(await self._restore(context, path, to.path.names, source, mode, token))
+
+    async def roll_back(self, path: ClientPath, params: Params, context: Context) -> RestoreBody:
+        """Run the next steps of the rollback that the parameters `snapshot` and `after` describe."""
+        versions, token = Versions(self._engine, path), _parse_token(params)
+        params.required("snapshot")
+        source = await self._choose(versions, params, token)
+        saved_as = await self._save(context, versions, source) if token is None else None
+        try:
+            body = await self._restore(context, path, versions.names, source, RestoreMode.MIRROR, token)
+        except DfsError as error:
+            if saved_as is not None:
+                error.message += f"; the rollback is incomplete, and the snapshot {saved_as} has the state before it"
+            raise
+        return msgspec.structs.replace(body, saved_as=saved_as)
+
+    async def copy_out(
+        self, path: ClientPath, snapshot: table.Snapshot, to: Sequence[bytes], params: Params, context: Context
+    ) -> str | None:
+        """Run the next steps that make `to` equal to `path` in a snapshot. Return the next `after`, or None."""
+        source, token = Versions(self._engine, path).get(snapshot), _parse_token(params)
+        return (await self._restore(context, path, to, source, RestoreMode.MIRROR, token)).after
 
     async def _choose(self, versions: Versions, params: Params, token: _Token | None) -> Version:
         """Return the version that a request restores."""
@@ -114,37 +126,37 @@ class HistoryChangeRoutes:
             raise NotFound("no snapshot has this path")
         return found[-1]
 
-    async def _save(self, request: web.Request, path: ClientPath, versions: Versions, source: Version) -> str | None:
+    async def _save(self, context: Context, versions: Versions, source: Version) -> str | None:
         """Take the snapshot that precedes a rollback, and return its name. A directory that is gone needs none."""
         if not source.attr.is_dir:
             raise NotADirectory("only a directory can be rolled back; restore a file by force")
         if versions.live is None:
             return None
+        self._engine.read(partial(_require_unused, versions.live.ino))  # or the snapshot would be taken in vain
         generation = self._engine.read(table.get_head).generation + 1
         name = b"%b-%d" % (dated_name("before-rollback", self._service.now_ns()), generation)
-        take = TakeSnapshot(by_names(versions.names), name, WEEK_NS, path.who)  # as long as automatic ones
-        await self._service.run(take, Context(who=path.who, address=request.remote or ""))
+        take = TakeSnapshot(by_names(versions.names), name, WEEK_NS, context.who)  # as long as automatic ones
+        await self._service.run(take, context)
         return name.decode()
 
     async def _restore(
-        self, request: web.Request, path: ClientPath, params: Params, source: Version, mode: RestoreMode,
+        self, context: Context, path: ClientPath, to: Sequence[bytes], source: Version, mode: RestoreMode,
         token: _Token | None,
     ) -> RestoreBody:  # fmt: skip
-        own = path.target.path.names
-        to = own if params.raw("to") is None else to_of(params).path.names
+        is_in_place = tuple(to) == tuple(path.target.path.names)
         if b".." in to:
             raise InvalidArgument("the destination must not contain '..'")
-        context, until_s = Context(who=path.who, address=request.remote or ""), self._monotonic() + _REQUEST_S
+        until_s = self._monotonic() + _REQUEST_S
         restored = kept = removed = 0
         token = token or _Token(source.snapshot.generation, None, Stage.NORMAL)
         while token is not None:
             (_, position, stage), done = msgspec.structs.astuple(token), Progress()
             part = RestorePart(
-                source.place, source.snapshot, by_names(to), to == own, mode, position, path.who, done, stage
+                source.place, source.snapshot, by_names(to), is_in_place, mode, position, path.who, done, stage
             )
             is_first_overwrite = mode is RestoreMode.OVERWRITE and position is None
             snapshot_first = partial(self._undo.before_overwrite, context, part.place, source.snapshot)
-            prepare = snapshot_first if is_first_overwrite else None
+            prepare = snapshot_first if is_first_overwrite else context.prepare
             try:
                 await self._service.run(part, msgspec.structs.replace(context, prepare=prepare))
             except QuotaExceeded:
@@ -186,6 +198,10 @@ class HistoryChangeRoutes:
         self._purges[path] = self._monotonic(), purge
         if len(self._purges) > _PURGES_MAX:
             del self._purges[next(iter(self._purges))]
+
+
+def _require_unused(directory: InodeId, txn: ReadTxn) -> None:
+    volumes.require_unused(txn, volumes.uses_around(txn, volumes.Site(directory)), "cannot roll back")
 
 
 def _parse_token(params: Params) -> _Token | None:

@@ -72,7 +72,10 @@ class SnapshotRoutes:
 
     async def create(self, request: web.Request) -> web.Response:
         path, query = await open_path(self._paths, request, is_deep=True)
-        params = Params(query, allowed("POST", routes.SNAPSHOTS))
+        return await self.take(request, path, Params(query, allowed("POST", routes.SNAPSHOTS)))
+
+    async def take(self, request: web.Request, path: ClientPath, params: Params) -> web.Response:
+        """Take the snapshot that the parameters `name` and `ttl` describe."""
         name, ttl_s = params.required("name"), params.number("ttl", 1, _TTL_MAX_S) or 0
         check_snapshot_name(name)
         await self._finish_deletes()

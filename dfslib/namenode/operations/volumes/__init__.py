@@ -1,0 +1,1 @@
+"""Operations on volumes. sessions/volumes.py runs them, because many involve the sessions of mounts."""
