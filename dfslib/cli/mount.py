@@ -6,6 +6,7 @@ import argparse
 import contextlib
 import logging
 import logging.handlers
+import math
 import os
 import signal
 from collections.abc import Callable, Sequence
@@ -25,7 +26,8 @@ from dfslib.config import ConfigError, load
 from dfslib.errors import DfsError
 from dfslib.model import ID_MAX
 from dfslib.mount.fuse.mount_options import KERNEL_OPTIONS, MS_RDONLY, flags_of, is_ignored
-from dfslib.mount.process.lifecycle import MountSettings, run_mount
+from dfslib.mount.process.lifecycle import run_mount
+from dfslib.mount.process.mounts import MountSettings
 from dfslib.runtime import held_signals
 from dfslib.runtime.local_sockets import folders_of_mount
 from dfslib.runtime.logs import configure_logging
@@ -40,7 +42,7 @@ if TYPE_CHECKING:
 
 _OWN_OPTIONS: Final = frozenset({
     "allow_other", "uid", "gid", "cache", "names", "timeout", "token_file", "tls_ca", "passthrough", "meta",
-    "nohandles", "nfs",
+    "nohandles", "nfs", "hard",
 })  # fmt: skip
 _SYSLOG: Final = Path("/dev/log")
 _MIB: Final = 1 << 20
@@ -119,6 +121,8 @@ def parse_settings(args: argparse.Namespace) -> MountSettings:
             settings = settings._replace(unchanging=True)
         elif option == "nohandles":
             settings = settings._replace(handles=False)
+        elif option == "hard":
+            settings = settings._replace(timeout_s=math.inf)
         elif option == "nfs":
             settings = settings._replace(stable_cookies=True)
         elif option in _META:

@@ -38,6 +38,7 @@ def add_options(parser: argparse.ArgumentParser) -> None:
         "cache=MiB: size of the memory cache (default: 256); names=N: number of cached names (default: 200000); "
         "meta=sync: create, remove and rename return only once the change is on disk; "
         "nfs: keep directory offsets valid across opens, as an NFS server needs; "
+        "hard: wait for the cluster without a time limit; "
         "nohandles: do not open files by handle, as an NFS server does; "
         "timeout=SECONDS: how long a call waits for an unreachable cluster (default: 30); "
         "token_file=FILE: read the access token from FILE (default: DFS_TOKEN or DFS_TOKEN_FILE); "

@@ -7,7 +7,7 @@ from typing import Final, TypeVar
 
 from msgspec.structs import replace
 
-from dfslib.errors import TokenRefused, Unavailable, UnknownKey
+from dfslib.errors import DfsError, TokenRefused, Unavailable, UnknownKey
 from dfslib.gateway.admission import Admission
 from dfslib.peer.blocks.datanodes import Datanodes
 from dfslib.peer.session.client import Call as SessionCall
@@ -39,7 +39,7 @@ class Listener:
         self._local.use(nodes)
         self._datanodes.use([replace(node, public_url=node.url) for node in nodes] if self._is_internal else nodes)
 
-    def refused(self, refusal: TokenRefused) -> None:
+    def refused(self, refusal: DfsError) -> None:
         self._admission.renew_now()
 
     async def recover(self, call: SessionCall, *, lost: bool) -> None:

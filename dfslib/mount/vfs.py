@@ -5,13 +5,14 @@ The kernel checks permissions (`default_permissions`), using attributes that the
 
 from __future__ import annotations
 
+import asyncio
 import logging
 import os
 import stat
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from functools import partial
-from typing import Final
+from typing import Final, NamedTuple
 
 from dfslib.errors import (
     AccessDenied,
@@ -21,6 +22,7 @@ from dfslib.errors import (
     NotFound,
     Stale,
     Unavailable,
+    VolumeFenced,
 )
 from dfslib.model import FLUSH_XATTR, ROOT, SNAPSHOTS, TYPE_BITS, Attr, Buffer, FileType, InodeId, is_in_snapshot
 from dfslib.mount.revalidate.path_calls import PathCalls
@@ -33,6 +35,7 @@ from dfslib.peer.blocks.datanodes import Datanodes
 from dfslib.peer.blocks.parts import Parts
 from dfslib.peer.session.client import Call, SessionClient
 from dfslib.peer.session.dead_sessions import DeadSessions
+from dfslib.peer.session.deadlines import retrying
 from dfslib.peer.shortcircuit.reads import LocalBlocks
 from dfslib.runtime.jobs import Jobs
 from dfslib.runtime.logs import event
@@ -47,16 +50,17 @@ from dfslib.vfs.cache.kernel import CACHE_S, KernelCache
 from dfslib.vfs.cache.leases import LeaseTable
 from dfslib.vfs.cache.open_directories import OpenDirectories
 from dfslib.vfs.cache.snapshots import SnapshotCache
-from dfslib.vfs.data.budget import Budget
+from dfslib.vfs.data.budget import Budget, Memory
 from dfslib.vfs.data.open_files import OpenFiles
 from dfslib.vfs.data.prefetch import Prefetcher
 from dfslib.vfs.data.quota_grants import RETURN_EVERY_S, QuotaGrants
 from dfslib.vfs.data.reader import Reader
-from dfslib.vfs.data.salvage import Salvage
+from dfslib.vfs.data.salvage import Salvage, Unflushed
 from dfslib.vfs.data.shared_blocks import SharedBlocks
 from dfslib.vfs.data.space_grant import SpaceGrant
 from dfslib.vfs.data.writer import WriterContext
 from dfslib.vfs.filesystem import (
+    KERNEL_PID,
     RENAME_EXCHANGE,
     AttrUpdate,
     Caller,
@@ -89,6 +93,7 @@ from dfslib.vfs.writeback.lost_found import look
 from dfslib.vfs.writeback.metadata import MetadataWriteback
 from dfslib.wire import session as wire
 from dfslib.wire.open_modes import OpenMode, Probe
+from dfslib.wire.volumes import JoinedVolume
 
 log = logging.getLogger("dfs.vfs")
 
@@ -105,12 +110,34 @@ _TYPES: Final = {0: FileType.FILE} | {
 }
 
 
-class VFS:
-    """Implements `filesystem.FileSystem` and `session.client.Listener`. `name` identifies the mount to operators."""
+class SharedResources(NamedTuple):
+    """What the mounts of one process share: the memory for file data, and idle connections to datanodes."""
 
-    def __init__(self, url: str, name: str, options: Options, ports: Ports) -> None:
+    memory: Memory
+    connections: BlockClient
+
+    @staticmethod
+    def create(cache_bytes: int) -> SharedResources:
+        return SharedResources(Memory(cache_bytes), BlockClient(ClientTls.of_environment()))
+
+
+class VFS:
+    """Implements `filesystem.FileSystem` and `session.client.Listener`. `name` identifies the mount to operators.
+
+    Without `shared`, it has resources of its own.
+    """
+
+    def __init__(
+        self, url: str, name: str, options: Options, ports: Ports, shared: SharedResources | None = None
+    ) -> None:
         self._clock = clock = ports.clock
-        self._options = options
+        self._url, self._name, self._options, self._ports = url, name, options, ports
+        self._owns_resources = shared is None
+        self._shared = shared = shared or SharedResources.create(options.cache_bytes)
+        self._fence: VolumeFenced | None = None
+        """Why all calls are refused for good."""
+        self._revoked = asyncio.Event()
+        """Set when the namenode has refused the volume's generation, so that nothing can be flushed any more."""
         self._tasks = Tasks()
         self._atimes_due_s = 0.0
         self._changes = 0
@@ -120,34 +147,34 @@ class VFS:
         tls = ClientTls.of_environment()
         self._session = SessionClient(
             url, name, self, options.timeout_s, ports.chance, ports.lease_clock.monotonic_s, options.token, tls,
-            DeadSessions(options.local_folders, url), options.on_session, clock.wall_ns,
+            DeadSessions(options.local_folders, url), options.owner, clock.wall_ns, options.volume,
         )  # fmt: skip
         self._leases = LeaseTable(InodeCache(options.names, self._queue_forget))
         self._snapshots = SnapshotCache(ports.lease_clock.monotonic_s)
         self._open_directories = OpenDirectories()
         self._kernel = KernelCache(self._tasks, clock.monotonic_s, options.names, self._open_directories.forget)
         self._names = self._kernel.names
-        self._client = BlockClient(tls)
         parts = Parts()
         self._local = LocalBlocks(options.local_folders, clock.monotonic_s, ports.disk, ports.executor)
         self._local_writes = LocalWrites(self._local.neighbours)
-        self._datanodes = Datanodes(self._client, parts, options.timeout_s, clock.monotonic_s, self._local_writes)
-        half = options.cache_bytes // 2
-        self._cache = BlockCache(options.cache_bytes, BlockFetches(self._local, self._datanodes).begin)
+        self._datanodes = Datanodes(
+            shared.connections.sibling(), parts, options.timeout_s, clock.monotonic_s, self._local_writes
+        )
+        self._cache = BlockCache(shared.memory.cache, BlockFetches(self._local, self._datanodes).begin)
         reader = Reader(
             self._session,
             parts,
             self._leases,
             self._cache,
             self._local,
-            half,
+            shared.memory.size_bytes // 2,
             options.timeout_s,
             clock.monotonic_s,
         )
         self._files = OpenFiles(self._session, reader, parts, self._leases, self._kernel, self._tasks, clock)
         self._files.accesses.are_noted = options.notes_accesses
         self._locks = Locks(self._session, self._files, self._tasks, options.timeout_s)
-        budget = Budget(half, options.timeout_s, self._files.seal, self._resize_read_cache)
+        self._budget = budget = Budget(shared.memory, options.timeout_s, self._files.seal)
         self._reserve = SpaceGrant(self._session, self._files, budget)
         self._salvage = Salvage(self._session, self._files, self._tasks, self._names.path_to, name)
         self._shared_blocks = SharedBlocks(self._session, self._datanodes)
@@ -217,9 +244,6 @@ class VFS:
         if not answer.synced:
             self._syncing.committed(file.ino)
 
-    def _resize_read_cache(self, written_bytes: int) -> None:
-        self._cache.limit(self._options.cache_bytes - written_bytes)
-
     async def start(self) -> None:
         """Connect to the namenode and start the periodic tasks. Raises the errors of `SessionClient.start`."""
         await self._session.start()
@@ -229,23 +253,93 @@ class VFS:
         jobs.add("quotas", self._quotas.return_unused, RETURN_EVERY_S)
         jobs.start(self._tasks)
 
+    def set_root(self, ino: InodeId, path: str) -> None:
+        """Name the directory that is mounted, before the kernel's first request."""
+        self._names.set_root(ino, path)
+
+    def fence(self, reason: VolumeFenced) -> None:
+        """Refuse all calls from now on. The binding then aborts its connection."""
+        if self._fence is None:
+            log.error(event("volume fenced", mount=self._name, reason=reason))
+            self._fence = reason
+            self._on_refused(reason)
+
     async def close(self) -> int:
-        """Flush everything and end the session. Return how many files and operations could not be flushed in time."""
+        """Flush everything and end the session. Return how many files and operations could not be flushed in time.
+
+        If the volume's generation is revoked before that, the unflushed data goes to lost+found instead. Cancelling
+        this call discards it.
+        """
+        try:
+            try:
+                late = await self._flush_unless_revoked()
+                unflushed = self._unflushed() if late is None else []
+            finally:
+                await self._shut_down()
+            if unflushed:
+                await self._store_in_lost_found(unflushed)
+        finally:
+            if self._owns_resources:
+                await self._shared.connections.close()
+        return len(unflushed) if late is None else late
+
+    async def _flush_unless_revoked(self) -> int | None:
+        """Return the result of `_flush`, or None as soon as the generation is revoked."""
+        if self.volume is None:
+            return await self._flush()
+        flushing = self._tasks.spawn(self._flush(), "final flush")
+        revoked = self._tasks.spawn(self._revoked.wait(), "await fence")
+        await asyncio.wait([flushing, revoked], return_when=asyncio.FIRST_COMPLETED)
+        return None if self._revoked.is_set() else flushing.result()
+
+    async def _flush(self) -> int:
         late = len(await self._files.flush_all()) + await self._salvage.flush(self._options.timeout_s)
         if late:
             log.error(event("files not written", count=late))
         if self._session.connected:
-            await self._files.accesses.flush()
-        late += await self._writeback.close(self._options.timeout_s)
+            with suppress(TimeoutError):
+                async with asyncio.timeout(_ACCESSES_S):
+                    await self._files.accesses.flush()
+        return late + await self._writeback.close(self._options.timeout_s)
+
+    async def _shut_down(self) -> None:
         await self._files.close()
         await self._session.close()
         await self._tasks.close()
         await self._shared_blocks.close()
         await self._cache.close()
+        self._budget.close()
         self._local_writes.close()
         self._local.close()
-        await self._client.close()
-        return late
+
+    def _unflushed(self) -> list[Unflushed]:
+        """Return the data that a fenced volume has not flushed. Queued writes precede buffered ones of their file."""
+        assert self.volume is not None and self._fence is not None
+        writes = [
+            *((one.file, one.path, one.pieces) for one in self._salvage.unstored),
+            *self._writeback.unflushed_writes(),
+            *((file, self._names.path_to(file.ino), pieces) for file, pieces in self._files.unflushed()),
+        ]
+        files: dict[InodeId, tuple[Attr, str, list[tuple[int, Buffer]]]] = {}
+        for file, path, pieces in writes:
+            files.setdefault(file.ino, (file, path, []))[2].extend(pieces)
+        return [Unflushed(*one, self._fence, self.volume.path) for one in files.values()]
+
+    async def _store_in_lost_found(self, unflushed: Sequence[Unflushed]) -> None:
+        """Store a fenced volume's data through a new session that has not joined the volume."""
+        options = self._options._replace(volume=None, completes=False)
+        plain = VFS(self._url, self._name, options, self._ports, self._shared)
+        try:
+            async with asyncio.timeout(options.timeout_s):
+                await retrying(plain.start)
+            for one in unflushed:
+                plain._salvage.enqueue(one)
+            await plain._flush()
+        except (DfsError, TimeoutError) as error:
+            reason = str(error) or "the namenode is unreachable"
+            log.error(event("writes lost", mount=self._name, files=len(unflushed), lost_found=reason))  # noqa: TRY400
+        finally:
+            await plain._shut_down()
 
     async def _write_back(self) -> None:
         """Separate from `_tick`, which can wait for the namenode."""
@@ -307,7 +401,11 @@ class VFS:
         self._revalidation.disconnected()
 
     def refused(self, refusal: DfsError) -> None:
-        self._on_refused(refusal)
+        if isinstance(refusal, VolumeFenced):
+            self._revoked.set()
+            self.fence(refusal)
+        else:
+            self._on_refused(refusal)
 
     async def recover(self, call: Call, *, lost: bool) -> None:
         if lost:
@@ -328,8 +426,13 @@ class VFS:
         """Whether the mount's token allows only reading."""
         return self._session.read_only
 
+    @property
+    def volume(self) -> JoinedVolume | None:
+        """The volume that the session has joined."""
+        return self._session.volume
+
     def refusal(self) -> DfsError | None:
-        return self._session.refusal
+        return self._fence or self._session.refusal
 
     def when_refused(self, tell: Callable[[DfsError], None]) -> None:
         self._on_refused = tell
@@ -539,7 +642,8 @@ class VFS:
         opened = self._files.get(handle)
         store = partial(self._reserve.write, caller, handle, offset, data)
         if self._quotas.applies_to(opened.file):
-            async with self._quotas.reserving(opened.file, None if append else offset, len(data)):
+            by_kernel = caller.pid == KERNEL_PID
+            async with self._quotas.reserving(opened.file, None if append else offset, len(data), by_kernel=by_kernel):
                 count = await store(append=append, kill_privileges=kill_privileges)
         else:
             count = await store(append=append, kill_privileges=kill_privileges)

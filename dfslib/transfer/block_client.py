@@ -74,6 +74,15 @@ class BlockClient:
         self._tls = tls or ClientTls()
         self._lines: dict[str, ReadQueue] = {}
 
+    def sibling(self) -> BlockClient:
+        """Return a client with its own access token that shares these connections. Close only the original.
+
+        That is safe because datanodes authorize each request, and never a connection.
+        """
+        sibling = BlockClient(self._tls)
+        sibling._idle = self._idle
+        return sibling
+
     async def read(self, url: str, block: BlockId, start: int, end: int) -> bytearray:
         """Read bytes [start, end) of a block, or fewer if the block ends earlier.
 

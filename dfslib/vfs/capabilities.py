@@ -1,4 +1,4 @@
-"""Facts about a calling thread that the kernel's requests lack, read from /proc: capabilities, groups, SIGKILL."""
+"""Facts about a calling thread that the kernel's requests lack, read from /proc: capabilities, groups, its death."""
 
 from __future__ import annotations
 
@@ -56,13 +56,35 @@ def may_keep_setgid(caller: Caller, attr: Attr) -> bool:
     return attr.gid in (caller.gid, *(_groups(caller) or ())) or has_capability(caller, Capability.FSETID)
 
 
-def is_killed(thread: int) -> bool:
-    """Return whether SIGKILL is pending for the thread. The kernel turns every fatal signal into one."""
+class Fate(enum.Enum):
+    """What has become of a thread that made a request."""
+
+    ALIVE = enum.auto()
+    KILLED = enum.auto()
+    EXITING = enum.auto()
+    """It is closing its files after exit(2), or after a signal that has left no trace. No signal reaches it now."""
+    GONE = enum.auto()
+    INVISIBLE = enum.auto()
+    """It is outside this process's PID namespace and the ones below it."""
+
+
+def fate_of(thread: int) -> Fate:
+    """Return the fate of the thread with this id in the request's header.
+
+    The kernel turns every fatal signal into a pending SIGKILL for each thread. Once the thread has given up its memory,
+    only the signal that was sent to its process is left. /proc/PID/stat has the exit code, but reading that file waits
+    for an execve(2), which may be waiting for this mount.
+    """
+    if thread <= 0:
+        return Fate.INVISIBLE
     try:
-        masks = [mask for label in (b"SigPnd:", b"ShdPnd:") for mask in _status(thread, label) or ()]
-    except OSError:  # the thread has exited, or is in another PID namespace
-        return False
-    return any(int(mask, 16) >> (signal.SIGKILL - 1) & 1 for mask in masks)
+        status = _read_status(thread)
+    except OSError:
+        return Fate.GONE
+    pending = int(status[b"SigPnd:"][0], 16) | int(status[b"ShdPnd:"][0], 16)
+    if b"VmSize:" not in status:
+        return Fate.KILLED if pending & ~int(status[b"SigBlk:"][0], 16) else Fate.EXITING
+    return Fate.KILLED if pending >> (signal.SIGKILL - 1) & 1 else Fate.ALIVE
 
 
 def _groups(caller: Caller) -> list[int] | None:
@@ -74,13 +96,17 @@ def _groups(caller: Caller) -> list[int] | None:
 
 
 def _status(pid: int, label: bytes) -> list[bytes] | None:
-    """Return the words that follow a label in proc_pid_status(5). Raises OSError.
+    return _read_status(pid).get(label)
+
+
+def _read_status(pid: int) -> dict[bytes, list[bytes]]:
+    """Return the words that follow each label in proc_pid_status(5). Raises OSError.
 
     The file is split at line feeds only: a thread can choose any bytes as its name, and the kernel escapes line feeds
     there but not carriage returns.
     """
     lines = Path(f"/proc/{pid}/status").read_bytes().split(b"\n")
-    return next((line.split()[1:] for line in lines if line.startswith(label)), None)
+    return {words[0]: words[1:] for line in lines if (words := line.split())}
 
 
 def _same_user_namespace(pid: int) -> bool:

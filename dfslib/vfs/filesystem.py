@@ -203,7 +203,8 @@ class FileSystem(Protocol):
     def refusal(self) -> DfsError | None:
         """Return the error with which calls must be refused now, or None.
 
-        Calls that release something are exempt, and so is the kernel's write-back of earlier writes.
+        Calls that release something are exempt, and so is the kernel's write-back of earlier writes. VolumeFenced is
+        final, and the binding must abort its connection.
         """
         ...
 

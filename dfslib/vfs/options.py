@@ -2,19 +2,20 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from pathlib import Path
 from typing import NamedTuple
 
+from dfslib.peer.session.client import SessionOwner
 from dfslib.runtime.shown_token import TokenSource
 from dfslib.vfs.cache.inodes import DEFAULT_NAMES
+from dfslib.wire.volumes import JoinVolume
 
 
 class Options(NamedTuple):
     cache_bytes: int = 256 << 20
-    """Memory for cached blocks and buffered writes. Writes may use up to half of it."""
+    """Memory for cached blocks and buffered writes. Writes may use up to half of it. See also `SharedResources`."""
     timeout_s: float = 30.0
-    """How long a call waits for an unreachable namenode or datanode."""
+    """How long a call waits for an unreachable namenode or datanode. With `math.inf` the mount is hard."""
     names: int = DEFAULT_NAMES
     """The limit on cached names and inodes."""
     token: TokenSource | None = None
@@ -28,5 +29,6 @@ class Options(NamedTuple):
     """Reading a file updates its access time."""
     stable_cookies: bool = False
     """Directory offsets are valid on every handle, as NFS servers need (cache/stable_cookies.py)."""
-    on_session: Callable[[str, str], None] = lambda session, token: None
-    """Called with the session id and the token after each connect (mount/process/watchdog.py)."""
+    owner: SessionOwner | None = None
+    volume: JoinVolume | None = None
+    """The volume to join. Its directory becomes the mount's root."""

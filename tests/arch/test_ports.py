@@ -44,7 +44,7 @@ COMPOSED_IN = {
     "datanode/node.py": {"SYSTEM"},
     "export/node.py": {"SYSTEM"},
     "gateway/node.py": {"SYSTEM"},
-    "mount/process/lifecycle.py": {"SYSTEM"},
+    "mount/process/mounts.py": {"SYSTEM"},
     "volumes/serving.py": {"CLOCK", "DISK"},
     "namenode/store/check_process.py": {"DISK", "EXECUTOR"},
 }

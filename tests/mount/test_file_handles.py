@@ -8,9 +8,8 @@ import pytest
 
 from dfslib.client.namenode import HttpNameNode
 from tests.cluster.harness.admin_token import administering
-from tests.cluster.harness.real_cluster import wait_until
 from tests.mount.linux_calls import calls
-from tests.mount.real_mount import attempt, require_fuse, run
+from tests.mount.real_mount import require_fuse, run
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="opening a handle needs CAP_DAC_READ_SEARCH")
 
@@ -114,11 +113,13 @@ def test_a_handle_does_not_lead_out_of_a_tokens_directory(make_cluster, make_mou
 @pytest.mark.parametrize("minor", ["31", "45"])
 def test_a_handle_does_not_lead_out_of_a_mounted_subdirectory(cluster, mount, folder, make_mount, monkeypatch, minor):
     run("mkdir -p top/inside beside; echo content | tee top/inside/f beside/f; sync .", folder)
-    outside = handles(folder, str(mount.path), ".", "top", "beside", "beside/f")
+    top, *outside = handles(folder, str(mount.path), ".", "top", "beside", "beside/f")
     monkeypatch.setenv("DFS_FUSE_MINOR", minor)
     narrow = make_mount(cluster.url, "--subdir", f"/{folder.name}/top/inside").path
-    wait_until(lambda: attempt(["cat", f"{narrow}/f"]).stdout == "content\n", "the subdirectory mounted")
-    wait_until(lambda: errors(narrow, *outside) == ["ESTALE"] * 5, "the ancestors refused")
+    assert run("cat f", narrow) == "content\n"
+    assert errors(narrow, *outside) == ["ESTALE"] * 4
+    if errors(narrow, top) != ["ESTALE"]:  # before Linux 6.9, the handle of a mount's root opens the root of any other
+        assert calls(f"print(*os.listdir(open_handle('{top}')))", narrow) == ["f"]
     assert run("mkdir new; sync -f .; ls", narrow).split() == ["f", "new"]
 
 

@@ -199,7 +199,7 @@ def test_a_directory_of_the_tree_alone(script: list[str], cluster: Cluster, tmp_
         tmp_path,
         source,
     )
-    assert [" ".join(line.split()) for line in said[:3]] == [f"{source}/part[/part] /part", "1", "1"]
+    assert [" ".join(line.split()) for line in said[:3]] == [f"{source}/part /", "1", "1"]
     assert said[3].startswith("32 ")
     assert "symbolic link" in said[3]
     with HttpNameNode(cluster.url) as tree:

@@ -2,6 +2,11 @@
 
 Requests that must wait become tasks, and replies are sent in any order. The event loop must never access its own mount,
 because it would wait for its own reply.
+
+A thread whose request has been read cannot die before the reply (request_wait_answer in fs/fuse/dev.c). The kernel
+sends one INTERRUPT for the first signal, fatal or not, and none for background requests or to a thread that is exiting.
+So the binding watches the callers of all requests that wait, and answers those of killed ones. A harmless signal
+interrupts only a lock wait: programs do not expect EINTR from fsync(2), write(2) or close(2).
 """
 
 from __future__ import annotations
@@ -9,30 +14,33 @@ from __future__ import annotations
 import asyncio
 import errno
 import logging
+import math
 import mmap
 import os
 import select
 import struct
 import threading
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Sequence
+from contextlib import suppress
 from functools import partial
 from itertools import islice
 from pathlib import Path
 from typing import Final
 
-from dfslib.errors import DfsError, Stale
+from dfslib.errors import DfsError, Exists, TokenRefused, VolumeFenced
 from dfslib.model import Buffer, InodeId
 from dfslib.mount.fuse import protocol as fuse
 from dfslib.mount.fuse.abort_watchdog import AbortWatchdog, open_abort
-from dfslib.mount.fuse.mounting import READ_AHEAD_KIB, MountOptions, attach, unmount
-from dfslib.mount.fuse.notify import KernelBackings, KernelNotifier
+from dfslib.mount.fuse.mounting import READ_AHEAD_KIB, MountOptions, attach, remove_dead_mounts, unmount
+from dfslib.mount.fuse.notify import Device, KernelBackings, KernelNotifier
 from dfslib.mount.fuse.protocol import Init, Op
 from dfslib.mount.fuse.requests import KernelAnswer, KernelRequest, Malformed, Owners, Requests
+from dfslib.runtime.backoff import Backoff
 from dfslib.runtime.eager_tasks import EagerTasks
 from dfslib.runtime.executor import Executor
 from dfslib.runtime.logs import event
 from dfslib.runtime.mount_table import device_at
-from dfslib.vfs.capabilities import is_killed
+from dfslib.vfs.capabilities import Fate, fate_of
 from dfslib.vfs.filesystem import Caller, FileSystem, Handle, NotRevalidated
 
 log = logging.getLogger("dfs.fuse")
@@ -51,18 +59,18 @@ _BACKGROUND: Final = 128
 """The limit on concurrent read-ahead and direct I/O requests. The kernel's default of 12 leaves datanodes idle."""
 _PIECES_MAX: Final = 512
 """The most buffers in one writev(2), whose own limit is 1024."""
-_KILLED_CHECK_S: Final = 1.0
-"""How often to check whether the program behind an interrupted request is being killed.
-
-Only lock waits are interrupted by any signal. Programs that receive signals all the time (timers, children) do not
-expect EINTR from close(2).
-"""
-_UNINTERRUPTIBLE: Final = frozenset({Op.FLUSH, Op.RELEASE, Op.RELEASEDIR})
-"""Never interrupted: these release a program's handles and locks, which matters most when it is killed."""
+_CHECK_S: Final = 0.25
+"""How often the callers of waiting requests are checked, starting with a request's second round."""
+_EXIT_S: Final = 5.0
+"""How long a hard mount keeps a process from exiting while it flushes. Such a process cannot be killed."""
+_CLOSES: Final = frozenset({Op.FLUSH, Op.RELEASE, Op.RELEASEDIR})
+"""Never cancelled: these release a program's handles and locks, which matters most when it is killed."""
+_RETRY_FIRST_S: Final = 0.05
+_RETRY_MOST_S: Final = 1.0
+_DROP_CACHES_S: Final = 1.0
+"""How long a fenced mount, which already fails every request, waits for the kernel to drop its caches."""
 _SPECIAL: Final = frozenset({Op.INIT, Op.INTERRUPT, Op.DESTROY})
 """Handled by the binding, without the file system."""
-_OF_ANY_INODE: Final = _UNINTERRUPTIBLE | {Op.SYNCFS}
-"""Served even above a mounted subdirectory. SYNCFS always names the root."""
 _STOP_S: Final = 30.0
 _UNMOUNTED_S: Final = 2.0
 """How long to wait for the kernel to confirm an unmount. It does not while another mount namespace has a copy."""
@@ -77,7 +85,7 @@ _TRY_AGAIN: Final = (errno.EAGAIN, errno.EINTR, errno.ENOENT)
 
 
 class LinuxBinding:
-    """Serves one mount. `serve` runs until it is unmounted, externally or by `stop`."""
+    """Serves one mount. `serve` runs until it is unmounted, externally or by `stop`, or is fenced."""
 
     def __init__(
         self, filesystem: FileSystem, mountpoint: Path, options: MountOptions, owners: Owners, executor: Executor
@@ -85,11 +93,13 @@ class LinuxBinding:
         self._fs = filesystem
         self._mountpoint = mountpoint
         self._options = options
+        self._root = options.root
         self._executor = executor
-        self._requests = Requests(filesystem, owners)
+        self._requests = Requests(filesystem, owners, options.root)
         self._tasks = EagerTasks()
         self._device = -1
-        self._own_device: str | None = None
+        self._open_device: Device | None = None
+        self.own_device: str | None = None
         """`Mounted.device` of this mount."""
         self._references: dict[InodeId, int] = {}
         """The kernel's lookup count of each inode: the references returned to it, minus those it forgot. The inode
@@ -99,21 +109,21 @@ class LinuxBinding:
         """The limit on `_references`, if the kernel can be asked to forget inodes."""
         self._excess = 0
         """The references returned beyond that limit since the last such request."""
-        self._outside: set[InodeId] = set()
-        """The directories above a mounted subdirectory."""
         self._running: dict[int, asyncio.Task[None]] = {}
-        self._writebacks: set[int] = set()
-        """Pending WRITE requests that write back dirty pages. No program waits for these."""
-        self._pending: dict[int, tuple[int, int]] = {}
-        """The opcode and the calling thread of each pending request, including reads that run without a task."""
+        self._pending: dict[int, KernelRequest] = {}
+        """The unanswered requests, including reads that run without a task."""
+        self._waiting_since_s: dict[int, float] = {}
+        """When `_check_callers` first saw each pending request."""
+        self._detached_since_s: dict[int, float] = {}
+        """The same for closes that were answered early and are still running."""
+        self._has_warned_of_invisible = False
         self._idle = asyncio.Event()
         """Set when the last pending request is answered."""
-        self._reads: dict[int, InodeId] = {}
-        """The inode of each pending READ."""
         self._buffer = memoryview(bytearray(fuse.BUFFER_BYTES))
         self._expects_long = False
         self._attaching = asyncio.Lock()
         self._ended = asyncio.Event()
+        self._finished = asyncio.Event()
         self._loop: asyncio.AbstractEventLoop | None = None
         self._thread = 0
         self._notifier: KernelNotifier | None = None
@@ -121,34 +131,46 @@ class LinuxBinding:
         filesystem.when_refused(self._refuse_all)
         filesystem.when_probed(self._receive_closes)
 
-    async def serve(self, ready: Callable[[], None]) -> None:
-        """Mount, call `ready` after INIT, and serve until unmounted. Raises the errors of `attach`."""
+    async def serve(self, ready: Callable[[], None], watchdog: AbortWatchdog) -> None:
+        """Mount, call `ready` after INIT, and serve until unmounted or fenced. Raises the errors of `attach`.
+
+        The connection is aborted when this returns. A fenced mount stays in place, so that its path never leads to the
+        local disk.
+        """
         self._ready = ready
         loop = self._loop = asyncio.get_running_loop()
         self._thread = threading.get_ident()
-        # mount(2) returns before the kernel sends a request, but fusermount3 may access the mount point.
-        async with self._attaching:
-            self._device = await attach(self._mountpoint, self._options)
-            os.set_blocking(self._device, False)
-            self._own_device = await asyncio.to_thread(device_at, self._mountpoint)
-            abort = await asyncio.to_thread(open_abort, self._mountpoint)
-        watchdog = None if abort is None else AbortWatchdog(abort)
-        loop.add_reader(self._device, self._read_requests)
+        abort = None
         try:
+            # mount(2) returns before the kernel sends a request, but fusermount3 may access the mount point.
+            async with self._attaching:
+                self._device = await attach(self._mountpoint, self._options)
+                self._open_device = Device(self._device)
+                os.set_blocking(self._device, False)
+                self.own_device = await asyncio.to_thread(device_at, self._mountpoint)
+                abort = await asyncio.to_thread(open_abort, self._mountpoint)
+            if abort is not None:
+                watchdog.add(abort)
+            loop.add_reader(self._device, self._read_requests)
+            self._check_callers()
             await self._ended.wait()
+            if self._is_fenced and self._notifier is not None:  # the kernel would serve cached files after the abort
+                await asyncio.wait([self._notifier.invalidate_all()], timeout=_DROP_CACHES_S)
         finally:
-            loop.remove_reader(self._device)
-            await self._finish()
-            if watchdog is not None:
-                watchdog.end()
+            self._ended.set()
+            if self._device >= 0:
+                loop.remove_reader(self._device)
+            try:
+                if not self._is_fenced:
+                    await self._until_answered()
+            finally:
+                if abort is not None:
+                    watchdog.abort(abort)
+                await self._finish()
 
-    def confine(self, ancestors: Iterable[InodeId]) -> None:
-        """Refuse requests about the ancestors of a subdirectory that has replaced the mount.
-
-        No path leads to them any more. But the kernel still holds them, and before Linux 6.9 it decodes the file handle
-        of any inode that it holds.
-        """
-        self._outside.update(ancestors)
+    @property
+    def _is_fenced(self) -> bool:
+        return isinstance(self._fs.refusal(), VolumeFenced)
 
     async def stop(self) -> None:
         """Unmount, lazily if the mount is busy, and make `serve` return."""
@@ -156,7 +178,12 @@ class LinuxBinding:
         async with self._attaching:
             if self._device < 0:
                 return  # any mount at that path belongs to another process
-        if self._own_device is not None and await asyncio.to_thread(device_at, self._mountpoint) != self._own_device:
+        if self._ended.is_set():  # the device number may belong to another mount by now
+            await self._finished.wait()
+            with suppress(Exists):
+                await asyncio.to_thread(remove_dead_mounts, self._mountpoint)
+            return
+        if self.own_device is not None and await asyncio.to_thread(device_at, self._mountpoint) != self.own_device:
             log.warning(
                 event(
                     "cannot unmount", mountpoint=self._mountpoint, reason="it was removed, or another mount covers it"
@@ -182,25 +209,27 @@ class LinuxBinding:
                 )
         self._ended.set()
 
-    async def _finish(self) -> None:
-        """Wait up to _STOP_S for pending requests, cancel the rest, and release the device."""
-        try:
+    async def _until_answered(self) -> None:
+        """Wait up to _STOP_S for the pending requests."""
+        with suppress(TimeoutError):
             async with asyncio.timeout(_STOP_S):
                 while self._pending:
                     self._idle.clear()
                     await self._idle.wait()
-        except TimeoutError:
-            late = list(self._running.values())
-            for task in late:
-                task.cancel()
-            await asyncio.gather(*late, return_exceptions=True)
-        await self._tasks.close()
+
+    async def _finish(self) -> None:
+        """Release the device, and cancel the requests that still run. Their written data stays buffered."""
         if self._notifier is not None:
             self._notifier.close()
-        # Keep the descriptor number reserved, or a read that finishes late would write its reply to another file.
-        nowhere = os.open(os.devnull, os.O_WRONLY | os.O_CLOEXEC)
-        os.dup2(nowhere, self._device, inheritable=False)
-        os.close(nowhere)
+        if self._open_device is not None:
+            self._open_device.disconnect()
+        self._finished.set()
+        late = list(self._running.values())
+        for task in late:
+            task.cancel()
+        await asyncio.gather(*late, return_exceptions=True)
+        self._pending.clear()
+        await self._tasks.close()
 
     # ------------------------------------------------------------------------------------------------ reading
 
@@ -227,8 +256,8 @@ class LinuxBinding:
         """See `FileSystem.when_probed`. close(2) queues the RELEASE before it returns, unless read-ahead through that
         descriptor is still in progress: then the end of the last read does (`fuse_file_put` in fs/fuse/file.c)."""
         await self._read_queued()
-        if reads := {unique for unique, one in self._reads.items() if one == ino}:
-            while not reads.isdisjoint(self._reads):  # noqa: ASYNC110
+        if reads := {unique for unique, one in self._pending.items() if one.op == Op.READ and one.node == ino}:
+            while not reads.isdisjoint(self._pending):  # noqa: ASYNC110
                 await asyncio.sleep(_READ_POLL_S)
             await self._read_queued()
 
@@ -267,6 +296,8 @@ class LinuxBinding:
             return
         end = len(message) - extensions * 8
         caller = Caller(uid, gid, pid)
+        if node == fuse.ROOT_ID:
+            node = self._root
         try:
             if length != len(message) or end < _HEAD:
                 raise Malformed(f"received {len(message)} bytes, but the header says {length}")
@@ -280,8 +311,6 @@ class LinuxBinding:
             if op == Op.FORGET or op == Op.BATCH_FORGET:
                 self._forget(request)
                 return
-            if node in self._outside and op not in _OF_ANY_INODE:
-                raise Stale
             refusal = self._fs.refusal()
             if refusal is not None and self._requests.is_refused(request):
                 self._reply_error(unique, refusal.errno)
@@ -303,26 +332,25 @@ class LinuxBinding:
             self._reply_error(unique, refusal.errno)
             self._begin(request)
             self._remove_pending(unique)
-        else:
-            self._begin(request)
+            return
+        self._begin(request)
+        if self._detached_since_s and op in _CLOSES and unique in self._pending:  # a process closes files one by one
+            self._check_caller(request)
 
     def _begin(self, request: KernelRequest) -> None:
         unique = request.unique
-        self._pending[unique] = request.op, request.caller.pid
+        self._pending[unique] = request
         task = self._tasks.start(self._serve(request))
         if task is None:
             self._remove_pending(unique)
             return
         task.add_done_callback(partial(self._end, unique))
         self._running[unique] = task
-        if request.op == Op.WRITE and not self._requests.is_refused(request):
-            self._writebacks.add(unique)
 
     def _begin_read(self, request: KernelRequest) -> bool:
         """Try to serve a READ without a task, and return whether that is possible. Raises struct.error."""
         handle, offset, size, *_ = fuse.READ_IN.unpack_from(request.data)
-        self._pending[request.unique] = request.op, request.caller.pid
-        self._reads[request.unique] = request.node
+        self._pending[request.unique] = request
         return self._fs.begin_read(Handle(handle), offset, size, partial(self._end_read, request))
 
     def _end_read(self, request: KernelRequest, found: Buffer | DfsError | None) -> None:
@@ -376,38 +404,86 @@ class LinuxBinding:
             del self._references[ino]
             self._fs.forget(ino)
 
+    # --------------------------------------------------------------------------------- ending requests early
+
     def _interrupt(self, unique: int) -> None:
-        if unique not in self._pending:
+        if (request := self._pending.get(unique)) is None:
             return  # answered already: interrupts are sent only after their request was read
-        op, pid = self._pending[unique]
-        if op in _UNINTERRUPTIBLE:
+        if request.op == Op.SETLKW:
+            self._cancel(request)
+        elif request.op not in _CLOSES:  # these get one round, so that a restarted program finds its locks free
+            self._check_caller(request)
+            if self._options.is_hard and not request.caller.pid and not self._has_warned_of_invisible:
+                self._has_warned_of_invisible = True
+                log.warning(
+                    event(
+                        "programs outside this PID namespace cannot be killed while they wait for the cluster",
+                        mountpoint=self._mountpoint,
+                        action="run the mount in the host's PID namespace",
+                    )
+                )
+
+    def _check_callers(self) -> None:
+        """Check the caller of each request that was already pending in the last round, and schedule the next one."""
+        if self._finished.is_set():
             return
-        if op == Op.SETLKW or is_killed(pid):
-            if (task := self._running.get(unique)) is not None:
-                task.cancel()
-            else:
-                self._remove_pending(unique)
-                self._reply_error(unique, errno.EINTR)
-        else:  # the kernel sends only one INTERRUPT, but a fatal signal may follow a harmless one
-            asyncio.get_running_loop().call_later(_KILLED_CHECK_S, self._interrupt, unique)
+        loop = asyncio.get_running_loop()
+        loop.call_later(_CHECK_S, self._check_callers)
+        now_s, before = loop.time(), self._waiting_since_s
+        self._waiting_since_s = {unique: before.get(unique, now_s) for unique in self._pending}
+        for request in [one for one in self._pending.values() if one.unique in before and one.op != Op.SETLKW]:
+            self._check_caller(request)
+
+    def _check_caller(self, request: KernelRequest) -> None:
+        """Answer a waiting request if its caller no longer needs the result."""
+        if request.op in (Op.RELEASE, Op.RELEASEDIR):  # each takes one of the kernel's slots for background requests
+            self._detach(request)
+            return
+        if self._is_write_back(request):
+            return
+        fate = fate_of(request.caller.pid)
+        if request.op == Op.FLUSH:
+            if fate is Fate.KILLED or (fate is not Fate.ALIVE and self._has_stalled(request)):
+                self._detach(request)
+        elif fate is Fate.KILLED or (fate is Fate.GONE and _is_read_ahead(request)):
+            self._cancel(request)
+
+    def _has_stalled(self, flush: KernelRequest) -> bool:
+        """Return whether this is a hard mount, on which this close or an earlier one has waited for _EXIT_S."""
+        since_s = min([self._waiting_since_s.get(flush.unique, math.inf), *self._detached_since_s.values()])
+        return self._options.is_hard and asyncio.get_running_loop().time() - since_s >= _EXIT_S
+
+    def _detach(self, close: KernelRequest) -> None:
+        """Answer a close now. It continues, and releases its locks once its data is committed."""
+        self._detached_since_s[close.unique] = self._waiting_since_s.get(close.unique, math.inf)
+        self._remove_pending(close.unique)
+        self._reply(close.unique, ())
+
+    def _cancel(self, request: KernelRequest) -> None:
+        """Fail a request with EINTR. If it has a task, the reply follows when that has undone its work."""
+        if (task := self._running.get(request.unique)) is None:
+            self._remove_pending(request.unique)
+            self._reply_error(request.unique, errno.EINTR)
+        else:
+            task.cancel()
 
     def _refuse_all(self, refusal: DfsError) -> None:
-        for unique in list(self._pending):
-            self._refuse(unique, refusal)
-
-    def _refuse(self, unique: int, refusal: DfsError) -> None:
-        """Fail a pending request, so that its program does not block while the mount refuses service.
+        """Fail the pending requests, so that programs do not block while the mount refuses service.
 
         A FLUSH continues in the background, and releases its written data and locks when service resumes.
         """
-        op, _ = self._pending[unique]
-        if op in (Op.RELEASE, Op.RELEASEDIR) or unique in self._writebacks:
-            return  # no program waits for these
-        task = self._running.get(unique)
-        if task is not None and op != Op.FLUSH:
-            task.cancel()
-        self._remove_pending(unique)
-        self._reply_error(unique, refusal.errno)
+        for unique, request in list(self._pending.items()):
+            if request.op in (Op.RELEASE, Op.RELEASEDIR) or self._is_write_back(request):
+                continue  # no program waits for these
+            if (task := self._running.get(unique)) is not None and request.op != Op.FLUSH:
+                task.cancel()
+            self._remove_pending(unique)
+            self._reply_error(unique, refusal.errno)
+        if isinstance(refusal, VolumeFenced):
+            self._ended.set()
+
+    def _is_write_back(self, request: KernelRequest) -> bool:
+        return request.op == Op.WRITE and not self._requests.is_refused(request)
 
     # ---------------------------------------------------------------------------------------------- answering
 
@@ -415,7 +491,12 @@ class LinuxBinding:
         unique = request.unique
         try:
             # No await between the call's return and the reply: later invalidations must reach the kernel after it.
-            answer = await self._requests.handle(request)
+            try:
+                answer = await self._requests.handle(request)
+            except DfsError as error:
+                if not self._must_repeat(error):
+                    raise
+                answer = await self._repeat(request, error)
             self._answer(unique, answer)
         except NotRevalidated:
             self._reply_error(unique, _KEEPS_DENTRY)
@@ -428,19 +509,33 @@ class LinuxBinding:
             log.exception(event("request failed unexpectedly", operation=request.op, inode=request.node))
             self._reply_error(unique, errno.EIO)
 
+    def _must_repeat(self, error: DfsError) -> bool:
+        return self._options.is_hard and error.retryable and not isinstance(error, TokenRefused)
+
+    async def _repeat(self, request: KernelRequest, reason: DfsError) -> KernelAnswer:
+        """Repeat a request of a hard mount that has failed in an outage, as when its session was lost."""
+        log.warning(event("call delayed", operation=request.op, inode=request.node, reason=reason))
+        backoff = Backoff(_RETRY_FIRST_S, _RETRY_MOST_S)
+        while True:
+            await asyncio.sleep(backoff.next_s())
+            try:
+                return await self._requests.handle(request)
+            except DfsError as error:
+                if not self._must_repeat(error):
+                    raise
+
     def _end(self, unique: int, task: asyncio.Task[None]) -> None:
         """Clean up after a request's task. This is a callback, since a task cancelled early runs no code."""
         self._running.pop(unique, None)
-        op, _ = self._pending.get(unique, (0, 0))
+        self._detached_since_s.pop(unique, None)
+        if task.cancelled() and (request := self._pending.get(unique)) is not None:
+            # Only a killed program's LOOKUP is interrupted, so nobody sees that error.
+            self._reply_error(unique, _KEEPS_DENTRY if request.op == Op.LOOKUP else errno.EINTR)
         self._remove_pending(unique)
-        if task.cancelled():  # only a killed program's LOOKUP is interrupted, so nobody sees that error
-            self._reply_error(unique, _KEEPS_DENTRY if op == Op.LOOKUP else errno.EINTR)
 
     def _remove_pending(self, unique: int) -> None:
         """Remove a request from the pending ones."""
         self._pending.pop(unique, None)
-        self._reads.pop(unique, None)
-        self._writebacks.discard(unique)
         if not self._pending:
             self._idle.set()
 
@@ -450,7 +545,6 @@ class LinuxBinding:
             return
         for ino in answer.nodes:
             self._references[ino] = self._references.pop(ino, 0) + 1
-            self._outside.discard(ino)  # another host has moved it into the subdirectory
         if not self._reply(unique, answer.pieces):
             for ino in answer.nodes:  # the kernel rejected the reply, so it will send no FORGET
                 self._drop(ino, 1)
@@ -513,16 +607,26 @@ class LinuxBinding:
         self._requests.has_setxattr_flags = Init.SETXATTR_EXT in agreed
         self._reply(unique, [_init_out(minor, max(read_ahead, READ_AHEAD_KIB << 10), agreed)])
         backings = KernelBackings(self._device) if Init.PASSTHROUGH in agreed else None
+        assert self._open_device is not None
         self._notifier = KernelNotifier(
-            self._device,
+            self._open_device,
             self._references,
             self._executor,
             backings,
             can_expire=Init.HAS_EXPIRE_ONLY in offered,
+            root=self._root,
         )
         self._fs.attach(self._notifier)
         log.info(event("mounted", mountpoint=self._mountpoint, protocol=f"{major}.{minor}", agreed=repr(agreed)))
         self._ready()
+
+
+def _is_read_ahead(request: KernelRequest) -> bool:
+    """Return whether the request fills the page cache. It locks its pages, and a program that needs them reads again.
+
+    Only a direct read has a result that a process may wait for after the calling thread has ended.
+    """
+    return request.op == Op.READ and not fuse.READ_IN.unpack_from(request.data)[5] & os.O_DIRECT
 
 
 def _init_out(minor: int, read_ahead: int, agreed: Init) -> bytes:

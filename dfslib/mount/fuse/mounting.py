@@ -28,6 +28,7 @@ from dfslib.errors import (
     NotSupported,
     Unavailable,
 )
+from dfslib.model import ROOT, InodeId
 from dfslib.mount.fuse.mount_options import MS_REMOUNT, flags_of, for_fusermount
 from dfslib.runtime.logs import event
 from dfslib.runtime.mount_table import FSTYPE, Life, Mounted, mounted
@@ -58,6 +59,8 @@ class MountOptions(NamedTuple):
     - `max_minor`: caps the FUSE protocol version and its flags.
     - `handles`: let programs open files by handle (open_by_handle_at(2)).
     - `inodes_max`: the kernel is asked to forget the oldest inodes beyond this number.
+    - `root`: the directory to mount.
+    - `is_hard`: repeat calls that fail because of an outage, without a time limit.
     """
 
     source: str
@@ -66,6 +69,8 @@ class MountOptions(NamedTuple):
     max_minor: int | None = None
     handles: bool = True
     inodes_max: int | None = None
+    root: InodeId = ROOT
+    is_hard: bool = False
 
 
 async def attach(mountpoint: Path, options: MountOptions) -> int:
@@ -123,11 +128,7 @@ def check_mountpoint(mountpoint: Path) -> None:
     """
     if not Path(_DEVICE).exists():
         raise NotSupported(f"FUSE is not available: {_DEVICE} is missing")
-    for _ in range(_LAYERS_MAX):
-        with mounted(mountpoint) as found:
-            if found is None:
-                break
-            _unmount_dead(mountpoint, found)
+    remove_dead_mounts(mountpoint)
     try:
         is_directory = stat.S_ISDIR(mountpoint.stat().st_mode)
     except FileNotFoundError:
@@ -138,8 +139,17 @@ def check_mountpoint(mountpoint: Path) -> None:
         raise NotADirectory("the mount point is not a directory", str(mountpoint))
 
 
+def remove_dead_mounts(mountpoint: Path) -> None:
+    """Unmount the DFS mounts at `mountpoint` that are no longer served. Raises Exists at one that may be alive."""
+    for _ in range(_LAYERS_MAX):
+        with mounted(mountpoint) as found:
+            if found is None:
+                break
+            _unmount_dead(mountpoint, found)
+
+
 def _unmount_dead(mountpoint: Path, found: Mounted) -> None:
-    """Unmount a mount whose process has died. Raises Exists if it may be alive."""
+    """Unmount a mount whose process has died, or that was fenced. Raises Exists if it may be alive."""
     life = found.life()
     if life is Life.SILENT:
         raise Exists("already mounted, but not responding: remove it with `dfs umount --lazy`", str(mountpoint))

@@ -9,6 +9,9 @@ a third thread, so that an open that needs only a size does not wait for the pag
 
 Changed names are dropped by several threads, one directory each. A program that waits for another mount's lease can
 hold a directory's lock for a minute, and the names of other directories must not stay stale meanwhile.
+
+Threads start on demand and end when idle, so an idle mount has none. Mounts do not lend them to one another, because
+one that waits for the cluster would then keep the others' caches stale.
 """
 
 from __future__ import annotations
@@ -22,8 +25,8 @@ import mmap
 import os
 import queue
 import struct
+import weakref
 from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator, Sequence
-from functools import partial
 from itertools import chain
 from typing import Final
 
@@ -40,11 +43,30 @@ _GONE = (errno.ENOENT, errno.ENODEV, errno.ENOTCONN, errno.EBADF)
 
 _DROPPING_THREADS: Final = 8
 """Names are still dropped while fewer directories than this are locked."""
+_IDLE_S: Final = 10.0
+"""Threads end after at most twice this time without work."""
 
 _Message = Sequence[bytes | mmap.mmap]
 """The pieces of one notification."""
 _Queue = queue.SimpleQueue[tuple[Iterable[_Message], asyncio.Future[None]] | None]
 """Messages to write, with the future to complete afterwards. None stops the thread."""
+
+
+class Device:
+    """The descriptor of `/dev/fuse`, which is closed when no thread can write to it any more.
+
+    Otherwise a late reply or notification could go to another file that has reused the number.
+    """
+
+    def __init__(self, descriptor: int) -> None:
+        self.descriptor: Final = descriptor
+        weakref.finalize(self, os.close, descriptor)
+
+    def disconnect(self) -> None:
+        """End the connection, and discard what is written from now on."""
+        nowhere = os.open(os.devnull, os.O_WRONLY | os.O_CLOEXEC)
+        os.dup2(nowhere, self.descriptor, inheritable=False)
+        os.close(nowhere)
 
 
 class KernelBackings:
@@ -72,10 +94,73 @@ class KernelBackings:
         self._device = -1
 
 
+class _Lane:
+    """Writes notifications in up to `threads_max` threads. With one thread, they are written in order."""
+
+    def __init__(
+        self, device: Device, executor: Executor, threads_max: int = 1, expected: Collection[int] = ()
+    ) -> None:
+        self._device = device
+        self._executor = executor
+        self._threads_max = threads_max
+        self._harmless = (*_GONE, *expected)
+        self._loop = asyncio.get_running_loop()
+        self._queue: _Queue = executor.queue()
+        self._threads = 0
+        self._unfinished = 0
+        self._was_used = False
+        self._timer: asyncio.TimerHandle | None = None
+
+    def put(self, messages: Iterable[_Message], done: asyncio.Future[None] | None = None) -> asyncio.Future[None]:
+        """Queue messages, and return the future that completes when they are written."""
+        done = done or self._loop.create_future()
+        self._unfinished += 1
+        self._was_used = True
+        if self._threads < min(self._unfinished, self._threads_max):
+            self._executor.thread(self._run, "fuse-notify", daemon=True).start()
+            self._threads += 1
+            self._timer = self._timer or self._loop.call_later(_IDLE_S, self._end_if_idle)
+        self._queue.put((messages, done))
+        return done
+
+    def end_threads(self) -> None:
+        """Make the threads exit after what is queued. Later messages start new ones."""
+        if self._timer is not None:
+            self._timer.cancel()
+        for _ in range(self._threads):
+            self._queue.put(None)
+        self._threads, self._timer = 0, None
+
+    def _end_if_idle(self) -> None:
+        if self._was_used or self._unfinished:
+            self._was_used = False
+            self._timer = self._loop.call_later(_IDLE_S, self._end_if_idle)
+        else:
+            self.end_threads()
+
+    def _run(self) -> None:
+        while (entry := self._queue.get()) is not None:
+            messages, done = entry
+            for message in messages:
+                try:
+                    os.writev(self._device.descriptor, message)
+                except OSError as error:
+                    if error.errno not in self._harmless:
+                        log.warning(event("the kernel refused a notification", reason=error))
+            try:
+                self._loop.call_soon_threadsafe(self._written, done)
+            except RuntimeError:  # the loop has ended
+                return
+
+    def _written(self, done: asyncio.Future[None]) -> None:
+        self._unfinished -= 1
+        settle(done, None)
+
+
 class _Drops:
     """Passes the notifications of each directory to the threads in batches, one batch at a time."""
 
-    def __init__(self, threads: _Queue) -> None:
+    def __init__(self, threads: _Lane) -> None:
         self._threads = threads
         self._writing: dict[InodeId, asyncio.Future[None]] = {}
         self._next: dict[InodeId, tuple[list[_Message], asyncio.Future[None]]] = {}
@@ -100,41 +185,41 @@ class _Drops:
             return
         self._writing[directory] = done = batch[1]
         done.add_done_callback(lambda _: self._advance(directory))
-        self._threads.put(batch)
+        self._threads.put(*batch)
 
 
 class KernelNotifier:
-    """Implements `filesystem.Notifier`. `known` is a live view of the inodes that the kernel references."""
+    """Implements `filesystem.Notifier`. `known` is a live view of the inodes that the kernel references.
+
+    `root` is the mounted directory, which the kernel knows as node 1.
+    """
 
     def __init__(
         self,
-        device: int,
+        device: Device,
         known: Collection[InodeId],
         executor: Executor,
         backings: KernelBackings | None = None,
         *,
         can_expire: bool = False,
+        root: InodeId = ROOT,
     ) -> None:
         self.backings: Final = backings
         self.can_expire: Final = can_expire
-        self._device = device
         self._known = known
-        self._loop = asyncio.get_running_loop()
+        self._root = root
+        self._nodes = {ROOT: root, root: InodeId(fuse.ROOT_ID)}
+        """The inodes whose node numbers differ. The top of the tree gets one that the kernel does not know."""
         self._unreadable = mmap.mmap(-1, 1, prot=0)
         """One unreadable byte, only for passing to the kernel. Reading it in this process causes SIGSEGV."""
-        self._of_inodes: _Queue = executor.queue()
-        self._of_names: _Queue = executor.queue()
-        self._of_sizes: _Queue = executor.queue()
-        of_drops: _Queue = executor.queue()
-        self._drops = _Drops(of_drops)
-        self._queues = [self._of_inodes, self._of_names, self._of_sizes, *[of_drops] * _DROPPING_THREADS]
-        """One entry for each thread."""
-        for waiting in self._queues:
-            expected = (errno.EFAULT,) if waiting is self._of_sizes else ()
-            executor.thread(partial(self._run, waiting, _GONE + expected), "fuse-notify", daemon=True).start()
+        self._of_inodes = _Lane(device, executor)
+        self._of_names = _Lane(device, executor)
+        self._of_sizes = _Lane(device, executor, expected=[errno.EFAULT])
+        self._of_drops = _Lane(device, executor, _DROPPING_THREADS)
+        self._drops = _Drops(self._of_drops)
 
     def invalidate_inode(self, ino: InodeId, *, attributes_only: bool = False) -> asyncio.Future[None]:
-        return self._put(self._of_inodes, [_inode(ino, attributes_only)])
+        return self._of_inodes.put([self._inode(ino, attributes_only)])
 
     def show_end(self, ino: InodeId, size: Callable[[], int]) -> asyncio.Future[None]:
         """Grow the kernel's cached size of a file to `size()`.
@@ -148,19 +233,19 @@ class KernelNotifier:
             if end := size():
                 yield _message(fuse.NOTIFY_STORE, fuse.STORE.pack(ino, end - 1, 1, 0), self._unreadable)
 
-        return self._put(self._of_sizes, stores())
+        return self._of_sizes.put(stores())
 
     def invalidate_entry(self, parent: InodeId, name: bytes) -> asyncio.Future[None]:
-        return self._drops.put(parent, _entry(parent, name, 0))
+        return self._drops.put(parent, self._entry(parent, name, 0))
 
     def expire(self, names: Sequence[tuple[InodeId, bytes]], inodes: Sequence[InodeId]) -> Awaitable[None]:
-        expired = (_entry(*name, fuse.EXPIRE_ONLY) for name in (tuple(names) if self.can_expire else ()))
-        written = self._put(self._of_names, chain(expired, [_inode(ino, attributes_only=True) for ino in inodes]))
+        expired = (self._entry(*name, fuse.EXPIRE_ONLY) for name in (tuple(names) if self.can_expire else ()))
+        written = self._of_names.put(chain(expired, [self._inode(ino, attributes_only=True) for ino in inodes]))
         return _until_all([written, *self._drops.pending({*inodes, *(parent for parent, _ in names)})])
 
     def invalidate_all(self) -> asyncio.Future[None]:
-        inodes = (ROOT, *self._known)  # the kernel never looks up the root
-        return self._put(self._of_names, (_inode(ino, attributes_only=False) for ino in inodes))
+        inodes = (self._root, *self._known)  # the kernel never looks up the root
+        return self._of_names.put(self._inode(ino, attributes_only=False) for ino in inodes)
 
     def prune(self, inodes: Sequence[InodeId]) -> None:
         """Make the kernel forget those of the inodes that are not in use. Needs the minor version PRUNE_SINCE.
@@ -168,50 +253,30 @@ class KernelNotifier:
         Open files, working directories, mount points and their ancestors stay (d_prune_aliases in fs/dcache.c).
         """
         body = fuse.PRUNE.pack(len(inodes), 0, 0), struct.pack(f"={len(inodes)}Q", *inodes)
-        self._put(self._of_names, [_message(fuse.NOTIFY_PRUNE, *body)])
+        self._of_names.put([_message(fuse.NOTIFY_PRUNE, *body)])
 
     def knows(self, ino: InodeId) -> bool:
-        return ino == ROOT or ino in self._known
+        return ino == self._root or ino in self._known
 
     def close(self) -> None:
         """Tell the threads to exit. A write that is blocked in the kernel ends with the mount."""
         if self.backings is not None:
             self.backings.close()
-        for waiting in self._queues:
-            waiting.put(None)
+        for lane in (self._of_inodes, self._of_names, self._of_sizes, self._of_drops):
+            lane.end_threads()
 
-    def _put(self, waiting: _Queue, messages: Iterable[_Message]) -> asyncio.Future[None]:
-        done: asyncio.Future[None] = self._loop.create_future()
-        waiting.put((messages, done))
-        return done
+    def _entry(self, parent: InodeId, name: bytes, flags: int) -> _Message:
+        body = fuse.INVAL_ENTRY.pack(self._nodes.get(parent, parent), len(name), flags) + name + b"\0"
+        return _message(fuse.NOTIFY_INVAL_ENTRY, body)
 
-    def _run(self, waiting: _Queue, harmless: Collection[int]) -> None:
-        while (entry := waiting.get()) is not None:
-            messages, done = entry
-            for message in messages:
-                try:
-                    os.writev(self._device, message)
-                except OSError as error:
-                    if error.errno not in harmless:
-                        log.warning(event("the kernel refused a notification", reason=error))
-            try:
-                self._loop.call_soon_threadsafe(settle, done, None)
-            except RuntimeError:  # the loop has ended
-                return
+    def _inode(self, ino: InodeId, attributes_only: bool) -> _Message:
+        # A negative offset means attributes alone; from 0 with no length, all pages as well.
+        body = fuse.INVAL_INODE.pack(self._nodes.get(ino, ino), -1 if attributes_only else 0, 0)
+        return _message(fuse.NOTIFY_INVAL_INODE, body)
 
 
 async def _until_all(futures: Sequence[asyncio.Future[None]]) -> None:
     await asyncio.wait(futures)
-
-
-def _entry(parent: InodeId, name: bytes, flags: int) -> _Message:
-    body = fuse.INVAL_ENTRY.pack(parent, len(name), flags) + name + b"\0"
-    return _message(fuse.NOTIFY_INVAL_ENTRY, body)
-
-
-def _inode(ino: InodeId, attributes_only: bool) -> _Message:
-    # A negative offset means attributes alone; from 0 with no length, all pages as well.
-    return _message(fuse.NOTIFY_INVAL_INODE, fuse.INVAL_INODE.pack(ino, -1 if attributes_only else 0, 0))
 
 
 def _message(code: int, *body: bytes | mmap.mmap) -> _Message:

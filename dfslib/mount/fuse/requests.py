@@ -16,7 +16,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from dfslib.errors import InvalidArgument, Unavailable
-from dfslib.model import FLUSH_XATTR, AclChange, Attr, Buffer, FileType, InodeId
+from dfslib.model import FLUSH_XATTR, ROOT, AclChange, Attr, Buffer, FileType, InodeId
 from dfslib.mount.fuse import file_flags
 from dfslib.mount.fuse import protocol as fuse
 from dfslib.mount.fuse.protocol import Op, Valid
@@ -82,9 +82,10 @@ _ALWAYS_ALLOWED: Final = frozenset({Op.FORGET, Op.BATCH_FORGET, Op.FLUSH, Op.REL
 
 
 class Requests:
-    """The request handlers. They raise Malformed and the file system's errors."""
+    """The request handlers. They raise Malformed and the file system's errors. `root` is the mounted directory."""
 
-    def __init__(self, filesystem: FileSystem, owners: Owners) -> None:
+    def __init__(self, filesystem: FileSystem, owners: Owners, root: InodeId = ROOT) -> None:
+        self._root = root
         self._fs = filesystem
         self._owners = owners
         self.has_setxattr_flags = False
@@ -307,14 +308,17 @@ class Requests:
     async def _rename(self, request: KernelRequest) -> KernelAnswer:
         (parent,) = fuse.NODE.unpack_from(request.data)
         old, new = _names(request.data[fuse.NODE.size :], 2)
-        await self._fs.rename(request.caller, request.node, old, InodeId(parent), new, 0)
+        await self._fs.rename(request.caller, request.node, old, self._inode_of(parent), new, 0)
         return _EMPTY
 
     async def _rename2(self, request: KernelRequest) -> KernelAnswer:
         parent, flags, _ = fuse.RENAME2_IN.unpack_from(request.data)
         old, new = _names(request.data[fuse.RENAME2_IN.size :], 2)
-        await self._fs.rename(request.caller, request.node, old, InodeId(parent), new, flags)
+        await self._fs.rename(request.caller, request.node, old, self._inode_of(parent), new, flags)
         return _EMPTY
+
+    def _inode_of(self, node: int) -> InodeId:
+        return self._root if node == fuse.ROOT_ID else InodeId(node)
 
     async def _link(self, request: KernelRequest) -> KernelAnswer:
         (ino,) = fuse.NODE.unpack_from(request.data)
@@ -431,7 +435,7 @@ class Requests:
     async def _fsyncdir(self, request: KernelRequest) -> KernelAnswer:
         """Sync a directory. On the root this also acts as syncfs(2), which most kernels do not forward."""
         handle, *_ = fuse.FSYNC_IN.unpack_from(request.data)
-        if request.node == fuse.ROOT_ID:
+        if request.node == self._root:
             await self._fs.syncfs()
         await self._fs.fsyncdir(Handle(handle))
         return _EMPTY

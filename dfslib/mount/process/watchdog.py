@@ -1,8 +1,8 @@
 """Reports the death of a mount's process to the namenode, so that nobody waits for its leases and locks.
 
-A shell reads a pipe from the mount, which writes one line for each connection: the URL, the session and the token. The
-pipe ends with the mount's process. The shell then runs this module with the last line on its
-standard input. So an idle watchdog costs a shell and not an interpreter, and the token is on no command line.
+A shell reads a pipe from the process, which writes a line whenever its sessions change: the URL, id and token of each.
+The pipe ends with the process. The shell then runs this module with the last line on its standard input. So an idle
+watchdog costs a shell and not an interpreter, and the tokens are on no command line.
 """
 
 from __future__ import annotations
@@ -42,11 +42,10 @@ _ATTEMPTS: Final = 5
 
 
 class Watchdog:
-    """Runs the watchdog shell. `url` is the namenode URL, or list of URLs, that the mount was given."""
+    """Runs one watchdog shell for all mounts of this process."""
 
-    def __init__(self, url: str) -> None:
-        self._url = url
-        self._line = ""
+    def __init__(self) -> None:
+        self._sessions: dict[object, tuple[str, str, str]] = {}
         self._process: subprocess.Popen[bytes] | None = None
         try:
             self._process = subprocess.Popen(
@@ -57,12 +56,21 @@ class Watchdog:
         except OSError as error:  # as in an image without a shell
             log.warning(event("cannot start the watchdog: others will wait for this mount if it dies", reason=error))
 
-    def watch(self, session: str, token: str) -> None:
-        """Report this session if the process dies."""
-        line = json.dumps([self._url, session, token])
-        if self._process is None or line == self._line:
+    def watch(self, mount: object, url: str, session: str, token: str) -> None:
+        """Report a mount's session if the process dies. `url` is its namenode URL, or list of URLs."""
+        if self._sessions.get(mount) != (url, session, token):
+            self._sessions[mount] = url, session, token
+            self._write()
+
+    def forget(self, mount: object) -> None:
+        """Stop watching a mount that has ended."""
+        if self._sessions.pop(mount, None) is not None:
+            self._write()
+
+    def _write(self) -> None:
+        if self._process is None:
             return
-        self._line = line
+        line = json.dumps(list(self._sessions.values()))
         assert self._process.stdin is not None
         try:
             os.write(self._process.stdin.fileno(), f"{line}\n".encode())
@@ -103,5 +111,9 @@ async def _greet(dialing: Dialer, url: str, session: str) -> bool:
     return isinstance(refusal, Failure) and refusal.error == Stale.code
 
 
+async def _report_all(sessions: list[list[str]]) -> bool:
+    return all(await asyncio.gather(*(report_death(*one) for one in sessions)))
+
+
 if __name__ == "__main__":
-    sys.exit(0 if asyncio.run(report_death(*json.loads(sys.stdin.readline()))) else 1)
+    sys.exit(0 if asyncio.run(_report_all(json.loads(sys.stdin.readline()))) else 1)

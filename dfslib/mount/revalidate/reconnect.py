@@ -20,7 +20,7 @@ from collections.abc import Callable, Iterator
 from typing import Final
 
 from dfslib.errors import DfsError, Exported, Stale
-from dfslib.model import ROOT, InodeId
+from dfslib.model import InodeId
 from dfslib.peer.session.client import SessionClient
 from dfslib.runtime.logs import event
 from dfslib.runtime.tasks import Tasks
@@ -77,7 +77,7 @@ class Revalidation:
         if self._names.are_current() and self._retries.is_idle and self._session.has_lease:
             return
         since_s = min(self._retries.since_s(caller, directory) for directory, _ in names)
-        inodes = [directory for directory, _ in names if directory != ROOT and self._kernel.knows(directory)]
+        inodes = [parent for parent, _ in names if parent != self._names.root and self._kernel.knows(parent)]
         if inodes:
             await self._catch_up()
         if self._names.are_unverified(since_s):

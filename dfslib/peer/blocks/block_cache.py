@@ -1,6 +1,9 @@
 """A bounded LRU cache of pieces of blocks.
 
 Blocks never change, so the cache is never stale. Concurrent readers of a piece share one fetch.
+
+The caches of one process share a `CachePool`, which has the limit and decides what to evict. Each cache finds only the
+pieces that it has fetched itself, so no mount reads what was fetched with another's token.
 """
 
 from __future__ import annotations
@@ -78,31 +81,49 @@ class CachedPiece:
         return data
 
 
-class BlockCache:
-    """Long pieces are indexed by unit and short ones by page, so that a piece has few index entries."""
+class CachePool:
+    """The memory of one or more caches. `pieces` are in LRU order, each with its cache and block."""
 
-    def __init__(self, limit_bytes: int, fetch: Fetch) -> None:
+    def __init__(self, limit_bytes: int) -> None:
         self._limit = limit_bytes
-        self._fetch = fetch
-        self._pieces: OrderedDict[CachedPiece, BlockId] = OrderedDict()
-        self._units: dict[tuple[BlockId, int], CachedPiece] = {}
-        self._pages: dict[tuple[BlockId, int], CachedPiece] = {}
-        self._used = 0
-
-    @property
-    def used_bytes(self) -> int:
-        return self._used
+        self.pieces: Final[OrderedDict[CachedPiece, tuple[BlockCache, BlockId]]] = OrderedDict()
+        self.used_bytes = 0
 
     def limit(self, limit_bytes: int) -> None:
         """Set the size limit, and evict pieces down to it."""
         self._limit = limit_bytes
         self._shrink()
 
+    def add(self, piece: CachedPiece, cache: BlockCache, block: BlockId) -> None:
+        self.pieces[piece] = cache, block
+        self.used_bytes += piece.length + _PIECE_COST
+        self._shrink()
+
+    def remove(self, piece: CachedPiece) -> None:
+        if (entry := self.pieces.pop(piece, None)) is not None:
+            self.used_bytes -= piece.length + _PIECE_COST
+            cache, block = entry
+            cache.evicted(piece, block)
+
+    def _shrink(self) -> None:
+        while self.used_bytes > self._limit and len(self.pieces) > 1:
+            self.remove(next(iter(self.pieces)))
+
+
+class BlockCache:
+    """Long pieces are indexed by unit and short ones by page, so that a piece has few index entries."""
+
+    def __init__(self, pool: CachePool, fetch: Fetch) -> None:
+        self._pool = pool
+        self._fetch = fetch
+        self._units: dict[tuple[BlockId, int], CachedPiece] = {}
+        self._pages: dict[tuple[BlockId, int], CachedPiece] = {}
+
     def find(self, block: BlockId, position: int) -> CachedPiece | None:
         """Return the piece that covers this byte of the block, whether it has arrived or not."""
         piece = self._units.get((block, position // UNIT)) or self._pages.get((block, position // PAGE))
         if piece is not None:
-            self._pieces.move_to_end(piece)
+            self._pool.pieces.move_to_end(piece)
         return piece
 
     def start(self, block: BlockId, start: int, end: int, holders: Sequence[NodeId], grain: int) -> CachedPiece:
@@ -117,12 +138,10 @@ class BlockCache:
         start, end = first * grain, last * grain
         piece = CachedPiece(start, end - start)
         piece.fetching = self._fetch(block, start, end, holders, partial(self._arrived, piece))
-        self._pieces[piece] = block
         table, size = self._table(piece)
         for number in range(start // size, end // size):
             table[(block, number)] = piece
-        self._used += piece.length + _PIECE_COST
-        self._shrink()
+        self._pool.add(piece, self, block)
         return piece
 
     def _has(self, block: BlockId, position: int, grain: int) -> bool:
@@ -137,29 +156,19 @@ class BlockCache:
 
     def _arrived(self, piece: CachedPiece, found: Buffer | Exception) -> None:
         if isinstance(found, Exception):
-            self._remove(piece)  # current waiters get the error, and the next reader retries
+            self._pool.remove(piece)  # current waiters get the error, and the next reader retries
         piece.settle(found)
 
-    def _shrink(self) -> None:
-        while self._used > self._limit and len(self._pieces) > 1:
-            self._remove(next(iter(self._pieces)))
-
-    def _remove(self, piece: CachedPiece) -> None:
-        block = self._pieces.pop(piece, None)
-        if block is None:
-            return
-        self._used -= piece.length + _PIECE_COST
+    def evicted(self, piece: CachedPiece, block: BlockId) -> None:
+        """Remove a piece that has left the pool from the index."""
         table, size = self._table(piece)
         for number in range(piece.start // size, (piece.start + piece.length) // size):
             if table.get((block, number)) is piece:
                 del table[(block, number)]
 
     async def close(self) -> None:
-        for piece in list(self._pieces):
+        for piece in [piece for piece, (cache, _) in self._pool.pieces.items() if cache is self]:
+            self._pool.remove(piece)
             if piece.fetching is not None:
                 await piece.fetching.cancel()
                 piece.settle(InputOutput("the mount is shutting down"))
-        self._pieces.clear()
-        self._units.clear()
-        self._pages.clear()
-        self._used = 0

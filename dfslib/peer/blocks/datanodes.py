@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import math
 from collections.abc import Callable, Coroutine, Sequence
 from functools import partial
 from typing import Any, Final
@@ -28,6 +29,8 @@ _AVOID_S: Final = 5.0
 _PROBE_AFTER_S: Final = 2.0
 """During a block upload, the datanode is probed at this interval."""
 _RETRY_S: Final = 0.2
+_ROUND_S: Final = 10.0
+"""Without a timeout, a read returns to its caller after this long, because the bytes may be in another block by now."""
 
 
 Done = Callable[[bytearray | Exception], None]
@@ -175,9 +178,11 @@ class Datanodes:
 
         `begun` holds the requests already sent. Raises NotFound if the layout is outdated: no datanode has the block,
         or the access token is invalid. Raises NotEnoughDatanodes at once if its holders are known to be down, and
-        InputOutput after the timeout.
+        InputOutput after the timeout. Without a timeout, an outage raises NotEnoughDatanodes, and only damage
+        InputOutput.
         """
-        deadline = self._monotonic() + self._timeout_s
+        is_hard = self._timeout_s == math.inf
+        deadline = self._monotonic() + (_ROUND_S if is_hard else self._timeout_s)
         while True:
             failures: dict[str, DfsError] = {}
             data = await self._read_once(block, start, end, self._order(holders), begun, failures)
@@ -189,7 +194,9 @@ class Datanodes:
                 raise away
             if self._monotonic() >= deadline:
                 reasons = "; ".join(f"{url}: {error.message}" for url, error in failures.items())
-                raise InputOutput(f"block {format_block(block)} cannot be read: {reasons or 'there is no datanode'}")
+                message = f"block {format_block(block)} cannot be read: {reasons or 'there is no datanode'}"
+                is_outage = not failures or any(error.retryable for error in failures.values())
+                raise NotEnoughDatanodes(message) if is_hard and is_outage else InputOutput(message)
             await asyncio.sleep(_RETRY_S)
             begun = {}
 

@@ -6,6 +6,9 @@ each once. If the namenode has restarted or expired the session, the mount first
 
 A namenode that rejects the token is treated as unreachable: calls wait until a new token is accepted or they time out.
 Programs can be failed sooner (`SessionClient.refusal`).
+
+The session of a volume presents its generation in every greeting (wire/volumes.py). Once the namenode has refused that,
+it never connects again, so nothing that is still queued can reach the volume.
 """
 
 from __future__ import annotations
@@ -13,12 +16,14 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
+import math
 from collections.abc import Awaitable, Callable, Coroutine
 from functools import partial
 from random import Random
 from typing import Any, Final, Protocol
 
 import aiohttp
+from msgspec.structs import replace
 
 from dfslib.errors import (
     AccessDenied,
@@ -29,6 +34,7 @@ from dfslib.errors import (
     Stale,
     TokenRefused,
     Unavailable,
+    VolumeFenced,
     from_code,
 )
 from dfslib.model import InodeId, Rights
@@ -37,6 +43,7 @@ from dfslib.peer.session.dead_sessions import DeadSessions
 from dfslib.peer.session.deadlines import Deadlines
 from dfslib.peer.session.dialer import CONNECT_TIMEOUT_S, Dialer
 from dfslib.peer.session.outbox import Outbox, Pending
+from dfslib.runtime.backoff import Backoff
 from dfslib.runtime.logs import event
 from dfslib.runtime.shown_token import ShownToken, TokenSource
 from dfslib.runtime.tls import ClientTls
@@ -63,6 +70,7 @@ from dfslib.wire.session import (
     encode,
 )
 from dfslib.wire.undecodable import UNDECODABLE
+from dfslib.wire.volumes import KEEP_ALIVE_S, JoinedVolume, JoinVolume, KeepAlive, VolumeWanted
 
 log = logging.getLogger("dfs.session")
 
@@ -76,6 +84,8 @@ _SHORT_S: Final = 1.0
 _GOODBYE_S: Final = 2.0
 _WAITING_LOG_S: Final = 10.0
 """A wait for another mount is logged this often."""
+_UNREACHABLE_LOG_S: Final = 60.0
+"""An unchanged reason for an outage is logged this often, because a volume may wait for days."""
 
 Call = Callable[[Operation], Awaitable[Result]]
 
@@ -113,8 +123,11 @@ class Listener(Protocol):
         """Distrust all caches: invalidations no longer arrive."""
         ...
 
-    def refused(self, refusal: TokenRefused) -> None:
-        """Handle a rejection of the mount's token. Called after `disconnected`, and once until a token is accepted."""
+    def refused(self, refusal: DfsError) -> None:
+        """Handle a rejection of the mount's token (TokenRefused) or generation (VolumeFenced).
+
+        Called after `disconnected`, and once until a token is accepted. VolumeFenced is final.
+        """
         ...
 
     async def recover(self, call: Call, *, lost: bool) -> None:
@@ -126,14 +139,26 @@ class Listener(Protocol):
         ...
 
 
+class SessionOwner(Protocol):
+    """The process that runs a mount."""
+
+    def connected(self, session: str, token: str) -> None:
+        """Note the session id and the token of a new connection, to end the session if the process dies."""
+        ...
+
+    def volume_wanted(self, host: str) -> None:
+        """Handle the news that `host` was refused because this session holds the volume."""
+        ...
+
+
 class SessionClient:
     """The client side of a session.
 
     `url` names one namenode, or several of a group separated by commas, which are tried in turn. `name` identifies the
     mount to operators. `timeout_s` is how long a call waits for an unreachable namenode. `chance` adds jitter to
     reconnects. `since_boot_s` must keep running while the machine sleeps or the process is stopped, because leases
-    expire then too. `wall_ns` is reported to the namenode, which detects clock skew. For `token` and `on_session`, see
-    Options.
+    expire then too. `wall_ns` is reported to the namenode, which detects clock skew. For `token`, see `ShownToken`.
+    With `volume`, the session joins that volume.
     """
 
     def __init__(
@@ -147,8 +172,9 @@ class SessionClient:
         token: TokenSource | None = None,
         tls: ClientTls | None = None,
         dead_sessions: DeadSessions | None = None,
-        on_session: Callable[[str, str], None] = lambda session, token: None,
+        owner: SessionOwner | None = None,
         wall_ns: Callable[[], int] = lambda: 0,
+        volume: JoinVolume | None = None,
     ) -> None:
         self._urls = [one.rstrip("/") for one in full_urls(url)]
         self._url = self._urls[0]
@@ -159,7 +185,12 @@ class SessionClient:
         self._chance = chance
         self._since_boot_s = since_boot_s
         self._token = ShownToken(token, full_urls(url))
-        self._on_session = on_session
+        self._owner = owner
+        self._join = volume
+        self.volume: JoinedVolume | None = None
+        """The volume that the session has joined."""
+        self._unreachable_log_due_s: dict[str, float] = {}
+        """When each reason for the current outage may be logged again."""
         self._wall_ns = wall_ns
         self._time_due_s = 0.0
         self._dialer = Dialer(self._token, tls or ClientTls())
@@ -191,8 +222,8 @@ class SessionClient:
         self._reader: asyncio.Task[None] | None = None
         self.writeback: Writeback | None = None
         """Applies operations locally if it can. None if metadata write-back is off."""
-        self.refusal: TokenRefused | None = None
-        """Why the namenode rejected the last connection attempt, if it rejected the token."""
+        self.refusal: TokenRefused | VolumeFenced | None = None
+        """Why the namenode rejected the last connection attempt, if it rejected the token or the generation."""
 
     @property
     def connected(self) -> bool:
@@ -215,6 +246,11 @@ class SessionClient:
         return self._ready and self._since_boot_s() < self._lease_until_s
 
     @property
+    def is_hard(self) -> bool:
+        """Whether calls wait for the cluster without a time limit, like those of an NFS `hard` mount."""
+        return self.timeout_s == math.inf
+
+    @property
     def has_abandoned(self) -> bool:
         """Whether the namenode may still apply an abandoned request."""
         return bool(self._abandoned.followed)
@@ -231,7 +267,8 @@ class SessionClient:
     async def start(self) -> None:
         """Connect, and keep reconnecting until closed.
 
-        Raises Unavailable, NoToken, AccessDenied, or InvalidArgument if the namenode is incompatible.
+        Raises Unavailable, NoToken, AccessDenied, the errors of `JoinVolume`, or InvalidArgument if the namenode is
+        incompatible.
         """
         self._dialer.start()
         try:
@@ -259,15 +296,16 @@ class SessionClient:
             self._reader.cancel()
 
     async def close(self) -> None:
-        """End the session, which releases its locks and opens. Waiting calls fail."""
+        """End the session, which releases its locks, opens and volume. Waiting calls fail."""
         if self._task is None:
             return
         self._closing = True
-        if self._ready:
+        if self._ready or (self.volume is not None and self.refusal is None):  # a claim outlasts its session
             with contextlib.suppress(DfsError, TimeoutError):
                 async with asyncio.timeout(_GOODBYE_S):
                     await self.call(Goodbye())
-                    self._dead_sessions.close()
+                    self._dead_sessions.remove()
+        self._dead_sessions.close()
         self._task.cancel()
         await asyncio.gather(self._task, return_exceptions=True)
         if self._socket is not None:  # the task was cancelled before it began
@@ -361,19 +399,23 @@ class SessionClient:
     # ------------------------------------------------------------------------------------------- connection
 
     async def _stay_connected(self, welcome: Welcome | None) -> None:
-        delay_s = _RETRY_FIRST_S
+        backoff = Backoff(_RETRY_FIRST_S, _RETRY_MOST_S, self._chance.random)
         lost = False
         while True:
             if welcome is not None:
                 began_s = self._since_boot_s()
                 lost = not await self._serve(welcome, lost=lost)
                 if self._since_boot_s() - began_s > _SHORT_S:
-                    delay_s = _RETRY_FIRST_S
+                    backoff.reset()
                 else:  # the two sides may keep rejecting each other's messages
-                    delay_s = await self._rest(delay_s)
+                    await asyncio.sleep(backoff.next_s())
             try:
                 welcome = await self._connect()
                 continue
+            except VolumeFenced as error:
+                self.refusal = error
+                self._listener.refused(error)
+                return
             except Stale:
                 log.warning(event("session lost", namenode=self._url))
                 await self._end_recovery()
@@ -385,14 +427,18 @@ class SessionClient:
                 self._refused(error)
             except DfsError as error:
                 welcome = None
-                log.warning(event("namenode unreachable", namenode=self._url, reason=str(error)))
+                self._log_unreachable(str(error))
                 self._turn_to_next()
-            delay_s = await self._rest(delay_s)
+            await asyncio.sleep(backoff.next_s())
 
-    async def _rest(self, delay_s: float) -> float:
-        """Sleep for up to `delay_s` and return the next delay."""
-        await asyncio.sleep(delay_s * self._chance.uniform(0.5, 1.0))
-        return min(_RETRY_MOST_S, delay_s * 2)
+    def _log_unreachable(self, reason: str) -> None:
+        now_s = self._since_boot_s()
+        self._unreachable_log_due_s = {
+            one: due_s for one, due_s in self._unreachable_log_due_s.items() if due_s > now_s
+        }
+        if reason not in self._unreachable_log_due_s:
+            self._unreachable_log_due_s[reason] = now_s + _UNREACHABLE_LOG_S
+            log.warning(event("namenode unreachable", namenode=self._url, reason=reason))
 
     def _refused(self, error: DfsError) -> None:
         if self.refusal is None:
@@ -412,6 +458,9 @@ class SessionClient:
         self.read_only = first.rights is Rights.READ
         self.reserve, self.grace_s = first.reserve, first.grace_s
         self._lease_s, self._lease_until_s = first.lease_s, 0.0
+        self._unreachable_log_due_s.clear()
+        if self._join is not None and first.volume is not None:
+            self.volume, self._join = first.volume, replace(self._join, generation=first.volume.generation)
         if self.refusal is not None:
             self.refusal = None
             log.info(event("mount's token accepted again", namenode=self._url))
@@ -422,14 +471,15 @@ class SessionClient:
         try:
             async with asyncio.timeout(CONNECT_TIMEOUT_S):
                 dead = [] if self._id else self._dead_sessions.find()
-                hello = Hello(PROTOCOL_VERSION, self._name, self._id, dead, VERSION, self._wall_ns() // 10**6)
+                time_ms = self._wall_ns() // 10**6
+                hello = Hello(PROTOCOL_VERSION, self._name, self._id, dead, VERSION, time_ms, self._join)
                 await socket.send_bytes(encode(hello))
                 first = _decode(await socket.receive())
         except (OSError, TimeoutError, aiohttp.ClientError, Unavailable) as error:
             raise Unavailable(f"{self._url}: {error or type(error).__name__}") from error
         if isinstance(first, Failure):
             raise from_code(first.error, first.message)
-        if not isinstance(first, Welcome):
+        if not isinstance(first, Welcome) or (self._join is not None and first.volume is None):
             raise InvalidArgument(f"{self._url} is not a compatible namenode; check the URL and its version")
         if self._cluster_id not in ("", first.cluster_id):
             raise InvalidArgument(f"{self._url} is the namenode of another cluster: {first.cluster_id}")
@@ -443,11 +493,14 @@ class SessionClient:
             self._id = welcome.session
             self._dead_sessions.have_ended()
             self._dead_sessions.note(self._id)
-        self._on_session(self._id, self._token.text())
+        if self._owner is not None:
+            self._owner.connected(self._id, self._token.text())
         self._listener.nodes_changed(welcome.nodes)
         self._reader = reading = asyncio.create_task(self._read(socket), name="session reading")
         self._outbox = Outbox(socket, self._since_boot_s)
-        writing = asyncio.create_task(self._outbox.run(), name="session writing")
+        tasks = [reading, asyncio.create_task(self._outbox.run(), name="session writing")]
+        if self.volume is not None:
+            tasks.append(asyncio.create_task(self._keep_alive(), name="session keep-alive"))
         try:
             if lost or welcome.restarted:
                 await self._end_recovery()
@@ -463,16 +516,22 @@ class SessionClient:
         finally:
             self._ready_until_s = self.last_connected_s
             self._ready, self._socket, self._outbox = False, None, None
-            reading.cancel()
-            writing.cancel()
+            for task in tasks:
+                task.cancel()
             try:
-                await asyncio.gather(reading, writing, return_exceptions=True)
+                await asyncio.gather(*tasks, return_exceptions=True)
                 if not self._closing:
                     self._listener.disconnected()
                 if isinstance(socket.exception(), TimeoutError):  # a hung namenode would accept a new connection too
                     self._turn_to_next()
             finally:  # also if `close` cancels the wait above: nothing else refers to the socket by now
                 await socket.close()
+
+    async def _keep_alive(self) -> None:
+        """Show the namenode that the volume's holder is there, also while it is idle or recovers."""
+        while True:
+            await asyncio.sleep(KEEP_ALIVE_S)
+            self._send(Pending(encode(Request(0, KeepAlive())), first=True))
 
     async def _recovered(self, reading: asyncio.Task[None]) -> bool:
         """Wait until the recovery, if any, has finished or the connection ends; it then continues on the next one.
@@ -502,7 +561,7 @@ class SessionClient:
 
     async def _call_first(self, operation: Operation) -> Result:
         """Send a request of the recovery, and retry it without a time limit."""
-        delay_s = _RETRY_FIRST_S
+        backoff = Backoff(_RETRY_FIRST_S, _RETRY_MOST_S)
         while True:
             seq, pending = self._new(operation, first=True)
             try:
@@ -514,8 +573,7 @@ class SessionClient:
                 log.warning(event("recovery delayed", namenode=self._url, reason=str(error)))
             finally:
                 del self._pending[seq]
-            await asyncio.sleep(delay_s)
-            delay_s = min(_RETRY_MOST_S, delay_s * 2)
+            await asyncio.sleep(backoff.next_s())
 
     def _send_all(self, *, first: bool) -> None:
         """Send, in order, either the pending requests of the recovery (`first`) or all others."""
@@ -558,6 +616,8 @@ class SessionClient:
                 self._listener.quotas_changed()
             case Probe():
                 self._listener.probed(message)
+            case VolumeWanted(host) if self._owner is not None:
+                self._owner.volume_wanted(host)
             case Waiting(holder):
                 self.deadlines.restart()
                 if (now_s := self._since_boot_s()) - self._waiting_logged_s > _WAITING_LOG_S:

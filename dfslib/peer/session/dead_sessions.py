@@ -71,11 +71,15 @@ class DeadSessions:
         except OSError as error:
             log.warning(event("cannot record the session id", folder=self._folder, reason=error))
 
-    def close(self) -> None:
-        """Delete this mount's file after a clean shutdown."""
-        if self._file is not None and self._path is not None:
+    def remove(self) -> None:
+        """Delete this mount's file, because the namenode has ended its session."""
+        if self._path is not None:
             with suppress(OSError):
                 self._path.unlink()
+
+    def close(self) -> None:
+        """Unlock this mount's file. Unless it was removed, the next mount reports the session as dead."""
+        if self._file is not None:
             os.close(self._file)
             self._file = self._path = None
 

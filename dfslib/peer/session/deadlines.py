@@ -3,12 +3,31 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
-from typing import Final
+from typing import Final, TypeVar
+
+from dfslib.errors import DfsError
+from dfslib.runtime.backoff import Backoff
 
 _NOTICE_S: Final = 1.0
 """The namenode repeats `Waiting` well within this time, so even a very short limit lasts until the next one."""
+_RETRY_FIRST_S: Final = 0.05
+_RETRY_MOST_S: Final = 1.0
+
+T = TypeVar("T")
+
+
+async def retrying(attempt: Callable[[], Awaitable[T]]) -> T:
+    """Repeat `attempt` through outages, without a time limit. Raises its other errors."""
+    backoff = Backoff(_RETRY_FIRST_S, _RETRY_MOST_S)
+    while True:
+        try:
+            return await attempt()
+        except DfsError as error:
+            if not error.retryable:
+                raise
+        await asyncio.sleep(backoff.next_s())
 
 
 class Deadlines:

@@ -219,6 +219,15 @@ class Dentries:
         """Names that this mount is changing, and the inodes that they led to when it began."""
         self._all_until_s = 0.0
         self._forgotten = _Expiring(monotonic)
+        self.root = ROOT
+        """The mounted directory, at which the kernel's paths begin."""
+        self._root_path = ""
+
+    def set_root(self, ino: InodeId, path: str) -> None:
+        """Set the mounted directory, and drop the names by which it was found: the kernel never sees them."""
+        self.root, self._root_path = ino, path.rstrip("/")
+        for name in list(self._leads_to):
+            self.remove(*name)
 
     # Names that the kernel holds.
 
@@ -303,12 +312,12 @@ class Dentries:
         return (*self.of(ino), *self._forgotten.of(ino))
 
     def path_to(self, ino: InodeId) -> str:
-        """Return a path of the inode for messages. If its top is unknown, it starts with an inode number."""
+        """Return a path of the inode in the whole tree, for messages. An inode number stands for an unknown part."""
         parts: dict[InodeId, bytes] = {}
-        while ino != ROOT and ino not in parts and (names := self.of(ino)):
+        while ino != self.root and ino not in parts and (names := self.of(ino)):
             child, (ino, name) = ino, names[-1]
             parts[child] = name
-        top = "" if ino == ROOT else f"<{ino}>"
+        top = self._root_path if ino == self.root else f"{self._root_path}/<{ino}>"
         return "/".join([top, *map(os.fsdecode, reversed(parts.values()))]) or "/"
 
     @contextmanager
@@ -335,7 +344,7 @@ class Dentries:
         if stale:
             self._forget_settled(self._monotonic())
         passed: set[InodeId] = set()  # names that changed unnoticed may form a cycle with new ones
-        while ino != ROOT:
+        while ino != self.root:
             names = self._names.get(ino, ())
             if len(names) != 1 or ino in passed or ino in stale:
                 return False
@@ -360,7 +369,7 @@ class Dentries:
             # The kernel has one dentry for a directory.
             names = {*(self.of(ino) or self._forgotten.of(ino)[-1:]), *self._changed_names(ino, settled)}
             if not names:
-                if ino != ROOT and now_s < self._all_until_s:
+                if ino != self.root and now_s < self._all_until_s:
                     return []  # its name may have gone to another inode while invalidations were not arriving
                 walks.append([(name, led_to) for led_to, name in below.items()])
             pending += [(name[0], below | {ino: name}) for name in sorted(names)]
@@ -487,14 +496,14 @@ class Dentries:
 
     def may_be_stale(self, ino: InodeId, *, since_s: float = NOW, asked: FreshNames = _NO_FRESH_NAMES) -> bool:
         """Return whether a program may have reached the inode by a stale name: its own, or that of an ancestor."""
-        return ino != ROOT if self.are_unverified(since_s) else self.has_changed_path(ino, since_s, asked)
+        return ino != self.root if self.are_unverified(since_s) else self.has_changed_path(ino, since_s, asked)
 
     def has_changed_path(self, ino: InodeId, since_s: float = NOW, asked: FreshNames = _NO_FRESH_NAMES) -> bool:
         """Like `may_be_stale`, but count only the changes that have been reported."""
         now_s = self._monotonic()
         self._forget_settled(now_s)
         if min(now_s, since_s) < self._settled.lost_until_s:
-            return ino != ROOT
+            return ino != self.root
         settled = self._settled.since(since_s)
         if not self._stale and not settled:
             return False
@@ -517,7 +526,7 @@ class Dentries:
 
     def _with_ancestors(self, ino: InodeId, asked: FreshNames) -> Iterator[InodeId]:
         """Yield the inode and the directories through which the kernel reached it, except the root."""
-        seen = {ROOT}
+        seen = {self.root}
         pending = [ino]
         while pending:
             if (one := pending.pop()) not in seen:

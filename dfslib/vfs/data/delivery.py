@@ -24,6 +24,7 @@ from dfslib.model import BlockRef, Extent, InodeId
 from dfslib.peer.blocks.datanodes import Datanodes
 from dfslib.peer.blocks.grants import BlockGrants
 from dfslib.peer.session.client import SessionClient
+from dfslib.runtime.backoff import Backoff
 from dfslib.runtime.clocks import Clock
 from dfslib.runtime.logs import event
 from dfslib.vfs.cache.file import File
@@ -102,7 +103,7 @@ class Delivery:
         Raises OutcomeUnknown or a permanent error. After such an error or a cancellation, the batch is not part of the
         file and its block is abandoned.
         """
-        delay_s, unexpected = _RETRY_FIRST_S, 0
+        backoff, unexpected = Backoff(_RETRY_FIRST_S, _RETRY_MAX_S), 0
         while True:
             try:
                 return await self._try(batch, before)
@@ -117,10 +118,9 @@ class Delivery:
                 unexpected += not error.retryable
                 if unexpected > _UNEXPECTED_RETRIES:
                     raise
-                self.last_error = error
+                self.last_error, delay_s = error, backoff.next_s()
                 log.warning(event("write delayed", inode=self._ino, reason=str(error), again_in_s=delay_s))
             await asyncio.sleep(delay_s)
-            delay_s = min(_RETRY_MAX_S, delay_s * 2)
 
     def commit_here(self, batch: Batch) -> Delivered | None:
         """Commit a batch locally if the file is private to this mount, or return None. Raises the namenode's errors."""

@@ -513,6 +513,10 @@ class OpenFiles:
         results = await asyncio.gather(*(writer.flush() for writer in writers), return_exceptions=True)
         return [one if isinstance(one, DfsError) else InputOutput(repr(one)) for one in results if one is not None]
 
+    def unflushed(self) -> list[tuple[Attr, list[tuple[int, Buffer]]]]:
+        """Return each file with uncommitted writes, and `Writer.unflushed`."""
+        return [(writer.file.attr, writer.unflushed()) for writer in self._writers.values() if not writer.idle]
+
     async def close(self) -> None:
         for writer in list(self._writers.values()):
             await writer.close()

@@ -6,6 +6,7 @@ writes take their bytes from the spare amount of the last claim. Each second the
 
 from __future__ import annotations
 
+import asyncio
 import logging
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
@@ -26,6 +27,8 @@ from dfslib.wire.quotas import UNLIMITED, Amount, ClaimQuota, QuotaGrant
 log = logging.getLogger("dfs.quotas")
 
 RETURN_EVERY_S: Final = 1.0
+_WRITE_BACK_S: Final = 5.0
+"""The longest that the kernel's write-back of mapped pages waits for a claim. A killed process cannot exit before."""
 
 
 class QuotaGrants:
@@ -51,11 +54,30 @@ class QuotaGrants:
         return bool(file.attr.project) or file.ino in self._doubted
 
     @asynccontextmanager
-    async def reserving(self, file: File, offset: int | None, size: int) -> AsyncIterator[None]:
+    async def reserving(self, file: File, offset: int | None, size: int, *, by_kernel: bool) -> AsyncIterator[None]:
         """Reserve what a write adds, and let the block buffer it. `offset` is None for an append.
 
-        Raises QuotaExceeded, Unavailable.
+        In an outage, the write-back of mapped pages (`by_kernel`) proceeds without a reservation. Raises QuotaExceeded,
+        Unavailable.
         """
+        share, need = None, 0
+        if by_kernel:
+            with suppress(TimeoutError):
+                async with asyncio.timeout(_WRITE_BACK_S if self._session.connected else 0):
+                    share, need = await self._take(file, offset, size)
+        else:
+            share, need = await self._take(file, offset, size)
+        if share is None:
+            yield
+            return
+        share.entering_bytes += need
+        try:
+            yield
+        finally:
+            share.entering_bytes -= need
+
+    async def _take(self, file: File, offset: int | None, size: int) -> tuple[Share | None, int]:
+        """Take a write's bytes from its project's share, if it needs any. Return the share and their number."""
         doubted = self._doubted  # a change during the refresh starts a new set
         if file.ino in doubted and self._session.connected:
             with suppress(DfsError):  # a removed file or an outage is reported as for any other write
@@ -63,16 +85,10 @@ class QuotaGrants:
                 doubted.discard(file.ino)
         project, need = file.attr.project, _growth_bound(file, offset, size)
         if not project or not need:
-            yield
-            return
-        share = self._shares.of(project)
+            return None, 0
         if not self._shares.take_bytes(project, need):
             need = await self._reserve(file, project, offset, size)
-        share.entering_bytes += need
-        try:
-            yield
-        finally:
-            share.entering_bytes -= need
+        return self._shares.of(project), need
 
     async def _reserve(self, file: File, project: InodeId, offset: int | None, size: int) -> int:
         """Claim the bytes of a write, and return how many were reserved."""

@@ -16,6 +16,7 @@ from dfslib.peer.blocks.layout import WINDOW, KnownExtents, start_after, window_
 from dfslib.peer.blocks.local import LocalReader
 from dfslib.peer.blocks.parts import Parts
 from dfslib.peer.session.client import SessionClient
+from dfslib.runtime.backoff import Backoff
 from dfslib.runtime.logs import event
 from dfslib.vfs.cache.file import File, OpenFile
 from dfslib.vfs.cache.leases import LeaseTable
@@ -135,17 +136,17 @@ class Reader:
 
     async def _wait_for_part(self, file: File, writer: Writer | None, start: int, end: int, window: int) -> _Part:
         """Retry `_read_part` while the holders of a block are down."""
-        deadline_s, pause_s = self._monotonic() + self._timeout_s, _PAUSE_FIRST_S
+        deadline_s = self._monotonic() + self._timeout_s
         try:
             return await self._read_part(file, writer, start, end, window)
         except NotEnoughDatanodes as error:
             reason = error.message
         log.warning(event("read delayed", inode=file.ino, reason=reason))
+        backoff = Backoff(_PAUSE_FIRST_S, _PAUSE_MAX_S)
         try:
             async with asyncio.timeout(max(0.0, deadline_s - self._monotonic())):
                 while True:
-                    await asyncio.sleep(pause_s)
-                    pause_s = min(2 * pause_s, _PAUSE_MAX_S)
+                    await asyncio.sleep(backoff.next_s())
                     file.layouts.forget()  # the bytes may be in another block by now
                     with suppress(NotEnoughDatanodes):
                         return await self._read_part(file, writer, start, end, window)

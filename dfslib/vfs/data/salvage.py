@@ -1,7 +1,8 @@
 """Stores buffered writes in /lost+found when an eviction keeps them from going to their file.
 
 That happens if the lock that guarded the file went to another host, if others have rewritten or removed the file, or if
-it is unknown whether an append was committed. The new file has only those bytes, at their offsets.
+it is unknown whether an append was committed. It also happens to all unflushed writes of a fenced volume. The new
+file has only those bytes, at their offsets.
 """
 
 from __future__ import annotations
@@ -10,16 +11,16 @@ import asyncio
 import logging
 import os
 from collections import deque
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Callable, Sequence
 from functools import partial
-from typing import Final, NamedTuple, TypeVar
+from typing import Final, NamedTuple
 
 from dfslib.errors import DfsError
-from dfslib.model import Attr, InodeId
+from dfslib.model import Attr, Buffer, InodeId
 from dfslib.peer.session.client import SessionClient
+from dfslib.peer.session.deadlines import retrying
 from dfslib.runtime.logs import event
 from dfslib.runtime.tasks import Tasks
-from dfslib.vfs.data.batch import Batch
 from dfslib.vfs.data.open_files import OpenFiles
 from dfslib.vfs.filesystem import KERNEL_PID, Caller
 from dfslib.vfs.writeback.lost_found import LostFound
@@ -27,18 +28,18 @@ from dfslib.wire import session as wire
 
 log = logging.getLogger("dfs.writer")
 
-_RETRY_S: Final = 1.0
 _MOUNT: Final = Caller(0, 0, KERNEL_PID)
 """No program makes these writes."""
 
-T = TypeVar("T")
 
+class Unflushed(NamedTuple):
+    """Bytes with their offsets that cannot go to `file`. They are stored outside the directory `fenced`, if given."""
 
-class _Writes(NamedTuple):
     file: Attr
     path: str
-    batches: Sequence[Batch]
+    pieces: Sequence[tuple[int, Buffer]]
     reason: DfsError
+    fenced: str = ""
 
 
 class Salvage:
@@ -52,11 +53,19 @@ class Salvage:
         self._tasks = tasks
         self._path_to = path_to
         self._mount = mount
-        self._queue: deque[_Writes] = deque()
+        self._queue: deque[Unflushed] = deque()
+        self._current: Unflushed | None = None
         self._storing: asyncio.Task[None] | None = None
 
-    def add(self, file: Attr, batches: Sequence[Batch], reason: DfsError) -> None:
-        self._queue.append(_Writes(file, self._path_to(file.ino), batches, reason))
+    @property
+    def unstored(self) -> list[Unflushed]:
+        return [*filter(None, [self._current]), *self._queue]
+
+    def add(self, file: Attr, pieces: Sequence[tuple[int, Buffer]], reason: DfsError) -> None:
+        self.enqueue(Unflushed(file, self._path_to(file.ino), pieces, reason))
+
+    def enqueue(self, writes: Unflushed) -> None:
+        self._queue.append(writes)
         if self._storing is None:
             self._storing = self._tasks.spawn(self._store_all(), "salvage")
 
@@ -64,47 +73,37 @@ class Salvage:
         """Wait up to `limit_s` until everything is stored. Return how many files are left."""
         if self._storing is not None:
             await asyncio.wait([self._storing], timeout=limit_s)
-        return len(self._queue) + (self._storing is not None)
+        return len(self.unstored)
 
     async def _store_all(self) -> None:
         try:
             while self._queue:
-                await self._store(self._queue.popleft())
+                self._current = self._queue.popleft()
+                await self._store(self._current)
         finally:
-            self._storing = None
+            self._storing = self._current = None
         self._session.force_reconnect()  # drops the caches: the namenode does not notify a mount of its own changes
 
-    async def _store(self, writes: _Writes) -> None:
-        size_bytes = sum(batch.size_bytes for batch in writes.batches)
+    async def _store(self, writes: Unflushed) -> None:
+        size_bytes = sum(len(data) for _, data in writes.pieces)
         fields = {"path": writes.path, "inode": writes.file.ino, "bytes": size_bytes, "reason": writes.reason}
+        lost_found = LostFound(self._request, self._mount, avoided=writes.fenced)
         try:
-            copy, stored = await LostFound(self._request, self._mount).new_file(writes.path, writes.file)
-            await _retrying(partial(self._write, copy, writes.batches))
+            copy, stored = await lost_found.new_file(writes.path, writes.file)
+            await retrying(partial(self._write, copy, writes.pieces))
         except DfsError as error:
             log.error(event("writes lost", **fields, lost_found=error))  # noqa: TRY400
         else:
             log.error(event("conflicting writes stored in lost+found", stored=stored, **fields))
 
     async def _request(self, operation: wire.Operation) -> wire.Result:
-        return await _retrying(partial(self._session.call, operation, patient=True))
+        return await retrying(partial(self._session.call, operation, patient=True))
 
-    async def _write(self, copy: InodeId, batches: Sequence[Batch]) -> None:
+    async def _write(self, copy: InodeId, pieces: Sequence[tuple[int, Buffer]]) -> None:
         _, handle = await self._files.open(copy, os.O_WRONLY, kill_privileges=False)
         try:
-            for batch in batches:
-                for offset, data in batch.overlay.find(0, batch.overlay.end):
-                    await self._files.write(_MOUNT, handle, offset, data, append=False, kill_privileges=False)
+            for offset, data in pieces:
+                await self._files.write(_MOUNT, handle, offset, data, append=False, kill_privileges=False)
             await self._files.fsync(handle)
         finally:
             self._files.release(handle)
-
-
-async def _retrying(attempt: Callable[[], Awaitable[T]]) -> T:
-    """Retry through outages. Raises permanent errors."""
-    while True:
-        try:
-            return await attempt()
-        except DfsError as error:
-            if not error.retryable:
-                raise
-        await asyncio.sleep(_RETRY_S)

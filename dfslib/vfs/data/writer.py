@@ -4,7 +4,7 @@
     queue     sealed batches, which are uploaded and then committed in order (delivery.py)
 
 Reads on this mount see both. A batch is dropped when its commit is acknowledged. Transient errors are retried without a
-limit; callers that wait (close, fsync) have a timeout.
+limit; callers that wait (close, fsync) have the mount's timeout.
 
 A batch that fails permanently (no space, file too large) is lost, along with all later ones. So the file keeps a prefix
 of the writes, never a later write without an earlier one. Every handle gets the error at its next write, fsync or
@@ -20,9 +20,11 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import math
 import mmap
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Sequence
+from functools import partial
 from itertools import dropwhile
 from typing import Any, Final, NamedTuple
 
@@ -31,6 +33,7 @@ from dfslib.model import FILE_SIZE_MAX, Attr, BlockId, Buffer, Extent, InodeId
 from dfslib.peer.blocks.datanodes import Datanodes
 from dfslib.peer.blocks.layout import KnownExtents
 from dfslib.peer.session.client import SessionClient
+from dfslib.peer.session.deadlines import retrying
 from dfslib.runtime.clocks import Clock
 from dfslib.runtime.logs import event
 from dfslib.vfs.cache.file import File, Loss, OpenFile
@@ -65,6 +68,9 @@ async def sync_blocks(session: SessionClient, ino: InodeId, timeout_s: float) ->
 
     The limit is a multiple of `timeout_s`, because a sync may take longer than a tolerated namenode outage.
     """
+    if timeout_s == math.inf:  # here, because a synchronous append must not be repeated as a whole
+        await retrying(partial(session.call, wire.Sync(ino), patient=True))
+        return
     try:
         async with asyncio.timeout(_SYNC_TIMEOUTS * timeout_s):
             await session.call(wire.Sync(ino), patient=True)
@@ -89,7 +95,7 @@ class WriterContext(NamedTuple):
     invalidate_pages: Callable[[File], None]
     locks: Generations
     lost: Callable[[DfsError], None]
-    salvage: Callable[[Attr, Sequence[Batch], DfsError], None]
+    salvage: Callable[[Attr, Sequence[tuple[int, Buffer]], DfsError], None]
 
 
 class Writer:
@@ -200,6 +206,10 @@ class Writer:
         found.sort(key=lambda part: part[0])
         return iter(found)
 
+    def unflushed(self) -> list[tuple[int, Buffer]]:
+        """Return the uncommitted bytes with their offsets, in the order in which they must be written."""
+        return _pieces_of(self._batches())
+
     def _batches(self) -> Iterator[Batch]:
         yield from self._queue
         if self._current is not None:
@@ -220,7 +230,7 @@ class Writer:
         losses = self.file.losses
         for start in range(0, len(view), _SLICE):
             part = view[start : start + _SLICE] if len(view) > _SLICE else data
-            await self._context.budget.take(len(part), at_once=self._awaits_second_half)
+            await self._context.budget.take(len(part), at_once=self._awaits_second_half, by_kernel=handle is None)
             try:
                 if self.file.losses != losses and (loss := self.file.last_loss) is not None:
                     if handle is not None:
@@ -389,7 +399,7 @@ class Writer:
             return
         size_bytes = sum(batch.size_bytes for batch in lost)
         if salvage:
-            self._context.salvage(self.file.attr, lost, error)
+            self._context.salvage(self.file.attr, _pieces_of(lost), error)
         else:
             log.error(event("writes lost", inode=self.file.ino, bytes=size_bytes, batches=len(lost), reason=error))
         self._current = None
@@ -440,6 +450,10 @@ class Writer:
             if batch.append:
                 batch.move_to(end)
             end = max(end, batch.overlay.end)
+
+
+def _pieces_of(batches: Iterable[Batch]) -> list[tuple[int, Buffer]]:
+    return [piece for batch in batches for piece in batch.overlay.find(0, batch.overlay.end)]
 
 
 def _placed(batch: Batch, block: BlockId, answer: wire.Attributes) -> list[Extent]:

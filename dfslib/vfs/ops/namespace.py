@@ -2,17 +2,20 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from functools import partial
 
-from dfslib.errors import InvalidArgument, NameTooLong
+from dfslib.errors import InputOutput, InvalidArgument, NameTooLong, SessionLost
 from dfslib.model import NAME_MAX, Attr, InodeId
 from dfslib.peer.session.client import SessionClient
+from dfslib.peer.session.deadlines import retrying
 from dfslib.vfs.cache.dentries import Dentry, Name
 from dfslib.vfs.cache.kernel import KernelCache
 from dfslib.vfs.cache.leases import LeaseTable
 from dfslib.vfs.data.open_files import OpenFiles
 from dfslib.vfs.filesystem import RENAME_EXCHANGE, RENAME_NOREPLACE, RENAME_WHITEOUT, Caller
 from dfslib.vfs.ops.lookup import Lookups
+from dfslib.vfs.writeback.lost_found import look
 from dfslib.vfs.writeback.metadata import MetadataWriteback
 from dfslib.wire import session as wire
 
@@ -149,6 +152,10 @@ class NamespaceOps:
             with self._leases.changing_names, self._names.moving(names, led_to):
                 await self._files.unreported.report(led_to)  # the namenode keeps a removed file only for reported opens
                 answer = await self._session.call(operation)
+        except SessionLost:
+            if not self._session.is_hard or not await self._was_applied(names, led_to[0]):
+                raise
+            answer = wire.Done()
         finally:
             # Replies that arrived meanwhile may predate the change.
             self._files.states.names_changed_here()
@@ -158,6 +165,17 @@ class NamespaceOps:
         if not isinstance(operation, wire.Rename):  # a rename between two names of one file removes neither
             self._leases.learn_own_name(names[0], None, epoch)
         return led_to
+
+    async def _was_applied(self, names: Sequence[Name], ino: InodeId | None) -> bool:
+        """Return whether a lost session has removed or renamed `ino`. If not, a hard mount repeats the call.
+
+        Raises InputOutput if the inode is unknown, because a repeated call could then hit another file.
+        """
+        if ino is None:
+            raise InputOutput("the session was lost, and whether the name was changed is not known")
+        found = await retrying(partial(look, self._session.call, wire.Lookup(*names[-1])))
+        is_there = found is not None and found.ino == ino
+        return is_there if len(names) > 1 else not is_there
 
 
 def check_name(name: bytes) -> None:

@@ -23,9 +23,13 @@ T = TypeVar("T")
 
 
 class LostFound:
-    """`mount` is the mount's name. `displaced` holds programs' directories, which are not used as path components."""
+    """`mount` is the mount's name. `displaced` holds programs' directories, which are not used as path components.
 
-    def __init__(self, request: Call, mount: str, displaced: Container[InodeId] = ()) -> None:
+    Nothing is stored in or below the directory `avoided`, which the paths lead through.
+    """
+
+    def __init__(self, request: Call, mount: str, displaced: Container[InodeId] = (), avoided: str = "") -> None:
+        self._avoided = os.fsencode(avoided)
         self._request = request
         self._mount = mount
         self._displaced = displaced
@@ -82,6 +86,8 @@ class LostFound:
     async def _store_below(
         self, here: InodeId, stored: bytes, path: str, put: Callable[[Name], Awaitable[T]]
     ) -> tuple[T, str]:
+        if self._avoided and (stored + b"/").startswith(self._avoided.rstrip(b"/") + b"/"):
+            raise AccessDenied("the token may not write to any directory above the volume")
         *folders, last = [LOST_FOUND, *_names(f"{self._mount}/{path}")]
         for folder in folders:
             here, name = await self._folder(here, folder)

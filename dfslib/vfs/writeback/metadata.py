@@ -65,6 +65,7 @@ class MetadataWriteback:
         self._directories = ExclusiveLeases(session, clock, tasks, self._keys, self._steps, forget)
         self.quotas: Final = QuotaShares()
         self.unflushed: Final = self._steps.growth
+        self.unflushed_writes: Final = self._steps.unflushed_writes
         self.completed = 0
         """The number of operations applied locally."""
         self.release_directories: Final = self._directories.release_directories
@@ -448,9 +449,9 @@ class MetadataWriteback:
         overwrites = not request.append and request.pieces[0].offset < before.size
         replaced = attr.ino if overwrites else wire.NOTHING
         step = wire.Step(replace(request, version=before.version), now_ns, attr.ino, replaced, named=attr.nlink > 0)
-        self._steps.add_write(step, attr)
-        self.completed += 1
         offset = before.size if request.append else 0
+        self._steps.add_write(step, attr, offset)
+        self.completed += 1
         self._contents.written(before, offset, request.pieces, attr)
         return wire.Attributes(attr, offset=offset, synced=True)
 

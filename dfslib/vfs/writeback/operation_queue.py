@@ -5,13 +5,14 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections import Counter, OrderedDict, deque
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import AbstractAsyncContextManager, suppress
 from typing import Final, Protocol
 
 from dfslib.errors import BlockGone, DfsError, InputOutput, NoSpace, SessionLost
-from dfslib.model import Attr, InodeId
+from dfslib.model import Attr, Buffer, InodeId
 from dfslib.peer.session.client import SessionClient
+from dfslib.runtime.backoff import Backoff
 from dfslib.runtime.logs import event
 from dfslib.runtime.tasks import Tasks
 from dfslib.vfs.writeback.replay import Replay, located, paths_of
@@ -89,6 +90,8 @@ class OperationQueue:
         """Where the steps took place, noted when the connection ended: the mount forgets its names then."""
         self._written: dict[InodeId, Attr] = {}
         """The attributes of the files that the steps write."""
+        self._bases: dict[int, int] = {}
+        """The offset that the pieces of each write are relative to, by the sequence number of its step."""
         self._created: dict[InodeId, Attr] = {}
         """The initial attributes of the inodes that the steps create."""
         self._broken: dict[InodeId, DfsError] = {}
@@ -174,9 +177,19 @@ class OperationQueue:
                 if ino not in self._paths:
                     self._paths[ino] = self._path_to(ino)
 
-    def add_write(self, step: wire.Step, file: Attr) -> None:
+    def add_write(self, step: wire.Step, file: Attr, base: int) -> None:
         self._written[step.ino] = file
         self.add(step)
+        self._bases[self._count] = base
+
+    def unflushed_writes(self) -> Iterator[tuple[Attr, str, list[tuple[int, Buffer]]]]:
+        """Yield the file, its path and the bytes with their offsets for each queued write, in order."""
+        self.note_paths()
+        for number, step in enumerate(self._steps, self._count_flushed + 1):
+            if isinstance(step.operation, wire.Write):
+                base = self._bases[number]
+                pieces: list[tuple[int, Buffer]] = [(base + one.offset, one.data) for one in step.operation.pieces]
+                yield self._written[step.ino], self._paths[step.ino], pieces
 
     def add_create(self, step: wire.Step, attr: Attr) -> None:
         self._created[step.ino] = attr
@@ -364,6 +377,7 @@ class OperationQueue:
         self._bytes -= _size_of(done)
         self._count_opens(done.ino, -done.opens)
         self._created.pop(done.ino, None)
+        self._bases.pop(self._count_flushed, None)
         for ino in (done.ino, done.replaced):
             if ino in self._written and self._last.get(ino, 0) <= self._count_flushed:
                 del self._written[ino]
@@ -391,7 +405,7 @@ class OperationQueue:
 
     async def _send_with_retries(self, make: Callable[[], wire.Operation], repeats: list[str]) -> wire.Result:
         """Send a request until it succeeds or fails permanently. Attempts in lost sessions are added to `repeats`."""
-        delay_s = _RETRY_FIRST_S
+        backoff = Backoff(_RETRY_FIRST_S, _RETRY_MAX_S)
         while True:
             try:
                 answer = await self._session.ask(make(), patient=True)
@@ -407,9 +421,9 @@ class OperationQueue:
                 self._delay = error
                 self._refusals += 1
                 self._wake_waiters()
+                delay_s = backoff.next_s()
                 log.warning(event("flush delayed", changes=len(self._steps), reason=error, again_in_s=delay_s))
                 await (asyncio.sleep if may_retry else self._pause)(delay_s)  # waiters must not use up the attempts
-                delay_s = min(_RETRY_MAX_S, delay_s * 2)
             else:
                 self._delay = None
                 return answer

@@ -12,7 +12,7 @@ import pytest
 from dfslib.cli import mount
 from dfslib.cli.command_line import build_parser
 from dfslib.cli.commands import COMMANDS
-from dfslib.mount.process.lifecycle import MountSettings
+from dfslib.mount.process.mounts import MountSettings
 from dfslib.version import VERSION
 from tests.unit.cli.command import Run
 from tests.unit.client.fake_cluster import FakeCluster

@@ -13,6 +13,7 @@ from dfslib.cli import mount
 from dfslib.mount.fuse import protocol as fuse
 from dfslib.mount.fuse.linux_binding import LinuxBinding
 from dfslib.mount.fuse.mounting import MountOptions
+from dfslib.mount.fuse.notify import Device
 from dfslib.mount.fuse.protocol import Init, Op
 from dfslib.mount.fuse.requests import Owners
 from dfslib.runtime.system import EXECUTOR
@@ -25,6 +26,7 @@ def negotiate(kernel_minor, max_minor=None):
         filesystem = Mock()
         binding = LinuxBinding(filesystem, Path("/mnt"), MountOptions("dfs", max_minor=max_minor), Owners(), EXECUTOR)
         reading, binding._device = os.pipe()
+        binding._open_device = Device(binding._device)
         offered = sum(Init)
         body = fuse.INIT_IN_EXT.pack(fuse.MAJOR, kernel_minor, 0, offered & 0xFFFFFFFF, offered >> 32)
         binding.take(memoryview(fuse.IN_HEADER.pack(fuse.IN_HEADER.size + len(body), Op.INIT, 1, *[0] * 6) + body))
@@ -32,7 +34,6 @@ def negotiate(kernel_minor, max_minor=None):
         (notifier,) = filesystem.attach.call_args.args
         notifier.close()
         os.close(reading)
-        os.close(binding._device)
         return reply[1], Init(reply[3] | reply[10] << 32), reply[8], notifier.can_expire
 
     return asyncio.run(run())

@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 
 from dfslib.errors import InputOutput
 from dfslib.model import BlockId
-from dfslib.peer.blocks.block_cache import PAGE, UNIT, BlockCache
+from dfslib.peer.blocks.block_cache import PAGE, UNIT, BlockCache, CachePool
 from tests.unit.vfs.block_source import Source
 
 SIZE = 5 * UNIT + 1234
@@ -50,13 +50,13 @@ def test_any_reads_get_the_bytes_of_the_block_and_nothing_is_kept_beyond_the_bou
     reads: list[tuple[BlockId, int, int, int]],
 ) -> None:
     async def run() -> None:
-        cache = BlockCache(LIMIT, Source(BLOCKS).begin)
+        cache = BlockCache(pool := CachePool(LIMIT), Source(BLOCKS).begin)
         for block, start, size, grain in reads:
             end = min(start + size, SIZE)
             assert await read(cache, block, start, end, grain) == BLOCKS[block][start:end]
-            assert cache.used_bytes <= LIMIT
+            assert pool.used_bytes <= LIMIT
         await cache.close()
-        assert cache.used_bytes == 0
+        assert pool.used_bytes == 0
 
     asyncio.run(run())
 
@@ -64,7 +64,7 @@ def test_any_reads_get_the_bytes_of_the_block_and_nothing_is_kept_beyond_the_bou
 def test_a_page_costs_a_page_and_a_neighbour_a_unit() -> None:
     async def run() -> None:
         source = Source(BLOCKS)
-        cache = BlockCache(1 << 20, source.begin)
+        cache = BlockCache(CachePool(1 << 20), source.begin)
         one = BlockId(1)
         await read(cache, one, 3 * PAGE + 7, 3 * PAGE + 8, PAGE)
         await read(cache, one, 3 * PAGE, 4 * PAGE, PAGE)  # is here
@@ -86,14 +86,14 @@ def test_a_page_costs_a_page_and_a_neighbour_a_unit() -> None:
 
 def test_a_lower_limit_holds_at_once_and_what_was_used_last_stays() -> None:
     async def run() -> None:
-        cache = BlockCache(LIMIT, Source(BLOCKS).begin)
+        cache = BlockCache(pool := CachePool(LIMIT), Source(BLOCKS).begin)
         one = BlockId(1)
         for number in range(4):
             await read(cache, one, number * UNIT, number * UNIT + 1, UNIT)
-        cache.limit(2 * UNIT + PAGE)
-        assert cache.used_bytes <= 2 * UNIT + PAGE
+        pool.limit(2 * UNIT + PAGE)
+        assert pool.used_bytes <= 2 * UNIT + PAGE
         assert [cache.find(one, number * UNIT) is not None for number in range(4)] == [False, False, True, True]
-        cache.limit(LIMIT)
+        pool.limit(LIMIT)
         assert await read(cache, one, 0, SIZE, UNIT) == BLOCKS[one]
         await cache.close()
 
@@ -103,12 +103,12 @@ def test_a_lower_limit_holds_at_once_and_what_was_used_last_stays() -> None:
 def test_many_readers_fetch_once_and_a_failure_is_not_kept() -> None:
     async def run() -> None:
         source = Source(BLOCKS)
-        cache = BlockCache(1 << 20, source.begin)
+        cache = BlockCache(pool := CachePool(1 << 20), source.begin)
         one = BlockId(1)
         source.error = InputOutput("not now")
         with pytest.raises(InputOutput):
             await read(cache, one, 0, 1, PAGE)
-        assert cache.used_bytes == 0
+        assert pool.used_bytes == 0
         assert cache.find(one, 0) is None
         source.error = None
         found = await asyncio.gather(*(read(cache, one, 5, 10, PAGE) for _ in range(5)))
@@ -121,7 +121,7 @@ def test_many_readers_fetch_once_and_a_failure_is_not_kept() -> None:
 
 def test_who_waits_when_the_mount_ends_is_told_and_one_who_gave_up_disturbs_nobody() -> None:
     async def run() -> None:
-        cache = BlockCache(1 << 20, Source(BLOCKS).begin)
+        cache = BlockCache(pool := CachePool(1 << 20), Source(BLOCKS).begin)
         waiting, impatient = (asyncio.create_task(read(cache, BlockId(1), 0, 1, PAGE)) for _ in range(2))
         await asyncio.sleep(0)
         impatient.cancel()
@@ -130,6 +130,6 @@ def test_who_waits_when_the_mount_ends_is_told_and_one_who_gave_up_disturbs_nobo
             await waiting
         with pytest.raises(asyncio.CancelledError):
             await impatient
-        assert cache.used_bytes == 0
+        assert pool.used_bytes == 0
 
     asyncio.run(run())

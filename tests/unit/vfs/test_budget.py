@@ -7,7 +7,7 @@ import asyncio
 import pytest
 
 from dfslib.errors import Unavailable
-from dfslib.vfs.data.budget import Budget
+from dfslib.vfs.data.budget import Budget, Memory
 
 
 class Noting:
@@ -16,7 +16,9 @@ class Noting:
     def __init__(self, timeout_s: float) -> None:
         self.pressed = 0
         self.told: list[int] = []
-        self.budget = Budget(100, timeout_s, self._press, self.told.append)
+        self.memory = Memory(200)
+        self.memory.cache.limit = lambda limit_bytes: self.told.append(200 - limit_bytes)
+        self.budget = Budget(self.memory, timeout_s, self._press)
 
     def _press(self) -> None:
         self.pressed += 1

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from dfslib.client.owners import own_umask
-from dfslib.vfs.capabilities import Capability, _groups, has_capability, is_killed
+from dfslib.vfs.capabilities import Capability, Fate, _groups, fate_of, has_capability
 from dfslib.vfs.filesystem import Caller
 
 
@@ -34,7 +34,7 @@ def test_a_kill_is_noticed_whatever_the_program_is_called(name, tmp_path):
     program.symlink_to(shutil.which("bash"))
     with subprocess.Popen([program, "-c", "echo; read"], stdin=subprocess.PIPE, stdout=subprocess.PIPE) as process:
         process.stdout.readline()
-        assert not is_killed(process.pid)
+        assert fate_of(process.pid) is Fate.ALIVE
         process.kill()
-        assert is_killed(process.pid)  # the signal stays pending until the process is reaped
-    assert not is_killed(process.pid)
+        assert fate_of(process.pid) is Fate.KILLED  # the signal stays pending until the process is reaped
+    assert fate_of(process.pid) is Fate.GONE

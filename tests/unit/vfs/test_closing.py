@@ -13,7 +13,7 @@ from dfslib.runtime.tasks import Tasks
 from dfslib.vfs.cache.inodes import InodeCache
 from dfslib.vfs.cache.kernel import KernelCache
 from dfslib.vfs.cache.leases import LeaseTable
-from dfslib.vfs.data.budget import Budget
+from dfslib.vfs.data.budget import Budget, Memory
 from dfslib.vfs.data.open_files import OpenFiles
 from dfslib.vfs.data.writer import WriterContext
 from dfslib.vfs.filesystem import Caller, Handle
@@ -67,7 +67,7 @@ def open_files(session: Any, tasks: Tasks) -> OpenFiles:
     kernel = KernelCache(tasks, clock.monotonic_s)
     reader: Any = Reader()
     files = OpenFiles(session, reader, Parts(), leases, kernel, tasks, clock)
-    budget = Budget(1 << 20, 60, files.seal, lambda used: None)
+    budget = Budget(Memory(2 << 20), 60, files.seal)
     datanodes: Any = None
     committed, off = files.states.committed, files.states.invalidate_pages
     files.use(

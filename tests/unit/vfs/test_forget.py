@@ -13,7 +13,7 @@ from unittest.mock import patch
 import pytest
 
 from dfslib.model import ROOT, InodeId
-from dfslib.mount.fuse.notify import KernelNotifier
+from dfslib.mount.fuse.notify import Device, KernelNotifier
 from dfslib.mount.vfs import VFS
 from dfslib.runtime.system import EXECUTOR
 from dfslib.vfs.filesystem import AttrUpdate, Handle
@@ -28,7 +28,7 @@ def test_changes_in_the_top_directory_are_told_also_when_the_kernel_alone_has_na
 
     async def run(namenode: InProcess, one: VFS, other: VFS) -> None:
         ino = await write(other, b"x", b"old")
-        notifier = KernelNotifier(device, [ino], EXECUTOR)
+        notifier = KernelNotifier(Device(os.dup(device)), [ino], EXECUTOR)
         one.attach(notifier)
         try:
             await one.lookup(PROGRAM, ROOT, b"x")

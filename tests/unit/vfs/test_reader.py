@@ -13,7 +13,7 @@ from hypothesis import strategies as st
 
 from dfslib.errors import DfsError, InputOutput, NotFound, Unavailable
 from dfslib.model import Attr, BlockId, Buffer, Extent, FileType, InodeId
-from dfslib.peer.blocks.block_cache import PAGE, BlockCache
+from dfslib.peer.blocks.block_cache import PAGE, BlockCache, CachePool
 from dfslib.peer.blocks.layout import KnownExtents
 from dfslib.peer.blocks.parts import Parts
 from dfslib.peer.session.client import SessionClient
@@ -44,7 +44,7 @@ class Reading:
     def __init__(self) -> None:
         self.source = Source(BLOCKS)
         no_session = cast(SessionClient, None)  # nothing here may ask the namenode
-        cache = BlockCache(16 * MIB, self.source.begin)
+        cache = BlockCache(CachePool(16 * MIB), self.source.begin)
         local = LocalBlocks((), time.monotonic, DISK, EXECUTOR)
         leases = LeaseTable(InodeCache())
         self.reader = Reader(no_session, Parts(), leases, cache, local, 16 * MIB, 1.0, time.monotonic)

@@ -34,7 +34,7 @@ from dfslib.vfs.cache.inodes import InodeCache
 from dfslib.vfs.cache.kernel import KernelCache
 from dfslib.vfs.cache.leases import LeaseTable
 from dfslib.vfs.data import delivery, writer
-from dfslib.vfs.data.budget import Budget
+from dfslib.vfs.data.budget import Budget, Memory
 from dfslib.vfs.data.open_files import OpenFiles
 from dfslib.vfs.data.reader import Reader
 from dfslib.vfs.data.writer import WriterContext
@@ -72,7 +72,7 @@ class Opened:
         kernel = KernelCache(self.tasks, time.monotonic)
         session: Any = place
         self.files = OpenFiles(session, cast(Reader, None), Parts(), leases, kernel, self.tasks, clock)
-        self.budget = Budget(budget_bytes, 60.0, self.files.seal, lambda _: None)
+        self.budget = Budget(Memory(2 * budget_bytes), 60.0, self.files.seal)
         datanodes: Any = place
         committed, off = self.files.states.committed, self.files.states.invalidate_pages
         self.files.use(
