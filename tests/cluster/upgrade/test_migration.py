@@ -45,7 +45,7 @@ def lose_namenode_after_a_write(cluster):
 
 @pytest.mark.parametrize(
     "name",
-    [pytest.param("format1", marks=pytest.mark.smoke), "level1", "level3", "format6", "format7", "format8", "format9"],
+    [pytest.param("format1", marks=pytest.mark.smoke), "level1", "level3", *(f"format{n}" for n in range(6, 11))],
 )
 def test_a_killed_and_upgraded_cluster_survives_the_loss_of_its_namenode(name, tmp_path):
     with unpacked(name, "killed", tmp_path) as cluster:
@@ -91,7 +91,7 @@ def logged_backups(cluster):
     return [Path(path) for path in re.findall(r"metadata backup .* path=(\S+)", logs)]
 
 
-@pytest.mark.parametrize("name", ["format1", "level4", "format6", "format6-raft", "format8", "format8-raft"])
+@pytest.mark.parametrize("name", ["format1", "level4", "format6", "format6-raft", "format8", "format10-raft"])
 def test_a_restorable_backup_is_written_beside_the_store_once(name, tmp_path):
     with unpacked(name, "killed", tmp_path) as cluster:
         cluster.start()
@@ -137,7 +137,7 @@ def every_step(name, tmp_path, first=0, stride=1):
         shutil.rmtree(folder)
 
 
-@pytest.mark.parametrize("name", ["format1", "format6"])
+@pytest.mark.parametrize("name", ["format1", "format10"])
 @pytest.mark.parametrize("share", range(SHARES))
 def test_a_crash_at_any_step_loses_nothing(name, share, tmp_path):
     with contextlib.closing(every_step(name, tmp_path, share, SHARES)) as steps:
@@ -170,9 +170,10 @@ def stored_format(cluster):
         return records.get_format(txn)
 
 
-def test_the_previous_release_opens_the_folder_until_the_migration_is_committed(tmp_path):
-    previous = check_out_or_skip(RECIPES["format6"].last_run_by, tmp_path / "previous")
-    with contextlib.closing(every_step("format6", tmp_path)) as steps:
+@pytest.mark.parametrize("name", ["format6", "format10"])
+def test_an_earlier_release_opens_the_folder_until_the_migration_is_committed(name, tmp_path):
+    previous = check_out_or_skip(RECIPES[name].last_run_by, tmp_path / "previous")
+    with contextlib.closing(every_step(name, tmp_path)) as steps:
         for cluster, step in steps:
             start_and_pause(cluster, step)
             cluster.kill()
@@ -193,6 +194,9 @@ def test_the_previous_release_opens_the_folder_until_the_migration_is_committed(
         ("format8-raft", "stop"),
         ("format9", "stop"),
         ("format9-raft", "kill"),
+        ("format10", "kill"),
+        ("format10-raft", "stop"),
+        pytest.param("format10-postgres", "stop", marks=pytest.mark.database),
         pytest.param("format8-redis", "kill", marks=pytest.mark.database),
         pytest.param("format6-redis", "stop", marks=pytest.mark.database),
         pytest.param("format7-postgres", "kill", marks=pytest.mark.database),

@@ -3,18 +3,29 @@
 from __future__ import annotations
 
 import errno
+import os
 import shutil
+import time
+from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
+import requests
 
 from dfslib.migrations.format_7_log import OLD_FILES
 from dfslib.namenode.store.lmdb_file import reading
-from tests.fixtures.stored import ENDINGS, RECIPES, unpacked
+from tests.cluster.harness.plain_http import call
+from tests.cluster.harness.real_cluster import wait_until
+from tests.cluster.harness.s3_gateway import Bucket, error_of
+from tests.deadline import DEADLINE_S
+from tests.faults import wall_clock
+from tests.fixtures.stored import ENDINGS, RECIPES, describe_object, unpacked
 
 QUICK = {("format1", "killed"), ("format6", "killed"), ("format6-raft", "killed")}
 WITH_BACKUP = [name for name in RECIPES if name != "format1"]
 GROUPS = [name for name in RECIPES if RECIPES[name].log != "single"]
 ON_A_DATABASE = [name for name in GROUPS if RECIPES[name].log != "raft"]
+WITH_SERVICES = [name for name in RECIPES if RECIPES[name].format >= 10]
 NEW_FILES = {"/new/small": b"small", "/new/large": bytes(range(256)) * 400}
 
 
@@ -158,6 +169,115 @@ def test_snapshots_deleted_files_and_quotas_work_after_the_migration(name, endin
             dfs.rollback("/project", "of-project")
             assert dfs.cat("/project/edited") == dfs.cat("/project/.snapshots/of-project/edited")
         cluster.wait_healthy()
+
+
+def bucket(cluster, gateway, name, key):
+    access_key, secret_key = cluster.manifest["s3"]["keys"][key]
+    return Bucket(gateway, SimpleNamespace(access_key=access_key, secret_key=secret_key), name)
+
+
+def check_s3(cluster):
+    objects = cluster.manifest["s3"]["objects"]
+    with cluster.gateway() as gateway:  # without a token: the cluster has admitted it before
+        reader = bucket(cluster, gateway, "photos", "reader")
+        assert {key: describe_object(reader, key) for key in reader.listed()} == objects
+        assert reader.get("in-parts") == cluster.read("/buckets/photos/in-parts")
+        assert error_of(reader.put_object, Key="new") == (403, "AccessDenied")
+        assert error_of(bucket(cluster, gateway, "site", "reader").list_objects_v2) == (403, "AccessDenied")
+        assert error_of(bucket(cluster, gateway, "site", "revoked").list_objects_v2) == (403, "InvalidAccessKeyId")
+        assert bucket(cluster, gateway, "linked", "writer").listed() == ["large", "medium"]
+
+        public = call(gateway.url, "GET", "/site/index.html", Origin="http://example.com")
+        assert public.body == cluster.read("/buckets/site/index.html")
+        assert public.headers["access-control-allow-origin"] == "*"
+        assert call(gateway.url, "GET", "/photos/plain").status == 403
+
+        writer = bucket(cluster, gateway, "photos", "writer")
+        writer.put("plain", b"replaced", IfMatch=objects["plain"]["ETag"])
+        writer.delete_object(Key="2026/cat.jpg")
+        assert writer.get("plain") == b"replaced"
+        assert cluster.attributes("/buckets/photos/2026") == {}
+
+
+def check_share_links(cluster):
+    links = {name: cluster.url + path for name, path in cluster.manifest["links"].items()}
+    assert requests.get(links["file"], timeout=DEADLINE_S).content == cluster.read("/docs/medium")
+    assert requests.get(f"{links['directory']}07", timeout=DEADLINE_S).content == cluster.read("/packed/07")
+    assert requests.get(links["removed"], timeout=DEADLINE_S).status_code == 403
+    # The drop box has received 600 of its 1,000 bytes.
+    assert requests.put(f"{links['upload']}too-large", bytes(401), timeout=DEADLINE_S).status_code == 413
+    assert requests.put(f"{links['upload']}fits", bytes(400), timeout=DEADLINE_S).ok
+    assert cluster.read("/inbox/fits") == bytes(400)
+
+
+def check_stripes(cluster):
+    """Ends with a datanode killed."""
+    with cluster.client() as dfs:
+        wait_until(lambda: dfs.erasure_status().counted, "the stripes are counted", pause_s=0.2)
+        status = dfs.erasure_status()
+        assert [(policy.path, policy.scheme) for policy in status.policies] == [("/archive", "2+1")]
+        assert (status.stripes, status.degraded_stripes) == (1, 0)
+        assert [(one.path, one.monthly) for one in dfs.snapshot_schedules().schedules] == [("/archive", 12)]
+        cold = dfs.cat("/archive/cold")
+        dfs.append("/archive/copy", b"more")
+        cluster.wait_healthy()
+        cluster.datanodes[0].kill()
+        cluster.wait_serving(datanodes=2)
+        assert dfs.cat("/archive/copy") == cold + b"more"
+
+
+@stored(WITH_SERVICES)
+def test_s3_share_links_and_stripes_work_after_the_migration(name, ending, tmp_path):
+    with unpacked(name, ending, tmp_path) as cluster:
+        cluster.start()
+        check_s3(cluster)
+        check_share_links(cluster)
+        check_stripes(cluster)
+
+
+@pytest.mark.skipif(not wall_clock.AVAILABLE, reason="not installed: libfaketime")
+@stored(["format10"], ["killed"])
+def test_a_multipart_upload_is_completed_after_the_migration(name, ending, tmp_path):
+    with unpacked(name, ending, tmp_path) as cluster:
+        s3 = cluster.manifest["s3"]
+        for server in cluster.servers:  # an upload expires after a week
+            wall_clock.WallClock(server, tmp_path).set(min(0, s3["uploaded_s"] + 600 - int(time.time())))
+        cluster.start()
+        with cluster.gateway() as gateway:
+            photos = bucket(cluster, gateway, "photos", "writer")
+            assert [one["Key"] for one in photos.list_multipart_uploads()["Uploads"]] == ["unfinished"]
+            photos.complete(s3["upload"], s3["parts"])
+            assert photos.get("unfinished") == b"the only part"
+            assert photos.head_object(Key="unfinished")["ContentType"] == "text/plain"
+        cluster.wait_healthy()
+
+
+@pytest.mark.skipif(os.geteuid() != 0 or not Path("/dev/fuse").exists(), reason="needs root and /dev/fuse")
+@stored(WITH_SERVICES, ["killed"])
+def test_volumes_keep_their_options_after_the_migration(name, ending, tmp_path):
+    with unpacked(name, ending, tmp_path) as cluster:
+        cluster.start()
+        for host in ("host", "new-host"):
+            with cluster.volume_plugin(tmp_path / host) as request:
+                found = {one["Name"]: one["Status"]["subdir"] for one in request("List")["Volumes"]}
+                found.pop("reserved", None)
+                assert found == {
+                    "plain": "/volumes/plain",
+                    "never-mounted": "/volumes/never-mounted",
+                    "sized": "/volumes/sized",
+                    "elsewhere": "/docs",
+                    "private": "/team",
+                }
+                for volume, file in (("plain", "file"), ("sized", "file"), ("elsewhere", "medium")):
+                    mounted = Path(request("Mount", Name=volume, ID="new")["Mountpoint"])
+                    try:
+                        assert (mounted / file).read_bytes() == cluster.read(f"{found[volume]}/{file}")
+                    finally:
+                        request("Unmount", Name=volume, ID="new")
+                with pytest.raises(AssertionError, match=r"/etc/dfs/private\.token"):
+                    request("Mount", Name="private", ID="new")
+        with cluster.client() as dfs:
+            assert dfs.project_of("/volumes/sized").max_bytes == 1 << 20
 
 
 @stored(GROUPS)
