@@ -31,14 +31,9 @@ class StackOfCheckout(Stack):
     checkout = ROOT
 
     def sources(self):
-        """Through docker-compose 1, as the released version documents it."""
         names = ("docker-compose.yml", "deploy/host-ports.yml", "deploy/replicas.yml")
         paths = [*(self.checkout / name for name in names), *self.overlays]
-        if self.checkout == ROOT:
-            return [part for path in paths for part in ("-c", path)]
-        words = ["docker-compose", *(part for path in paths for part in ("-f", path)), "config"]
-        (self.checkout / "stack.yml").write_text(engine.run(words, env=self.env))
-        return ["-c", self.checkout / "stack.yml"]
+        return [part for path in paths for part in ("-c", path)]
 
 
 @pytest.fixture

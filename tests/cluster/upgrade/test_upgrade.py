@@ -23,7 +23,7 @@ import sys
 from dfslib.version import VERSION
 from http_client import HttpNameNode
 
-assert VERSION == "0.2.0"
+assert VERSION == sys.argv[3]
 with HttpNameNode(sys.argv[1], token=sys.argv[2]) as dfs:
     large = bytes(range(256)) * 4000
     dfs.makedirs("/old/client")
@@ -41,7 +41,7 @@ with HttpNameNode(sys.argv[1], token=sys.argv[2]) as dfs:
     dfs.rm("/old", recursive=True)
     assert not dfs.exists("/old")
     assert [node.state for node in dfs.status().nodes] == ["alive"] * 3
-    assert len(dfs.datanodes()) == 3 and dfs.mounts() == [] and len(dfs.tokens()) == 2
+    assert len(dfs.datanodes()) == 3 and dfs.mounts() == [] and len(dfs.tokens()) == int(sys.argv[4])
     print(dfs.upgrade_status().version)
 """
 
@@ -49,6 +49,12 @@ with HttpNameNode(sys.argv[1], token=sys.argv[2]) as dfs:
 @pytest.fixture(scope="session")
 def released(tmp_path_factory):
     return check_out_or_skip(RELEASED, tmp_path_factory.mktemp("released"))
+
+
+@pytest.fixture
+def last_build(name, tmp_path):
+    """The build that last ran the stored cluster `name`."""
+    return check_out_or_skip(RECIPES[name].last_run_by, tmp_path / "previous")
 
 
 def update(server):
@@ -81,11 +87,11 @@ def versions(cluster):
     return [status.version, *(node.version for node in status.nodes)]
 
 
-@pytest.mark.parametrize("name", ["format6", "level1"])
+@pytest.mark.parametrize("name", ["format10", "level1"])
 @pytest.mark.parametrize("namenode_at", range(4), ids=lambda count: f"namenode after {count} datanodes")
-def test_servers_updated_in_any_order_converge(name, namenode_at, released, tmp_path):
+def test_servers_updated_in_any_order_converge(name, namenode_at, last_build, tmp_path):
     with unpacked(name, "stopped", tmp_path) as cluster:
-        cluster.start(released)
+        cluster.start(last_build)
         with cluster.client() as dfs:
             dfs.tee("/before", b"the last write of the released build")
         order = [*cluster.datanodes]
@@ -110,7 +116,7 @@ def test_servers_updated_in_any_order_converge(name, namenode_at, released, tmp_
 def one_datanode_refused(released, folder):
     """An updated cluster whose last datanode runs the released build and has been refused for longer than
     `DFS_DEAD_AFTER`. Some blocks have one of their two replicas on it."""
-    with unpacked("format6", "stopped", folder) as cluster:
+    with unpacked("format10", "stopped", folder) as cluster:
         cluster.start(released)
         with cluster.client() as dfs:
             for number in range(20):
@@ -129,7 +135,7 @@ def one_datanode_refused(released, folder):
 def test_nothing_is_copied_while_a_datanode_is_refused(released, tmp_path):
     with one_datanode_refused(released, tmp_path) as cluster:
         assert refusals(cluster.namenode.log)
-        assert "0.2.0" in run_cli(ROOT, cluster.url, "upgrade", "status", token=cluster.token).stdout
+        assert "0.3.0" in run_cli(ROOT, cluster.url, "upgrade", "status", token=cluster.token).stdout
         repair = cluster.status()["repair"]
         assert (repair["running"], repair["done"]) == (0, 0)
 
@@ -146,11 +152,11 @@ def test_repair_resumes_when_the_refused_datanode_is_gone(released, tmp_path):
         assert cluster.differences() == []
 
 
-@pytest.mark.parametrize("name", ["format6-raft", "level1-raft"])
+@pytest.mark.parametrize("name", ["format10-raft", "level1-raft"])
 @pytest.mark.parametrize("leader_first", [True, False], ids=["leader first", "leader last"])
-def test_a_raft_group_is_updated_member_by_member(name, leader_first, released, tmp_path):
+def test_a_raft_group_is_updated_member_by_member(name, leader_first, last_build, tmp_path):
     with unpacked(name, "stopped", tmp_path) as cluster:
-        cluster.start(released)
+        cluster.start(last_build)
         cluster.wait_all_ready()
         leader = cluster.leader()
         first, second, third = sorted(cluster.namenodes, key=lambda one: one is leader, reverse=leader_first)
@@ -181,11 +187,11 @@ def test_a_raft_group_is_updated_member_by_member(name, leader_first, released, 
 
 
 @pytest.mark.database
-@pytest.mark.parametrize("name", ["format6-redis", "format6-postgres", "level1-redis"])
+@pytest.mark.parametrize("name", ["format10-redis", "format10-postgres", "level1-redis"])
 @pytest.mark.parametrize("leader_first", [True, False], ids=["leader first", "leader last"])
-def test_namenodes_on_a_database_are_updated_one_by_one(name, leader_first, released, tmp_path):
+def test_namenodes_on_a_database_are_updated_one_by_one(name, leader_first, last_build, tmp_path):
     with unpacked(name, "stopped", tmp_path) as cluster:
-        cluster.start(released)
+        cluster.start(last_build)
         cluster.wait_all_ready()
         leader = cluster.leader()
         first, second = sorted(cluster.namenodes, key=lambda one: one is leader, reverse=leader_first)
@@ -207,6 +213,8 @@ def test_namenodes_on_a_database_are_updated_one_by_one(name, leader_first, rele
 @pytest.mark.parametrize(
     "name",
     [
+        "format6",
+        "format6-raft",
         "format7",
         "format7-raft",
         pytest.param("format7-redis", marks=pytest.mark.database),
@@ -222,10 +230,10 @@ def test_namenodes_on_a_database_are_updated_one_by_one(name, leader_first, rele
     ],
 )
 @pytest.mark.parametrize("order", ["leader first", "datanodes first"])
-def test_an_update_from_an_unreleased_format_converges(name, order, tmp_path):
+def test_an_update_from_an_older_format_converges(name, order, last_build, tmp_path):
     """Builds of two formats share a cluster. A namenode that exits is restarted with its build, as Swarm would."""
     with unpacked(name, "stopped", tmp_path) as cluster:
-        cluster.start(check_out_or_skip(RECIPES[name].last_run_by, tmp_path / "previous"))
+        cluster.start(last_build)
         cluster.wait_all_ready()
         leader = cluster.leader()
         servers = [leader, *(one for one in cluster.servers if one is not leader)]
@@ -253,7 +261,7 @@ def test_an_update_from_an_unreleased_format_converges(name, order, tmp_path):
 
 @pytest.mark.database
 def test_an_old_namenode_cannot_take_over_a_migrated_database(released, tmp_path):
-    with unpacked("format6-redis", "stopped", tmp_path) as cluster:
+    with unpacked("format10-redis", "stopped", tmp_path) as cluster:
         new, old = cluster.namenodes
         for server in (new, *cluster.datanodes):
             server.start()
@@ -290,7 +298,7 @@ def old_mount(released, cluster, path):
 
 @pytest.mark.skipif(os.geteuid() != 0 or not Path("/dev/fuse").exists(), reason="needs root and /dev/fuse")
 def test_an_old_mount_is_refused_and_keeps_retrying(released, tmp_path):
-    with unpacked("format6", "stopped", tmp_path) as cluster:
+    with unpacked("format10", "stopped", tmp_path) as cluster:
         cluster.start(released)
         with old_mount(released, cluster, tmp_path / "mounted") as (process, log):
             wait_until(lambda: " mounted mountpoint=" in log.read_text(), "it is mounted")
@@ -307,13 +315,14 @@ def test_an_old_mount_is_refused_and_keeps_retrying(released, tmp_path):
             assert process.poll() is None
 
 
-def test_the_released_client_package_works_over_http(released, tmp_path):
-    with unpacked("format6", "stopped", tmp_path) as cluster:
+@pytest.mark.parametrize(("name", "version", "tokens"), [("format6", "0.2.0", "2"), ("format10", "0.3.0", "4")])
+def test_the_released_client_package_works_over_http(name, version, tokens, last_build, tmp_path):
+    with unpacked(name, "stopped", tmp_path) as cluster:
         cluster.start()
         done = subprocess.run(
-            [sys.executable, "-c", OLD_CLIENT, cluster.url, cluster.token],
-            env=environment_of(released),
-            cwd=released,
+            [sys.executable, "-c", OLD_CLIENT, cluster.url, cluster.token, version, tokens],
+            env=environment_of(last_build),
+            cwd=last_build,
             capture_output=True,
             text=True,
             timeout=DEADLINE_S,
@@ -321,13 +330,14 @@ def test_the_released_client_package_works_over_http(released, tmp_path):
         assert (done.stdout, done.stderr) == (f"{VERSION}\n", "")
 
 
-def test_the_released_commands_work_over_http(released, tmp_path):
-    with unpacked("format6", "stopped", tmp_path) as cluster:
+@pytest.mark.parametrize("name", ["format6", "format10"])
+def test_the_released_commands_work_over_http(name, last_build, tmp_path):
+    with unpacked(name, "stopped", tmp_path) as cluster:
         cluster.start()
         cluster.wait_healthy()
 
         def dfs(*arguments):
-            done = run_cli(released, cluster.url, *arguments, token=cluster.token)
+            done = run_cli(last_build, cluster.url, *arguments, token=cluster.token)
             assert done.returncode == 0, (arguments, done.stderr)
             return done.stdout
 
@@ -348,14 +358,14 @@ def test_the_released_commands_work_over_http(released, tmp_path):
         assert cluster.differences() == []
 
 
-@pytest.mark.parametrize("name", ["format6", "level1"])
-def test_the_released_build_refuses_migrated_folders(name, released, tmp_path):
+@pytest.mark.parametrize("name", ["format10", "level1"])
+def test_the_released_build_refuses_migrated_folders(name, last_build, tmp_path):
     with unpacked(name, "stopped", tmp_path) as cluster:
         cluster.start()
         assert cluster.call("PUT", "/fs/migrated", b"by this build").status == 201
         cluster.kill()
         for server in cluster.servers:
-            server.sources = released
+            server.sources = last_build
             server.start()
         assert [server.process.wait(DEADLINE_S) for server in cluster.servers] == [1] * 4
 
