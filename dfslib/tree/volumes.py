@@ -9,7 +9,7 @@ together with its session. So the check of the session in each commit is also th
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from typing import Final, NamedTuple
 
 import msgspec
@@ -170,6 +170,20 @@ def contains(txn: ReadTxn, outer: Site, inner: Site) -> bool:
 
 def overlaps(txn: ReadTxn, one: Site, other: Site) -> bool:
     return contains(txn, one, other) or contains(txn, other, one)
+
+
+def apart_from(txn: ReadTxn, others: Iterable[Site]) -> Callable[[Site], bool]:
+    """Return a test for sites that certainly overlap none of `others`. Its cost does not depend on their number."""
+    tops = {site.directory for site in others}
+    above = {one for top in tops for one in _ancestry(txn, top)}
+    return lambda site: site.directory not in above and tops.isdisjoint(_ancestry(txn, site.directory))
+
+
+def _ancestry(txn: ReadTxn, directory: InodeId) -> Iterator[InodeId]:
+    """Yield a directory and its ancestors, as far as they exist."""
+    yield directory
+    while directory != ROOT and (attr := records.find_attr(txn, directory)) is not None:
+        yield (directory := attr.parent)
 
 
 def rivals(txn: ReadTxn, use: Use) -> list[Use]:

@@ -187,7 +187,7 @@ class SessionRoutes:
         else:
             with self._limits.beginning(payer, (one.payer for one in self._sessions.all())):
                 if hello.volume is None:
-                    session = await self._sessions.begin(hello.name)
+                    session = await self._sessions.begin(hello.name, is_gateway=bool(who.gateway))
                 else:
                     session = await self._volumes.begin(hello.name, hello.volume, who, request.remote or "")
                 session.payer = payer

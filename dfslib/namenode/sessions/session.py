@@ -108,6 +108,8 @@ class Session:
         """The volume that it has mounted, as it joined it."""
         self.leaves_volume = False
         """Whether its end also revokes that use. Otherwise the mount may resume in a new session."""
+        self.is_apart = False
+        """No session from before this process can have locks or open files in its volume, so it waits for none."""
         self.heard_s = now_s
         """When its last message arrived."""
         self.wanted_s = self.wanted_since_s = -inf

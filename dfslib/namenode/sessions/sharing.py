@@ -87,7 +87,7 @@ class Sharing:
         if conflicts and mode is OpenMode.EXECUTE:
             raise InUse("the file is open for writing on another mount")
         if mode is OpenMode.MAP and (session.id, mode) not in self._files.get(attr.ino, ()):
-            may_be_mapped_unseen = not (is_new or self._complete.is_set())
+            may_be_mapped_unseen = not (is_new or session.is_apart or self._complete.is_set())
             if conflicts or may_be_mapped_unseen:
                 mode = OpenMode.DIRECT
         self.record(session, attr.ino, mode)

@@ -2,7 +2,7 @@
 
 A session outlives its connection by the grace period, and outlives this process through its key in the metadata. After
 a restart, each mount reclaims its open files and locks. Until all have done so or the grace period is over, no unlinked
-file is freed, and locks are granted only to their former holders.
+file is freed, and locks are granted only to their former holders. A volume waits only for the mounts that reach it.
 """
 
 from __future__ import annotations
@@ -40,7 +40,7 @@ from dfslib.tree import keys, records
 from dfslib.tree.projects import count_projects
 from dfslib.tree.quotas import drop_grants
 from dfslib.tree.transactions.engine import MetadataEngine, ReadTxn, Txn, Writes, prefix_end
-from dfslib.tree.volumes import Use, delete_use, find_use, scan_uses
+from dfslib.tree.volumes import Use, apart_from, delete_use, find_use, scan_uses
 from dfslib.wire.quotas import QuotasChanged
 from dfslib.wire.session import ALL_OF_THEM, Node, Nodes
 
@@ -146,13 +146,17 @@ class Sessions:
 
     # ------------------------------------------------------------------------------------------ coming, going
 
-    async def begin(self, name: str, join: Callable[[Txn, str], Use] | None = None) -> Session:
+    async def begin(
+        self, name: str, join: Callable[[Txn, str], Use] | None = None, *, is_gateway: bool = False
+    ) -> Session:
         """Begin a session. `join` gives it a volume in the same transaction, or raises to refuse it."""
         self.load()
         session = Session(new_session_id(self._stamp(), self._chance), name[:_NAME_MAX], self._monotonic())
 
         def store(txn: Txn) -> Use | None:
             txn.put(keys.session(session.id), session.name.encode())
+            if is_gateway:
+                txn.put(keys.gateway_session(session.id), b"")
             return None if join is None else join(txn, session.id)
 
         try:
@@ -181,6 +185,7 @@ class Sessions:
         has_projects = self._engine.read(count_projects)
         session.attach(connection)
         self.heard(session)
+        self._admit_volumes([session])
         self.leases.connected(session)
         if session.known_before:  # it reopens all of its files, and nothing is freed until then
             for ino, count in list(session.opens.items()):
@@ -309,6 +314,7 @@ class Sessions:
             await self._finish(session)
         self.unreported_opens.expire()
         self._settle()
+        self._admit_volumes(self.all())
         self.send_nodes()
         await self.leases.clear_stale_keys()
 
@@ -332,6 +338,26 @@ class Sessions:
             self._waiting_for_old = False
             self.locks.end_reclaims()
             self.sharing.end_reclaims()
+
+    def _admit_volumes(self, sessions: Sequence[Session]) -> None:
+        """End the reclaim period for those of the sessions in whose volumes no old session can reclaim anything.
+
+        After a failover, a dead host would otherwise block the locks of all volumes for its whole grace period.
+        """
+        if not self._waiting_for_old:
+            return
+        waiting = [(one, one.use.site) for one in sessions if one.use and not (one.known_before or one.is_apart)]
+        old = [one for one in (*self._sessions.values(), *self._ending) if one.known_before] if waiting else []
+
+        def apart(txn: ReadTxn) -> list[Session]:
+            if any(one.use is None and txn.get(keys.gateway_session(one.id)) is None for one in old):
+                return []  # a plain mount reaches every directory
+            is_apart = apart_from(txn, (one.use.site for one in old if one.use))
+            return [one for one, site in waiting if is_apart(site)]
+
+        for session in self._engine.read(apart) if waiting else ():
+            session.is_apart = True
+            self.locks.admit(session.id)
 
     async def close_connections(self) -> None:
         """Close all connections at shutdown, so that mounts look for the next namenode."""
@@ -430,6 +456,8 @@ def seen_by(who: Principal, nodes: list[Node]) -> list[Node]:
 
 def _forget(session: Session, txn: Txn) -> None:
     txn.delete(keys.session(session.id))
+    if txn.get(keys.gateway_session(session.id)) is not None:
+        txn.delete(keys.gateway_session(session.id))
     drop_grants(txn, session.id)
     if session.use is not None and session.leaves_volume:
         stored = find_use(txn, session.use.volume, session.use.generation)

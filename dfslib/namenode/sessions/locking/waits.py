@@ -5,7 +5,7 @@ lost locks (generations.py).
 from __future__ import annotations
 
 import asyncio
-from collections import deque
+from collections import defaultdict, deque
 from collections.abc import Callable, Iterator
 from typing import Final
 
@@ -57,6 +57,8 @@ class LockWaits:
         self._owners: dict[Owner, list[_Waiter]] = {}
         """The waiters by owner."""
         self._reclaimed = asyncio.Event()
+        self._admitted: defaultdict[str, asyncio.Event] = defaultdict(asyncio.Event)
+        """Until reclaiming ends, the events that let single sessions proceed."""
         self._early: dict[tuple[str, int], asyncio.Event] = {}
         """An event for each request that waits for reclaiming to end."""
         self._cancelled: set[tuple[str, int]] = set()
@@ -66,8 +68,19 @@ class LockWaits:
         """End the period after a start in which mounts reclaim their locks, and let other requests proceed."""
         self._reclaimed.set()
         self._proven.clear()
-        for woken in self._early.values():
+        for woken in (*self._early.values(), *self._admitted.values()):
             woken.set()
+        self._admitted.clear()
+
+    def admit(self, session: str) -> None:
+        """End that period early for a session whose files no other can reclaim."""
+        self._admission(session).set()
+        for (waiting, _), woken in self._early.items():
+            if waiting == session:
+                woken.set()
+
+    def _admission(self, session: str) -> asyncio.Event:
+        return self._reclaimed if self._reclaimed.is_set() else self._admitted[session]
 
     async def until_reclaims_end(self) -> None:
         await self._reclaimed.wait()
@@ -104,7 +117,7 @@ class LockWaits:
 
     async def get(self, session: str, request: GetLock) -> LockAnswer:
         place, wanted = _wanted(session, request)
-        await self._reclaimed.wait()
+        await self._admission(session).wait()
         for held in self._table.conflicts(place, wanted):
             return LockAnswer(True, held.write, held.start, held.end, held.pid)
         if (write := self._stored(place.ino, wanted.write)) is not None:
@@ -172,9 +185,11 @@ class LockWaits:
 
     async def _until_reclaimed(self, session: str, seq: int) -> None:
         """Wait for the end of the lock reclaim period after a restart. Raises WouldBlock if cancelled first."""
-        if not self._reclaimed.is_set() and (session, seq) not in self._cancelled:
+        if self._reclaimed.is_set():
+            return
+        if not self._admission(session).is_set() and (session, seq) not in self._cancelled:
             await self._early.setdefault((session, seq), asyncio.Event()).wait()
-        if not self._reclaimed.is_set():
+        if not self._admission(session).is_set():
             raise WouldBlock
 
     def _reclaim(self, place: LockDomain, lock: Held, generation: int, recovering: bool) -> None:
