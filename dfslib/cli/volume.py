@@ -66,8 +66,8 @@ def _run(args: argparse.Namespace, invocation: Invocation) -> None:
     action = _ACTIONS[args.action]
     for option in dict.fromkeys(option for one in _ACTIONS.values() for option in one.options):
         if getattr(args, _dest(option)) is not None and option not in action.options:
-            takers = ", ".join(name for name, one in _ACTIONS.items() if option in one.options)
-            raise UsageError(f"{_flag(option)} applies only to: dfs volume {takers}")
+            actions = ", ".join(name for name, one in _ACTIONS.items() if option in one.options)
+            raise UsageError(f"{_flag(option)} applies only to: dfs volume {actions}")
     count = len(action.operands.split())
     if len(args.names) != count and not (args.names and action.operands.endswith("...")):
         raise UsageError(f"usage: dfs volume {args.action} {action.operands}".rstrip())

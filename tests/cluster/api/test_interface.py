@@ -60,7 +60,9 @@ def test_answers_are_as_declared(cluster: Cluster, endpoint: Endpoint) -> None:
     name = "declared" if endpoint.path.startswith(routes.RANGES) else ""  # it needs a file
     if name:
         assert call(cluster.url, "PUT", f"/fs/{name}", b"data").status == 201
-    url = cluster.url.rstrip("/") + endpoint.path.replace("{path}", name)
+    if "{volume}" in endpoint.path:
+        assert call(cluster.url, "PUT", "/volumes/declared").status == 201
+    url = cluster.url.rstrip("/") + endpoint.path.format(path=name, volume="declared")
     with requests.get(url, stream=True, timeout=DEADLINE_S) as answer:  # one has no end
         assert answer.status_code in endpoint.statuses
         if isinstance(endpoint.answer, str):

@@ -7,13 +7,16 @@ import asyncio
 import pytest
 from msgspec.structs import replace
 
-from dfslib.errors import NoSpace, Stale, VolumeHeld
+from dfslib.errors import NoSpace, NotPermitted, Stale, VolumeHeld
 from dfslib.namenode.history.snapshots.engine import TreeEngine
 from dfslib.namenode.operations.principal import ANYBODY
 from dfslib.namenode.operations.volumes import changes, joining, listing
 from dfslib.runtime.system import EXECUTOR
 from dfslib.tree import keys, volumes
+from dfslib.tree.attrs import AttrChange
 from dfslib.tree.create import make_root
+from dfslib.tree.export_places import place_export
+from dfslib.tree.exports import ExportRecord
 from dfslib.tree.fsck.volume_check import check_volumes
 from dfslib.wire.volumes import JoinVolume, VolumeOptions, volume_id
 from tests.fixtures.memory_engine import MemoryEngine
@@ -77,6 +80,17 @@ def test_exclusive_access_leaves_one_lapsed_writer(store):
     store.run(changes.SetVolume, "v", "exclusive", None, None, list)
     assert [use.generation for use in store.engine.read(volumes.scan_uses)] == [3]
     assert store.problems() == []
+
+
+def test_volumes_in_an_export_conflict_only_if_their_paths_overlap(store):
+    store.change(lambda txn: place_export(txn, ExportRecord("node", b"/nas"), AttrChange(), 1))
+    for name, subdir in (("a", "/nas/a"), ("b", "/nas/b"), ("inner", "/nas/a/inner")):
+        store.create(name, subdir=subdir)
+    for generation, name in enumerate(("a", "b", "inner"), 1):
+        store.join(name, generation)
+    assert [use.volume.name for use in store.engine.read(volumes.scan_uses)] == ["b", "inner"]
+    with pytest.raises(NotPermitted, match="in an export"):
+        store.run(changes.RemoveVolume, "b", True)
 
 
 def test_listing_continues_across_pages(store, monkeypatch):

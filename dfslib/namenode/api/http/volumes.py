@@ -189,10 +189,12 @@ class VolumeRoutes:
 
     async def _roll_back(self, request: _Request) -> web.Response:
         subdir = self._complete(request).subdir
-        refusal = f"cannot roll back {request.name.name}"
-        self._engine.read(  # checked first, because a recall would wait for a holder that is down
-            lambda txn: volumes.require_unused(txn, volumes.uses_around(txn, volumes.site_of(txn, subdir)), refusal)
-        )
+
+        def require_unused(txn: ReadTxn) -> None:
+            uses = volumes.scan_uses(txn, request.name) + volumes.uses_around(txn, volumes.site_of(txn, subdir))
+            volumes.require_unused(txn, uses, f"cannot roll back {request.name.name}")
+
+        self._engine.read(require_unused)  # first, because a recall would wait for a holder that is down
         path = await self._open(request, subdir)
         return answer_json(await self._history.roll_back(path, request.params, request.context))
 

@@ -181,7 +181,8 @@ class RemoveVolume(VolumeOperation, frozen=True):
             is_inside = is_at_or_below(other.subdir.encode(), volume.subdir.encode())
             if is_inside and other.id != volume.id and not other.removed_ns:
                 raise NotPermitted(
-                    f"cannot remove {volume.subdir}, which holds the volume {other.id.name}: remove that one first"
+                    f"cannot remove {volume.subdir}, which holds the volume {other.id.name}: "
+                    f"run `{other.id.command('rm')}` first"
                 )
 
     def _uses(self, txn: ReadTxn, volume: Volume) -> list[volumes.Use]:
