@@ -122,7 +122,7 @@ def test_the_first_one_is_made_on_the_namenodes_host(make_cluster: MakeCluster) 
 )
 def test_without_a_token_nobody_does_anything(tenants: Tenants, endpoint: Endpoint) -> None:
     before = everything(tenants)
-    path = endpoint.path.format(path="a/own", link=tenants.a, ino=2, block="0" * 16)
+    path = endpoint.path.format(volume="v", path="a/own", link=tenants.a, ino=2, block="0" * 16)
     query = f"?op={endpoint.op}&to=/a/other&name=user.a&size=1&mode=600" if endpoint.op else ""
     body = None if endpoint.method == "GET" else b""
     known, _, _ = tenants.a.rpartition("_")
@@ -232,7 +232,7 @@ def test_a_token_for_reading_changes_nothing(tenants: Tenants, who: str) -> None
         is_for_readers = endpoint.method in ("GET", "HEAD") or endpoint.path in (routes.BATCH, routes.SHARES)
         if not is_for_readers and endpoint.who not in OPEN:
             query = f"?op={endpoint.op}&to=/a/other&name=user.a&size=1&mode=600" if endpoint.op else ""
-            answer = tenants.ask(token, endpoint.method, endpoint.path.format(path="a/own") + query, b"")
+            answer = tenants.ask(token, endpoint.method, endpoint.path.format(volume="v", path="a/own") + query, b"")
             assert answer.status == 403, endpoint
             assert answer.error == "EACCES"
     assert everything(tenants) == before
