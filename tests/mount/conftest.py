@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 import shutil
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import pytest
@@ -14,6 +14,7 @@ from tests.cluster.conftest import cluster, make_cluster
 from tests.cluster.harness.exporter import Exporter
 from tests.cluster.harness.real_cluster import Cluster
 from tests.mount.real_mount import MakeMount, MakeSharedMount, Mount
+from tests.mount.volume_host import Host
 from tests.suites import require
 
 __all__ = ["cluster", "make_cluster"]
@@ -101,3 +102,19 @@ def make_mount(tmp_path: Path) -> Iterator[MakeMount]:
     finally:
         for mount in reversed(made):
             mount.clean_up()
+
+
+@pytest.fixture
+def make_host(tmp_path: Path) -> Iterator[Callable[[str], Host]]:
+    """Starts a process that serves volumes of the cluster at a URL."""
+    made: list[Host] = []
+
+    def make(url: str) -> Host:
+        made.append(Host(url, tmp_path / f"host{len(made) + 1}"))
+        return made[-1]
+
+    try:
+        yield make
+    finally:
+        for host in made:
+            host.close()

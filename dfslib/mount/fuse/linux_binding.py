@@ -223,6 +223,7 @@ class LinuxBinding:
             self._notifier.close()
         if self._open_device is not None:
             self._open_device.disconnect()
+            self._open_device = None
         self._finished.set()
         late = list(self._running.values())
         for task in late:
@@ -573,8 +574,10 @@ class LinuxBinding:
 
     def _write(self, pieces: Sequence[Buffer]) -> bool:
         """Write a reply. Return False if the kernel rejected it or no longer waits for it."""
+        if (device := self._open_device) is None:
+            return False
         try:
-            os.writev(self._device, pieces)
+            os.writev(device.descriptor, pieces)
         except OSError as error:
             if error.errno not in (errno.ENOENT, *_ENDED):
                 log.error(event("the kernel rejected a reply", reason=error))  # noqa: TRY400

@@ -27,6 +27,7 @@ import queue
 import struct
 import weakref
 from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator, Sequence
+from functools import partial
 from itertools import chain
 from typing import Final
 
@@ -53,7 +54,7 @@ _Queue = queue.SimpleQueue[tuple[Iterable[_Message], asyncio.Future[None]] | Non
 
 
 class Device:
-    """The descriptor of `/dev/fuse`, which is closed when no thread can write to it any more.
+    """The descriptor of `/dev/fuse`, which is closed when the last thread drops its reference to this object.
 
     Otherwise a late reply or notification could go to another file that has reused the number.
     """
@@ -100,7 +101,7 @@ class _Lane:
     def __init__(
         self, device: Device, executor: Executor, threads_max: int = 1, expected: Collection[int] = ()
     ) -> None:
-        self._device = device
+        self._device: Device | None = device
         self._executor = executor
         self._threads_max = threads_max
         self._harmless = (*_GONE, *expected)
@@ -114,16 +115,24 @@ class _Lane:
     def put(self, messages: Iterable[_Message], done: asyncio.Future[None] | None = None) -> asyncio.Future[None]:
         """Queue messages, and return the future that completes when they are written."""
         done = done or self._loop.create_future()
+        if self._device is None:
+            settle(done, None)
+            return done
         self._unfinished += 1
         self._was_used = True
         if self._threads < min(self._unfinished, self._threads_max):
-            self._executor.thread(self._run, "fuse-notify", daemon=True).start()
+            self._executor.thread(partial(self._run, self._device), "fuse-notify", daemon=True).start()
             self._threads += 1
             self._timer = self._timer or self._loop.call_later(_IDLE_S, self._end_if_idle)
         self._queue.put((messages, done))
         return done
 
-    def end_threads(self) -> None:
+    def close(self) -> None:
+        """End the threads, and discard later messages."""
+        self._device = None
+        self._end_threads()
+
+    def _end_threads(self) -> None:
         """Make the threads exit after what is queued. Later messages start new ones."""
         if self._timer is not None:
             self._timer.cancel()
@@ -136,14 +145,14 @@ class _Lane:
             self._was_used = False
             self._timer = self._loop.call_later(_IDLE_S, self._end_if_idle)
         else:
-            self.end_threads()
+            self._end_threads()
 
-    def _run(self) -> None:
+    def _run(self, device: Device) -> None:
         while (entry := self._queue.get()) is not None:
             messages, done = entry
             for message in messages:
                 try:
-                    os.writev(self._device.descriptor, message)
+                    os.writev(device.descriptor, message)
                 except OSError as error:
                     if error.errno not in self._harmless:
                         log.warning(event("the kernel refused a notification", reason=error))
@@ -263,7 +272,7 @@ class KernelNotifier:
         if self.backings is not None:
             self.backings.close()
         for lane in (self._of_inodes, self._of_names, self._of_sizes, self._of_drops):
-            lane.end_threads()
+            lane.close()
 
     def _entry(self, parent: InodeId, name: bytes, flags: int) -> _Message:
         body = fuse.INVAL_ENTRY.pack(self._nodes.get(parent, parent), len(name), flags) + name + b"\0"

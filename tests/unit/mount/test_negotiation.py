@@ -25,8 +25,8 @@ def negotiate(kernel_minor, max_minor=None):
     async def run():
         filesystem = Mock()
         binding = LinuxBinding(filesystem, Path("/mnt"), MountOptions("dfs", max_minor=max_minor), Owners(), EXECUTOR)
-        reading, binding._device = os.pipe()
-        binding._open_device = Device(binding._device)
+        reading, writing = os.pipe()
+        binding._open_device = Device(writing)
         offered = sum(Init)
         body = fuse.INIT_IN_EXT.pack(fuse.MAJOR, kernel_minor, 0, offered & 0xFFFFFFFF, offered >> 32)
         binding.take(memoryview(fuse.IN_HEADER.pack(fuse.IN_HEADER.size + len(body), Op.INIT, 1, *[0] * 6) + body))
