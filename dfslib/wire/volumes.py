@@ -91,6 +91,8 @@ class JoinedVolume(msgspec.Struct, frozen=True, array_like=True):
     generation: int
     path: str
     directory: InodeId
+    is_claimed: bool = False
+    """No other mount of a volume can write the directory while this generation is valid."""
 
 
 class KeepAlive(msgspec.Struct, frozen=True, array_like=True, tag=80):

@@ -196,6 +196,10 @@ def resident_bytes(pid):
     return own + sum(map(resident_bytes, Path(f"/proc/{pid}/task/{pid}/children").read_text().split()))
 
 
+def descriptors(pid):
+    return len(list(Path(f"/proc/{pid}/fd").iterdir()))
+
+
 def test_twenty_volumes_share_one_process_and_leave_nothing_behind(cluster, dfs, make_host):
     host, names = make_host(cluster.url), [f"idle{number}" for number in range(20)]
     pid = host.process.pid
@@ -205,14 +209,14 @@ def test_twenty_volumes_share_one_process_and_leave_nothing_behind(cluster, dfs,
         run("head -c 300000 /dev/urandom > f; sync f", host.mount(name))
 
     use("first")
-    before = len(os.listdir(f"/proc/{pid}/fd"))
+    before = descriptors(pid)
     for name in names:
         use(name)
     assert len(Path(f"/proc/{pid}/task/{pid}/children").read_text().split()) == 2  # the two watchdogs
     assert resident_bytes(pid) < 300e6
     for name in names:
         assert host.ask("stop", name)
-    wait_until(lambda: len(os.listdir(f"/proc/{pid}/fd")) < before + 10, "their descriptors are closed", 30)
+    wait_until(lambda: descriptors(pid) < before + 10, "their descriptors are closed", 30)
 
 
 def test_the_volumes_of_a_killed_process_are_free(cluster, dfs, make_host):

@@ -28,7 +28,7 @@ name, call = sys.argv[1:]
 files = [os.open(f"{name}{number}", os.O_RDWR | os.O_CREAT) for number in range(30)]
 f = files[0]
 for one in files: os.write(one, bytes(4096)); os.fsync(one)
-mapped, direct = mmap.mmap(f, 4096), os.open("cold", os.O_RDONLY | os.O_DIRECT)
+direct = os.open("cold", os.O_RDONLY | os.O_DIRECT)
 print("ready", flush=True)
 sys.stdin.readline()
 for one in files: os.pwrite(one, b"kept", 0)
@@ -43,8 +43,17 @@ CALLS = {
     "lookup": "os.stat('missing')",
     "lock": "import fcntl; fcntl.lockf(f, fcntl.LOCK_EX | fcntl.LOCK_NB)",
     "direct": "os.preadv(direct, [mmap.mmap(-1, 1 << 20)], 0)",
-    "mapped": "mapped[100:106] = b'mapped'; signal.pause()",
 }
+MAPPING = """
+import mmap, os, signal
+f = os.open("sparse", os.O_RDWR | os.O_CREAT)
+os.ftruncate(f, 24 << 20); os.fsync(f)
+mapped = mmap.mmap(f, 0)
+mapped[:] = b"m" * len(mapped)
+print("ready", flush=True)
+signal.pause()
+"""
+"""It dirties more pages than the write buffer takes."""
 SIGNALLED = """
 import ctypes, os, signal, sys
 libc = ctypes.CDLL(None, use_errno=True)  # unlike Python's own calls, these are not repeated after EINTR
@@ -98,15 +107,28 @@ def test_programs_can_be_killed_in_an_outage_and_their_data_stays(make_cluster, 
         if name != "exit":
             assert process.poll() is None, name
             os.kill(children[name], signal.SIGKILL)
-        began = time.monotonic()
         process.communicate(timeout=DEADLINE_S)
-        print("DIED", name, time.monotonic() - began)
     cluster.start()
     assert host.ask("stop", "db")
     path = host.mount("db")
     for name in CALLS:
         assert {(path / f"{name}{number}").read_bytes()[:4] for number in range(30)} == {b"kept"}, name
-    assert (path / "mapped0").read_bytes()[100:106] == b"mapped"
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="needs root for PID namespaces")
+def test_a_program_with_dirty_mapped_pages_can_be_killed_in_an_outage(make_cluster, make_host):
+    """The kernel writes them back before the process can exit, and the quota cannot be checked."""
+    cluster = make_cluster(1)
+    host, path = volume_of(cluster, make_host, size=1 << 30)
+    process = contained(path, MAPPING)
+    for server in cluster.servers:
+        server.pause()
+    os.kill(child_of(process), signal.SIGKILL)
+    process.communicate(timeout=DEADLINE_S)
+    for server in cluster.servers:
+        server.resume()
+    assert host.ask("stop", "db")
+    assert (host.mount("db") / "sparse").read_bytes() == b"m" * (24 << 20)
 
 
 def is_waiting(pid):

@@ -6,7 +6,6 @@ import asyncio
 import json
 import logging
 import math
-import os
 import select
 import signal
 import subprocess
@@ -61,12 +60,14 @@ async def _serve(url):
 
     async def start(place, waits, **settings):
         if place not in started:
-            os.mkdir(place)
+            Path(place).mkdir()
             started[place] = None
         settings = {"timeout_s": math.inf, "allow_other": True, "volume": Path(place).name} | settings
         while True:
             try:
-                started[place] = await mounts.start(MountSettings(url, Path(place), **settings), lambda: wanted.add(place))
+                started[place] = await mounts.start(
+                    MountSettings(url, Path(place), **settings), lambda: wanted.add(place)
+                )
                 return
             except VolumeHeld:
                 if not waits:

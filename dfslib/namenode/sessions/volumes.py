@@ -125,7 +125,8 @@ class Volumes:
     def joined(self, use: Use) -> JoinedVolume:
         volume = self._engine.read(partial(volumes.find_volume, volume=use.volume))
         assert volume is not None, "a volume with a live use cannot be removed"
-        return JoinedVolume(use.generation, volume.subdir, InodeId(0) if use.site.rest else use.site.directory)
+        directory = InodeId(0) if use.site.rest else use.site.directory
+        return JoinedVolume(use.generation, volume.subdir, directory, use.claims)
 
     async def _prepare(self, request: JoinVolume, context: Context) -> None:
         """Create the volume's directory if it is missing, and apply the options that its creator could not."""

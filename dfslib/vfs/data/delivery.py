@@ -173,10 +173,21 @@ class Delivery:
                 if batch.append:
                     batch.attempts.lost.append(lost.request)
                 raise
-            except (ConditionFailed, TimeoutError):
+            except ConditionFailed:
+                return await self._find_lost_append(batch)
+            except TimeoutError:
                 raise OutcomeUnknown from None
             assert isinstance(answer, wire.Attributes)
             return answer
+
+    async def _find_lost_append(self, batch: Batch) -> wire.Attributes:
+        """Return the reply to an attempt that the namenode has forgotten, if the file's mtime and size show that it was
+        the last change. Raises OutcomeUnknown otherwise."""
+        answer = await self._session.call(wire.GetAttr(self._ino), patient=True)
+        assert isinstance(answer, wire.Attributes)
+        if (answer.attr.mtime_ns, answer.attr.size) != (batch.mtime_ns, batch.overlay.end):
+            raise OutcomeUnknown
+        return wire.Attributes(answer.attr, offset=batch.base)
 
     def _operation(
         self, batch: Batch, stored: Stored | None, generation: int, version: int

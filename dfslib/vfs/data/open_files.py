@@ -71,6 +71,8 @@ class OpenFiles:
         """The versions of closed files that are known to be durable."""
         self._taken_over: set[InodeId] = set()
         """During a recovery: files open for reading and writing that another host has changed or may have mapped."""
+        self._were_changed = False
+        """During a recovery: whether another client has changed any open file."""
 
     def use(self, outlets: WriterContext) -> None:
         self._outlets = outlets
@@ -543,6 +545,12 @@ class OpenFiles:
     def recovered(self) -> None:
         """Note that the locks are reclaimed, too."""
         self._taken_over.clear()
+        self._were_changed = False
+
+    def may_relock(self) -> bool:
+        """See `locks.manager.LockedFiles.may_relock`."""
+        volume = self._session.volume
+        return volume is not None and volume.is_claimed and not self._were_changed
 
     async def _reclaim(self, call: Call, ino: InodeId, count: int, file: File | None, *, lost: bool) -> None:
         held = self.modes(ino) or ([OpenMode.WRITE] if self.has_closed_writer(ino) else [])
@@ -555,7 +563,10 @@ class OpenFiles:
                     file.keep_receipt(answer.receipt, self._clock.monotonic_s())
                     if reads_and_writes and (answer.direct or answer.attr.version != file.attr.version):
                         self._taken_over.add(ino)
-                if lost and (writer := self._writers.get(ino)) is not None and writer.overwrites_others(answer.attr):
+                writer = self._writers.get(ino)
+                if file is not None and answer.attr.version > file.attr.version:
+                    self._were_changed |= writer is None or not writer.has_made(answer.attr)
+                if lost and writer is not None and writer.overwrites_others(answer.attr):
                     writer.lose(InputOutput("another client changed the file during an eviction"), salvage=True)
         except DfsError as error:
             if error.retryable:

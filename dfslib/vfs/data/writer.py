@@ -182,11 +182,15 @@ class Writer:
     def overwrites_others(self, now: Attr) -> bool:
         """Return whether another client has changed the file and uncommitted writes would overwrite part of it.
 
-        `now` holds its current attributes. A commit of this mount whose reply was lost is recognised by its mtime.
+        `now` holds its current attributes.
         """
-        if now.version <= self.file.attr.version or any(batch.mtime_ns == now.mtime_ns for batch in self._queue):
+        if now.version <= self.file.attr.version or self.has_made(now):
             return False
         return any(not batch.append and batch.overlay.start < now.size for batch in self._batches())
+
+    def has_made(self, now: Attr) -> bool:
+        """Return whether a commit of this writer, whose reply was lost, has set the file's current mtime."""
+        return any(batch.mtime_ns == now.mtime_ns for batch in self._queue)
 
     def find(self, start: int, end: int) -> Iterator[tuple[int, memoryview]]:
         """Return the uncommitted parts of [start, end) in order."""

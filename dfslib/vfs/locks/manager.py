@@ -10,7 +10,9 @@ them. When a lock is granted, the kernel's older attributes and pages are droppe
 mount was disconnected for too long, the file is fenced (data/open_files.py).
 
 Held locks are reclaimed from a restarted namenode, which grants them unless another mount proves a later grant. So a
-lock counts as released or downgraded from before that is requested.
+lock counts as released or downgraded from before that is requested. A namenode that has restarted after the session
+expired knows nothing of its locks. The holder of an exclusive volume then takes them again, unless a client that claims
+do not bind has one, or has changed one of its open files.
 
 Replies do not show the order in which the namenode applied a lock and an unlock of one holder. So a range is unlocked
 only while no request for it is in flight. Such a request is withdrawn, and repeated after the unlock, at the end of the
@@ -52,7 +54,11 @@ class LockedFiles(Protocol):
         ...
 
     def fence(self, ino: InodeId) -> None:
-        """Fence a file owner lock is lost."""
+        """Fence a file whose lock is lost."""
+        ...
+
+    def may_relock(self) -> bool:
+        """During a recovery, return whether nobody can have relied on the loss of this mount's locks."""
         ...
 
 
@@ -337,10 +343,16 @@ class Locks:
 
     async def reclaim(self, call: Call, *, lost: bool) -> None:
         """Reclaim all locks from a namenode that does not know them. `lost`: their session has ended."""
+        refused = []
         for ino in self._held.inodes():
-            if self._may_claim(ino, lost=lost) and await self._claim(ino, call):
+            if self._may_claim(ino, lost=lost) and await self._claim(ino, call, self._held.generation(ino)):
                 self._unsure.discard(ino)
+            elif self._content.may_relock():
+                refused.append(ino)
             else:
+                self.lose(ino)
+        for ino in refused:  # last, because an ordinary request ends the recovery at the namenode
+            if not await self._claim(ino, call, None):
                 self.lose(ino)
         self._unsure.clear()  # programs have released the rest meanwhile
 
@@ -348,8 +360,8 @@ class Locks:
         """Return whether the namenode can detect that another client has held the lock."""
         return ino not in self._unsure or (lost and self._held.generation(ino) > 0)
 
-    async def _claim(self, ino: InodeId, call: Call) -> bool:
-        generation = self._held.generation(ino)
+    async def _claim(self, ino: InodeId, call: Call, generation: int | None) -> bool:
+        """Reclaim the inode's locks of this generation, or with None request them as new locks."""
         try:
             for holder, lock in self._held.of(ino):
                 answer = await call(_request(holder, lock, wait=False, claimed=generation))

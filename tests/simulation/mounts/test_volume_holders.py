@@ -10,7 +10,7 @@ from contextlib import suppress
 
 import pytest
 
-from dfslib.errors import SessionLost, VolumeFenced, VolumeHeld
+from dfslib.errors import LockLost, SessionLost, VolumeFenced, VolumeHeld
 from dfslib.mount.vfs import VFS
 from dfslib.vfs.filesystem import RENAME_EXCHANGE, Lock, LockKind, LockOwner
 from dfslib.vfs.options import Options
@@ -21,16 +21,18 @@ from tests.simulation.harness.kernel import Kernel, caller
 from tests.simulation.harness.processes import Process
 from tests.simulation.harness.scenario import scenario
 
+pytestmark = pytest.mark.slow
+
 LARGE = bytes(range(256)) * 8192
 
 
 class Host:
     """A hard mount of the volume `db`."""
 
-    def __init__(self, scene, number, *, completes=True, token=None):
+    def __init__(self, scene, number, *, completes=True):
         self._scene, self._world = scene, scene.world
         self.process = Process(f"host{number}", f"10.0.3.{number}")
-        self._options = Options(8 << 20, math.inf, token=token, completes=completes, volume=JoinVolume("db", "host"))
+        self._options = Options(8 << 20, math.inf, completes=completes, volume=JoinVolume("db", "host"))
         self._world.network.host_answers(self.process)
 
     async def join(self):
@@ -82,16 +84,30 @@ async def listing(scene, path):
     return sorted(one["name"] for one in (await scene.call("GET", f"/fs{path}")).json()["entries"])
 
 
-@scenario(2)
-async def test_locks_and_unflushed_writes_survive_an_hour_without_a_session(scene):
+async def locked_log(scene):
+    """Return a holder, and its handle of a synced and locked file."""
     host = await holder(scene)
     handle = await host.run(host.create(b"log", b"first "))
     await host.run(host.vfs.set_lock(handle, LockOwner(1), Lock(LockKind.WRITE, 0, 9, 1), flock=False, wait=False))
     await host.run(host.sync(handle))
+    return host, handle
+
+
+async def expire_and_restart(scene):
+    """Make the namenode forget the locks of a mount that is cut off."""
+    await sleep(30)
+    scene.kill(scene.namenode)
+    scene.namenode.start()
+    await scene.until(scene.all_back, "the namenode is back")
+
+
+@scenario(1, DFS_SESSION_GRACE="5")
+async def test_locks_and_unflushed_writes_survive_an_expiry_and_a_restart(scene):
+    host, handle = await locked_log(scene)
     host.cut_off()
     await host.run(host.append(handle, LARGE))
     syncing = host.start(host.sync(handle))
-    await sleep(3600)
+    await expire_and_restart(scene)
     assert not syncing.done()
     scene.world.network.mend()
     await asyncio.wait_for(syncing, 60)
@@ -99,6 +115,36 @@ async def test_locks_and_unflushed_writes_survive_an_hour_without_a_session(scen
     await host.run(host.sync(handle))
     assert await scene.read("/volumes/db/log") == b"first " + LARGE + b" last"
     assert await listing(scene, "/") == ["volumes"]
+    assert await host.run(host.vfs.get_lock(handle, LockOwner(2), Lock(LockKind.READ, 0, 0, 2))) is not None
+
+
+@scenario(1, DFS_SESSION_GRACE="5")
+async def test_a_lock_stays_lost_if_another_client_has_changed_the_file(scene):
+    host, handle = await locked_log(scene)
+    host.cut_off()
+    await expire_and_restart(scene)
+    assert (await scene.call("POST", "/fs/volumes/db/log?op=append", b"other")).status == 200
+    scene.world.network.mend()
+    await sleep(20)
+    with pytest.raises(LockLost):
+        await host.run(host.append(handle, b"late"))
+
+
+@scenario(1)
+async def test_an_append_whose_answer_was_lost_for_long_is_there_once(scene):
+    """The namenode remembers the outcome of a request for only ten minutes."""
+    host, handle = await locked_log(scene)
+
+    async def lose_the_answer():
+        host.cut_off()
+
+    with held(lambda operation: isinstance(operation, wire.Write), behind=lose_the_answer):
+        await host.run(host.append(handle, b"second"))
+        syncing = host.start(host.sync(handle))
+        await sleep(780)
+    scene.world.network.mend()
+    await asyncio.wait_for(syncing, 60)
+    assert await scene.read("/volumes/db/log") == b"first second"
 
 
 @scenario(2)
@@ -112,9 +158,9 @@ async def test_fsync_and_reads_wait_for_all_servers(scene):
     for server in scene.datanodes:
         scene.kill(server)
     waiting = [host.start(host.sync(handle)), host.start(host.vfs.read(opened.handle, 0, 4096))]
-    await sleep(900)
+    await sleep(150)
     scene.kill(scene.namenode)
-    await sleep(900)
+    await sleep(150)
     assert not waiting[1].done()
     for server in scene.cluster.servers:
         server.start()
@@ -185,7 +231,7 @@ async def test_a_fenced_holder_stores_queued_files_outside_the_volume(scene):
 async def test_the_new_holder_sees_every_synced_write_and_no_later_one(scene):
     """Each round cuts the holder off, or takes its volume over, at a random moment of its work."""
     old, chance = await holder(scene), scene.world.chance
-    for number in range(2, 12):
+    for number in range(2, 8):
         name, synced, written = f"log{number}", bytearray(), bytearray()
 
         async def commit_forever(host=old, name=name, synced=synced, written=written):

@@ -79,6 +79,9 @@ class Namenode:
         await self.kernel_knows.wait()
         return self.kernel_answers
 
+    def may_relock(self) -> bool:
+        return False
+
     def fence(self, ino: InodeId) -> None:
         self.fenced.append(ino)
 
