@@ -146,7 +146,7 @@ services:
         limits: {memory: "${S3_MEMORY:-1G}"}
 
 volumes:
-  # With a driver, Docker does not ask the volume plugin, which reserves unknown names while DFS is down.
+  # With a driver, Docker does not ask the volume plugin, so these never become DFS volumes or wait for DFS.
   name: {driver: local}
   data: {driver: local}
   s3: {driver: local}

@@ -3,105 +3,23 @@
 from __future__ import annotations
 
 import argparse
-import errno
 import os
-import posixpath
-from collections.abc import Callable
-from contextlib import suppress
-from functools import partial
 from pathlib import Path
+from typing import TYPE_CHECKING, Final
 
 from dfslib.cli.arguments import local_path
 from dfslib.cli.command import Command
-from dfslib.cli.invocation import Invocation, describe
+from dfslib.cli.invocation import Invocation, UsageError
 from dfslib.cli.paths import remote_path
-from dfslib.client.namenode import HttpNameNode
-from dfslib.errors import DfsError, InvalidArgument, Unavailable
+from dfslib.errors import DfsError
 from dfslib.runtime.checkout import command_of
 from dfslib.runtime.logs import configure_logging
-from dfslib.runtime.shown_token import token_of_file
-from dfslib.volumes.catalog import WAIT_S
-from dfslib.volumes.definitions import Definition
-from dfslib.volumes.serving import PluginSettings, run_plugin
+from dfslib.wire.volumes import DEFINITIONS, plain_directory
 
+if TYPE_CHECKING:
+    from dfslib.mount.process.mounts import MountSettings
 
-class _DefinitionsFile:
-    """The volume definitions file in DFS; implements `SharedFile`. Each call reconnects to pick up a new token."""
-
-    def __init__(self, connect: Callable[..., HttpNameNode], folder: str) -> None:
-        self._connect = connect
-        self._folder = folder
-        self._path = posixpath.join(folder, "volumes.json")
-
-    def read(self) -> bytes | None:
-        try:
-            with self._connect() as namenode, suppress(FileNotFoundError):
-                return namenode.cat(self._path)
-        except (OSError, ValueError) as error:
-            raise self._failure(error) from error
-        return None
-
-    def replace(self, old: bytes | None, new: bytes) -> bool:
-        try:
-            with self._connect() as namenode:
-                if old is None:
-                    namenode.makedirs(self._folder, 0o700, exist_ok=True)
-                with namenode.open(self._path, "xb" if old is None else "r+b") as file:
-                    if old is not None:
-                        if file.read() != old:
-                            return False
-                        file.seek(0)
-                        file.truncate()
-                    file.write(new)
-        except (OSError, ValueError) as error:
-            if isinstance(error, OSError) and error.errno == (errno.EEXIST if old is None else errno.ESTALE):
-                return False
-            raise self._failure(error) from error
-        return True
-
-    def limit(self, volume: Definition, size_bytes: int, *, is_new: bool) -> None:
-        try:
-            with self._connect(volume.token_file) as namenode:
-                _limit(namenode, volume.subdir, size_bytes, is_new=is_new)
-        except ConnectionError as error:
-            raise Unavailable(describe(error)) from error
-        except (OSError, ValueError) as error:
-            raise InvalidArgument(f"cannot set the size: {describe(error)}") from error
-
-    def _failure(self, error: OSError | ValueError) -> Unavailable:
-        is_refused = isinstance(error, OSError) and error.errno in (errno.EACCES, errno.EPERM, errno.EROFS)
-        hint = f"; the volume plugin needs a token that may write {self._folder}" if is_refused else ""
-        return Unavailable(describe(error) + hint)
-
-
-def _limit(namenode: HttpNameNode, directory: str, size_bytes: int, *, is_new: bool) -> None:
-    """Create a directory with a quota, which any token may. Changing an existing one takes an admin token."""
-    if not namenode.exists(directory):
-        namenode.makedirs(posixpath.dirname(directory), exist_ok=True)
-        with suppress(FileExistsError):  # another host was faster
-            namenode.mkdir_project(directory, size_bytes)
-            return
-    project = namenode.project_of(directory)
-    is_own = project is not None and project.id == namenode.stat(directory).ino
-    limit = project.max_bytes if project is not None and is_own else None
-    if limit is None or (is_new and limit != size_bytes):
-        try:
-            namenode.set_quota(directory, size_bytes)
-        except PermissionError:
-            raise InvalidArgument(
-                f"cannot set the size: {directory} already exists, and only an administrator can change its quota; "
-                "use `dfs quota set`, or leave out the option `size`"
-            ) from None
-
-
-def _connect(invocation: Invocation, mount_options: list[str], token_file: str = "") -> HttpNameNode:
-    """Return a client with the token and the CA that the plugin's mounts use. The cluster need not be running."""
-    options = dict(option.partition("=")[::2] for option in ",".join(mount_options).split(","))
-    if ca := options.get("tls_ca"):
-        os.environ["DFS_TLS_CA"] = str(Path(ca).absolute())
-    file = token_file or options.get("token_file")
-    token = partial(token_of_file, Path(file).absolute()) if file else invocation.token
-    return HttpNameNode(invocation.url, WAIT_S, token=token)
+_ENGINE_SOCKET: Final = "/var/run/docker.sock"
 
 
 def _configure(parser: argparse.ArgumentParser) -> None:
@@ -121,34 +39,85 @@ def _configure(parser: argparse.ArgumentParser) -> None:
         "--definitions",
         metavar="PATH",
         type=remote_path,
-        default="/volumes/.docker",
-        help="directory in DFS for the volume definitions, the same on all hosts (default: /volumes/.docker)",
+        default=DEFINITIONS,
+        help=f"directory in DFS whose writers may define volumes, the same on all hosts (default: {DEFINITIONS})",
     )
+    parser.add_argument(
+        "--engine",
+        metavar="SOCKET",
+        help=f"socket of the Docker engine that uses the plugin (default: DOCKER_HOST, or {_ENGINE_SOCKET})",
+    )
+    parser.add_argument("--mount-process", help=argparse.SUPPRESS)
     parser.add_argument("-o", dest="options", metavar="OPTION,...", action="append", default=[], help="mount options")
 
 
 def _run(args: argparse.Namespace, invocation: Invocation) -> None:
+    from dfslib.volumes.folder import Folder  # like the imports below, it needs the packages of the `mount` extra
+
     if os.geteuid() != 0:
         invocation.complain("the volume plugin must run as root, because it mounts volumes for containers")
         return
+    folder, engine_socket = Folder(args.folder.absolute()), _engine_socket(args.engine)
+    options = [f"-o{option}" for option in args.options if option]
+    defaults = _mount_settings(invocation.url, folder.path, options)
+    if defaults.ca is not None:
+        os.environ["DFS_TLS_CA"] = str(defaults.ca)  # every connection reads the CA from the environment
     configure_logging("INFO")
-    settings = PluginSettings(invocation.url, args.socket, args.folder.absolute(), args.options, command_of("dfs"))
+    if args.mount_process:
+        from dfslib.volumes.mount_process import run_mount_process
+
+        run_mount_process(folder, args.mount_process, defaults, engine_socket)
+        return
+    from dfslib.volumes.cluster import Cluster
+    from dfslib.volumes.serving import PluginSettings, run_plugin
+
+    command = [*command_of("dfs"), "--url", invocation.url, "volume-plugin", "--folder", str(folder.path), *options]
+    command += ["--engine", str(engine_socket), "--mount-process"]
+    cluster = Cluster(defaults.url, defaults.token, _definitions(args.definitions))
     try:
-        run_plugin(settings, _DefinitionsFile(partial(_connect, invocation, args.options), args.definitions))
+        run_plugin(PluginSettings(cluster, args.socket, engine_socket, folder, command))
     except DfsError as error:
         invocation.complain(str(error))
+
+
+def _mount_settings(url: str, folder: Path, options: list[str]) -> MountSettings:
+    """Return the settings of every volume's mount. It waits out any outage, unless `options` set a timeout."""
+    from dfslib.cli import mount
+
+    try:
+        return mount.parse_settings(mount.build_parser().parse_args(["-ohard", *options, str(folder), url]))
+    except ValueError as error:
+        raise UsageError(str(error)) from None
+
+
+def _definitions(path: str) -> str:
+    try:
+        return plain_directory(f"/{path}")
+    except ValueError as error:
+        raise UsageError(f"--definitions {error}") from None
+
+
+def _engine_socket(given: str | None) -> Path:
+    if given is None:
+        host = os.environ.get("DOCKER_HOST", "")
+        given = host if host.startswith("unix://") else _ENGINE_SOCKET
+    path = given.strip().removeprefix("unix://")
+    if not path or "://" in path:
+        raise UsageError(f"--engine {given!r}: give the path of a Unix socket, such as {_ENGINE_SOCKET}")
+    return Path(path).absolute()
 
 
 COMMAND = Command(
     examples="""\
   dfs --url http://10.0.0.1:8180/ volume-plugin
   docker volume create -d dfs -o subdir=/projects web
-  docker volume create -d dfs -o size=10G web
+  docker volume create -d dfs -o size=10G -o uid=999 db
+  docker volume create -d dfs -o access=shared uploads
   docker volume create -d dfs -o token_file=/etc/dfs/web.token web
   docker run -v web:/data alpine ls /data
 
 The plugin's own token must be able to write --definitions. It comes from -o token_file=FILE, DFS_TOKEN,
-DFS_TOKEN_FILE or dfs login, and also mounts the volumes that have no token_file.""",
+DFS_TOKEN_FILE or dfs login, and also mounts the volumes that have no token_file. See dfs volume for the options.""",
     configure=_configure,
     run=_run,
 )

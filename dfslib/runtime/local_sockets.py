@@ -53,7 +53,7 @@ def listening(folder: Path, name: str) -> Iterator[socket.socket]:
     with contextlib.suppress(FileExistsError):
         folder.mkdir()
         folder.chmod(0o755)
-    with _opened(folder) as inside, socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET) as listener:
+    with short_path(folder) as inside, socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET) as listener:
         path = inside / name
         path.unlink(missing_ok=True)  # left by a killed process
         listener.bind(str(path))
@@ -79,7 +79,7 @@ def names(folder: Path) -> list[str]:
 
 def connect(folder: Path, name: str) -> socket.socket:
     """Connect to a datanode's socket. Raises OSError if nothing listens or the listener's user is not trusted."""
-    with _opened(folder) as inside, contextlib.ExitStack() as undo:
+    with short_path(folder) as inside, contextlib.ExitStack() as undo:
         connection = undo.enter_context(socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET))
         connection.setblocking(False)
         connection.connect(str(inside / name))
@@ -105,7 +105,7 @@ def _sole_owner(folder: Path) -> int | None:
 
 
 @contextlib.contextmanager
-def _opened(folder: Path) -> Iterator[Path]:
+def short_path(folder: Path) -> Iterator[Path]:
     """Yield a short path to the directory, because a socket's path is limited to 107 bytes."""
     descriptor = os.open(folder, os.O_PATH | os.O_DIRECTORY | os.O_CLOEXEC)
     try:

@@ -1,184 +1,187 @@
-"""Which volumes exist: the cluster's definitions, and this host's copy of them.
+"""Which volumes exist: the namenode's records, and this host's memory of them.
 
-Docker takes any error from a lookup to mean that the driver has no such volume, and then creates one on the host's
-disk. So a lookup fails only if the cluster has said that the name is unknown. Without an answer the name is reserved:
-it exists for Docker, and cannot be mounted until the cluster defines it or the operator removes it.
+Docker sends a lookup for every name that it does not know, also for volumes that have nothing to do with DFS. It takes
+any error to mean that the driver has no such volume, and then creates one on the host's disk. So while the cluster
+does not answer, a name that this host has seen exists and any other does not. A name is forgotten only when the
+cluster says that the volume was removed, and not when it merely lacks it, as after a restore from an older backup.
 """
 
 from __future__ import annotations
 
-import asyncio
 import contextlib
 import logging
-import re
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable, Iterable, Iterator
 from typing import Final
 
-from msgspec.structs import replace
+import msgspec
 
-from dfslib.errors import Exists, InputOutput, NotFound, Unavailable
-from dfslib.runtime.clocks import Clock, format_utc
+from dfslib.client.async_namenode import AsyncNameNode
+from dfslib.client.results import VolumeInfo
+from dfslib.errors import DfsError, NotFound, Unavailable
 from dfslib.runtime.logs import event
-from dfslib.volumes.definitions import Definition, Definitions, SharedFile, check_name, define, size_of, update
-from dfslib.volumes.state import DockerVolume, State
+from dfslib.volumes.cluster import WAIT_S, Cluster
+from dfslib.volumes.known import Known, KnownVolumes
+from dfslib.wire.volumes import check_volume_name, parse_options
 
 log = logging.getLogger("dfs.volumes")
 
-WAIT_S: Final = 15.0
-"""The timeout if there is no local copy to use: longer than a namenode restart, shorter than Docker's timeout."""
-_REFRESH_S: Final = 2.0
-"""The timeout if the local copy can be used instead."""
-_RETRY_S: Final = 10.0
-"""After a failure the local copy answers at once for this long: Docker looks up every volume when it starts."""
-_ANONYMOUS: Final = re.compile(r"[0-9a-f]{64}")
-"""Names that Docker generates. No other host can have defined one, so they are never reserved."""
+REFRESH_EVERY_S: Final = 5.0
+_CONFIRM_S: Final = 2.0
+"""The timeout of a lookup that this host's memory can answer as well."""
+_DISCOVER_S: Final = 5.0
+"""The timeout of a lookup of an unknown name. It is longer, because giving up may create a local volume."""
+_PROBE_S: Final = 1.0
+"""The same during an outage, in case it has just ended. Known names then need no request at all."""
 
 
 class Catalog:
-    def __init__(self, state: State, file: SharedFile, clock: Clock) -> None:
-        self._state = state
-        self._file = file
-        self._clock = clock
-        self._lock = asyncio.Lock()
-        """Held from reading the cluster's file until the copy has it, so that the copy never goes back in time."""
-        self._retry_at_s = float("-inf")
-        self._warned: set[str] = set()
+    """`migrate` imports the definitions of older releases, unless that is done. It raises DfsError."""
 
-    async def find(self, name: str) -> DockerVolume:
-        """Return the volume, which may be only a reserved name. Raises NotFound, InvalidArgument."""
-        check_name(name)
-        if name in self._state.volumes or _ANONYMOUS.fullmatch(name):
-            await self.refresh()
-        else:
-            try:
-                await self._update(lambda _: {}, WAIT_S)
-            except Unavailable as error:
-                if name not in self._state.volumes:
-                    log.warning(event("volume name reserved", volume=name, reason=error))
-                    self._state.volumes[name] = DockerVolume(name, "", format_utc(self._clock.wall_ns()))
-                    self._save_copy()
-        return self.known(name)
+    def __init__(self, cluster: Cluster, known: KnownVolumes, migrate: Callable[[], Awaitable[None]]) -> None:
+        self._cluster = cluster
+        self._known = known
+        self._migrate = migrate
+        self._failure: DfsError | None = None
+        """Why the last lookup failed."""
+        self._import_failure = ""
 
-    def known(self, name: str) -> DockerVolume:
-        """Return the volume from this host's copy. Raises NotFound."""
-        if name not in self._state.volumes:
+    async def find(self, name: str) -> Known:
+        """Return a volume, quickly. Raises NotFound, or InvalidArgument for an invalid name."""
+        check_volume_name(name)
+        with contextlib.suppress(DfsError):  # logged; the memory answers
+            if self._known.get(name) is None:
+                await self._look_up(name, _PROBE_S if self._is_down else _DISCOVER_S)
+            elif not self._is_down:
+                await self._look_up(name, _CONFIRM_S)
+        if (known := self._known.get(name)) is None:
             raise NotFound(f"there is no volume {name}")
-        return self._state.volumes[name]
+        return known
 
-    async def defined(self, name: str) -> DockerVolume:
-        """Return a volume that can be mounted. Raises NotFound, Unavailable."""
-        if not (await self.find(name)).is_reserved:
-            return self.known(name)
+    async def all(self) -> list[Known]:
+        """Return all volumes, quickly."""
+        if not self._is_down:
+            await self.refresh(_CONFIRM_S)
+        return self._known.all()
+
+    async def definition(self, name: str) -> VolumeInfo:
+        """Return the cluster's record of a volume. Raises NotFound, Unavailable or the cluster's refusal."""
+        check_volume_name(name)
+        if (volume := await self._look_up(name, WAIT_S)) is not None:
+            return volume
+        if self._known.get(name) is None:
+            raise NotFound(f"there is no volume {name}")
+        raise NotFound(
+            f"this host has seen the volume {name}, but the cluster at {self._cluster.url} has no record of it: if "
+            f"that is the right cluster, run `docker volume rm {name}` on this host and create the volume again"
+        )
+
+    async def create(self, name: str, given: dict[str, str]) -> None:
+        """Define a volume, unless it exists with the same directory and token file. Raises DfsError."""
+        check_volume_name(name)
+        options = parse_options(given)
+        is_new = await self._look_up(name, WAIT_S) is None
+        if not is_new:  # a service repeats its options at every start, also after `dfs volume set`
+            options = msgspec.structs.replace(options, access=None)
+        arguments = {"definitions": self._definitions(name), **msgspec.structs.asdict(options)}
+        async with self._cluster.client() as namenode:
+            volume: VolumeInfo = await namenode.create_volume(name, **arguments)
+        if options.token_file:
+            try:  # The plugin's token defines the name. The volume's own must work too, and creates the directory.
+                async with self._cluster.client(token_file=options.token_file) as namenode:
+                    needs_quota = options.size is not None and not volume.exists
+                    if needs_quota or not await namenode.isdir(volume.subdir):  # otherwise it may be read-only
+                        await namenode.create_volume(name, **arguments)
+            except DfsError:
+                if is_new:
+                    await self.remove(name)
+                raise
+        self._remember([volume])
+
+    async def remove(self, name: str) -> None:
+        """Remove a volume on all hosts. Raises DfsError, such as VolumeInUse."""
+        known = self._known.get(name)
         try:
-            await self._update(lambda _: {}, WAIT_S)
-        except Unavailable as error:
-            reason = error.message
-        else:
-            reason = "the cluster did not answer when the name was first used, and has no such volume"
-        if self.known(name).is_reserved:
-            raise Unavailable(
-                f"the volume {name} is not defined: {reason}. If it is a new volume, run `docker volume rm {name}`, "
-                "then `docker volume create` with the driver that you want"
-            )
-        return self.known(name)
+            async with self._cluster.client() as namenode:
+                await self._migrate()
+                await namenode.remove_volume(name, definitions=self._definitions(name))
+        except NotFound:
+            if known is None:
+                raise
+        self._known.update(drop=[known] if known else [])
 
-    async def create(self, name: str, options: dict[str, str]) -> None:
-        """Define a volume. Raises InvalidArgument, Unavailable, or Exists if it has another directory or token file."""
-        new = define(name, options, format_utc(self._clock.wall_ns()))
-        size_bytes = size_of(options)
+    async def refresh(self, timeout_s: float = _DISCOVER_S) -> None:
+        """Remember new volumes, so that they are known before an outage, and forget removed ones."""
+        before = self._known.all()
+        with contextlib.suppress(DfsError), self._noting_failure(timeout_s):
+            async with self._cluster.client(timeout_s) as namenode:
+                await self._try_to_migrate()
+                volumes: list[VolumeInfo] = await namenode.volumes(definitions=self._cluster.definitions)
+                self._remember(volumes)
+                names = {volume.name for volume in volumes}
+                await self._forget_removed(namenode, [known for known in before if known.name not in names])
 
-        def add(found: Definitions) -> Definitions:
-            local, shared = self._state.volumes.get(name), found.get(name)
-            if local is not None and local.is_host_only:
-                _require_same(name, local.definition, new)
-                return {}
-            if shared is not None and not shared.is_removed:
-                _require_same(name, shared, new)
-                return {}
-            return {name: new}
-
-        if size_bytes is not None:  # first, so that no host can use the volume without its quota
-            is_new = bool(add(await self._update(lambda _: {}, WAIT_S)))
-            await asyncio.to_thread(self._file.limit, new, size_bytes, is_new=is_new)
-        await self._update(add, WAIT_S)
-
-    async def remove(self, volume: DockerVolume) -> None:
-        """Remove it for all hosts, or for this one if the cluster does not have it. Raises Unavailable."""
-
-        def mark(found: Definitions) -> Definitions:
-            shared = found.get(volume.name, volume.definition)
-            return {volume.name: replace(shared, is_removed=True)} if shared.matches(volume.definition) else {}
-
-        if volume.is_shared:
-            await self._update(mark, WAIT_S)
-        else:
-            self._state.volumes.pop(volume.name, None)
-            self._state.save()
-
-    async def refresh(self) -> None:
-        """Update the copy, and give the cluster the definitions that it lacks, if it answers soon."""
-        if self._clock.monotonic_s() >= self._retry_at_s:
-            with contextlib.suppress(Unavailable):  # logged by `_update`; the copy answers
-                # a separate step: the token may be read-only
-                if self._missing(await self._update(lambda _: {}, _REFRESH_S)):
-                    await self._update(self._missing, _REFRESH_S)
-
-    async def keep_refreshed(self) -> None:
-        """Run until cancelled. Takes over this host's older definitions as soon as the cluster answers."""
-        while True:
-            await self.refresh()
-            await asyncio.sleep(_RETRY_S)
-
-    def _missing(self, found: Definitions) -> Definitions:
-        return {
-            name: volume.definition
-            for name, volume in self._state.volumes.items()
-            if not volume.is_reserved and (name not in found or (found[name].is_removed and volume.is_host_only))
-        }
-
-    async def _update(self, change: Callable[[Definitions], Definitions], timeout_s: float) -> Definitions:
+    async def _try_to_migrate(self) -> None:
+        """A failed import must not hide the volumes that the cluster does have."""
         try:
-            async with asyncio.timeout(timeout_s), self._lock:
-                found = await update(self._file, change)
-                self._copy(found)
-        except (TimeoutError, Unavailable) as error:
-            reason = error.message if isinstance(error, Unavailable) else "the cluster does not answer"
-            self._retry_at_s = self._clock.monotonic_s() + _RETRY_S
-            log.warning(event("cannot synchronize volume definitions", reason=reason))
-            raise Unavailable(reason) from None
-        return found
+            await self._migrate()
+        except DfsError as error:
+            if self._import_failure != str(error):
+                log.warning(event("cannot import the volume definitions of older releases", reason=error))
+            self._import_failure = str(error)
 
-    def _copy(self, found: Definitions) -> None:
-        """Merge the cluster's definitions into the local copy, except for volumes in use or defined only here."""
-        volumes = self._state.volumes
-        before = dict(volumes)
-        is_changed = False
-        for name, shared in found.items():
-            local = volumes.get(name)
-            if shared.is_removed:
-                if local is not None and local.is_shared and not local.users:
-                    del volumes[name]
-            elif local is not None and shared.matches(local.definition):
-                is_changed |= not local.is_shared
-                local.is_shared = True
-            elif local is None or not (local.is_host_only or local.users):
-                volumes[name] = DockerVolume(name, shared.subdir, shared.created, [], shared.token_file, is_shared=True)
-            elif name not in self._warned:
-                self._warned.add(name)
-                log.warning(event("this host defines the volume differently", volume=name, cluster=shared.subdir))
-        if is_changed or volumes != before:
-            self._save_copy()
+    @property
+    def _is_down(self) -> bool:
+        return isinstance(self._failure, Unavailable)
 
-    def _save_copy(self) -> None:
-        """A full disk must not fail a lookup, which Docker would answer with a local volume."""
+    def _definitions(self, name: str) -> str:
+        known = self._known.get(name)
+        return (known and known.own_definitions) or self._cluster.definitions
+
+    async def _look_up(self, name: str, timeout_s: float) -> VolumeInfo | None:
+        """Return the cluster's record, or None if it has none, and update the memory. Raises DfsError."""
+        with self._noting_failure(timeout_s):
+            async with self._cluster.client(timeout_s) as namenode:
+                volume = await self._record(namenode, name)
+                if volume is None:
+                    await self._migrate()
+                    known = self._known.get(name)
+                    volume = await self._record(namenode, name)
+                    if volume is None and known is not None:
+                        await self._forget_removed(namenode, [known])
+        self._remember([volume] if volume else [])
+        return volume
+
+    async def _record(self, namenode: AsyncNameNode, name: str) -> VolumeInfo | None:
         try:
-            self._state.save()
-        except InputOutput as error:
-            log.warning(event("cannot save the volume definitions", reason=error))
+            volume: VolumeInfo = await namenode.volume(name, definitions=self._definitions(name))
+        except FileNotFoundError:
+            return None
+        return volume
 
+    def _remember(self, volumes: Iterable[VolumeInfo]) -> None:
+        self._known.update(
+            Known(volume.name, volume.subdir, volume.created_ns)
+            for volume in volumes
+            if self._definitions(volume.name) == self._cluster.definitions == volume.definitions
+        )
 
-def _require_same(name: str, known: Definition, new: Definition) -> None:
-    if known.subdir != new.subdir:
-        raise Exists(f"the volume {name} already exists with subdir={known.subdir}")
-    if known.token_file != new.token_file:
-        raise Exists(f"the volume {name} already exists with token_file={known.token_file or '(none)'}")
+    async def _forget_removed(self, namenode: AsyncNameNode, missing: list[Known]) -> None:
+        for known in missing:
+            with contextlib.suppress(FileNotFoundError):  # the cluster has lost it, or it is not imported yet
+                definitions = self._definitions(known.name)
+                record: VolumeInfo = await namenode.volume(known.name, definitions=definitions, removed=True)
+                if record.state == "removed":
+                    self._known.update(drop=[known])
+
+    @contextlib.contextmanager
+    def _noting_failure(self, timeout_s: float) -> Iterator[None]:
+        try:
+            yield
+        except DfsError as error:
+            if isinstance(error, Unavailable) and timeout_s < _DISCOVER_S:  # the cluster may only be busy
+                raise
+            if self._failure is None or str(self._failure) != str(error):
+                log.warning(event("cannot look up volumes: only known names exist for Docker", reason=error))
+            self._failure = error
+            raise
+        self._failure = None

@@ -1,145 +1,134 @@
-"""Mounts and unmounts Docker volumes on this host.
+"""Carries out Docker's Mount, Unmount and Remove calls, each within the time that Docker waits for it.
 
-Volumes with the same token share one DFS mount, whose process outlives the plugin and runs while any container uses one
-of them. Each volume is a bind mount of a directory in it, made only while the mount responds. So neither an outage nor
-a symbolic link can redirect writes to the local disk.
+Docker 20.10 to 28 wait two minutes for Create and Mount, and one minute for the other calls.
 """
 
 from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Awaitable, Callable
-from hashlib import sha256
+import os
 from pathlib import Path
-from typing import Final, NamedTuple
+from typing import Final
 
-from dfslib.errors import InvalidArgument, NotFound, Unavailable
-from dfslib.mount.fuse.mounting import unmount
+from msgspec.structs import replace
+
+from dfslib.errors import DfsError, TokenRefused, Unavailable, VolumeHeld
+from dfslib.runtime.clocks import Clock
 from dfslib.runtime.logs import event
-from dfslib.runtime.mount_table import Flushed, Life, is_mounted, life_of, mounted
-from dfslib.volumes.binding import bind, current, release
 from dfslib.volumes.catalog import Catalog
-from dfslib.volumes.state import DockerVolume, State
+from dfslib.volumes.cluster import WAIT_S
+from dfslib.volumes.control import Attach, Detach, Hold, Inspect, Reply, Settle
+from dfslib.volumes.engine import ENGINE_NAME, Ping, ping
+from dfslib.volumes.folder import Folder
+from dfslib.volumes.launcher import Launcher
+from dfslib.volumes.processes import Process, find_process
+from dfslib.wire.volumes import check_volume_name
 
 log = logging.getLogger("dfs.volumes")
 
-_MOUNT_TIMEOUT_S: Final = 20.0
-"""About how long Docker waits for a plugin before it retries."""
-
-
-class PluginFolders(NamedTuple):
-    """Where and how the plugin mounts.
-
-    - `mountpoint`: the shared DFS mount. Mounts with their own token are next to it.
-    - `volumes`: holds one directory per volume.
-    - `attach`: mounts DFS at a path, using the given token file if any. Raises DfsError.
-    """
-
-    mountpoint: Path
-    volumes: Path
-    attach: Callable[[Path, str], Awaitable[None]]
-
-    def tree(self, token_file: str) -> Path:
-        """Return the mount point of the DFS mount that uses this token file."""
-        if not token_file:
-            return self.mountpoint
-        return self.mountpoint.with_name(f"{self.mountpoint.name}-{sha256(token_file.encode()).hexdigest()[:16]}")
+_CLAIM_WAIT_S: Final = 100.0
+"""How long a mount waits for another host to release the volume. One more attempt still ends within Docker's limit."""
+_RETRY_S: Final = 0.5
+"""The namenode evicts a silent holder only for a host that keeps asking."""
+_UNMOUNT_WAIT_S: Final = 2.0
+"""`docker kill` and the engine's shutdown wait for each Unmount, so a longer flush continues in the background."""
+_SETTLE_S: Final = 10.0
+"""How long a removal, or the plugin's exit, waits for such a flush."""
+_ANSWER_S: Final = 2.0
+"""The time that a mount process gets to answer, in addition to what the request allows."""
 
 
 class Driver:
-    """Handles Docker's mount, unmount and remove calls, one at a time."""
-
-    def __init__(self, state: State, place: PluginFolders, catalog: Catalog) -> None:
-        self._state = state
-        self._place = place
+    def __init__(self, folder: Folder, catalog: Catalog, launcher: Launcher, engine_socket: Path, clock: Clock) -> None:
+        self._folder = folder
         self._catalog = catalog
-        self._lock = asyncio.Lock()
-        for volume in self.all():
-            if not is_mounted(self.path(volume)):  # the host has rebooted, and Docker may never unmount these ids
-                volume.users.clear()
+        self._launcher = launcher
+        self._engine_socket = engine_socket
+        self._clock = clock
+        self._is_stopping = False
 
-    async def remove(self, name: str) -> None:
-        """Remove a volume and keep its directory. Raises NotFound, Unavailable; InvalidArgument while it is in use."""
-        async with self._lock:
-            volume = self._catalog.known(name)
-            if volume.users:
-                raise InvalidArgument(f"the volume {name} is in use")
-            await self._unmount_unused(volume.token_file)  # an unmount may have been postponed
-            await self._catalog.remove(volume)
-
-    def all(self) -> list[DockerVolume]:
-        return list(self._state.volumes.values())
-
-    def path(self, volume: DockerVolume) -> Path:
-        """Return the volume's mount point, which is valid while it is mounted."""
-        return current(self._places(volume))
-
-    def _places(self, volume: DockerVolume) -> Path:
-        return self._place.volumes / volume.name
-
-    async def mount(self, name: str, user: str) -> Path:
-        """Mount a volume for one more container and return its path. Raises NotFound, or Unavailable in an outage."""
-        await self._catalog.defined(name)  # outside the lock: it may wait for the cluster
-        async with self._lock:
-            volume = self._catalog.known(name)
-            if volume.is_reserved:
-                raise NotFound(f"the volume {name} was removed")
-            is_new = user not in volume.users
-            if is_new:
-                volume.users.append(user)  # first, so that the shared mount is not removed meanwhile
-                self._state.save()
+    async def mount(self, name: str, user: str, caller: Process | None) -> str:
+        """Mount a volume for `user` and return its path. Raises VolumeHeld, Unavailable or the namenode's refusal."""
+        started_s = self._clock.monotonic_s()
+        volume = await self._catalog.definition(name)
+        engine = caller if caller is not None and caller.name == ENGINE_NAME else None
+        hold = Hold(user, engine, find_process(os.getpid()))
+        reached_s = self._clock.monotonic_s()
+        while True:
+            deadline_s = reached_s + WAIT_S
+            request = Attach(name, hold, deadline_s, False, volume.definitions, volume.token_file, volume.timeout)
             try:
-                async with asyncio.timeout(_MOUNT_TIMEOUT_S):
-                    tree = await self._ready(volume.token_file)
-                    return await asyncio.to_thread(bind, tree, volume.subdir, self._places(volume))
-            except BaseException as error:
-                if is_new:  # otherwise an earlier call succeeded, and the volume is in use
-                    volume.users.remove(user)
-                    self._state.save()
-                if isinstance(error, TimeoutError):
-                    raise Unavailable("the cluster does not answer") from None
-                raise
+                return await self._attach(request)
+            except VolumeHeld:
+                if not await self._may_wait(hold, self._clock.monotonic_s() - started_s):
+                    raise
+                reached_s = self._clock.monotonic_s()
+            except Unavailable as error:
+                is_late = self._clock.monotonic_s() + 2 * _RETRY_S >= deadline_s
+                if is_late or self._is_stopping or isinstance(error, TokenRefused):
+                    raise
+            await asyncio.sleep(_RETRY_S)
+
+    async def _may_wait(self, hold: Hold, waited_s: float) -> bool:
+        """Return whether to go on waiting for a volume that another host holds.
+
+        A starting engine serves nobody until it has tried its `--restart always` containers, so it gets only the time
+        that an eviction needs.
+        """
+        if self._is_stopping or not hold.is_reliable() or waited_s >= _CLAIM_WAIT_S:
+            return False
+        return waited_s < WAIT_S or hold.engine is None or await ping(self._engine_socket) is not Ping.SILENT
+
+    async def _attach(self, request: Attach) -> str:
+        """Share the mount that any process has, or else mount the volume in this plugin's own process."""
+        timeout_s = request.deadline_s - self._clock.monotonic_s() + _ANSWER_S
+        for process in self._folder.mountpoints(request.name):
+            if path := (await self._launcher.call(process, request, timeout_s)).mountpoint:
+                return path
+        process = self._launcher.own()
+        timeout_s = request.deadline_s - self._clock.monotonic_s() + _ANSWER_S
+        if path := (await self._launcher.call(process, replace(request, may_mount=True), timeout_s)).mountpoint:
+            return path
+        self._launcher.retire(process)
+        raise Unavailable(f"the mount process has stopped; see {self._folder.log}")
 
     async def unmount(self, name: str, user: str) -> None:
-        """Release a volume for one container. The last user of a DFS mount unmounts it, once it is flushed."""
-        async with self._lock:
-            volume = self._catalog.known(name)
-            if user in volume.users:
-                volume.users.remove(user)
-                self._state.save()
-            if not volume.users:
-                await asyncio.to_thread(release, self._places(volume))
-            await self._unmount_unused(volume.token_file)
+        """End one use of a volume. The last one flushes and releases it. Raises Unavailable."""
+        check_volume_name(name)
+        for process in self._folder.mountpoints(name):
+            reply = await self._launcher.call(process, Detach(name, user, _UNMOUNT_WAIT_S), _UNMOUNT_WAIT_S + _ANSWER_S)
+            if reply.mountpoint:
+                return
 
-    async def _unmount_unused(self, token_file: str) -> None:
-        sharing = [one for one in self.all() if one.token_file == token_file]
-        if not any(one.users for one in sharing):
-            for one in sharing:  # bind mounts that completed after their request timed out
-                await asyncio.to_thread(release, self._places(one))
-            await asyncio.to_thread(_flush_and_unmount, self._place.tree(token_file))
+    async def remove(self, name: str) -> None:
+        """Remove a volume and keep its directory. Raises NotFound, Unavailable, or VolumeInUse naming the host."""
+        check_volume_name(name)
+        await self.settle(name)
+        await self._catalog.remove(name)
+        self._folder.forget(name)
 
-    async def _ready(self, token_file: str) -> Path:
-        """Return the DFS mount for this token file, mounting it if it is missing or dead."""
-        tree = self._place.tree(token_file)
-        life = await asyncio.to_thread(life_of, tree)
-        if life is Life.ANSWERS:
-            return tree
-        if life in (Life.FAILS, Life.SILENT):  # possibly temporary
-            raise Unavailable("the cluster does not answer")
-        await self._place.attach(tree, token_file)
-        return tree
+    async def inspect(self, name: str) -> Reply:
+        """Return the volume's mount on this host. Never fails, because Docker would conclude that it does not exist."""
+        try:
+            for process in self._folder.mountpoints(name):
+                if (reply := await self._launcher.call(process, Inspect(name), _ANSWER_S)).mountpoint:
+                    return reply
+        except (DfsError, OSError) as error:
+            log.warning(event("cannot inspect the mount of a volume", volume=name, reason=error))
+        return Reply()
 
+    async def settle(self, name: str | None = None) -> None:
+        """Give the unused mounts of a volume, or of all, some time to finish their flush."""
 
-def _flush_and_unmount(tree: Path) -> None:
-    """Flush and unmount. If the flush does not finish, stay mounted, so that the data is written after the outage."""
-    with mounted(tree) as found:
-        if found is None:
-            return
-        flushed = found.flush(_MOUNT_TIMEOUT_S / 2)
-    if flushed is Flushed.NOT_YET:
-        log.warning(event("unmount postponed: data is still unflushed", mountpoint=tree, action="it stays mounted"))
-        return
-    if flushed is not Flushed.ALL:
-        log.error(event("some changes are lost", mountpoint=tree, action="see the mount's log for details"))
-    unmount(tree, lazy=True)
+        async def settle_in(process: str) -> None:
+            try:
+                await self._launcher.call(process, Settle(name, _SETTLE_S), _SETTLE_S + _ANSWER_S)
+            except DfsError as error:
+                log.warning(event("cannot wait for unused mounts", process=process, reason=error))
+
+        await asyncio.gather(*map(settle_in, self._folder.processes()))
+
+    def stop_waiting(self) -> None:
+        """Make waiting Mount calls fail, because the plugin is stopping."""
+        self._is_stopping = True

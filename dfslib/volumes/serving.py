@@ -1,71 +1,68 @@
-"""Runs the volume plugin: serves its socket, and starts each DFS mount as a separate process."""
+"""Runs the volume plugin: builds its parts and serves Docker's socket."""
 
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import logging
 import signal
+import socket
 from collections.abc import Sequence
 from pathlib import Path
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
-from dfslib.errors import Unavailable
+from dfslib.runtime.jobs import Jobs
 from dfslib.runtime.logs import event
 from dfslib.runtime.serving import serve_unix
-from dfslib.runtime.system import CLOCK, DISK
+from dfslib.runtime.system import SYSTEM
+from dfslib.runtime.tasks import Tasks
 from dfslib.volumes.app import make_app
-from dfslib.volumes.catalog import Catalog
-from dfslib.volumes.definitions import SharedFile
-from dfslib.volumes.driver import Driver, PluginFolders
-from dfslib.volumes.state import State
+from dfslib.volumes.catalog import REFRESH_EVERY_S, Catalog
+from dfslib.volumes.cluster import Cluster
+from dfslib.volumes.driver import Driver
+from dfslib.volumes.engine import Introduction
+from dfslib.volumes.folder import Folder
+from dfslib.volumes.known import KnownVolumes
+from dfslib.volumes.launcher import Launcher
+from dfslib.volumes.migration import Migration
 
 log = logging.getLogger("dfs.volumes")
 
+_CHECK_EVERY_S: Final = 2.0
+
 
 class PluginSettings(NamedTuple):
-    """`folder` holds the state, the log and the mounts. `options` are mount options, and `command` runs `dfs`."""
+    """`socket` is the plugin's and `engine_socket` Docker's. `command`, followed by an id, runs a mount process."""
 
-    url: str
+    cluster: Cluster
     socket: Path
-    folder: Path
-    options: Sequence[str]
+    engine_socket: Path
+    folder: Folder
     command: Sequence[str]
 
 
-def run_plugin(settings: PluginSettings, definitions: SharedFile) -> None:
+def run_plugin(settings: PluginSettings) -> None:
     """Serve until SIGTERM or SIGINT. Mounts stay: containers use them. Raises OSError, InputOutput."""
-    settings.folder.mkdir(parents=True, exist_ok=True)
-    mountpoint = settings.folder / "mnt"
-    state = State(settings.folder / "volumes.json", DISK)
-
-    async def attach(tree: Path, token_file: str) -> None:
-        """Mount DFS at `tree`. Raises Unavailable with the mount command's message if that fails."""
-        with contextlib.suppress(FileExistsError):  # do not stat it: it may be an unresponsive mount
-            tree.mkdir()
-        words = [*settings.command, "--log", str(settings.folder / "mount.log")]
-        own = [f"token_file={token_file}"] if token_file else []
-        # A file handle could lead from one volume to another.
-        options = ",".join(["allow_other", "nohandles", *settings.options, *own])
-        process = await asyncio.create_subprocess_exec(
-            *words, "-o", options, str(tree), settings.url,
-            stdin=asyncio.subprocess.DEVNULL, stderr=asyncio.subprocess.PIPE, start_new_session=True,
-        )  # fmt: skip
-        _, said = await process.communicate()
-        if process.returncode:
-            raise Unavailable(said.decode("utf-8", "replace").strip().removeprefix("dfs: ") or "cannot mount DFS")
-
-    catalog = Catalog(state, definitions, CLOCK)
-    driver = Driver(state, PluginFolders(mountpoint, settings.folder / "volumes", attach), catalog)
+    settings.folder.path.mkdir(parents=True, exist_ok=True)
     settings.socket.parent.mkdir(parents=True, exist_ok=True)
-    log.info(event("volume plugin started", socket=settings.socket, namenode=settings.url, volumes=len(state.volumes)))
+    asyncio.run(_serve(settings))
 
-    async def serve() -> None:
-        refreshing = asyncio.create_task(catalog.keep_refreshed(), name="volume definitions")
-        try:
-            await serve_unix(make_app(driver, catalog), settings.socket, (signal.SIGTERM, signal.SIGINT))
-        finally:
-            refreshing.cancel()
-            await asyncio.wait([refreshing])
 
-    asyncio.run(serve())
+async def _serve(settings: PluginSettings) -> None:
+    folder, cluster = settings.folder, settings.cluster
+    known = KnownVolumes(folder.known, SYSTEM.disk)
+    migration = Migration(folder.path, socket.gethostname(), cluster, known)
+    catalog = Catalog(cluster, known, migration.finish)
+    launcher = Launcher(folder, settings.command, SYSTEM.chance)
+    driver = Driver(folder, catalog, launcher, settings.engine_socket, SYSTEM.clock)
+    jobs, tasks = Jobs(), Tasks()
+    jobs.add("refresh the known volumes", catalog.refresh, REFRESH_EVERY_S)
+    jobs.add("clean up after dead mount processes", launcher.clean_up, _CHECK_EVERY_S)
+    jobs.add("introduce the plugin to Docker", Introduction(settings.engine_socket).run_once, _CHECK_EVERY_S)
+    jobs.start(tasks)
+    tasks.spawn(catalog.refresh(), "list the volumes")
+    log.info(event("volume plugin started", socket=settings.socket, namenode=cluster.url, volumes=len(known.all())))
+    try:
+        await serve_unix(make_app(driver, catalog), settings.socket, (signal.SIGTERM, signal.SIGINT))
+    finally:
+        await tasks.close()
+    await driver.settle()  # when the host shuts down, its network goes next

@@ -14,12 +14,15 @@ ROOT = Path(__file__).parents[2]
 PACKAGE = sorted((ROOT / "dfslib").rglob("*.py"))
 
 EXCEPTIONS = {
+    ("dfslib/volumes/attachments.py", "_Attachment.is_used"): "it checks afterwards whether a hold was added",
+    ("dfslib/volumes/attachments.py", "Attachments._guard"): "a mount that has closed meanwhile may be fenced again",
+    ("dfslib/volumes/engine.py", "Introduction.run_once"): "only one periodic task calls it",
+    ("dfslib/volumes/migration.py", "Migration.finish"): "it holds the migration's lock",
+    ("dfslib/volumes/migration.py", "Migration._import"): "its caller holds the migration's lock",
     ("dfslib/gateway/uploads.py", "_Body.finish"): "only the body's own request ends its staging",
     ("dfslib/gateway/uploads.py", "_Body._until_storing"): "others only append, and only its own request removes",
     ("dfslib/mount/exports/connection.py", "ExporterConnection._connected"): "it has the connection's turn",
-    ("dfslib/volumes/driver.py", "Driver.mount"): "whoever changes a volume has the driver's lock",
     ("dfslib/namenode/replication/database/postgres.py", "_Connection.query"): "it has the connection's turn",
-    ("dfslib/volumes/driver.py", "Driver.remove"): "the catalog removes only the definition that was seen",
     ("dfslib/namenode/api/webdav/locks.py", "Locker.run_once"): "others only append, and one task calls it",
     ("dfslib/namenode/replication/raft/store.py", "Store._apply"): "its caller has the store's lock",
     ("dfslib/namenode/blocks/receive.py", "_Upload.write"): "only its request's task uses an upload",

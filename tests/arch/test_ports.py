@@ -45,7 +45,8 @@ COMPOSED_IN = {
     "export/node.py": {"SYSTEM"},
     "gateway/node.py": {"SYSTEM"},
     "mount/process/mounts.py": {"SYSTEM"},
-    "volumes/serving.py": {"CLOCK", "DISK"},
+    "volumes/serving.py": {"SYSTEM"},
+    "volumes/mount_process.py": {"CLOCK"},
     "namenode/store/check_process.py": {"DISK", "EXECUTOR"},
 }
 """Where a process begins, and which of the system's ports it hands on."""

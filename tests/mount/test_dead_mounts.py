@@ -6,16 +6,12 @@ import os
 import signal
 import subprocess
 import sys
-from collections.abc import Callable
 from pathlib import Path
 
 from dfslib.mount.fuse.abort_watchdog import open_abort
 from tests.cluster.harness.real_cluster import ROOT, Cluster, MakeCluster, wait_until
 from tests.deadline import DEADLINE_S
 from tests.mount.real_mount import MakeMount, Mount, attempt, run, waits_for_mount
-from tests.mount.test_volume_plugin import Plugin, make_plugin
-
-__all__ = ["make_plugin"]
 
 DFS = [sys.executable, str(ROOT / "dfs.py")]
 
@@ -76,20 +72,6 @@ def test_a_link_to_a_mount_is_that_mount(cluster: Cluster, make_mount: MakeMount
     run([*DFS, str(link), cluster.url])
     run([*DFS, "umount", str(link)])
     assert not mount.mounted
-
-
-def test_a_volume_is_handed_out_again_after_its_mount_died(
-    cluster: Cluster, make_plugin: Callable[[str], Plugin]
-) -> None:
-    plugin = make_plugin(cluster.url)
-    plugin.driver("Create", Name="v", Opts={})
-    place = Path(plugin.driver("Mount", Name="v", ID="one")["Mountpoint"])
-    run(f"echo kept > {place}/f; stat {plugin.mountpoint} {place}")
-    for process in processes_of(plugin.mountpoint):
-        run(["kill", "-KILL", process])
-    wait_until(lambda: not processes_of(plugin.mountpoint), "the mount's process is gone")
-    again = Path(plugin.driver("Mount", Name="v", ID="two")["Mountpoint"])
-    assert run(f"cat {again}/f") == "kept\n"
 
 
 RENAME_WHAT_CANNOT_BE_WRITTEN = """
