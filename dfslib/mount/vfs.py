@@ -275,7 +275,7 @@ class VFS:
                 late = await self._flush_unless_revoked()
                 unflushed = self._unflushed() if late is None else []
             finally:
-                await self._shut_down()
+                await asyncio.shield(self._shut_down())  # a session that lived on would keep its volume
             if unflushed:
                 await self._store_in_lost_found(unflushed)
         finally:
@@ -339,7 +339,7 @@ class VFS:
             reason = str(error) or "the namenode is unreachable"
             log.error(event("writes lost", mount=self._name, files=len(unflushed), lost_found=reason))  # noqa: TRY400
         finally:
-            await plain._shut_down()
+            await asyncio.shield(plain._shut_down())
 
     async def _write_back(self) -> None:
         """Separate from `_tick`, which can wait for the namenode."""
@@ -659,7 +659,7 @@ class VFS:
         late = False
         try:
             await self._files.flush(handle, closes=True)
-        except Unavailable:
+        except (Unavailable, asyncio.CancelledError):
             late = True
             raise
         finally:

@@ -19,6 +19,7 @@ from tests.mount.real_mount import attempt, run
 from tests.mount.test_tenants import guarded
 
 __all__ = ["guarded"]
+pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="volumes are mounted by root")
 
 HOLDER = """
 import os, sys
@@ -156,6 +157,24 @@ def test_a_holder_that_fences_itself_flushes_and_releases(make_cluster, make_hos
     cluster.datanodes[0].resume()
     assert old.ask("ended", "db")
     assert run("cat table", new.mount("db")) == "synced " + "x" * 300_000
+
+
+def test_a_fence_ends_a_close_that_waits_with_a_lock(make_cluster, make_host):
+    cluster = make_cluster(1)
+    with HttpNameNode(cluster.url) as dfs:
+        dfs.create_volume("db")
+        host = make_host(cluster.url)
+        path = host.mount("db")
+        cluster.datanodes[0].pause()
+        code = "import fcntl; f = open('f', 'wb', 0); fcntl.lockf(f, fcntl.LOCK_EX); f.write(bytes(2 << 20)); f.close()"
+        program = subprocess.Popen([sys.executable, "-c", code], cwd=path, stderr=subprocess.DEVNULL)
+        wait_until(lambda: "fuse_flush" in Path(f"/proc/{program.pid}/stack").read_text(), "the close waits")
+        dfs.take_over_volume("db")
+        assert host.ask("disconnected", "db")
+        assert program.wait(DEADLINE_S) == 1
+        cluster.datanodes[0].resume()
+        assert not host.ask("ended", "db")
+        assert read(dfs, "/volumes/db/f") == b""
 
 
 def test_a_volume_can_be_abandoned_in_an_outage(make_cluster, make_host):

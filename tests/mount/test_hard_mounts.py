@@ -18,6 +18,8 @@ from tests.mount.programs.test_databases import COMMITTING, SERVERS, Embedded, W
 from tests.mount.real_mount import run
 from tests.suites import require
 
+pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="volumes are mounted by root")
+
 OUTAGE_S = float(os.environ.get("DFS_TEST_OUTAGE", "12"))
 """Longer than the session's grace time here, and than a round of a read from dead datanodes."""
 
@@ -88,7 +90,6 @@ def child_of(process):
     return int(Path(f"/proc/{process.pid}/task/{process.pid}/children").read_text())
 
 
-@pytest.mark.skipif(os.geteuid() != 0, reason="needs root for PID namespaces")
 def test_programs_can_be_killed_in_an_outage_and_their_data_stays(make_cluster, make_host):
     cluster = make_cluster(1)
     host, path = volume_of(cluster, make_host)
@@ -115,7 +116,6 @@ def test_programs_can_be_killed_in_an_outage_and_their_data_stays(make_cluster, 
         assert {(path / f"{name}{number}").read_bytes()[:4] for number in range(30)} == {b"kept"}, name
 
 
-@pytest.mark.skipif(os.geteuid() != 0, reason="needs root for PID namespaces")
 def test_a_program_with_dirty_mapped_pages_can_be_killed_in_an_outage(make_cluster, make_host):
     """The kernel writes them back before the process can exit, and the quota cannot be checked."""
     cluster = make_cluster(1)
@@ -135,7 +135,6 @@ def is_waiting(pid):
     return "fuse" in Path(f"/proc/{pid}/stack").read_text()
 
 
-@pytest.mark.skipif(os.geteuid() != 0, reason="needs root for PID namespaces")
 def test_harmless_signals_fail_no_call_that_waits(make_cluster, make_host):
     cluster = make_cluster(1)
     _, path = volume_of(cluster, make_host)
