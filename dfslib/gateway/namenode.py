@@ -63,10 +63,9 @@ class Namenode:
             listener,
             TIMEOUT_S,
             ports.chance,
-            ports.lease_clock.monotonic_s,
+            ports.lease_clock,
             lambda: admission.token,
             tls,
-            wall_ns=ports.clock.wall_ns,
         )
         self.opened: Final = asyncio.Event()
 

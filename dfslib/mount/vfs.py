@@ -80,9 +80,8 @@ from dfslib.vfs.locks.sharing import Sharing
 from dfslib.vfs.ops.allocation import Allocation
 from dfslib.vfs.ops.estale_retries import OPEN_S, Retries
 from dfslib.vfs.ops.lookup import Lookups
-from dfslib.vfs.ops.namespace import NamespaceOps, check_name
+from dfslib.vfs.ops.namespace import NamespaceOps, check_name, require_live, require_same_side
 from dfslib.vfs.ops.open import Opener
-from dfslib.vfs.ops.read_only import require_live, require_same_side
 from dfslib.vfs.ops.readdir import DirectoryReader
 from dfslib.vfs.ops.recalls import Recalls
 from dfslib.vfs.ops.setattr import AttributeSetter
@@ -140,19 +139,17 @@ class VFS:
         """Set when the namenode has refused the volume's generation, so that nothing can be flushed any more."""
         self._tasks = Tasks()
         self._atimes_due_s = 0.0
-        self._changes = 0
-        """Counts all known changes by any client. Open directories refetch their entries when it grows."""
         self._written_bytes = 0
         self._on_refused: Callable[[DfsError], None] = lambda _: None
         tls = ClientTls.of_environment()
         self._session = SessionClient(
-            url, name, self, options.timeout_s, ports.chance, ports.lease_clock.monotonic_s, options.token, tls,
-            DeadSessions(options.local_folders, url), options.owner, clock.wall_ns, options.volume,
+            url, name, self, options.timeout_s, ports.chance, ports.lease_clock, options.token, tls,
+            DeadSessions(options.local_folders, url), options.owner, options.volume,
         )  # fmt: skip
         self._leases = LeaseTable(InodeCache(options.names, self._queue_forget))
         self._snapshots = SnapshotCache(ports.lease_clock.monotonic_s)
         self._open_directories = OpenDirectories()
-        self._kernel = KernelCache(self._tasks, clock.monotonic_s, options.names, self._open_directories.forget)
+        self._kernel = KernelCache(self._tasks, clock, options.names, self._open_directories.forget)
         self._names = self._kernel.names
         parts = Parts()
         self._local = LocalBlocks(options.local_folders, clock.monotonic_s, ports.disk, ports.executor)
@@ -169,18 +166,18 @@ class VFS:
             self._local,
             shared.memory.size_bytes // 2,
             options.timeout_s,
-            clock.monotonic_s,
+            clock,
         )
         self._files = OpenFiles(self._session, reader, parts, self._leases, self._kernel, self._tasks, clock)
         self._files.accesses.are_noted = options.notes_accesses
         self._locks = Locks(self._session, self._files, self._tasks, options.timeout_s)
         self._budget = budget = Budget(shared.memory, options.timeout_s, self._files.seal)
         self._reserve = SpaceGrant(self._session, self._files, budget)
-        self._salvage = Salvage(self._session, self._files, self._tasks, self._names.path_to, name)
+        self._salvage = Salvage(self._session, self._files, self._tasks, self._names, name)
         self._shared_blocks = SharedBlocks(self._session, self._datanodes)
         self._writeback = MetadataWriteback(
             self._session, clock, self._tasks, self._files.unclaimed, self._shared_blocks, self._queue_forget,
-            self._names.path_to, name,
+            self._names, name,
         )  # fmt: skip
         if options.completes:
             self._session.writeback = self._files.writeback = self._writeback
@@ -195,10 +192,9 @@ class VFS:
         self._files.use(outlets)
         self._allocation = Allocation(self._session, self._files, self._leases, self._kernel)
         self._passthrough = Passthrough(
-            self._session, self._files, self._kernel, parts, self._local, self._tasks, clock.monotonic_s,
-            options.unchanging,
-        )  # fmt: skip
-        self._retries = Retries(clock.monotonic_s, self._files.release)
+            self._session, self._files, self._kernel, parts, self._local, self._tasks, clock, options.unchanging
+        )
+        self._retries = Retries(clock, self._files.release)
         self._forgets = ForgetQueue(
             self._session, self._kernel, self._leases, self._tasks,
             lambda ino: self._files.is_open(ino) or self._writeback.is_asking_for(ino),
@@ -215,8 +211,8 @@ class VFS:
             self._session, self._files, self._lookups, self._kernel, self._retries, ahead, self._passthrough
         )
         self._reading_directories = DirectoryReader(
-            self._open_directories, self._lookups, self._names, self._retries, lambda: self._changes,
-            self._leases, has_stable_cookies=options.stable_cookies,
+            self._open_directories, self._lookups, self._names, self._retries, self._leases,
+            has_stable_cookies=options.stable_cookies,
         )  # fmt: skip
         self._recalls = Recalls(self._session, self._leases, self._files, self._writeback, self._kernel, self._tasks)
         self._sharing = Sharing(self._session, self._files, self._locks, self._kernel)
@@ -224,20 +220,14 @@ class VFS:
             self._session, self._files, self._open_directories, self._lookups, self._names, self._retries
         )
         self._xattrs = Xattrs(self._lookups, self._files, self._kernel)
-        self._attributes = AttributeSetter(
-            clock, self._files, self._kernel, self._leases, self._lookups, self._opening, self._has_changed
-        )
+        self._attributes = AttributeSetter(clock, self._files, self._kernel, self._leases, self._lookups, self._opening)
         self._naming = NamespaceOps(
-            self._session, self._files, self._kernel, self._leases, self._lookups, self._writeback,
-            self._has_changed,
-        )  # fmt: skip
+            self._session, self._files, self._kernel, self._leases, self._lookups, self._writeback
+        )
 
     def _queue_forget(self, ino: InodeId) -> None:
         """Break a cycle: the inode cache and the write-back feed the forget queue, which consults both of them."""
         self._forgets.add(ino)
-
-    def _has_changed(self) -> None:
-        self._changes += 1
 
     def _committed(self, file: File, answer: wire.Attributes, epoch: int) -> None:
         self._files.states.committed(file, answer, epoch)
@@ -369,7 +359,7 @@ class VFS:
     # --------------------------------------------------------------------------------- events of the session
 
     def recalled(self, recall: wire.Recall) -> None:
-        self._changes += 1
+        self._leases.changes += 1
         self._recalls.handle(recall)
         for ino in recall.contents:
             self._passthrough.changed(ino)
@@ -393,7 +383,7 @@ class VFS:
         self._quotas.changed()
 
     def disconnected(self) -> None:
-        self._changes += 1
+        self._leases.changes += 1
         self._writeback.disconnected()
         self._tasks.spawn(self._files.unreported.report(), "report opens")
         self._leases.disconnected()
@@ -618,7 +608,7 @@ class VFS:
         self._passthrough.check(ino, writes=writes(flags))
         opened = await self._opening.open(caller, ino, flags, kill_privileges=kill_privileges)
         if flags & os.O_TRUNC:
-            self._changes += 1
+            self._leases.changes += 1
         return opened
 
     async def read(self, handle: Handle, offset: int, size: int) -> Sequence[Buffer]:
@@ -638,7 +628,7 @@ class VFS:
         kill_privileges: bool = False,
         sync: bool = False,
     ) -> int:
-        self._changes += 1
+        self._leases.changes += 1
         opened = self._files.get(handle)
         store = partial(self._reserve.write, caller, handle, offset, data)
         if self._quotas.applies_to(opened.file):
@@ -694,7 +684,7 @@ class VFS:
         return True
 
     async def fallocate(self, caller: Caller, handle: Handle, mode: int, offset: int, length: int) -> None:
-        self._changes += 1
+        self._leases.changes += 1
         await self._allocation.fallocate(caller, handle, mode, offset, length)
 
     async def seek(self, handle: Handle, offset: int, whence: int) -> int:
@@ -703,7 +693,7 @@ class VFS:
     async def copy_range(
         self, caller: Caller, source: Handle, source_offset: int, target: Handle, target_offset: int, length: int
     ) -> int:
-        self._changes += 1
+        self._leases.changes += 1
         size = await self._allocation.copy_range(caller, source, source_offset, target, target_offset, length)
         self._syncing.committed(self._files.get(target).file.ino)
         return size
@@ -769,7 +759,7 @@ class VFS:
 
     def _attributes_changed(self, ino: InodeId) -> None:
         """Invalidate attributes after a change whose reply lacks them. Replies in flight may predate it."""
-        self._changes += 1
+        self._leases.changes += 1
         self._leases.changed_here(ino)
         self._files.states.attributes_changed(ino)
 

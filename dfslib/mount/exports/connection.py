@@ -20,6 +20,7 @@ from dfslib.errors import DfsError, ExporterAway, LockLost, from_code
 from dfslib.model import InodeId
 from dfslib.mount.exports.locks import ExporterLocks
 from dfslib.mount.exports.short_reads import Answered, ShortReads
+from dfslib.runtime.clocks import Clock
 from dfslib.runtime.tasks import Tasks
 from dfslib.transfer.peer_session import PeerSession, why_no_answer
 from dfslib.wire import exports as wire
@@ -50,7 +51,7 @@ class ExporterConnection:
         session: PeerSession,
         tasks: Tasks,
         chance: Random,
-        monotonic_s: Callable[[], float],
+        clock: Clock,
         when_lost: Callable[[set[InodeId]], None],
         when_changed: Callable[[wire.Changed], None],
     ) -> None:
@@ -66,7 +67,7 @@ class ExporterConnection:
         self._session = session
         self._tasks = tasks
         self._chance = chance
-        self._monotonic_s = monotonic_s
+        self._monotonic_s = clock.monotonic_s
         self._socket: aiohttp.ClientWebSocketResponse | None = None
         self._when_changed = when_changed
         self._waiting: dict[int, tuple[float, _Ended]] = {}

@@ -95,11 +95,11 @@ class ExportedFiles:
         self._connections: dict[InodeId, ExporterConnection] = {}
         self._kernel = ExportedKernelCache(self._tasks)
         self._inodes = InodeTable(chance, self._kernel.knows)
-        self._files = OpenFiles(lambda place: self._connection(place.root).locks.is_locked(place), clock.monotonic_s)
-        self._name_cache = NameCache(clock.monotonic_s, self._dropped)
+        self._files = OpenFiles(lambda place: self._connection(place.root).locks.is_locked(place), clock)
+        self._name_cache = NameCache(clock, self._dropped)
         self._directories = OpenDirectories()
-        self._changes = 0
-        """A counter that increases whenever this mount changes something."""
+        self._leases = LeaseTable(InodeCache())
+        """Only counts this mount's changes, for open directories: exports have no leases."""
 
     async def close(self) -> None:
         for connection in list(self._connections.values()):
@@ -147,7 +147,7 @@ class ExportedFiles:
                 self._session,
                 self._tasks,
                 self._chance,
-                self._clock.monotonic_s,
+                self._clock,
                 partial(self._lose, root),
                 partial(self._changed, root),
             )
@@ -185,11 +185,11 @@ class ExportedFiles:
     async def _change(
         self, place: ExportedInode, operation: wire.Change, kind: type[R], require: Callable[[], object] = lambda: None
     ) -> R:
-        self._changes += 1
+        self._leases.changes += 1
         try:
             return await self._ask(place, operation, kind, require)
         finally:
-            self._changes += 1
+            self._leases.changes += 1
             self._name_cache.forget()
 
     async def _change_file(
@@ -592,8 +592,7 @@ class ExportedFiles:
         async def fetch(_: InodeId, after: bytes, limit: int) -> tuple[list[Entry], bool]:
             return self._listed(place, after, limit) or await self._list(place, after, limit)
 
-        # this listing has no leases
-        directory = OpenDirectory(ino, fetch, lambda: self._changes, LeaseTable(InodeCache()))
+        directory = OpenDirectory(ino, fetch, self._leases)
         await directory.begin()
         return Opened(Handle(FIRST_EXPORT_INODE | self._directories.add(directory)))
 

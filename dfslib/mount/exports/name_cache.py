@@ -14,6 +14,7 @@ from typing import Final, NamedTuple
 
 from dfslib.model import Attr, Entry, InodeId
 from dfslib.mount.exports.places import ExportedInode
+from dfslib.runtime.clocks import Clock
 from dfslib.wire.exports import CACHED_S, ENTRIES_MAX, WATCHED_S, Entries
 
 _NAMES_MAX: Final = 50_000
@@ -81,8 +82,8 @@ _Key = tuple[InodeId, InodeId]
 
 
 class NameCache:
-    def __init__(self, monotonic_s: Callable[[], float], drop: Callable[[Sequence[Dropped]], None]) -> None:
-        self._monotonic_s = monotonic_s
+    def __init__(self, clock: Clock, drop: Callable[[Sequence[Dropped]], None]) -> None:
+        self._monotonic_s = clock.monotonic_s
         self._drop = drop
         self._directories: OrderedDict[_Key, _Directory] = OrderedDict()
         """Least recently listed first."""

@@ -12,6 +12,7 @@ from dfslib.model import FIRST_EXPORT_INODE
 from dfslib.mount.exports.places import ExportedInode
 from dfslib.mount.exports.reading import Reading
 from dfslib.mount.exports.unsynced import UnsyncedWrites
+from dfslib.runtime.clocks import Clock
 from dfslib.vfs.filesystem import Handle
 from dfslib.wire.exports import WATCHED_S
 
@@ -81,10 +82,10 @@ class OpenFile:
 class OpenFiles:
     """The open exported files, by handle."""
 
-    def __init__(self, is_locked: Callable[[ExportedInode], bool], monotonic_s: Callable[[], float]) -> None:
+    def __init__(self, is_locked: Callable[[ExportedInode], bool], clock: Clock) -> None:
         """`is_locked` returns whether a program on this mount currently holds a lock on a file."""
         self._is_locked = is_locked
-        self._monotonic_s = monotonic_s
+        self._monotonic_s = clock.monotonic_s
         self._numbers = itertools.count(FIRST_EXPORT_INODE)
         self._files: dict[Handle, OpenFile] = {}
         self._lockers: dict[OpenFile, ExportedInode] = {}

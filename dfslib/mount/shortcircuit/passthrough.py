@@ -17,7 +17,6 @@ from __future__ import annotations
 import logging
 import os
 from collections import OrderedDict
-from collections.abc import Callable
 from functools import partial
 from typing import Final, NamedTuple
 
@@ -27,6 +26,7 @@ from dfslib.peer.blocks.layout import REQUEST_EXTENTS, WINDOW, KnownExtents
 from dfslib.peer.blocks.parts import Parts
 from dfslib.peer.session.client import SessionClient
 from dfslib.peer.shortcircuit.reads import LocalBlocks
+from dfslib.runtime.clocks import Clock
 from dfslib.runtime.logs import event
 from dfslib.runtime.tasks import Tasks
 from dfslib.vfs.cache.file import File, OpenFile
@@ -88,7 +88,7 @@ class Passthrough:
 
     def __init__(
         self, session: SessionClient, files: OpenFiles, kernel: KernelCache, parts: Parts, local: LocalBlocks,
-        tasks: Tasks, monotonic: Callable[[], float], unchanging: bool,
+        tasks: Tasks, clock: Clock, unchanging: bool,
     ) -> None:  # fmt: skip
         self._session = session
         self._files = files
@@ -96,7 +96,7 @@ class Passthrough:
         self._parts = parts
         self._local = local
         self._tasks = tasks
-        self._monotonic = monotonic
+        self._monotonic = clock.monotonic_s
         self.unchanging: Final = unchanging
         self._backings: Backings | None = None
         self._is_refused = False

@@ -44,6 +44,7 @@ from dfslib.peer.session.deadlines import Deadlines
 from dfslib.peer.session.dialer import CONNECT_TIMEOUT_S, Dialer
 from dfslib.peer.session.outbox import Outbox, Pending
 from dfslib.runtime.backoff import Backoff
+from dfslib.runtime.clocks import Clock
 from dfslib.runtime.logs import event
 from dfslib.runtime.shown_token import ShownToken, TokenSource
 from dfslib.runtime.tls import ClientTls
@@ -156,8 +157,8 @@ class SessionClient:
 
     `url` names one namenode, or several of a group separated by commas, which are tried in turn. `name` identifies the
     mount to operators. `timeout_s` is how long a call waits for an unreachable namenode. `chance` adds jitter to
-    reconnects. `since_boot_s` must keep running while the machine sleeps or the process is stopped, because leases
-    expire then too. `wall_ns` is reported to the namenode, which detects clock skew. For `token`, see `ShownToken`.
+    reconnects. `clock` must keep running while the machine sleeps or the process is stopped, because leases expire then
+    too. Its wall time is reported to the namenode, which detects clock skew. For `token`, see `ShownToken`.
     With `volume`, the session joins that volume.
     """
 
@@ -168,12 +169,11 @@ class SessionClient:
         listener: Listener,
         timeout_s: float,
         chance: Random,
-        since_boot_s: Callable[[], float],
+        clock: Clock,
         token: TokenSource | None = None,
         tls: ClientTls | None = None,
         dead_sessions: DeadSessions | None = None,
         owner: SessionOwner | None = None,
-        wall_ns: Callable[[], int] = lambda: 0,
         volume: JoinVolume | None = None,
     ) -> None:
         self._urls = [one.rstrip("/") for one in full_urls(url)]
@@ -183,7 +183,7 @@ class SessionClient:
         self._listener = listener
         self.timeout_s = timeout_s
         self._chance = chance
-        self._since_boot_s = since_boot_s
+        self._since_boot_s = clock.monotonic_s
         self._token = ShownToken(token, full_urls(url))
         self._owner = owner
         self._join = volume
@@ -191,7 +191,7 @@ class SessionClient:
         """The volume that the session has joined."""
         self._unreachable_log_due_s: dict[str, float] = {}
         """When each reason for the current outage may be logged again."""
-        self._wall_ns = wall_ns
+        self._wall_ns = clock.wall_ns
         self._time_due_s = 0.0
         self._dialer = Dialer(self._token, tls or ClientTls())
         self._dead_sessions = dead_sessions or DeadSessions((), url)

@@ -21,6 +21,7 @@ from types import MappingProxyType
 from typing import Final, NamedTuple
 
 from dfslib.model import ROOT, InodeId
+from dfslib.runtime.clocks import Clock
 
 NOW: Final = math.inf
 SETTLING_S: Final = 1.0
@@ -106,8 +107,8 @@ class _StaleHistory:
 class _Expiring:
     """Names that are expiring in the kernel, or have just expired. A path walk may still be using them."""
 
-    def __init__(self, monotonic: Callable[[], float]) -> None:
-        self._monotonic = monotonic
+    def __init__(self, clock: Clock) -> None:
+        self._monotonic = clock.monotonic_s
         self._led_to: dict[Name, InodeId] = {}
         self._names: dict[InodeId, tuple[Name, ...]] = {}
         self._pending: dict[InodeId, Counter[bytes]] = {}
@@ -195,7 +196,7 @@ class Dentries:
 
     def __init__(
         self,
-        monotonic: Callable[[], float],
+        clock: Clock,
         is_directory: Callable[[InodeId], bool],
         limit: int = 0,
         on_forgotten: Callable[[InodeId, bytes], None] = lambda parent, name: None,
@@ -204,7 +205,7 @@ class Dentries:
         self._on_forgotten = on_forgotten
         self._on_full = on_full
         self._limit = max(NAMES_MIN, limit)
-        self._monotonic = monotonic
+        self._monotonic = clock.monotonic_s
         self._is_directory = is_directory
         self._leads_to: OrderedDict[Name, InodeId] = OrderedDict()
         self._names: dict[InodeId, tuple[Name, ...]] = {}
@@ -218,7 +219,7 @@ class Dentries:
         self._moving: Counter[Name | InodeId] = Counter()
         """Names that this mount is changing, and the inodes that they led to when it began."""
         self._all_until_s = 0.0
-        self._forgotten = _Expiring(monotonic)
+        self._forgotten = _Expiring(clock)
         self.root = ROOT
         """The mounted directory, at which the kernel's paths begin."""
         self._root_path = ""

@@ -7,6 +7,7 @@ from collections.abc import Awaitable, Callable, Sequence
 from typing import Final
 
 from dfslib.model import InodeId
+from dfslib.runtime.clocks import Clock
 from dfslib.runtime.tasks import Tasks
 from dfslib.vfs.cache.dentries import Dentries, Name, PendingDrop
 from dfslib.vfs.cache.file import File, OpenFile
@@ -30,14 +31,13 @@ class KernelCache:
     def __init__(
         self,
         tasks: Tasks,
-        monotonic: Callable[[], float],
+        clock: Clock,
         names: int = 0,
         on_forgotten: Callable[[InodeId, bytes], None] = lambda parent, name: None,
     ) -> None:
         self.attributes = LastAttributes(self.knows)
-        self.names = Dentries(monotonic, self.attributes.is_directory, names, on_forgotten, self._begin_eviction)
+        self.names = Dentries(clock, self.attributes.is_directory, names, on_forgotten, self._begin_eviction)
         self._tasks = tasks
-        self._monotonic = monotonic
         self._notifier: Notifier | None = None
         self._pages: dict[InodeId, int] = {}
         """The version of each inode's cached pages, if known."""

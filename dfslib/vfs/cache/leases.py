@@ -78,6 +78,8 @@ class LeaseTable:
     def __init__(self, cache: InodeCache) -> None:
         self.cache: Final = cache
         self.epoch = 0
+        self.changes = 0
+        """Counts all known changes by any client. Open directories refetch their entries when it grows."""
         self.changing_names: Final = _NameChanges(self)
         self._inodes, self._names = _Log(), _Log()
         """Separate, so that releasing many inodes at once does not make the names in flight look changed."""

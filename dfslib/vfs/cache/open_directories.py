@@ -59,14 +59,12 @@ class _Names:
 class OpenDirectory:
     """The listing of one directory handle.
 
-    `changes` counts the events that may outdate fetched entries. Entries are fetched again after such an event, and
-    when `leases` shows that their leases were released.
+    Entries are fetched again when `leases` shows a change, or that their leases were released.
     """
 
-    def __init__(self, ino: InodeId, fetch: Fetch, changes: Callable[[], int], leases: LeaseTable) -> None:
+    def __init__(self, ino: InodeId, fetch: Fetch, leases: LeaseTable) -> None:
         self.ino = ino
         self._fetch = fetch
-        self._changes = changes
         self._leases = leases
         self._names = _Names()
         self._page: list[Entry] = []
@@ -87,7 +85,7 @@ class OpenDirectory:
 
     def begin_with(self, entries: list[Entry]) -> None:
         """Like `begin`, with the complete listing already known."""
-        self._page, self._more, self._fetched_at = entries, False, self._changes()
+        self._page, self._more, self._fetched_at = entries, False, self._leases.changes
         self._epoch = self._leases.epoch
 
     async def read(self, cookie: int, own: Attr) -> list[DirectoryEntry]:
@@ -145,14 +143,14 @@ class OpenDirectory:
         offset = index - self._page_at
         if 0 <= offset < len(self._page) and self._page[offset].name <= self._forgotten:
             self._fetched_at = -1
-        if self._fetched_at != self._changes() or offset < 0 or (offset >= len(self._page) and self._more):
+        if self._fetched_at != self._leases.changes or offset < 0 or (offset >= len(self._page) and self._more):
             return None
         entries = self._page[offset : offset + _ANSWER]
         inodes = chain([self.ino], (entry.attr.ino for entry in entries))
         return None if self._leases.was_any_released(inodes, self._epoch) else entries
 
     async def _fetch_from(self, index: int) -> list[Entry]:
-        changes, epoch = self._changes(), self._leases.epoch
+        changes, epoch = self._leases.changes, self._leases.epoch
         self._limit = min(_PAGE_MAX, self._limit * 4) if self._fetched_at == changes else _PAGE_FIRST
         after = self._names.last_before(index)
         entries, more = await self._fetch(self.ino, after, self._limit)

@@ -9,6 +9,7 @@ import asyncio
 import logging
 import os
 from collections.abc import Callable, Collection
+from itertools import islice
 from typing import Final
 
 from dfslib.errors import BadHandle, DfsError, InputOutput, InvalidArgument, LockLost, NotFound, Stale, Unavailable
@@ -24,7 +25,6 @@ from dfslib.vfs.cache.leases import LeaseTable
 from dfslib.vfs.capabilities import may_open
 from dfslib.vfs.data.file_states import FileStates
 from dfslib.vfs.data.reader import Reader
-from dfslib.vfs.data.reclaim_tokens import renew_some
 from dfslib.vfs.data.unreported_opens import UnreportedOpens
 from dfslib.vfs.data.writer import Writer, WriterContext
 from dfslib.vfs.filesystem import KERNEL_PID, Caller, Handle, ReadDone
@@ -39,6 +39,10 @@ _FETCH_AT_OPEN: Final = 128 << 10
 """A file up to this size is prefetched on open, because programs read it whole."""
 _DURABLE_MAX: Final = 1 << 16
 """An entry takes about 100 bytes."""
+_RENEW_AFTER_S: Final = 24 * 3600.0
+"""Reclaim tokens are valid for a week, so open files survive a namenode outage of several days."""
+_RENEWALS_MAX: Final = 64
+"""The limit per round, so that the mount's other periodic work is not delayed."""
 
 
 class OpenFiles:
@@ -306,7 +310,18 @@ class OpenFiles:
         self.states.everything_changed()
 
     async def renew_receipts(self) -> None:
-        await renew_some(self._session, self._files.values(), self._clock.monotonic_s)
+        """Renew some of the day-old reclaim tokens, with which files are reopened at another namenode."""
+        old_s = self._clock.monotonic_s() - _RENEW_AFTER_S
+        due = (file for file in self._files.values() if file.receipt and file.receipt_s < old_s)
+        for file in list(islice(due, _RENEWALS_MAX)):
+            file.receipt_s = self._clock.monotonic_s()  # a failed renewal is retried a day later
+            try:
+                answer = await self._session.call(wire.GetAttr(file.ino))
+            except DfsError as error:
+                log.info(event("cannot renew a reclaim token", inode=file.ino, reason=error))
+                continue
+            assert isinstance(answer, wire.Attributes)
+            file.keep_receipt(answer.receipt, self._clock.monotonic_s())
 
     # ------------------------------------------------------------------------------------------------- bytes
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
 from functools import partial
 from typing import Final, NamedTuple
@@ -17,6 +17,7 @@ from dfslib.peer.blocks.local import LocalReader
 from dfslib.peer.blocks.parts import Parts
 from dfslib.peer.session.client import SessionClient
 from dfslib.runtime.backoff import Backoff
+from dfslib.runtime.clocks import Clock
 from dfslib.runtime.logs import event
 from dfslib.vfs.cache.file import File, OpenFile
 from dfslib.vfs.cache.leases import LeaseTable
@@ -53,7 +54,7 @@ class _Part(NamedTuple):
 class Reader:
     def __init__(
         self, session: SessionClient, parts: Parts, leases: LeaseTable, cache: BlockCache, local: LocalReader,
-        limit_bytes: int, timeout_s: float, monotonic: Callable[[], float],
+        limit_bytes: int, timeout_s: float, clock: Clock,
     ) -> None:  # fmt: skip
         """`timeout_s` is how long a read waits for the holders of a block."""
         self._session = session
@@ -63,7 +64,7 @@ class Reader:
         self._local = local
         self._window_max = min(_WINDOW_MAX, limit_bytes // 4)
         self._timeout_s = timeout_s
-        self._monotonic = monotonic
+        self._monotonic = clock.monotonic_s
         self._asked: dict[tuple[InodeId, int], asyncio.Future[bool]] = {}
         """The layout requests in flight, by inode and start. Each resolves to whether a reply arrived."""
 

@@ -11,7 +11,7 @@ import asyncio
 import logging
 import os
 from collections import deque
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from functools import partial
 from typing import Final, NamedTuple
 
@@ -21,6 +21,7 @@ from dfslib.peer.session.client import SessionClient
 from dfslib.peer.session.deadlines import retrying
 from dfslib.runtime.logs import event
 from dfslib.runtime.tasks import Tasks
+from dfslib.vfs.cache.dentries import Dentries
 from dfslib.vfs.data.open_files import OpenFiles
 from dfslib.vfs.filesystem import KERNEL_PID, Caller
 from dfslib.vfs.writeback.lost_found import LostFound
@@ -45,13 +46,11 @@ class Unflushed(NamedTuple):
 class Salvage:
     """Stores one file at a time, because files share directories that may have to be created. `mount` is its name."""
 
-    def __init__(
-        self, session: SessionClient, files: OpenFiles, tasks: Tasks, path_to: Callable[[InodeId], str], mount: str
-    ) -> None:
+    def __init__(self, session: SessionClient, files: OpenFiles, tasks: Tasks, names: Dentries, mount: str) -> None:
         self._session = session
         self._files = files
         self._tasks = tasks
-        self._path_to = path_to
+        self._names = names
         self._mount = mount
         self._queue: deque[Unflushed] = deque()
         self._current: Unflushed | None = None
@@ -62,7 +61,7 @@ class Salvage:
         return [*filter(None, [self._current]), *self._queue]
 
     def add(self, file: Attr, pieces: Sequence[tuple[int, Buffer]], reason: DfsError) -> None:
-        self.enqueue(Unflushed(file, self._path_to(file.ino), pieces, reason))
+        self.enqueue(Unflushed(file, self._names.path_to(file.ino), pieces, reason))
 
     def enqueue(self, writes: Unflushed) -> None:
         self._queue.append(writes)

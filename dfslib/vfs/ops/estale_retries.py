@@ -17,6 +17,7 @@ from contextlib import contextmanager
 from typing import Final, NamedTuple
 
 from dfslib.model import Attr, InodeId
+from dfslib.runtime.clocks import Clock
 from dfslib.vfs.cache.dentries import NOW, SETTLING_S, Name
 from dfslib.vfs.filesystem import KERNEL_PID, Caller, Handle
 from dfslib.vfs.ops.resumed_walks import ResumedWalks
@@ -73,12 +74,12 @@ class _Retry:
 class Retries:
     """The expected retries, by thread. `release` closes a handle that is no longer needed."""
 
-    def __init__(self, monotonic: Callable[[], float], release: Callable[[Handle], None]) -> None:
-        self._monotonic = monotonic
+    def __init__(self, clock: Clock, release: Callable[[Handle], None]) -> None:
+        self._monotonic = clock.monotonic_s
         self._release = release
         self._retries: dict[Caller, _Retry] = {}
         self._waited: dict[Caller, _Waited] = {}
-        self.resumed = ResumedWalks(monotonic, release, LOOK_S)
+        self.resumed = ResumedWalks(clock, release, LOOK_S)
 
     @contextmanager
     def waiting(self, caller: Caller) -> Iterator[None]:

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from functools import partial
 
-from dfslib.errors import InputOutput, InvalidArgument, NameTooLong, SessionLost
-from dfslib.model import NAME_MAX, Attr, InodeId
+from dfslib.errors import CrossesSnapshot, InputOutput, InvalidArgument, NameTooLong, ReadOnly, SessionLost
+from dfslib.model import NAME_MAX, Attr, InodeId, is_in_snapshot
 from dfslib.peer.session.client import SessionClient
 from dfslib.peer.session.deadlines import retrying
 from dfslib.vfs.cache.dentries import Dentry, Name
@@ -21,11 +21,11 @@ from dfslib.wire import session as wire
 
 
 class NamespaceOps:
-    """The name changes of `FileSystem`. `has_changed` is called before each request."""
+    """The name changes of `FileSystem`."""
 
     def __init__(
         self, session: SessionClient, files: OpenFiles, kernel: KernelCache,
-        leases: LeaseTable, lookups: Lookups, writeback: MetadataWriteback, has_changed: Callable[[], None],
+        leases: LeaseTable, lookups: Lookups, writeback: MetadataWriteback,
     ) -> None:  # fmt: skip
         self._session = session
         self._files = files
@@ -35,7 +35,6 @@ class NamespaceOps:
         self._leases = leases
         self._lookups = lookups
         self._writeback = writeback
-        self._has_changed = has_changed
 
     async def make(self, operation: wire.Create) -> Attr:
         check_name(operation.name)
@@ -58,7 +57,7 @@ class NamespaceOps:
 
     def _changing_names(self, *directories: InodeId) -> int:
         """Invalidate inodes before and after a change. Return the epoch from which replies are fresh."""
-        self._has_changed()
+        self._leases.changes += 1
         for directory in directories:
             self._leases.changed_here(directory)
         return self._leases.epoch
@@ -182,3 +181,15 @@ def check_name(name: bytes) -> None:
     """Raises NameTooLong."""
     if len(name) > NAME_MAX:
         raise NameTooLong
+
+
+def require_live(ino: InodeId | None) -> None:
+    """Raise ReadOnly if the inode belongs to a snapshot, before a change is queued or sent."""
+    if ino is not None and is_in_snapshot(ino):
+        raise ReadOnly("snapshots are read-only")
+
+
+def require_same_side(source: InodeId, target: InodeId) -> None:
+    """Raise CrossesSnapshot if only one of the inodes of a link or rename belongs to a snapshot."""
+    if is_in_snapshot(source) != is_in_snapshot(target):
+        raise CrossesSnapshot("files cannot be linked or moved between a snapshot and the live tree: copy them")

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from contextlib import suppress
 from functools import partial
 
@@ -18,17 +18,14 @@ from dfslib.vfs.ops.lookup import Lookups
 
 
 class DirectoryReader:
-    """For `changes` and `leases`, see `OpenDirectory`."""
-
     def __init__(
         self, directories: OpenDirectories, lookups: Lookups, names: Dentries, retries: Retries,
-        changes: Callable[[], int], leases: LeaseTable, *, has_stable_cookies: bool,
+        leases: LeaseTable, *, has_stable_cookies: bool,
     ) -> None:  # fmt: skip
         self._directories = directories
         self._lookups = lookups
         self._names = names
         self._retries = retries
-        self._changes = changes
         self._leases = leases
         self._stable = StableCookies(lookups.entries) if has_stable_cookies else None
 
@@ -36,7 +33,7 @@ class DirectoryReader:
         fetch: Fetch = self._lookups.entries
         if caller.pid == KERNEL_PID:  # it searches for the name of a directory on the path to a file handle
             fetch = partial(self._lookups.entries_with_snapshots, caller)
-        directory = OpenDirectory(ino, fetch, self._changes, self._leases)
+        directory = OpenDirectory(ino, fetch, self._leases)
         since_s, asked = self._retries.since_s(caller, ino), self._retries.resumed.asked(caller)
         await directory.begin()  # after its reply, all earlier invalidations have arrived
         if self._names.may_be_stale(ino, since_s=since_s, asked=asked) and self._retries.refuse(caller, ino, OPEN_S):
@@ -51,7 +48,7 @@ class DirectoryReader:
         since_s = self._retries.since_s(caller, ino)
         if self._names.may_be_stale(ino, since_s=since_s) or (entries := self._lookups.known_entries(ino)) is None:
             return None
-        directory = OpenDirectory(ino, self._lookups.entries, self._changes, self._leases)
+        directory = OpenDirectory(ino, self._lookups.entries, self._leases)
         directory.begin_with(entries)
         self._retries.done(caller)
         return Opened(self._directories.add(directory))

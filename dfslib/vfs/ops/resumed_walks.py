@@ -13,6 +13,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 
 from dfslib.model import InodeId
+from dfslib.runtime.clocks import Clock
 from dfslib.vfs.cache.dentries import FreshNames, Name
 from dfslib.vfs.filesystem import Caller, Handle
 
@@ -32,9 +33,9 @@ class ResumedWalks:
     A walk expires `life_s` after its last lookup, because the end of a stat(2) cannot be detected.
     """
 
-    def __init__(self, monotonic: Callable[[], float], release: Callable[[Handle], None], life_s: float) -> None:
+    def __init__(self, clock: Clock, release: Callable[[Handle], None], life_s: float) -> None:
         self._life_s = life_s
-        self._monotonic = monotonic
+        self._monotonic = clock.monotonic_s
         self._release = release
         self._walks: dict[Caller, _Walk] = {}
         self._passing: Counter[InodeId] = Counter()

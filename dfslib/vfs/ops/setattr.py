@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import os
 import stat
-from collections.abc import Callable
 
 from msgspec.structs import replace
 
@@ -21,8 +20,6 @@ from dfslib.wire import session as wire
 
 
 class AttributeSetter:
-    """`has_changed` is called before each request."""
-
     def __init__(
         self,
         clock: Clock,
@@ -31,7 +28,6 @@ class AttributeSetter:
         leases: LeaseTable,
         lookups: Lookups,
         opening: Opener,
-        has_changed: Callable[[], None],
     ) -> None:
         self._clock = clock
         self._files = files
@@ -39,7 +35,6 @@ class AttributeSetter:
         self._leases = leases
         self._lookups = lookups
         self._opening = opening
-        self._has_changed = has_changed
 
     async def set(self, caller: Caller, ino: InodeId, update: AttrUpdate, handle: Handle | None) -> Attr:
         """See FileSystem.setattr."""
@@ -75,7 +70,7 @@ class AttributeSetter:
             await self._files.accesses.before_setting(ino)
         self._leases.changed_here(ino)
         epoch = self._leases.epoch
-        self._has_changed()
+        self._leases.changes += 1
         operation = wire.SetAttr(
             ino, update.mode, update.uid, update.gid, update.size, atime_ns, mtime_ns, update.kill_privileges,
             acl=update.acl,

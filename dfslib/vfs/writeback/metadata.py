@@ -19,6 +19,7 @@ from dfslib.model import SNAPSHOTS, Attr, InodeId, is_in_snapshot
 from dfslib.peer.session.client import Call, SessionClient
 from dfslib.runtime.clocks import Clock
 from dfslib.runtime.tasks import Tasks
+from dfslib.vfs.cache.dentries import Dentries
 from dfslib.vfs.writeback.exclusive_leases import ExclusiveLeases
 from dfslib.vfs.writeback.leased_keys import LeasedKeys, NotLeased
 from dfslib.vfs.writeback.operation_queue import UNFLUSHED_MAX, OperationQueue, Uploads
@@ -53,7 +54,7 @@ class MetadataWriteback:
         unclaimed: UnclaimedOpens,
         uploads: Uploads,
         forget: Callable[[InodeId], object],
-        path_to: Callable[[InodeId], str],
+        names: Dentries,
         mount: str,
     ) -> None:
         self._session = session
@@ -61,7 +62,7 @@ class MetadataWriteback:
         self._unclaimed = unclaimed
         self._keys = LeasedKeys(UNFLUSHED_MAX)
         self._contents = SmallFiles()
-        self._steps = OperationQueue(session, tasks, uploads, path_to, mount)
+        self._steps = OperationQueue(session, tasks, uploads, names, mount)
         self._directories = ExclusiveLeases(session, clock, tasks, self._keys, self._steps, forget)
         self.quotas: Final = QuotaShares()
         self.unflushed: Final = self._steps.growth

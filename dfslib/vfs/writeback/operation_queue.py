@@ -15,6 +15,7 @@ from dfslib.peer.session.client import SessionClient
 from dfslib.runtime.backoff import Backoff
 from dfslib.runtime.logs import event
 from dfslib.runtime.tasks import Tasks
+from dfslib.vfs.cache.dentries import Dentries
 from dfslib.vfs.writeback.replay import Replay, located, paths_of
 from dfslib.wire import session as wire
 from dfslib.wire.quotas import Amount
@@ -51,16 +52,14 @@ class Uploads(Protocol):
 class OperationQueue:
     """The unflushed operations, as `wire.Step`. Implements `replay.Channel`. `mount` is the mount's name."""
 
-    def __init__(
-        self, session: SessionClient, tasks: Tasks, uploads: Uploads, path_to: Callable[[InodeId], str], mount: str
-    ) -> None:
+    def __init__(self, session: SessionClient, tasks: Tasks, uploads: Uploads, names: Dentries, mount: str) -> None:
         self._uploads = uploads
         self._may_upload = True
         """False from a failed upload until the queue is empty, so that only one batch waits for it."""
         self._mount = mount
         self._session = session
         self._tasks = tasks
-        self._path_to = path_to
+        self._names = names
         self._lost: OrderedDict[InodeId, DfsError] = OrderedDict()
         """The error of each inode that has lost a change, until it is reported to a program."""
         self._steps: deque[wire.Step] = deque()
@@ -175,7 +174,7 @@ class OperationQueue:
         for step in self._steps:
             for ino in located(step):
                 if ino not in self._paths:
-                    self._paths[ino] = self._path_to(ino)
+                    self._paths[ino] = self._names.path_to(ino)
 
     def add_write(self, step: wire.Step, file: Attr, base: int) -> None:
         self._written[step.ino] = file

@@ -26,7 +26,7 @@ from dfslib.model import ROOT, BlockId, BlockRef, Extent, FileType, InodeId
 from dfslib.mount.vfs import VFS
 from dfslib.runtime import local_sockets
 from dfslib.runtime.system import SYSTEM
-from dfslib.vfs.data import reclaim_tokens
+from dfslib.vfs.data import open_files
 from dfslib.vfs.filesystem import LockKind
 from dfslib.vfs.options import Options
 from dfslib.vfs.writeback.lost_found import LostFound, look
@@ -406,7 +406,7 @@ def test_who_may_only_write_a_file_is_told_none_of_its_bytes(make_cluster: MakeC
 def test_what_is_open_outlives_the_secret(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, starts_anew: bool) -> None:
     """Where each step of its replacement starts the namenode anew, as in a swarm, and where the mount has got new
     receipts in its own time."""
-    monkeypatch.setattr(reclaim_tokens, "_RENEW_AFTER_S", 0.0)
+    monkeypatch.setattr(open_files, "_RENEW_AFTER_S", 0.0)
     old, new = b"the secret of yesterday", b"the secret of tomorrow"
     cluster = Cluster(tmp_path, 1)
     for server in cluster.servers:

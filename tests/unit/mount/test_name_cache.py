@@ -7,6 +7,7 @@ import pytest
 from dfslib.model import Attr, Entry, FileType, InodeId
 from dfslib.mount.exports.name_cache import CachedName, Dropped, NameCache
 from dfslib.mount.exports.places import ExportedInode
+from dfslib.runtime.clocks import Clock
 from dfslib.wire.exports import CACHED_S, WATCHED_S, Entries
 
 ROOT = InodeId(5)
@@ -16,7 +17,7 @@ class Mount:
     def __init__(self) -> None:
         self.now_s = 0.0
         self.dropped: list[Dropped] = []
-        self.told = NameCache(lambda: self.now_s, self.dropped.extend)
+        self.told = NameCache(Clock(int, lambda: self.now_s), self.dropped.extend)
         self.place = ExportedInode(ROOT, None, b"", ROOT)
 
     def list(self, *names: bytes, meanwhile: tuple[bytes, ...] | None = (), nlink: int = 1, version: int = 0) -> None:

@@ -64,7 +64,7 @@ class Reader:
 def open_files(session: Any, tasks: Tasks) -> OpenFiles:
     clock = Clock(lambda: 1, lambda: 0.0)
     leases = LeaseTable(InodeCache())
-    kernel = KernelCache(tasks, clock.monotonic_s)
+    kernel = KernelCache(tasks, clock)
     reader: Any = Reader()
     files = OpenFiles(session, reader, Parts(), leases, kernel, tasks, clock)
     budget = Budget(Memory(2 << 20), 60, files.seal)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from dfslib.model import ROOT, Attr, FileType, InodeId
+from dfslib.runtime import clocks
 from dfslib.vfs.cache.dentries import Dentries, Name
 from dfslib.vfs.filesystem import Caller, Handle
 from dfslib.vfs.ops.estale_retries import OPEN_S, Found, Retries
@@ -17,7 +18,7 @@ NAME = D, b"name"
 class Clock:
     now_s = 100.0
 
-    def __call__(self) -> float:
+    def monotonic_s(self) -> float:
         return self.now_s
 
 
@@ -105,7 +106,7 @@ def test_a_name_that_is_missing_again_and_again_ends_the_way(retries: Retries, m
 @pytest.mark.parametrize("changed", [NAME, (ROOT, b"link")])
 def test_a_name_that_was_asked_for_is_not_suspect_however_late_the_answer(changed: Name) -> None:
     now_s = 0.0
-    names = Dentries(lambda: now_s, is_directory)
+    names = Dentries(clocks.Clock(int, lambda: now_s), is_directory)
     for name in (NAME, (ROOT, b"link")):
         names.learn(*name, Y)
     names.dropped(names.changed(*changed))
@@ -252,7 +253,7 @@ def test_a_way_leads_through_a_name_just_forgotten_and_later_ends_below_it(clock
 
 
 def test_the_way_to_a_directory_is_kept_however_many_names_are_in_it() -> None:
-    names = Dentries(lambda: 0.0, is_directory)
+    names = Dentries(clocks.Clock(int, lambda: 0.0), is_directory)
     names.learn(ROOT, b"d", D)
     for number in range(100, 70_000):
         names.learn(D, b"%d" % number, InodeId(number))

@@ -7,6 +7,7 @@ from collections.abc import Callable
 import pytest
 
 from dfslib.model import ROOT, InodeId
+from dfslib.runtime.clocks import Clock
 from dfslib.vfs.cache.dentries import Dentries, Name
 
 DIRECTORY, FILE, BESIDE = InodeId(5), InodeId(6), InodeId(7)
@@ -22,7 +23,7 @@ def forget_below(names: Dentries, directory: InodeId) -> None:
 @pytest.mark.parametrize("changed", [(DIRECTORY, b"file"), (ROOT, b"directory")])
 def test_what_it_led_to(changed: tuple[InodeId, bytes], later_s: float, is_suspect: bool) -> None:
     now_s = 0.0
-    names = Dentries(lambda: now_s, lambda ino: ino == DIRECTORY)
+    names = Dentries(Clock(int, lambda: now_s), lambda ino: ino == DIRECTORY)
     names.learn(ROOT, b"directory", DIRECTORY)
     names.learn(DIRECTORY, b"file", FILE)
     names.learn(ROOT, b"beside", BESIDE)
@@ -36,7 +37,7 @@ def test_what_it_led_to(changed: tuple[InodeId, bytes], later_s: float, is_suspe
 
 def test_a_call_waits_for_longer_than_its_way_is_remembered() -> None:
     now_s = 0.0
-    names = Dentries(lambda: now_s, lambda ino: ino == DIRECTORY)
+    names = Dentries(Clock(int, lambda: now_s), lambda ino: ino == DIRECTORY)
     names.learn(ROOT, b"directory", DIRECTORY)
     names.learn(DIRECTORY, b"file", FILE)
     names.learn(ROOT, b"beside", BESIDE)
@@ -51,7 +52,7 @@ def test_a_call_waits_for_longer_than_its_way_is_remembered() -> None:
 @pytest.mark.parametrize("is_asked", [False, True])
 def test_each_name_of_a_file_may_be_moving(name: bytes, is_asked: bool) -> None:
     """Seed 3074251718 of `late_changes`."""
-    names = Dentries(lambda: 0.0, lambda ino: ino == DIRECTORY)
+    names = Dentries(Clock(int, lambda: 0.0), lambda ino: ino == DIRECTORY)
     with names.moving([(DIRECTORY, name)], [None]):
         names.learn(DIRECTORY, b"file", FILE)
         names.learn(DIRECTORY, b"link", FILE)
@@ -61,7 +62,7 @@ def test_each_name_of_a_file_may_be_moving(name: bytes, is_asked: bool) -> None:
 
 @pytest.mark.parametrize("changed", [b"directory", b"beside"])
 def test_each_way_to_a_file_may_be_suspect(changed: bytes) -> None:
-    names = Dentries(lambda: 0.0, lambda ino: ino != FILE)
+    names = Dentries(Clock(int, lambda: 0.0), lambda ino: ino != FILE)
     for name, directory in ((b"directory", DIRECTORY), (b"beside", BESIDE)):
         names.learn(ROOT, name, directory)
         names.learn(directory, b"file", FILE)
@@ -73,7 +74,11 @@ def test_each_way_to_a_file_may_be_suspect(changed: bytes) -> None:
 @pytest.mark.parametrize("take", [Dentries.renamed, Dentries.unlinked])
 def test_a_name_that_this_mount_has_taken_counts_no_more(take: Callable[[Dentries, Name], object]) -> None:
     """Else a second attempt by the file's only name is refused, and the program sees ESTALE."""
-    names, old, new = Dentries(lambda: 0.0, lambda ino: ino == DIRECTORY), (DIRECTORY, b"old"), (DIRECTORY, b"new")
+    names, old, new = (
+        Dentries(Clock(int, lambda: 0.0), lambda ino: ino == DIRECTORY),
+        (DIRECTORY, b"old"),
+        (DIRECTORY, b"new"),
+    )
     names.learn(*old, FILE)
     forget_below(names, DIRECTORY)
     take(names, old)

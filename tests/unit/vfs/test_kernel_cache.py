@@ -7,6 +7,7 @@ import asyncio
 import pytest
 
 from dfslib.model import ROOT, InodeId
+from dfslib.runtime.clocks import Clock
 from dfslib.runtime.tasks import Tasks
 from dfslib.vfs.cache import kernel as kernel_cache
 from dfslib.vfs.cache.kernel import KernelCache
@@ -36,7 +37,7 @@ class Kernel(Silent):
 def with_too_many_names(kernel, test):
     async def run():
         tasks = Tasks()
-        cache = KernelCache(tasks, asyncio.get_running_loop().time)
+        cache = KernelCache(tasks, Clock(int, asyncio.get_running_loop().time))
         cache.attach(kernel)
         for number in FILES:
             cache.names.learn(ROOT, b"%d" % number, InodeId(number))

@@ -34,7 +34,7 @@ def test_two_that_read_the_same_open_directory_each_see_every_name_once() -> Non
         return found
 
     async def run() -> None:
-        directory = OpenDirectory(INO, fetch, lambda: 0, LeaseTable(InodeCache()))
+        directory = OpenDirectory(INO, fetch, LeaseTable(InodeCache()))
         whole = [b".", b"..", *NAMES]
         assert await listed(directory) == whole
         assert await asyncio.gather(*(listed(directory) for _ in range(3))) == [whole] * 3
@@ -47,7 +47,7 @@ def test_two_that_read_the_same_open_directory_each_see_every_name_once() -> Non
 )
 def test_a_page_is_kept_unless_a_forgotten_name_would_be_given(forgotten: bytes, cookie: int, is_kept: bool) -> None:
     async def run() -> None:
-        directory = OpenDirectory(INO, fetch, lambda: 0, LeaseTable(InodeCache()))
+        directory = OpenDirectory(INO, fetch, LeaseTable(InodeCache()))
         await directory.read(0, OWN)
         directory.forget(forgotten)
         assert (directory.find(cookie, OWN) is not None) == is_kept

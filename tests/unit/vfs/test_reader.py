@@ -18,7 +18,7 @@ from dfslib.peer.blocks.layout import KnownExtents
 from dfslib.peer.blocks.parts import Parts
 from dfslib.peer.session.client import SessionClient
 from dfslib.peer.shortcircuit.reads import LocalBlocks
-from dfslib.runtime.system import DISK, EXECUTOR
+from dfslib.runtime.system import CLOCK, DISK, EXECUTOR
 from dfslib.vfs.cache.file import File, OpenFile
 from dfslib.vfs.cache.inodes import InodeCache
 from dfslib.vfs.cache.leases import LeaseTable
@@ -47,7 +47,7 @@ class Reading:
         cache = BlockCache(CachePool(16 * MIB), self.source.begin)
         local = LocalBlocks((), time.monotonic, DISK, EXECUTOR)
         leases = LeaseTable(InodeCache())
-        self.reader = Reader(no_session, Parts(), leases, cache, local, 16 * MIB, 1.0, time.monotonic)
+        self.reader = Reader(no_session, Parts(), leases, cache, local, 16 * MIB, 1.0, CLOCK)
         attr = Attr(InodeId(5), FileType.FILE, 0o644, size=SIZE)
         self.handle = OpenFile(File(attr.ino, attr, leases.advance))
         self.file.layouts.learn_whole(KnownExtents(SIZE, attr.version, EXTENTS, {}, {DEFERRED: b""}))

@@ -32,9 +32,7 @@ async def session_with(namenode: Namenode, listener: Listener, token: TokenSourc
     app.add_routes([web.get(routes.SESSION, namenode.session)])
     app.on_response_prepare.append(name_role)
     async with asyncio.timeout(DEADLINE_S), TestServer(app) as server:
-        session = SessionClient(
-            str(server.make_url("/")), "test", listener, DEADLINE_S, CHANCE, CLOCK.monotonic_s, token
-        )
+        session = SessionClient(str(server.make_url("/")), "test", listener, DEADLINE_S, CHANCE, CLOCK, token)
         try:
             yield session
         finally:
@@ -117,7 +115,7 @@ def test_a_redirect_takes_the_token_nowhere() -> None:
             app.add_routes([web.get(routes.SESSION, redirect)])
             async with TestServer(app) as server:
                 session = SessionClient(
-                    str(server.make_url("/")), "test", Listener(), 1.0, CHANCE, CLOCK.monotonic_s, "dfs_1_secret"
+                    str(server.make_url("/")), "test", Listener(), 1.0, CHANCE, CLOCK, "dfs_1_secret"
                 )
                 with contextlib.suppress(DfsError):
                     await session.start()

@@ -122,9 +122,7 @@ def scenario(work: Callable[[Namenode, Listener, SessionClient], Coroutine[Any, 
             app = web.Application()
             app.add_routes([web.get(routes.SESSION, namenode.session)])
             async with asyncio.timeout(DEADLINE_S), TestServer(app) as server:
-                session = SessionClient(
-                    str(server.make_url("/")), "test", listener, DEADLINE_S, CHANCE, CLOCK.monotonic_s
-                )
+                session = SessionClient(str(server.make_url("/")), "test", listener, DEADLINE_S, CHANCE, CLOCK)
                 await session.start()
                 try:
                     await work(namenode, listener, session)
@@ -298,9 +296,7 @@ def test_a_namenode_that_is_not_understood_is_an_error_at_the_start() -> None:
         app.add_routes([web.get(routes.SESSION, nonsense)])
         async with asyncio.timeout(DEADLINE_S), TestServer(app) as server:
             with pytest.raises(InvalidArgument):
-                await SessionClient(
-                    str(server.make_url("/")), "test", Listener(), 5.0, CHANCE, CLOCK.monotonic_s
-                ).start()
+                await SessionClient(str(server.make_url("/")), "test", Listener(), 5.0, CHANCE, CLOCK).start()
 
     asyncio.run(run())
 
@@ -313,7 +309,7 @@ def test_closing_at_any_step_of_a_reconnect_releases_the_connection(steps: int) 
         async with asyncio.timeout(DEADLINE_S), TestServer(app) as server:
             with no_leaked_connections():
                 url = str(server.make_url("/"))
-                session = SessionClient(url, "test", Listener(), DEADLINE_S, CHANCE, CLOCK.monotonic_s)
+                session = SessionClient(url, "test", Listener(), DEADLINE_S, CHANCE, CLOCK)
                 await session.start()
                 await session.call(look(0))
                 session.force_reconnect()

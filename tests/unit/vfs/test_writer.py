@@ -29,6 +29,7 @@ from dfslib.errors import (
 from dfslib.model import FILE_SIZE_MAX
 from dfslib.peer.blocks.parts import Parts
 from dfslib.runtime.clocks import Clock
+from dfslib.runtime.system import CLOCK
 from dfslib.runtime.tasks import Tasks
 from dfslib.vfs.cache.inodes import InodeCache
 from dfslib.vfs.cache.kernel import KernelCache
@@ -69,7 +70,7 @@ class Opened:
         self.place = place
         self.tasks = Tasks()
         leases = LeaseTable(InodeCache())
-        kernel = KernelCache(self.tasks, time.monotonic)
+        kernel = KernelCache(self.tasks, CLOCK)
         session: Any = place
         self.files = OpenFiles(session, cast(Reader, None), Parts(), leases, kernel, self.tasks, clock)
         self.budget = Budget(Memory(2 * budget_bytes), 60.0, self.files.seal)
