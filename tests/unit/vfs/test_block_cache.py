@@ -133,3 +133,18 @@ def test_who_waits_when_the_mount_ends_is_told_and_one_who_gave_up_disturbs_nobo
         assert pool.used_bytes == 0
 
     asyncio.run(run())
+
+
+def test_caches_share_their_limit_but_not_their_pieces() -> None:
+    async def run() -> None:
+        pool, block = CachePool(2 * UNIT + PAGE), BlockId(1)
+        one, other = BlockCache(pool, Source(BLOCKS).begin), BlockCache(pool, Source(BLOCKS).begin)
+        await read(one, block, 0, UNIT, UNIT)
+        assert other.find(block, 0) is None
+        await read(other, block, 0, UNIT, UNIT)
+        await read(other, block, UNIT, 2 * UNIT, UNIT)
+        assert one.find(block, 0) is None
+        await one.close()
+        assert other.find(block, 0) is not None
+
+    asyncio.run(run())

@@ -80,3 +80,20 @@ def test_who_gives_up_takes_nothing_and_lets_the_next_one_in() -> None:
         assert budget.used_bytes == 100
 
     asyncio.run(run())
+
+
+def test_a_mount_that_cannot_flush_does_not_stop_another() -> None:
+    async def run() -> None:
+        memory = Memory(6400)
+        stuck, other = Budget(memory, 30.0, lambda: None), Budget(memory, 30.0, lambda: None)
+        await stuck.take(3200)
+        await other.take(50)
+        await other.take(50)
+        beyond = asyncio.create_task(other.take(50))
+        await asyncio.sleep(0)
+        assert not beyond.done()
+        stuck.close()
+        await beyond
+        assert memory.written_bytes == 150
+
+    asyncio.run(run())
