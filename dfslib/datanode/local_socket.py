@@ -121,7 +121,7 @@ class LocalSocket:
         require_targets(request.grant)
         if not _is_memfd(descriptor):
             raise InvalidArgument("block data must be passed in a memfd")
-        sync = request.sync or self._store.unsynced.is_failing
+        sync = request.sync or self._store.must_sync_writes
         new = NewBlock(request.grant.block, sync=sync)
         return await relay_block(self.services, new, request.grant, _pieces(descriptor, request.size), request.size)
 

@@ -58,6 +58,10 @@ class Disk(ABC):
         """Return whether `sync_filesystem` makes writes durable on the file system of this file."""
         return True
 
+    def reports_filesystem_errors(self, fd: int) -> bool:
+        """Return whether `sync_filesystem` fails after any write to this file's file system was lost. Never raises."""
+        return True
+
     def syncs_allocation(self, fd: int) -> bool:
         """Return whether `sync_file` is known to also make a new file's allocation durable on this file's file system.
 

@@ -11,7 +11,7 @@ from dfslib.runtime.executor import Executor
 
 
 class FilesystemSync:
-    """Makes all writes to a file system durable with syncfs(2), which reports errors since Linux 5.8.
+    """Makes all writes to a file system durable with syncfs(2).
 
     An error is reported once to each open file description. So one descriptor stays open, and a failure between two
     calls is reported by the second. Not thread-safe.
@@ -24,11 +24,13 @@ class FilesystemSync:
         self._fd = os.open(folder, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
         self.is_effective = disk.can_sync_filesystem(self._fd)
         """False if `sync` may succeed without making anything durable."""
+        self.reports_errors = disk.reports_filesystem_errors(self._fd)
+        """False if `sync` may succeed although a write was lost."""
         self.is_required = not disk.syncs_allocation(self._fd)
         """True if syncing a new file and its directory may leave the file's allocation unwritten."""
 
     def sync(self) -> None:
-        """Make all earlier writes durable. Raises OSError if any may not be on disk."""
+        """Make all earlier writes durable. Raises OSError if any may not be on disk, provided `reports_errors`."""
         try:
             self._disk.sync_filesystem(self._fd)
         except OSError as error:  # the error has no file name

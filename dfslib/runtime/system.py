@@ -9,6 +9,7 @@ from __future__ import annotations
 import ctypes
 import os
 import random
+import re
 import threading
 import time
 from collections.abc import Callable
@@ -32,6 +33,10 @@ _HONOUR_SYNCFS: Final = {
 """File systems that honour syncfs(2), by their statfs(2) magic numbers. On others it may succeed and do nothing: FUSE
 file systems such as mergerfs never receive it.
 """
+_SYNCFS_REPORTS_SINCE: Final = (5, 17)
+"""syncfs(2) reports failed writeback since Linux 5.8, and a failed journal commit or cache flush since 5.17. On
+overlayfs it never reports failed writeback, which the kernel records in the upper file system only.
+"""
 _CLOCK_REALTIME_COARSE: Final = 5
 """The Linux clock from which files get their timestamps."""
 
@@ -39,6 +44,10 @@ _CLOCK_REALTIME_COARSE: Final = 5
 def _since_boot_s() -> float:
     """Return monotonic seconds that include time suspended, which CLOCK_MONOTONIC omits (clock_gettime(2))."""
     return time.clock_gettime(time.CLOCK_BOOTTIME) if hasattr(time, "CLOCK_BOOTTIME") else time.monotonic()
+
+
+def _kernel_version() -> tuple[int, ...]:
+    return tuple(map(int, re.findall(r"\d+", os.uname().release)[:2]))
 
 
 def _has_journal(fd: int) -> bool:
@@ -66,6 +75,13 @@ class SystemDisk(Disk):
 
     def can_sync_filesystem(self, fd: int) -> bool:
         return filesystem_type(fd) in _HONOUR_SYNCFS
+
+    def reports_filesystem_errors(self, fd: int) -> bool:
+        try:
+            name = _HONOUR_SYNCFS.get(filesystem_type(fd))
+        except OSError:
+            return False
+        return name not in (None, "overlay") and _kernel_version() >= _SYNCFS_REPORTS_SINCE
 
     def syncs_allocation(self, fd: int) -> bool:
         try:

@@ -548,6 +548,11 @@ class BlockStore:
                     continue  # deleted during the scan
         return found
 
+    @property
+    def must_sync_writes(self) -> bool:
+        """Whether a new block must be synced as it is written, because a later sync could not confirm it."""
+        return self.unsynced.is_failing or self.unsynced_files.is_exhausted
+
     def sync_each(self, blocks: Iterable[BlockId]) -> None:
         """Fsync the files of these blocks, then their directories. Deleted blocks are skipped. Raises OSError."""
         directories: dict[int, BlockId] = {}
@@ -617,7 +622,7 @@ class BlockStore:
 
     def close(self) -> None:
         """Close the cached open files."""
-        self.unsynced_files.keep_only(())
+        self.unsynced_files.keep_only(set)
         with self._tables:
             for block in list(self._open):
                 self._forget(block)

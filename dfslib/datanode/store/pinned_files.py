@@ -7,7 +7,7 @@ then succeed. An open file is never evicted.
 from __future__ import annotations
 
 import os
-from collections.abc import Collection
+from collections.abc import Callable, Collection
 from typing import Final
 
 from dfslib.model import BlockId
@@ -15,6 +15,8 @@ from dfslib.runtime.executor import Executor
 
 _FILES_MAX: Final = 32
 """For more files, one sync of the whole file system is faster."""
+_REQUIRED_FILES_MAX: Final = 256
+"""The limit if every unsynced file must be kept: the blocks of half a second, between two syncs by the namenode."""
 
 
 class PinnedFiles:
@@ -23,12 +25,19 @@ class PinnedFiles:
     def __init__(self, executor: Executor) -> None:
         self._lock = executor.lock()
         self._descriptors: dict[BlockId, int] = {}
+        self.keeps_all = False
+        """Set if syncfs(2) does not report errors, so that only the files themselves can."""
+
+    @property
+    def is_exhausted(self) -> bool:
+        """Whether new blocks must be synced as they are written. Those already being written are still adopted."""
+        return self.keeps_all and len(self._descriptors) >= _REQUIRED_FILES_MAX
 
     def adopt(self, block: BlockId, fd: int) -> None:
         """Take ownership of the descriptor with which a block was written. It is closed at once if there is no room."""
         with self._lock:
             unneeded = self._descriptors.pop(block, None)  # of a file that this one has replaced
-            if len(self._descriptors) < _FILES_MAX:
+            if self.keeps_all or len(self._descriptors) < _FILES_MAX:
                 self._descriptors[block] = fd
             else:
                 unneeded = fd
@@ -39,9 +48,10 @@ class PinnedFiles:
         with self._lock:
             return blocks <= self._descriptors.keys()
 
-    def keep_only(self, blocks: Collection[BlockId]) -> None:
-        """Close the files of all other blocks. Closing a deleted file waits for the disk."""
+    def keep_only(self, unsynced: Callable[[], Collection[BlockId]]) -> None:
+        """Close all files but those of the blocks from `unsynced`. Closing a deleted file waits for the disk."""
         with self._lock:
+            blocks = unsynced()  # under the lock, or a file that is adopted meanwhile would be closed
             unneeded = [self._descriptors.pop(block) for block in list(self._descriptors) if block not in blocks]
         for fd in unneeded:
             os.close(fd)

@@ -10,8 +10,11 @@ recent blocks before it declares them durable.
 
 A few blocks are synced one by one, with their directories. Many are synced with one syncfs(2), which also waits for
 whatever other programs have written to the file system. It uses a descriptor that stays open, because errors are
-reported once per open file description. It is never used on a file system that may ignore it, such as FUSE. It is
-always used on ext4 without a journal, where nothing else writes the allocation bitmaps.
+reported once per open file description. It is always used on ext4 without a journal, where nothing else writes the
+allocation bitmaps.
+
+If syncfs(2) may do nothing (FUSE) or hide errors (overlayfs, older kernels), every block is synced by itself, and its
+file stays open until then. When too many are open, new blocks are synced as they are written.
 
 Files in the volume's root:
 
@@ -87,6 +90,7 @@ class VolumeSync:
         self._monotonic = clock.monotonic_s
         self._lock = executor.lock()
         self._filesystem = FilesystemSync(store.tmp, store.disk)
+        store.unsynced_files.keeps_all = not self._filesystem.reports_errors
         self._mark = root / "sync-failed"
         self._wall_ns = clock.wall_ns
         self._opened_ns = clock.wall_ns()
@@ -123,7 +127,7 @@ class VolumeSync:
             raise InputOutput(f"the datanode's disk failed: {error}") from error
         finally:
             self._lock.release()
-            self._store.unsynced_files.keep_only(self._unsynced.waiting())
+            self._store.unsynced_files.keep_only(self._unsynced.waiting)
 
     def note_synced(self) -> None:
         """Advance the timestamp in the `unsynced-since` file, before which all blocks are known to be durable.
@@ -131,7 +135,7 @@ class VolumeSync:
         Each call notes the blocks that are unsynced now. Once all of those are durable, a later call writes the time at
         which they were noted. It also closes the files of unsynced blocks that were deleted. Not thread-safe.
         """
-        self._store.unsynced_files.keep_only(self._unsynced.waiting())
+        self._store.unsynced_files.keep_only(self._unsynced.waiting)
         if not self._unsynced.is_new and all(map(self._unsynced.is_synced, self._next.unsynced)):
             if self._next.published != self._noted:
                 self._write_since(self._next)
@@ -180,12 +184,14 @@ class VolumeSync:
     def _sync_blocks(self, blocks: set[BlockId]) -> None:
         """Make `blocks` durable, along with any blocks that the previous process left unsynced. Raises OSError."""
         are_few = not self._unsynced.is_new and self._store.unsynced_files.has_all(blocks)
-        if self._filesystem.is_effective and (self._filesystem.is_required or not are_few):
+        if self._filesystem.reports_errors and (self._filesystem.is_required or not are_few):
             self._filesystem.sync()
             return
         if self._unsynced.is_new and self._left_since_ns is not None:
             blocks = blocks.union(self._store.recent(self._left_since_ns - _NAMED_WITHIN_NS))
         self._store.sync_each(blocks)
+        if self._filesystem.is_effective and self._filesystem.is_required:
+            self._filesystem.sync()
 
     def _mark_failed(self) -> None:
         """Create the sync-failed marker. If the disk rejects that, the next process will see it fail too."""

@@ -50,7 +50,7 @@ async def put_block(request: web.Request) -> web.Response:
         headers.get(routes.HEADER_CACHED) == "true",
         _parse_flag(headers, routes.HEADER_SYNC, default=True),
     )
-    if services.store.unsynced.is_failing:
+    if services.store.must_sync_writes:
         new = replace(new, sync=True)
     check_length(request.content_length)
     body_pieces = pieces(request, services.body_timeout_s)

@@ -290,7 +290,7 @@ class ShortRequests(asyncio.Protocol):
     async def _store(self, put: _Put) -> Stored:
         """Store a small block. An unsynced one is written on the event loop, which is faster than waking a thread."""
         services = self._get_services()
-        if put.new.sync or services.store.unsynced.is_failing:
+        if put.new.sync or services.store.must_sync_writes:
             new = replace(put.new, sync=True)
             return await receive_block(services, new, _once(put.body), len(put.body))
         with services.store.writing(put.new.block) as intent:

@@ -29,15 +29,16 @@ SMALL, LARGE = os.urandom(30_000), os.urandom(5 << 20)
 class Sick:
     """A datanode on a disk that fails, without a namenode: nobody tells it to delete what it is given."""
 
-    def __init__(self, folder: Path, disk: SickDisk) -> None:
+    def __init__(self, folder: Path, disk: SickDisk, top: Path | None = None) -> None:
         self.disk = disk
+        volume = (top or disk.mount) / "volume"
         port, nobody = free_ports(2)
         self.server = Server(
             "sick",
             folder,
             {
                 "DFS_NODE_CLASS": "data_node.DataNode",
-                "DFS_FS_ROOT": str(disk.mount / "volume"),
+                "DFS_FS_ROOT": str(volume),
                 "DFS_HOST": "127.0.0.1",
                 "DFS_PORT": str(port),
                 "DFS_NAMENODE_URL": f"http://127.0.0.1:{nobody}/",
@@ -45,7 +46,7 @@ class Sick:
                 "DFS_STOP_TIMEOUT": "5",
             },
         )
-        make_keyed_volume(disk.mount / "volume")
+        make_keyed_volume(volume)
         self.start()
 
     def start(self) -> None:
@@ -109,6 +110,39 @@ def test_a_sync_that_failed_succeeds_only_once_all_is_on_disk(sick: Sick) -> Non
     wait_until(lambda: sick.sync() == 204, "the disk works again")
     sick.after_a_power_cut()
     assert [sick.get(block) for block in (before, small, large)] == [SMALL, SMALL, LARGE]
+
+
+@contextlib.contextmanager
+def on_overlay(folder, disk):
+    """Run a datanode on an overlay whose upper directory is on `disk`."""
+    lower, merged, upper, work = folder / "lower", folder / "merged", disk.mount / "upper", disk.mount / "work"
+    for path in (lower, merged, upper, work):
+        path.mkdir(exist_ok=True)
+    options = f"lowerdir={lower},upperdir={upper},workdir={work}"
+    subprocess.run(["mount", "-t", "overlay", "-o", options, "overlay", merged], check=True)
+    with contextlib.ExitStack() as stack:
+        stack.callback(subprocess.run, ["umount", merged], check=True)
+        made = Sick(folder, disk, merged)
+        stack.callback(made.server.kill)
+        yield made
+
+
+@pytest.mark.parametrize("count", [1, 300])
+def test_a_sync_on_overlayfs_succeeds_only_once_all_is_on_disk(tmp_path, count):
+    with contextlib.closing(SickDisk(tmp_path, journal=False)) as disk:
+        with on_overlay(tmp_path, disk) as sick:
+            assert sick.sync() == 204
+            blocks = [new_id() for _ in range(count)]
+            assert {sick.put(block, SMALL, sync=False) for block in blocks[:-1][:100]} <= {201}
+            disk.fail()
+            assert sick.put(blocks[-1], SMALL, sync=False) == 201
+            subprocess.run(["sync", "-f", disk.mount], check=False, capture_output=True)  # the kernel's writeback
+            disk.heal()
+            assert {sick.put(block, SMALL, sync=False) for block in blocks[100:-1]} <= {201}
+            wait_until(lambda: sick.sync() == 204, "the disk works again")
+        disk.cut_power()
+        with on_overlay(tmp_path, disk) as sick:
+            assert [block for block in blocks if sick.get(block) != SMALL] == []
 
 
 @pytest.mark.parametrize("sick", ["no journal", "journal"], indirect=True)

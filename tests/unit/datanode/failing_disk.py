@@ -60,6 +60,8 @@ class FailingDisk:
         monkeypatch.setattr(os, "fsync", self._fsync)
         monkeypatch.setattr(system, "_libc_syncfs", self._syncfs)
         monkeypatch.setattr(system.SystemDisk, "syncs_allocation", lambda disk, fd: True)  # whatever the host's does
+        monkeypatch.setattr(system, "filesystem_type", lambda fd: 0xEF53)  # ext4
+        monkeypatch.setattr(system, "_kernel_version", lambda: (6, 1))
 
     def has(self, path: Path) -> bool:
         """Whether the disk has this name with all of its file: what is there after a power cut."""
@@ -74,6 +76,11 @@ class FailingDisk:
         """The kernel writes by itself what files have that waits."""
         for inode in {*self._inodes.values(), *self._names.values()}:
             self._settle(inode)
+
+    def evict(self) -> None:
+        """The kernel drops the inodes of closed files, and with them their errors."""
+        for path, inode in self._inodes.items():
+            inode.error &= path in self._fds.values()
 
     def write_back(self) -> None:
         """The kernel writes by itself all that waits."""

@@ -144,6 +144,45 @@ def test_blocks_are_synced_on_a_fuse_volume_which_ignores_syncfs(datanode, monke
     assert not datanode.losses.unreported()
 
 
+@pytest.mark.parametrize("count", [1, 40])
+@pytest.mark.parametrize(
+    ("kind", "kernel"),
+    [(0x794C7630, (6, 1)), (0x65735546, (6, 1)), (0xEF53, (5, 4)), (0xEF53, (5, 15))],
+    ids=["overlayfs", "FUSE", "Linux 5.4", "Linux 5.15"],
+)
+def test_a_lost_write_is_noticed_if_syncfs_hides_errors(datanode, monkeypatch, kind, kernel, count):
+    monkeypatch.setattr("dfslib.runtime.system.filesystem_type", lambda fd: kind)
+    monkeypatch.setattr("dfslib.runtime.system._kernel_version", lambda: kernel)
+    monkeypatch.setattr("dfslib.runtime.system._libc_syncfs", lambda fd: datanode.disk.write_back() or 0)
+    datanode.end()
+    datanode.start()
+    datanode.sync.sync()
+    blocks = [BlockId(number) for number in range(1, count + 1)]
+    for block in blocks:
+        datanode.disk.write_back_data()
+        datanode.put(block, b"data", sync=False)
+    datanode.disk.fails = True
+    datanode.disk.write_back_data()  # loses the last block
+    datanode.disk.fails = False
+    datanode.disk.evict()
+    datanode.sync.sync()
+    assert all(map(datanode.has, blocks))
+
+
+@pytest.mark.parametrize(("kernel", "is_limited"), [((5, 4), True), ((5, 17), False)])
+def test_unsynced_blocks_are_limited_only_if_syncfs_hides_errors(datanode, monkeypatch, kernel, is_limited):
+    monkeypatch.setattr("dfslib.runtime.system._kernel_version", lambda: kernel)
+    monkeypatch.setattr("dfslib.datanode.store.pinned_files._REQUIRED_FILES_MAX", 2)
+    datanode.end()
+    datanode.start()
+    for block in ONE, TWO:
+        assert not datanode.store.must_sync_writes
+        datanode.put(block, b"data", sync=False)
+    assert datanode.store.must_sync_writes == is_limited
+    datanode.sync.sync()
+    assert not datanode.store.must_sync_writes
+
+
 def test_what_the_kernel_failed_to_write_by_itself_is_noticed(datanode: Datanode) -> None:
     datanode.sync.sync()
     datanode.put(ONE, b"one", sync=False)
