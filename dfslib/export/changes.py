@@ -57,10 +57,10 @@ class _Level(NamedTuple):
 class Changes:
     """Applies changes to one exported folder. Thread-safe."""
 
-    def __init__(self, folder: Folder, disk: Disk, executor: Executor) -> None:
+    def __init__(self, folder: Folder, disk: Disk, executor: Executor, verifier_file: Path | None = None) -> None:
         self.folder: Final = folder
         self._disk = disk
-        self._syncs = FolderSyncs(disk, executor)
+        self.syncs: Final = FolderSyncs(disk, executor, verifier_file)
         self._modes = executor.lock()
         """Held while a mode or owner is set, and while a mode is temporarily widened."""
 
@@ -80,13 +80,13 @@ class Changes:
             case wire.SetAttr():
                 return wire.Found(self._set_attr(operation, user), before)
             case wire.Write():
-                verifier = self._syncs.verifier
+                verifier = self.syncs.verifier
                 return wire.Found(self._write(operation, user), before, verifier)
             case wire.SetXattr():
                 return wire.Found(self._set_xattr(operation, user), before)
             case wire.Sync():
                 self._sync(operation, user)
-                return wire.Done(self._syncs.verifier)
+                return wire.Done(self.syncs.verifier)
 
     def _version(self, path: bytes) -> int:
         """Return the version of `path`, or 0 on error; the change itself then reports the cause."""
@@ -221,7 +221,9 @@ class Changes:
             elif is_directory:
                 raise IsADirectory
             else:
+                found = os.stat(name, dir_fd=directory, follow_symlinks=False)
                 os.unlink(name, dir_fd=directory)
+                self.syncs.removed(found)
 
     def _remove_tree(self, above: int, name: bytes, user: User | None) -> None:
         """Remove a directory tree of any depth, without following symlinks or entering mount points.
@@ -304,10 +306,10 @@ class Changes:
             _require_inode(attr, operation.meant)
             if attr.type is FileType.FILE and may(user, attr, READ):
                 with _at(found).open("rb", buffering=0) as readable:
-                    self._syncs.sync(readable.fileno())
+                    self.syncs.sync(readable.fileno())
                 return
         with self._writable(operation.path, user, operation.meant, is_open=True) as file, disk_errors():
-            self._syncs.sync(file)
+            self.syncs.sync(file)
 
     def open_to_lock(self, path: bytes, ino: int, user: User | None, *, is_open: bool = False) -> int:
         """Open a file for locking, for writing if permitted, since a read lock may later be upgraded.
@@ -342,9 +344,10 @@ class Changes:
             self.drop_privileges(file)
             if at is None:  # let the kernel find the end, since local programs may append too
                 fcntl.fcntl(file, fcntl.F_SETFL, os.O_APPEND)
-            while data:
-                count = os.write(file, data) if at is None else os.pwrite(file, data, at)
-                data, at = data[count:], None if at is None else at + count
+            with self.syncs.writing(file):
+                while data:
+                    count = os.write(file, data) if at is None else os.pwrite(file, data, at)
+                    data, at = data[count:], None if at is None else at + count
             return self.folder.attr_of(file)
 
     def _set_attr(self, operation: wire.SetAttr, user: User | None) -> Attr:
@@ -365,7 +368,7 @@ class Changes:
                     require_size(operation.size)
                     self.drop_privileges(file)
                     os.truncate(file, operation.size)
-                    self._syncs.sync(file)
+                    self.syncs.sync(file)
                 now = os.fstat(found)
             if operation.uid is not None or operation.gid is not None:
                 self._chown(found, operation.uid, operation.gid)

@@ -24,6 +24,7 @@ from dfslib.export.readers import Readers
 from dfslib.export.reading import FileReader
 from dfslib.export.registration import Registration
 from dfslib.export.services import Export, Services, Uploads
+from dfslib.export.syncs import ROUND_S
 from dfslib.export.tunnels import Tunnels
 from dfslib.export.watches import Watches
 from dfslib.model import ServerKind
@@ -32,10 +33,12 @@ from dfslib.peer.enrolment.namenode_client import NamenodeClient
 from dfslib.peer.enrolment.trust import Trust
 from dfslib.peer.enrolment.volume import Volume
 from dfslib.runtime.hangup import Rereads
+from dfslib.runtime.jobs import Jobs
 from dfslib.runtime.own_address import Addresses
 from dfslib.runtime.ports import Ports
 from dfslib.runtime.secret_file import read_secrets
 from dfslib.runtime.system import SYSTEM
+from dfslib.runtime.tasks import Tasks
 from dfslib.runtime.tls import NO_FILES, ClientTls, TlsFiles
 from dfslib.security.keys import root_of
 from dfslib.transfer.browsers import HostNames
@@ -208,14 +211,23 @@ class ExportNode:
                 partial(Volume.open, settings.state, chance, disk, kind=ServerKind.EXPORTER)
             )
             stack.callback(identity.close)
-            exports = []
+            exports, jobs = [], Jobs()
             for root, path, is_writable in settings.folders:
                 notes_owners = is_writable and os.geteuid() != 0
                 folder = await asyncio.to_thread(Folder, os.fsencode(root), disk, executor, notes_owners=notes_owners)
                 stack.callback(folder.close)
-                exports.append(Export(path, folder, Changes(folder, disk, executor) if is_writable else None))
+                changes = None
+                if is_writable:
+                    name = f"verifier-{blake2b(os.fsencode(root) + path, digest_size=8).hexdigest()}"
+                    changes = Changes(folder, disk, executor, settings.state / name)
+                    stack.push_async_callback(asyncio.to_thread, changes.syncs.close)
+                    jobs.add(name, partial(asyncio.to_thread, changes.syncs.sync_idle), every_s=ROUND_S)
+                exports.append(Export(path, folder, changes))
             # Closed before the folders, which waits for running reads.
             pool = stack.enter_context(executor.pool(_DISK_THREADS, "disk"))
+            tasks = Tasks()
+            stack.push_async_callback(tasks.close)
+            jobs.start(tasks)
             ring = await asyncio.to_thread(KeyRing, identity.root, disk)
             trust = self._trust = Trust(identity, ring, self._secret, clock.monotonic_s, chance)
             watches = Watches(clock.monotonic_s, executor)

@@ -39,7 +39,8 @@ open a file, get its version from `Stat`: one from `ReadDirectory` may belong to
 the same tick of the disk's clock.
 
 **Durability.** `Write` and `Sync` return a verifier (as in RFC 1813, 3.3.7), which changes when the exporter's machine
-reboots or a sync in the folder fails. A write may have been lost if a later `Sync` returns a different verifier.
+reboots, the exporter is killed with unsynced files, or a sync in the folder fails. A write may have been lost if a
+later `Sync` returns a different verifier.
 
 **Locks** are taken on the exporter's disk, so its local programs see them. They belong to a client, which identifies
 itself with an unguessable `client=NAME` in the URL, and keeps them if it reconnects within KEPT_S of losing its last

@@ -74,3 +74,25 @@ def test_a_writer_is_told_of_an_error_that_another_mount_has_taken(
 @pytest.mark.parametrize("flag", ["O_SYNC", "O_DSYNC"])
 def test_an_append_that_is_to_be_synced_fails_with_the_disk(mount: Mount, name: str, flag: str) -> None:
     run([sys.executable, "-c", APPENDS, str(mount.path / name / "file"), flag])
+
+
+TAKEN_LOCALLY = """
+import os, sys
+
+def fails(file):
+    try:
+        os.fsync(file)
+    except OSError:
+        return True
+
+writer = os.open(sys.argv[1], os.O_WRONLY)
+os.write(writer, b"x" * 200_000)
+assert fails(os.open(sys.argv[2], os.O_RDONLY))
+os.unlink(sys.argv[3])  # the disk works again
+assert fails(writer)
+"""
+
+
+def test_a_writer_gets_an_error_that_a_local_program_has_received_first(disk, mount, name):
+    files = [mount.path / name / "file", disk.mount / "folder/file", disk.ballast]
+    run([sys.executable, "-c", TAKEN_LOCALLY, *map(str, files)])
