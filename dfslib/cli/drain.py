@@ -49,6 +49,7 @@ def confirm_node_id(invocation: Invocation, wanted: str) -> str:
 
 def _configure(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("node", metavar="NODE", type=nonempty, help="datanode id from dfs status, or its URL")
+    parser.add_argument("--force", action="store_true", help="drain even if that stops all writes")
     group = parser.add_mutually_exclusive_group()
     group.add_argument("--cancel", action="store_true", help="cancel the drain and accept new blocks again")
     group.add_argument(
@@ -58,7 +59,7 @@ def _configure(parser: argparse.ArgumentParser) -> None:
 
 def _run(args: argparse.Namespace, invocation: Invocation) -> None:
     wanted = confirm_node_id(invocation, args.node)
-    node = find_node(invocation.namenode.drain(wanted, cancel=args.cancel), wanted)
+    node = find_node(invocation.namenode.drain(wanted, cancel=args.cancel, force=args.force), wanted)
     if node is None:  # removed by a concurrent `dfs forget`
         invocation.complain(f"{wanted}: no datanode has this id or URL any more")
         return

@@ -191,13 +191,15 @@ class Administration:
         `mounts`. Raises FileNotFoundError if no mount has that name."""
         self.transport.send(admin_request("POST", routes.CLUSTER_EVICT, query(mount=mount), mount, done_codes=GONE))
 
-    def drain(self, node: str, cancel: bool = False) -> ClusterStatus:
+    def drain(self, node: str, cancel: bool = False, force: bool = False) -> ClusterStatus:
         """Copy a datanode's blocks to other datanodes so that it can be removed. `cancel` stops a drain.
 
         `node` is the datanode's id, an id prefix or its URL. It is safe to remove once its `to_move` in the status is
-        0. Raises FileNotFoundError for an unknown datanode.
+        0. Raises FileNotFoundError for an unknown datanode, and OSError(EINVAL) if too few datanodes would be left for
+        writes, unless `force` is set.
         """
-        return self._cluster(admin_request("POST", routes.CLUSTER_DRAIN, query(node=node, cancel=cancel), node))
+        parameters = query(node=node, cancel=cancel, force=force)
+        return self._cluster(admin_request("POST", routes.CLUSTER_DRAIN, parameters, node))
 
     def forget(self, node: str) -> None:
         """Remove a permanently lost datanode from the cluster.

@@ -96,7 +96,7 @@ PARAMETERS: Final = {
     "flush": Parameter("flag", "first apply recursive deletes, and the changes that mounts have queued"),
     "follow": Parameter("flag", "`false`: act on a symbolic link itself instead of its target"),
     "force": Parameter(
-        "flag", "proceed even if metadata may be outdated, redundancy would drop, or data would be lost"
+        "flag", "proceed even if metadata may be outdated, redundancy would drop, writes stop or data is lost"
     ),
     "from": Parameter(
         "text", "the URL of the datanode whose metadata archive is restored, or the first snapshot to compare"
@@ -459,7 +459,7 @@ ENDPOINTS: Final = (
         routes.CLUSTER_DRAIN,
         "Drain a datanode: copy its blocks to the others",
         _CLUSTER,
-        ("node", "cancel"),
+        ("node", "cancel", "force"),
     ),
     Endpoint(Who.ADMIN, "POST", routes.CLUSTER_FORGET, "Remove a permanently lost datanode", _CLUSTER, ("node",)),
     Endpoint(

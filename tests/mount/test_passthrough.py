@@ -182,7 +182,7 @@ def test_the_next_open_leaves_the_disk_alone(make_cluster: MakeCluster, make_mou
         assert (ordinary.path / name).read_bytes() == data
     with (still.path / "held").open("rb") as held, HttpNameNode(cluster.url) as dfs:
         if harm == "drain":
-            dfs.drain(near.url)
+            dfs.drain(near.url, force=True)
         else:
             for path in list(Path(root).glob("blocks/*/*")):
                 with path.open("r+b") as block:

@@ -49,7 +49,7 @@ def test_a_damaged_copy_is_replaced(make_cluster: MakeCluster) -> None:
 def test_a_drain_can_be_taken_back(make_cluster: MakeCluster) -> None:
     cluster = make_cluster(2)
     node = status(cluster)["nodes"][0]["id"]
-    call(cluster.url, "POST", f"/cluster/drain?node={node[:8]}")
+    call(cluster.url, "POST", f"/cluster/drain?node={node[:8]}&force=true")
     assert status(cluster)["nodes"][0]["state"] == "draining"
     call(cluster.url, "POST", f"/cluster/drain?node={node[:8]}&cancel=true")
     assert status(cluster)["nodes"][0]["state"] == "alive"

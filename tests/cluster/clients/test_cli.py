@@ -16,6 +16,7 @@ from typing import Protocol
 import boto3
 import pytest
 
+from dfs import HttpNameNode
 from tests.children import child
 from tests.cluster.harness.plain_http import call, read_file
 from tests.cluster.harness.real_cluster import ROOT, Cluster, MakeCluster, alive_datanodes, free_ports, wait_until
@@ -114,6 +115,20 @@ def test_the_other_commands(dfs: Dfs) -> None:
     assert dfs("rm", "-r", "/other").returncode == 0
     missing = dfs("ls", "/other")
     assert (missing.returncode, missing.stderr) == (1, b"dfs: /other: No such file or directory\n")
+
+
+def test_a_drain_that_would_stop_all_writes_needs_force(make_cluster):
+    cluster = make_cluster(2)
+    url = cluster.datanodes[0].url
+    refused = ask(cluster.url, "drain", url)
+    assert (refused.returncode, b"would stop all writes" in refused.stderr) == (1, True)
+    with HttpNameNode(cluster.url) as dfs:
+        with pytest.raises(OSError, match="would stop all writes"):
+            dfs.drain(url)
+        dfs.tee("/file", bytes(1 << 20))
+        forced = ask(cluster.url, "drain", url, "--force")
+        assert (forced.returncode, b"safe to remove" in forced.stdout) == (0, False)
+        assert dfs.drain(url).health.state == "critical"  # repeating it changes nothing, and needs no force
 
 
 def test_a_datanode_is_drained_stopped_and_forgotten(make_cluster: MakeCluster) -> None:

@@ -58,6 +58,7 @@ def test_an_admin_approves_and_drains_a_datanode(driver, make_cluster):
     page = fresh_page(driver, cluster.url)
     log_in(page, admin, "#cluster")
     press(page, "#nodes button")
+    wait_text(page, "#question", "All writes will fail")
     press(page, "#question-yes")
     wait_text(page, "#nodes", "Stop draining")
     press(page, "#nodes button")

@@ -105,3 +105,77 @@ async def test_a_datanode_is_not_safe_to_remove_while_its_drain_is_entered(scene
         await sleep(1)
         assert [one.to_move for one in (await scene.status()).nodes if one.state == "draining"] == [None]
     await draining
+
+
+async def ask_to_drain(scene, datanode):
+    return await scene.call("POST", f"/cluster/drain?node=http://{datanode.process.ip}:8180")
+
+
+@scenario(3)
+async def test_a_drain_is_refused_if_too_few_datanodes_would_take_writes(scene):
+    first, second, third = scene.datanodes
+    scene.kill(third)
+    await sleep(10)
+    assert (await ask_to_drain(scene, first)).error == "EINVAL"
+    await scene.write("/file", _DATA)
+    third.start()
+    await sleep(10)
+    answers = await gather(ask_to_drain(scene, first), ask_to_drain(scene, second))
+    assert sorted(answer.status for answer in answers) == [200, 400]
+    await scene.write("/other", _DATA)
+
+
+@scenario(2, DFS_MIN_REPLICAS="1")
+async def test_one_of_two_datanodes_can_be_drained_if_one_replica_is_enough(scene):
+    await scene.write("/file", _DATA)
+    assert (await ask_to_drain(scene, scene.datanodes[0])).status == 200
+    to_move = await drain(scene, scene.datanodes[0])
+    assert await to_move() == 0
+
+
+@scenario(2)
+async def test_the_holder_of_one_of_the_last_two_replicas_is_not_safe_to_remove(scene):
+    await scene.write("/file", _DATA)
+    to_move = await drain(scene, scene.datanodes[0])
+    assert await to_move() == 1
+
+
+@scenario(3)
+async def test_a_drained_datanode_is_needed_again_while_only_one_other_has_all_blocks(scene):
+    await scene.write("/file", _DATA)
+    first, second, _ = scene.datanodes
+    to_move = await drain(scene, first)
+    assert await to_move() == 0
+    scene.kill(second)
+    assert await to_move() == 1
+    await sleep(120)  # it is dead now
+    assert await to_move() == 1
+    second.start()
+    await sleep(10)
+    assert await to_move() == 0
+
+
+@scenario(3, DFS_REPLICATION="2")
+async def test_a_drained_datanode_is_needed_again_while_one_of_two_replicas_is_away(scene):
+    for number in range(8):  # so that the drained datanode has some
+        await scene.write(f"/{number}", _DATA)
+    to_move = await drain(scene, scene.datanodes[0])
+    await sleep(20)
+    assert await to_move() == 0
+    scene.kill(scene.datanodes[1])
+    assert await to_move()
+
+
+@scenario(2, DFS_MIN_REPLICAS="1")
+async def test_a_last_replica_is_reported_also_after_the_other_datanode_is_dead(scene):
+    await scene.write("/before", _DATA)
+    await sleep(5)
+    scene.kill(scene.datanodes[0])
+    await sleep(120)
+    assert await scene.state(scene.datanodes[0]) == "dead"
+    await scene.write("/after", _DATA)
+    await sleep(10)
+    (found,) = [one for one in (await scene.status()).health.findings if one.code == "blocks_under_replicated"]
+    assert found.summary == "2 blocks have 1 of 2 replicas."
+    assert "One more disk failure can lose data" in found.impact
+    assert found.action == "Start the dead datanodes, or add new ones."

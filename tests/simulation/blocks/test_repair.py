@@ -288,7 +288,7 @@ async def test_a_copy_that_is_lost_before_its_upload_ends_is_made_again(scene: S
 async def drain(scene: Scene, datanode: Server) -> Callable[[], Awaitable[int | None]]:
     """Returns what tells how many of its blocks are to be moved, a while later."""
     node = next(one.id for one in (await scene.status()).nodes if f"//{datanode.process.ip}:" in one.url)
-    assert (await scene.call("POST", f"/cluster/drain?node={node}")).status == 200
+    assert (await scene.call("POST", f"/cluster/drain?node={node}&force=true")).status == 200
 
     async def to_move() -> int | None:
         await sleep(5)

@@ -210,7 +210,7 @@ async def _replace_a_disk(scene: Scene, after_s: float) -> None:
 
     node = (await scene.node(datanode)).id
     await sleep(after_s)
-    await operator.ask("POST", "cluster/drain", f"node={node}", top="")
+    await operator.ask("POST", "cluster/drain", f"node={node}&force=true", top="")
     await scene.until(is_safe, "the datanode is drained", within_s=200, every_s=0.1)
     scene.world.tell(f"the disk of {datanode.name} is replaced")
     (empty := scene.world.folder / "empty").mkdir()

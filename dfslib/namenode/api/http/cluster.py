@@ -100,9 +100,15 @@ class ClusterRoutes:
         return answer_json(UpgradeBody(FORMAT_VERSION, FORMAT_VERSION, VERSION, nodes, mounts))
 
     async def drain(self, request: web.Request) -> web.Response:
-        """Start copying a datanode's blocks elsewhere so that it can be removed. `cancel=true` stops the drain."""
+        """Start copying a datanode's blocks elsewhere so that it can be removed. `cancel=true` stops the drain.
+
+        A drain that would stop all writes needs `force=true`.
+        """
         params = Params(request.rel_url.raw_query_string, allowed("POST", routes.CLUSTER_DRAIN))
-        node = self._registry.drain(self._named(params), not params.flag("cancel"))
+        node_id, is_drained, by_force = self._named(params), not params.flag("cancel"), params.flag("force")
+        if is_drained and not by_force:
+            self._require_other_writable(node_id)
+        node = self._registry.drain(node_id, is_drained)
         record = node.record()
         self._repair.changed()  # or a status request during the commit would report nothing left to move
         self._sessions.send_nodes()  # its notifications go out during the commit, and thus before the response
@@ -110,6 +116,20 @@ class ClusterRoutes:
         self._repair.changed()
         log.info(event("datanode drained" if node.drained else "drain cancelled", node=node.id, url=node.url))
         return await self.cluster(request)
+
+    def _require_other_writable(self, node_id: NodeId) -> None:
+        """Raise InvalidArgument if too few datanodes would take writes once this one is drained."""
+        context, now_s = self._blocks.context, self._monotonic()
+        if (node := self._registry.get(node_id)) is not None and node.drained:
+            return
+        left = sum(one.id != node_id and self._registry.is_writable(one, now_s) for one in self._registry.all())
+        if left < (required := context.required(context.replication)):
+            lower = f", or set DFS_MIN_REPLICAS={left} on the namenode" if left else ""
+            raise InvalidArgument(
+                f"draining this datanode would stop all writes: a write needs {required} of the datanodes, and {left} "
+                f"would be left with free space. Add or start a datanode first{lower}. `--force` drains it anyway",
+                node_id[:LETTERS_MIN],
+            )
 
     async def forget(self, request: web.Request) -> web.Response:
         """Remove a datanode that is down and will not return."""

@@ -44,6 +44,7 @@ class Member(NamedTuple):
 class BlockState(NamedTuple):
     """A block in use. `wanted` is a number of replicas or REPLICATION_ALL. `crc32c` is the checksum of its bytes.
     `source` is the holder from which rebalancing is moving it. `shard` is set if it belongs to a stripe.
+    `required` is the number of replicas that a write of it needs.
     """
 
     block: BlockId
@@ -53,6 +54,7 @@ class BlockState(NamedTuple):
     crc32c: int | None = None
     source: NodeId | None = None
     shard: ShardState | None = None
+    required: int = 1
 
     @property
     def lone_shard(self) -> ShardState | None:
@@ -88,7 +90,7 @@ class Plan(NamedTuple):
 
     `short` counts under-replicated blocks. `lost` lists the blocks with no readable replica, and `misplaced` those with
     enough replicas in too few failure domains. `held_back` counts each datanode's blocks that are under-replicated or
-    have no safe replica; a datanode with none can be removed.
+    have too few safe replicas; a datanode with none can be removed.
     """
 
     copies: list[Copy]
@@ -133,7 +135,7 @@ def make_plan(blocks: Iterable[BlockState], members: Mapping[NodeId, Member]) ->
             targets = _in_new_domains(best, domains, members)
         if missing < 0 and not targets:
             drops += _surplus(state, -missing, members)
-        if missing > 0 or not has_safe_copy(state, members):
+        if missing > 0 or not has_safe_copies(state, members):
             for node in state.holders:
                 held_back[node] = held_back.get(node, 0) + 1
         for target in targets:
@@ -150,9 +152,9 @@ def is_short(state: BlockState, members: Mapping[NodeId, Member]) -> bool:
     return _missing(state, counted, members) > 0
 
 
-def has_safe_copy(state: BlockState, members: Mapping[NodeId, Member]) -> bool:
-    """Return whether the block has a replica that counts and can be read."""
-    return any(node in members and members[node].is_safe for node in state.holders)
+def has_safe_copies(state: BlockState, members: Mapping[NodeId, Member]) -> bool:
+    """Return whether the block has as many replicas that count and can be read as a write of it needs."""
+    return sum(node in members and members[node].is_safe for node in state.holders) >= state.required
 
 
 def gone(state: BlockState, members: Mapping[NodeId, Member], known: Container[NodeId]) -> list[NodeId]:

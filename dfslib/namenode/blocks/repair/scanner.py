@@ -29,7 +29,7 @@ from dfslib.namenode.blocks.repair.planner import (
     Member,
     Plan,
     gone,
-    has_safe_copy,
+    has_safe_copies,
     is_short,
     make_plan,
 )
@@ -243,7 +243,8 @@ class Scanner:
 
     def _state(self, txn: ReadTxn, block: BlockId, record: BlockRecord, view: ClusterView) -> BlockState:
         wanted, shard = wanted_copies(txn, block, self._context.replication), read_shard(txn, block, record)
-        return BlockState(block, record.size, record.nodes, wanted, record.crc32c, view.moving.get(block), shard)
+        source, required = view.moving.get(block), self._context.required(wanted)
+        return BlockState(block, record.size, record.nodes, wanted, record.crc32c, source, shard, required)
 
     def _find_updates(
         self, seen: Sequence[_Seen], plan: Plan, view: ClusterView, *, were_misplaced: bool = False
@@ -260,7 +261,7 @@ class Scanner:
             removed = dropped.union(gone(state, view.members, view.known))
             nodes = tuple(node for node in record.nodes if node not in removed)
             # A block that holds up a drain stays queued, because the round over that datanode's blocks skipped it.
-            is_safe = has_safe_copy(state, view.members)
+            is_safe = has_safe_copies(state, view.members)
             is_settled = is_misplaced = False
             if is_safe and index is not None and (missing := lacking(nodes, state.wanted, index.nodes)) <= 0:
                 # The survey examines it again only when the domains differ from the index's, so both views count.

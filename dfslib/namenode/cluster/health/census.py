@@ -34,13 +34,14 @@ class Reach(NamedTuple):
     """A snapshot of which datanodes are known to the cluster, and which of them can be read now.
 
     `expected` are those that should hold every block of a file with replication `all`, and `domains` groups these by
-    failure domain.
+    failure domain. `fewest` is how many replicas such a block should have however many datanodes are dead.
     """
 
     known: frozenset[NodeId]
     readable: frozenset[NodeId]
     expected: frozenset[NodeId]
     domains: Groups
+    fewest: int
 
     @classmethod
     def of(cls, registry: Registry, now_s: float) -> Reach:
@@ -51,12 +52,13 @@ class Reach(NamedTuple):
             frozenset(node.id for node in registry.readable(now_s)),
             frozenset(node.id for node in expected),
             group({node.id: node.domain for node in expected if not node.dead}),
+            2 if sum(not node.drained for node in nodes) > 1 else 1,
         )
 
     def replicas(self, nodes: tuple[NodeId, ...], wanted: int) -> tuple[int, int]:
         """Return how many replicas of a block on `nodes` can be read, and how many it should have."""
         readable = self.readable.intersection(nodes)
-        return len(readable), max(1, len(self.expected | readable)) if wanted == REPLICATION_ALL else wanted
+        return len(readable), max(self.fewest, len(self.expected | readable)) if wanted == REPLICATION_ALL else wanted
 
 
 class _Pass:

@@ -176,6 +176,8 @@ def _repair_outlook(facts: Facts) -> str:
     if any(node.state == "suspect" for node in nodes):
         return "Start the unreachable datanodes. Otherwise repair begins when they count as dead (DFS_DEAD_AFTER)."
     if max(wanted for _, wanted in short) > sum(node.writable for node in nodes):
+        if any(node.state == "dead" for node in nodes):
+            return "Start the dead datanodes, or add new ones."
         return "Too few datanodes have free space: add one, free space, or ask for fewer replicas with `dfs setrep`."
     return "Repair starts automatically. If the number does not fall, see the namenode's log."
 
@@ -232,7 +234,7 @@ def _layout(facts: Facts) -> _Findings:
         if cluster.metadata.small_files is not None:
             yield FindingBody(
                 "no_datanodes",
-                INFO,
+                DEGRADED,
                 "The cluster has no datanodes.",
                 "Only small files can be stored. They are kept with the metadata.",
                 "Add datanodes to store larger files.",

@@ -91,7 +91,7 @@ function showView(cluster) {
   const get = (address) => ask("GET", address, { timeoutMs: TIMEOUT_MS });
   const isOpen = cluster.metadata.state === "open";
   const hasDetails = isOpen && seesEverything;
-  update(parts.nodes, (isOpen || cluster.nodes.length > 0) && card("Datanodes", datanodes(cluster.nodes, poll)));
+  update(parts.nodes, (isOpen || cluster.nodes.length > 0) && card("Datanodes", datanodes(cluster, poll)));
   update(parts.namenodes, cluster.group.namenodes.length > 0 && card("Namenodes", namenodes(cluster)));
   if (isOpen && !projects) beginProjects();
   tokensCard.hidden = !(isAdmin && isOpen);

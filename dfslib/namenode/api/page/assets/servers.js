@@ -20,15 +20,21 @@ function stateOf(node) {
   return node.slow ? ["Slow", "warn"] : ["Alive", "good"];
 }
 
-function drainButton(node, changed) {
+function drainButton(node, { nodes, min_replicas: required }, changed) {
   const isDraining = node.state === "draining";
+  const left = nodes.filter((other) => other.id !== node.id && other.writable).length;
+  const stopsWrites = !isDraining && left < required;
   const verb = isDraining ? "Stop draining" : "Drain";
   const text = isDraining
     ? "The datanode will take new data again."
     : "The datanode will take no new data, and its blocks will be copied to the others. Keep it running until it shows as drained.";
-  const act = () => ask("POST", `cluster/drain?node=${encodeURIComponent(node.id)}&cancel=${isDraining}`).then(changed);
-  const onclick = () => question({ title: `${verb} ${node.url}?`, verb, act }, element("p", {}, text));
-  return button({ id: `drain-${node.id}`, onclick }, verb);
+  const act = () => ask("POST", `cluster/drain?node=${encodeURIComponent(node.id)}&cancel=${isDraining}&force=${stopsWrites}`).then(changed);
+  const warning = `All writes will fail, and the drain cannot finish, until you add a datanode: a write needs ${required} of them, and ${left} would be left with free space.`;
+  const onclick = () => question(
+    { title: `${verb} ${node.url}?`, verb: stopsWrites ? "Drain and stop writes" : verb, isDangerous: stopsWrites, act },
+    element("p", {}, stopsWrites ? warning : text));
+  // The title differs with the question, so that a redraw replaces the button and its handler.
+  return button({ id: `drain-${node.id}`, title: stopsWrites ? "This would stop all writes" : "", onclick }, verb);
 }
 
 function usage(node) {
@@ -38,7 +44,7 @@ function usage(node) {
 }
 
 /** Calls `changed` after the user has drained a datanode or cancelled that. */
-export function datanodes(nodes, changed) {
+export function datanodes(cluster, changed) {
   const row = (node) => {
     const [label, tone, detail] = stateOf(node);
     const cells = [
@@ -46,9 +52,9 @@ export function datanodes(nodes, changed) {
       element("span", {}, badge(label, tone), detail && element("small", {}, detail)),
       node.domain || "–", usage(node), node.blocks.toLocaleString(),
     ];
-    return { tone: isDown(node) && "down", cells: isAdmin ? [...cells, !isDown(node) && drainButton(node, changed)] : cells };
+    return { tone: isDown(node) && "down", cells: isAdmin ? [...cells, !isDown(node) && drainButton(node, cluster, changed)] : cells };
   };
-  const sorted = nodes.toSorted((one, other) => isDown(other) - isDown(one) || one.url.localeCompare(other.url));
+  const sorted = cluster.nodes.toSorted((one, other) => isDown(other) - isDown(one) || one.url.localeCompare(other.url));
   const heads = ["Datanode", "State", "Failure domain", "Space", "Blocks", ...(isAdmin ? [""] : [])];
   return table(heads, sorted.map(row), "No datanode has joined.");
 }
