@@ -37,11 +37,22 @@ def has_capability(caller: Caller, capability: Capability) -> bool:
 def may_open(caller: Caller, attr: Attr, flags: int) -> bool:
     """Return whether the file's mode and ACL allow the caller to open it with these flags.
 
-    The kernel skips this check for a file that it asked to create, even if another host created it first. If the
-    thread's supplementary groups are unknown, the access must be allowed whichever they are.
+    The kernel skips this check for a file that it asked to create, even if another host created it first.
     """
+    return may_access(caller, attr, open_needs(flags))
+
+
+def open_needs(flags: int) -> int:
+    """Return the permission bits that open(2) with these flags needs."""
     access = flags & os.O_ACCMODE
-    wanted = (READ if access != os.O_WRONLY else 0) | (WRITE if access != os.O_RDONLY or flags & os.O_TRUNC else 0)
+    return (READ if access != os.O_WRONLY else 0) | (WRITE if access != os.O_RDONLY or flags & os.O_TRUNC else 0)
+
+
+def may_access(caller: Caller, attr: Attr, wanted: int) -> bool:
+    """Return whether the file's mode and ACL give the caller the permission bits in `wanted`.
+
+    If the thread's supplementary groups are unknown, the access must be allowed whichever they are.
+    """
     groups = [] if caller.uid == attr.uid else _groups(caller)
     if groups is None:  # a second group never takes away what one group allows
         possible = [(), (attr.gid,), *((entry.id,) for entry in acl.unpack(attr.acl) if entry.tag == acl.GROUP)]

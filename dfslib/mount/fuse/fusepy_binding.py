@@ -7,6 +7,7 @@ libfuse's path-based interface limits it:
 - SEEK_DATA, SEEK_HOLE and copy_file_range(2) are not forwarded. With fusepy, neither is fallocate(2), and flock(2)
   holds only within one host. fcntl(2) locks hold across hosts.
 - renameat2(2) with flags needs libfuse 3.
+- The kernel checks only the mode, so this module checks ACLs too. They can thus deny access, but grant none.
 - Requests cannot be interrupted, even while they wait for a lock or an unreachable namenode.
 - A whole directory listing is held in memory.
 - An open file that is removed is renamed to .fuse_hidden... until it is closed, because libfuse needs a path for it.
@@ -27,7 +28,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any, Final, TypeVar
 
-from dfslib.errors import DfsError, InputOutput, InvalidArgument, NoAttribute, NotSupported, Stale
+from dfslib.errors import AccessDenied, DfsError, InputOutput, InvalidArgument, NoAttribute, NotSupported, Stale
 from dfslib.model import FLUSH_XATTR, ROOT, TYPE_BITS, Attr, InodeId
 from dfslib.mount.fuse import libfuse
 from dfslib.mount.fuse.mounting import unmount
@@ -35,6 +36,9 @@ from dfslib.mount.fuse.stop_signals import stopped_by_signals
 from dfslib.runtime.executor import Executor
 from dfslib.runtime.logs import event
 from dfslib.runtime.tasks import settle
+from dfslib.security.modes import EXECUTE, READ, SEARCH, WRITE
+from dfslib.vfs.cache.file import open_mode
+from dfslib.vfs.capabilities import may_access, open_needs
 from dfslib.vfs.filesystem import (
     RENAME_WHITEOUT,
     AttrUpdate,
@@ -46,6 +50,7 @@ from dfslib.vfs.filesystem import (
     LockOwner,
     Opened,
 )
+from dfslib.wire.open_modes import OpenMode
 
 log = logging.getLogger("dfs.fusepy")
 
@@ -249,19 +254,17 @@ class _Operations:
         )
 
     def truncate(self, path: str | None, length: int, fi: Any = None) -> None:
-        self._set(path, AttrUpdate(size=length), fi)
+        self._set(path, AttrUpdate(size=length), fi, WRITE)
 
     def utimens(self, path: str, times: tuple[int, int] | None) -> None:
         atime, mtime = times or (_UTIME_NOW, _UTIME_NOW)
-        self._set(
-            path,
-            AttrUpdate(
-                atime_ns=None if atime in (_UTIME_NOW, _UTIME_OMIT) else atime,
-                mtime_ns=None if mtime in (_UTIME_NOW, _UTIME_OMIT) else mtime,
-                now_atime=atime == _UTIME_NOW,
-                now_mtime=mtime == _UTIME_NOW,
-            ),
+        update = AttrUpdate(
+            atime_ns=None if atime in (_UTIME_NOW, _UTIME_OMIT) else atime,
+            mtime_ns=None if mtime in (_UTIME_NOW, _UTIME_OMIT) else mtime,
+            now_atime=atime == _UTIME_NOW,
+            now_mtime=mtime == _UTIME_NOW,
         )
+        self._set(path, update, needs=WRITE)
 
     def readlink(self, path: str) -> str:
         caller = self._caller()
@@ -294,7 +297,9 @@ class _Operations:
             if flags & RENAME_WHITEOUT:  # on macOS this bit is RENAME_EXCL
                 raise InvalidArgument("this binding does not support RENAME_WHITEOUT")
             folder, _, last = new.rpartition("/")
-            target = await self._resolve(folder or "/", caller)
+            target = await self._resolve(folder or "/", caller, WRITE | SEARCH)
+            if target != parent:  # a directory that moves has its ".." changed
+                await self._resolve(old, caller, WRITE, only_directory=True)
             await self._fs.rename(caller, parent, name, target, last.encode(_ENCODING), flags)
 
         self._at(old, run)
@@ -310,11 +315,12 @@ class _Operations:
 
     def open(self, path: str, fi: Any) -> int:
         caller = self._caller()
+        needs = EXECUTE if open_mode(fi.flags) is OpenMode.EXECUTE else open_needs(fi.flags)
 
         async def run(ino: InodeId, _: Handle | None) -> tuple[InodeId, Opened]:
             return ino, await self._fs.open(caller, ino, fi.flags, kill_privileges=caller.uid != 0)
 
-        return self._note(fi, *self._with(path, run))
+        return self._note(fi, *self._with(path, run, needs=needs))
 
     def read(self, _: str | None, size: int, offset: int, fi: Any) -> bytes:
         return b"".join(self._wait(self._fs.read(Handle(fi.fh), offset, size)))
@@ -340,7 +346,7 @@ class _Operations:
 
     def opendir(self, path: str) -> int:
         caller = self._caller()
-        return self._with(path, lambda ino, _: self._fs.opendir(caller, ino)).handle
+        return self._with(path, lambda ino, _: self._fs.opendir(caller, ino), needs=READ).handle
 
     def readdir(self, _: str | None, handle: int) -> Iterable[tuple[str, dict[str, int], int]]:
         caller, cookie = self._caller(), 0
@@ -377,11 +383,11 @@ class _Operations:
         if name == "security.capability":  # as for a local file without capabilities
             raise NoAttribute
         caller, raw = self._caller(), _xattr_name(name)
-        return self._with(path, lambda ino, _: self._fs.getxattr(caller, ino, raw))
+        return self._with(path, lambda ino, _: self._fs.getxattr(caller, ino, raw), needs=READ)
 
     def setxattr(self, path: str, name: str, value: bytes, flags: int, _position: int = 0) -> None:
         caller, raw = self._caller(), _xattr_name(name)
-        self._with(path, lambda ino, _: self._fs.setxattr(caller, ino, raw, value, flags))
+        self._with(path, lambda ino, _: self._fs.setxattr(caller, ino, raw, value, flags), needs=WRITE)
 
     def listxattr(self, path: str) -> list[str]:
         caller = self._caller()
@@ -390,7 +396,7 @@ class _Operations:
 
     def removexattr(self, path: str, name: str) -> None:
         caller, raw = self._caller(), _xattr_name(name)
-        self._with(path, lambda ino, _: self._fs.removexattr(caller, ino, raw))
+        self._with(path, lambda ino, _: self._fs.removexattr(caller, ino, raw), needs=WRITE)
 
     def lock(self, _: str | None, fi: Any, command: int, pointer: Any) -> None:
         """Handle F_GETLK, F_SETLK and F_SETLKW. libfuse has already made the start offset absolute."""
@@ -425,14 +431,18 @@ class _Operations:
         self._open[opened.handle] = ino
         return 0
 
-    def _set(self, path: str | None, update: AttrUpdate, fi: Any = None) -> None:
+    def _set(self, path: str | None, update: AttrUpdate, fi: Any = None, needs: int = 0) -> None:
         caller = self._caller()
-        self._with(path, lambda ino, handle: self._fs.setattr(caller, ino, update, handle), fi)
+        self._with(path, lambda ino, handle: self._fs.setattr(caller, ino, update, handle), fi, needs)
 
     def _with(
-        self, path: str | None, call: Callable[[InodeId, Handle | None], Coroutine[Any, Any, T]], fi: Any = None
+        self,
+        path: str | None,
+        call: Callable[[InodeId, Handle | None], Coroutine[Any, Any, T]],
+        fi: Any = None,
+        needs: int = 0,
     ) -> T:
-        """Run `call` on the inode that is open as `fi`, or else on the inode at `path`."""
+        """Run `call` on the inode that is open as `fi`, or else on the inode at `path`. For `needs`, see `_resolve`."""
         caller = self._caller()
 
         async def run() -> T:
@@ -440,36 +450,54 @@ class _Operations:
                 return await call(self._open[fi.fh], Handle(fi.fh))
             if path is None:
                 raise Stale("the file was removed, and is known by no path")
-            return await call(await self._resolve(path, caller), None)
+            return await call(await self._resolve(path, caller, needs), None)
 
         return self._wait(run())
 
     def _at(self, path: str, call: Callable[[InodeId, bytes, Caller], Coroutine[Any, Any, T]]) -> T:
-        """Run `call` with the parent directory and the last name of `path`."""
+        """Run `call` to change the last name of `path` in its parent directory."""
         caller = self._caller()
         folder, _, name = path.rpartition("/")
 
         async def run() -> T:
-            return await call(await self._resolve(folder or "/", caller), name.encode(_ENCODING), caller)
+            parent = await self._resolve(folder or "/", caller, WRITE | SEARCH)
+            return await call(parent, name.encode(_ENCODING), caller)
 
         return self._wait(run())
 
-    async def _resolve(self, path: str, caller: Caller) -> InodeId:
-        """Return the inode at an absolute path. The kernel has already resolved any symbolic links in it."""
+    async def _resolve(self, path: str, caller: Caller, needs: int = 0, *, only_directory: bool = False) -> InodeId:
+        """Return the inode at an absolute path. The kernel has already resolved any symbolic links in it.
+
+        Raises AccessDenied if the parent's ACL denies searching it, or the inode's own denies the permissions `needs`.
+        The kernel looks up every name that a program passes, so the directories above need no check here.
+        """
+        names = [name for name in path.encode(_ENCODING).split(b"/") if name]
         ino = ROOT
         passed: list[InodeId] = []
+        found = None
+        if caller.uid != 0 and (len(names) == 1 or (needs and not names)):
+            found = await self._fs.getattr(caller, ROOT, None)
         try:
-            for name in path.encode(_ENCODING).split(b"/"):
-                if name:
-                    ino = (await self._fs.lookup(caller, ino, name)).ino
-                    passed.append(ino)
+            for name in names:
+                if found is not None and len(passed) == len(names) - 1:
+                    _require(caller, found, SEARCH)
+                found = await self._fs.lookup(caller, ino, name)
+                passed.append(ino := found.ino)
         finally:
             for looked_up in passed[:-1]:
                 self._fs.forget(looked_up)
+        if found is not None and needs and (found.is_dir or not only_directory):
+            _require(caller, found, needs)
         return ino
 
     def _wait(self, call: Coroutine[Any, Any, T]) -> T:
         return asyncio.run_coroutine_threadsafe(call, self._loop).result()
+
+
+def _require(caller: Caller, attr: Attr, needs: int) -> None:
+    """Raise AccessDenied if an ACL denies the caller these permissions. For the owner, the mode says it all."""
+    if attr.acl and caller.uid != attr.uid and not may_access(caller, attr, needs):
+        raise AccessDenied
 
 
 def _xattr_name(name: str) -> bytes:

@@ -13,7 +13,7 @@ import pytest
 from tests.cluster.harness.real_cluster import Cluster
 from tests.deadline import DEADLINE_S
 from tests.mount.posix import scenarios
-from tests.mount.real_mount import MakeMount, run, run_python
+from tests.mount.real_mount import MakeMount, attempt, run, run_python
 
 OTHERWISE: Final = {
     "a_directory_that_is_removed_while_open",  # libfuse finds it by its path
@@ -67,3 +67,43 @@ with open(there / "a", "r+") as file: file.write("c")
 assert read("a", "link") == ["c", "c"]
 """
     run_python(program, other.path)
+
+
+ATTEMPTS = {
+    "read": "cat file > /dev/null",
+    "write": "echo >> file",
+    "truncate": "perl -e 'truncate(\"file\", 0) or die'",
+    "touch": "perl -e 'utime(undef, undef, \"file\") or die'",
+    "run": "./file",
+    "getxattr": "getfattr -n user.a file",
+    "setxattr": "setfattr -n user.b -v b file",
+    "list": "ls dir",
+    "search": "cat dir/open",
+    "create": "mkdir dir/new",
+    "move in": "touch free/in && mv free/in dir/",
+    "remove": "rm -f dir/open",
+    "move": "mv dir free/",
+}
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="changes users: needs root")
+@pytest.mark.parametrize(("binding", "library"), [("fusepy", "fuse"), ("mfusepy", "fuse3")])
+def test_the_owning_group_gets_its_own_acl_entry_and_not_the_mask(
+    cluster, folder, make_mount, monkeypatch, tmp_path, binding, library
+):
+    monkeypatch.setenv("FUSE_LIBRARY_NAME", library)
+    mounted = make_mount(cluster.url, "--binding", binding).path / folder.name
+
+    def allowed(place, uid):
+        user = ["setpriv", f"--reuid={uid}", "--regid=3000", "--groups=2001", "sh", "-c"]
+        return {name for name, line in ATTEMPTS.items() if attempt([*user, line], place).returncode == 0}
+
+    for number, rights in enumerate(["---", "r-x", "rwx"]):
+        for top in (tmp_path, folder):
+            (place := top / str(number)).mkdir()
+            run("cp /bin/true file; mkdir dir free; touch dir/open; setfattr -n user.a -v a file", place)
+            run(f"chmod 777 . free; chgrp 2001 file dir; setfacl -m u:1001:rwx,g::{rights},o::--- file dir", place)
+            run(["sync", str(folder)])
+        expected = allowed(tmp_path / str(number), 1002)
+        assert bool(expected) == (rights != "---")
+        assert allowed(mounted / str(number), 1002) == expected
