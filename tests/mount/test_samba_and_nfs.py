@@ -6,6 +6,7 @@ Each server has its own state directories, and a network namespace in which only
 from __future__ import annotations
 
 import ctypes
+import fcntl
 import os
 import re
 import signal
@@ -128,6 +129,16 @@ def test_samba_reads_and_changes_files(smb, dfs, tmp_path):
     assert "NT_STATUS_ACCESS_DENIED" in smb("get secret")
     assert "NT_STATUS" not in smb("deltree dir")
     assert sorted(entry.name for entry in dfs.ls("/team")) == ["copy", "secret"]
+
+
+def test_an_advisory_lock_does_not_fail_reads_and_writes_over_smb(smb, served, dfs, tmp_path):
+    dfs.tee("/team/file", b"old")
+    dfs.chown("/team/file", UID, UID)
+    (tmp_path / "new").write_bytes(b"new")
+    with (served.path / "team/file").open("r+b") as file:
+        fcntl.lockf(file, fcntl.LOCK_EX)
+        assert "NT_STATUS" not in smb("get file back; put new file")
+    assert ((tmp_path / "back").read_bytes(), dfs.cat("/team/file")) == (b"old", b"new")
 
 
 def test_samba_shows_snapshots_as_previous_versions(smb, dfs, tmp_path):
