@@ -775,10 +775,17 @@ class VFS:
             self._attributes_changed(ino)
 
     async def get_lock(self, handle: Handle, owner: LockOwner, lock: Lock) -> Lock | None:
-        return await self._locks.get(self._files.usable(handle).file.ino, owner, lock)
+        opened = self._files.usable(handle)
+        was_remote = self._sharing.is_remote_wal_reader(opened, lock)
+        found = await self._locks.get(opened.file.ino, owner, lock)
+        if found is not None and was_remote:  # fail now: SQLite retries a refused lock for ten seconds
+            self._sharing.admit_wal_reader(opened, lock)
+        return found
 
     async def set_lock(self, handle: Handle, owner: LockOwner, lock: Lock, *, flock: bool, wait: bool) -> None:
-        holder = Holder(self._files.usable(handle).file.ino, owner, flock)
+        opened = self._files.usable(handle)
+        self._sharing.admit_wal_reader(opened, lock)
+        holder = Holder(opened.file.ino, owner, flock)
         await self._locks.set(handle, holder, lock, wait=wait)
         try:
             self._files.usable(handle)

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import sqlite3
 import subprocess
 import sys
+from contextlib import closing
 
 import pytest
 
@@ -12,7 +14,7 @@ from tests.cluster.harness.exporter import Exporter
 from tests.cluster.harness.gate import Gate
 from tests.cluster.harness.real_cluster import Cluster, free_ports, wait_until
 from tests.deadline import DEADLINE_S
-from tests.mount.real_mount import MakeMount, Mount, run
+from tests.mount.real_mount import MakeMount, Mount, attempt, run
 from tests.mount.test_locks import Hold, hold
 
 __all__ = ["hold"]
@@ -34,6 +36,16 @@ def test_a_database_is_used_from_everywhere(exporter: Exporter, mount: Mount, ot
     assert [process.wait(DEADLINE_S) for process in inserting] == [0] * 3
     found = [run(["sqlite3", str(place), "select count(*) from t; pragma integrity_check"]) for place in places]
     assert found == ["30\nok\n"] * 3
+
+
+@pytest.mark.parametrize("options", ["mode=rw", "mode=ro&readonly_shm=1"])
+def test_a_mount_gets_an_error_for_a_wal_database_that_is_open_elsewhere(exporter, mount, options):
+    name = f"wal{len(options)}"
+    count = ["sqlite3", f"file:{mount.path}/alice/{name}?{options}", "select count(*) from t"]
+    with closing(sqlite3.connect(exporter.root / name, isolation_level=None)) as local:
+        local.executescript("pragma journal_mode=wal; create table t(x); insert into t values (1)")
+        assert "disk I/O error" in attempt(count).stderr
+        assert local.execute("select count(*) from t").fetchone() == (1,)
 
 
 @pytest.mark.parametrize("how", ["fcntl", "flock"])

@@ -159,6 +159,43 @@ def test_the_second_host_of_a_wal_database_gets_an_error_until_the_first_has_clo
         assert hosts[turn % 2](f"db = connect('db'); {INSERT}; {COUNT}; db.close()") == str(turn)
 
 
+READ_ONLY = "db = sqlite3.connect('file:db?mode=ro&readonly_shm=1', uri=True, isolation_level=None)"
+
+
+@pytest.mark.parametrize("arguments", [("-o", "ro"), ("-o", "ro", "--binding", "fusepy")], ids=["linux", "libfuse"])
+def test_a_read_only_host_gets_an_error_while_another_has_a_wal_database(cluster, folder, make_mount, start, arguments):
+    a, b = start(folder), start(make_mount(cluster.url, *arguments).path / folder.name)
+    assert a(f"{WAL}; {INSERT}") == "ok"
+    assert b(f"db = connect('db'); {COUNT}") == "database error"
+    assert a(f"{INSERT}; db.execute('pragma wal_checkpoint(truncate)'); {INSERT}") == "ok"
+    assert b(COUNT) == "database error"
+    a.end()  # leaves the log and its index
+    wait_until(lambda: b(COUNT) == "3", "the reader builds its own index")
+
+    a = start(folder)
+    assert a(f"db = connect('db'); {INSERT}") == "ok"  # the reader does not keep writers away
+    assert b(COUNT) == "database error"
+    assert a("db.close()") == "ok"
+    assert b(COUNT) == "4"
+
+
+def test_a_read_only_connection_shares_a_wal_database_with_its_own_host_only(hosts, folder, start):
+    (a, b), reader = hosts, start(folder)
+    assert a(f"{WAL}; {INSERT}") == "ok"
+    assert reader(f"{READ_ONLY}; {COUNT}") == "1"
+    assert a(f"{INSERT}; db.close()") == "ok"
+    assert reader(COUNT) == "2"
+    assert b(f"db = connect('db'); {INSERT}") == "database error"
+    assert b("db.close()") == reader("db.close()") == "ok"
+    assert b(f"db = connect('db'); {INSERT}; {COUNT}") == "3"
+
+
+def test_the_lock_of_a_wal_index_is_an_ordinary_lock_in_other_files(hosts):
+    a, b = hosts
+    assert a("fd = os.open('f', os.O_RDWR | os.O_CREAT); fcntl.lockf(fd, fcntl.LOCK_SH, 1, 128)") == "ok"
+    assert b("fcntl.lockf(os.open('f', os.O_RDONLY), fcntl.LOCK_SH, 1, 128)") == "ok"
+
+
 @pytest.mark.parametrize("journal", ["wal", "delete"])
 def test_every_commit_of_two_competing_hosts_is_there(hosts, journal):
     a, b = hosts

@@ -56,6 +56,7 @@ from dfslib.vfs.filesystem import (
     ReadDone,
     Space,
 )
+from dfslib.vfs.locks import wal_index
 from dfslib.vfs.locks.held import Holder
 from dfslib.wire import exports as wire
 
@@ -537,7 +538,12 @@ class ExportedFiles:
     async def get_lock(self, handle: Handle, owner: LockOwner, lock: Lock) -> Lock | None:
         file = self._files.get(handle)
         file.require_usable()
-        return await self._locks(file).get(file.place, owner, lock)
+        locks, place = self._locks(file), file.place
+        attaches = wal_index.is_attach_lock(lock) and wal_index.is_index([place.name], 0) and not locks.is_locked(place)
+        found = await locks.get(place, owner, lock)
+        if found is not None and attaches and not locks.is_locked(place):
+            raise InputOutput(wal_index.IN_USE)
+        return found
 
     async def set_lock(self, handle: Handle, owner: LockOwner, lock: Lock, *, flock: bool, wait: bool) -> None:
         """Set or release a lock. Once it is granted, the program sees the current file and the names next to it."""

@@ -11,13 +11,15 @@ from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from typing import Final
 
-from dfslib.errors import DfsError, Unavailable
+from dfslib.errors import DfsError, InputOutput, Unavailable
 from dfslib.model import InodeId
 from dfslib.peer.session.client import SessionClient
 from dfslib.runtime.logs import event
 from dfslib.vfs.cache.file import OpenFile
 from dfslib.vfs.cache.kernel import KernelCache
 from dfslib.vfs.data.open_files import OpenFiles
+from dfslib.vfs.filesystem import Lock
+from dfslib.vfs.locks import wal_index
 from dfslib.vfs.locks.manager import Locks
 from dfslib.wire.open_modes import OpenMode, Probe, Probed
 
@@ -56,6 +58,25 @@ class Sharing:
         if ino in self._files.unclaimed.counts:  # the namenode has granted an open that has no handle yet
             return list(OpenMode)
         return self._files.modes(ino)
+
+    def admit_wal_reader(self, handle: OpenFile, lock: Lock) -> None:
+        """Raise InputOutput if `lock` attaches a read-only SQLite connection to an index that is not mapped here.
+
+        Otherwise the reader keeps the index on this host until it closes the file, as a writer does.
+        """
+        if self.is_remote_wal_reader(handle, lock):
+            raise InputOutput(wal_index.IN_USE)
+        if self._is_wal_reader(handle, lock):
+            handle.mode = OpenMode.MAP
+
+    def is_remote_wal_reader(self, handle: OpenFile, lock: Lock) -> bool:
+        """Return whether `admit_wal_reader` would raise."""
+        return self._is_wal_reader(handle, lock) and OpenMode.MAP not in handle.file.modes
+
+    def _is_wal_reader(self, handle: OpenFile, lock: Lock) -> bool:
+        if handle.mode is not OpenMode.READ or not wal_index.is_attach_lock(lock):
+            return False
+        return wal_index.is_index([name for _, name in self._kernel.names.of(handle.file.ino)], handle.file.attr.size)
 
     async def wrote_directly(self, handle: OpenFile) -> None:
         """Drop the cached pages that a direct write has bypassed. Older kernels, such as 6.1, keep them."""
