@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Generator, Iterator
+import contextlib
+from collections.abc import Callable, Generator, Iterator
+from pathlib import Path
 
 import pytest
 
 from tests.swarm import engine
+from tests.swarm.hosts import Site, running_site
 
 
 @pytest.fixture(scope="session")
@@ -24,6 +27,19 @@ def on_swarm(image: str) -> Iterator[str]:
     """The image, on an engine that is a swarm of one host."""
     with engine.swarm():
         yield image
+
+
+@pytest.fixture
+def make_site(tmp_path: Path) -> Iterator[Callable[..., Site]]:
+    """`make_site(*host_names, **namenode_settings)` starts a cluster and Docker hosts, apart from the engine above."""
+    with contextlib.ExitStack() as stack:
+
+        def make(*names: str, **settings: str) -> Site:
+            site = stack.enter_context(running_site(tmp_path, names, **settings))
+            stack.callback(lambda: print(site.logs()))  # pytest shows it for a failed test
+            return site
+
+        yield make
 
 
 @pytest.hookimpl(wrapper=True)

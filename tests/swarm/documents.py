@@ -1,4 +1,4 @@
-"""The commands that docs/swarm.md shows: run as they stand there, but for names and addresses of this machine."""
+"""The commands of docs/swarm.md and docs/volumes.md, run with the names and addresses of this machine."""
 
 from __future__ import annotations
 
@@ -11,13 +11,13 @@ from pathlib import Path
 from tests.cluster.harness.real_cluster import ROOT
 from tests.swarm import engine
 
-_DOCUMENT = ROOT / "docs" / "swarm.md"
+_DOCUMENTS = (ROOT / "docs" / "swarm.md", ROOT / "docs" / "volumes.md")
 _BLOCK = re.compile(r"^```console\n(.*?)^```", re.MULTILINE | re.DOTALL)
 
 
 def blocks() -> list[list[str]]:
     """Commands without prompts and comments, by block."""
-    texts = _BLOCK.findall(_DOCUMENT.read_text())
+    texts = [text for document in _DOCUMENTS for text in _BLOCK.findall(document.read_text())]
     return [[line[2:].split("  #")[0].rstrip() for line in text.splitlines() if line[:2] == "$ "] for text in texts]
 
 

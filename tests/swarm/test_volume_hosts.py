@@ -1,99 +1,114 @@
-"""Volumes on two Docker engines, each with its own plugin, /run and network namespace."""
+"""Volumes on two Docker hosts, each with its own plugin."""
 
-import contextlib
-import os
-import re
-import subprocess
-import sys
-import tarfile
+from __future__ import annotations
+
+import signal
 from pathlib import Path
 
 import pytest
 
-from tests.cluster.conftest import make_cluster
-from tests.cluster.harness.admin_token import administering
-from tests.cluster.harness.real_cluster import ROOT, wait_until
-from tests.deadline import DEADLINE_S
-from tests.suites import require
-
-__all__ = ["make_cluster"]
-
-ENGINE = "mount -t tmpfs none /run && exec dockerd --bridge none --iptables=false --storage-driver vfs --data-root $0"
+from tests.cluster.harness.real_cluster import wait_until
 
 
-class Host:
-    def __init__(self, folder, url, token_file, stack):
-        folder.mkdir()
-        self._log = stack.enter_context((folder / "log").open("wb"))
-        self._stack = stack
-        engine = self._start("unshare", "--mount", "--net", "sh", "-c", ENGINE, folder / "docker")
-        root = Path(f"/proc/{engine.pid}/root")
-        self._inside = ["nsenter", f"--mount=/proc/{engine.pid}/ns/mnt"]
-        wait_until(lambda: Path(f"/proc/{engine.pid}/comm").read_text() == "dockerd\n", "the namespaces are made")
-        wait_until(lambda: self.attempt("version").returncode == 0, "dockerd answers", pause_s=0.3)
-        plugin = ["--url", url, "volume-plugin", "--folder", folder / "plugin", "-o", f"token_file={token_file}"]
-        self._start(*self._inside, sys.executable, ROOT / "dfs.py", *plugin)
-        wait_until((root / "run/docker/plugins/dfs.sock").exists, "the plugin's socket")
-        with tarfile.open(folder / "shell.tar", "w", dereference=True) as image:
-            for file in ["/bin/sh", *re.findall(r"/\S+", subprocess.check_output(["ldd", "/bin/sh"], text=True))]:
-                image.add(file)
-        self.docker("import", folder / "shell.tar", "shell")
-
-    def _start(self, *words):
-        process = subprocess.Popen(words, stdout=self._log, stderr=self._log)
-        self._stack.callback(process.wait, DEADLINE_S)
-        self._stack.callback(process.terminate)
-        return process
-
-    def attempt(self, *words):
-        command = [*self._inside, "docker", "-H", "unix:///run/docker.sock", *words]
-        return subprocess.run(command, capture_output=True, text=True, timeout=2 * DEADLINE_S)
-
-    def docker(self, *words):
-        done = self.attempt(*words)
-        assert done.returncode == 0, done.stderr
-        return done.stdout.strip()
-
-    def write(self, volume, text):
-        """Without naming a driver, so that Docker would fall back to a local volume."""
-        script = f"echo {text} >> /data/f"
-        return self.attempt("run", "--rm", "--network", "none", "-v", f"{volume}:/data", "shell", "sh", "-c", script)
-
-    def local_volumes(self):
-        return self.docker("volume", "ls", "-q", "--filter", "driver=local").split()
+def append(host, volume, text, *options):
+    done = host.shell(volume, f"echo {text} >> /data/f", *options)
+    assert (done.returncode, done.stderr) == (0, "")
 
 
-def test_a_volume_never_becomes_local_on_another_host(make_cluster, tmp_path):
-    require("dockerd")
-    if os.geteuid() != 0 or not Path("/dev/fuse").exists():
-        pytest.skip("needs root and /dev/fuse")
-    cluster = make_cluster(1)
-    with administering(cluster) as admin, contextlib.ExitStack() as stack:
-        good, narrow = admin.create_token("/volumes").token, admin.create_token("/elsewhere").token
-        for name in ("one", "two"):
-            (tmp_path / f"{name}.token").write_text(good)
-        one, two = (Host(tmp_path / name, cluster.url, tmp_path / f"{name}.token", stack) for name in ("one", "two"))
+def test_a_volume_never_becomes_local_on_a_host_that_has_seen_it(make_site):
+    site = make_site("one", "two")
+    one, two = site.hosts
+    refused = one.attempt("volume", "create", "-d", "dfs", "-o", "subdir=/volumes/projects", "web")
+    assert "create=true" in refused.stderr
+    site.admin.makedirs("/volumes/projects")
+    one.docker("volume", "create", "-d", "dfs", "-o", "subdir=/volumes/projects", "web")
+    for host in (one, two):
+        append(host, "web", host.name)
+    assert site.admin.cat("/volumes/projects/f") == b"one\ntwo\n"
 
-        one.docker("volume", "create", "-d", "dfs", "-o", "subdir=/volumes/projects", "web")
-        assert [host.write("web", "hello").stderr for host in (one, two)] == ["", ""]
-        assert admin.cat("/volumes/projects/f") == b"hello\nhello\n"
+    one.docker("volume", "create", "-d", "dfs", "seen")
+    assert sorted(two.volumes("dfs")) == ["seen", "web"]
+    two.token_file.write_text(site.admin.create_token("/elsewhere").token)
+    assert "token" in two.shell("seen", "echo lost > /data/f").stderr
+    assert "token" in two.attempt("volume", "create", "-d", "dfs", "unmountable").stderr
+    two.token_file.write_text(one.token_file.read_text())
 
-        (tmp_path / "two.token").write_text(narrow)
-        one.docker("volume", "create", "-d", "dfs", "hidden")
-        assert "needs a token that may write /volumes/.docker" in two.write("hidden", "lost").stderr
-        (tmp_path / "two.token").write_text(good)
-        assert two.write("hidden", "found").stderr == ""
-        assert admin.cat("/volumes/hidden/f") == b"found\n"
+    site.cluster.namenode.kill()
+    two.end_engine(signal.SIGTERM)
+    two.start_engine()
+    assert two.shell("seen", "echo lost > /data/f").returncode != 0
+    site.cluster.namenode.start()
+    site.wait_serving()
+    append(two, "seen", "found")
+    assert site.admin.cat("/volumes/seen/f") == b"found\n"
+    assert two.volumes("local") == []
 
-        cluster.namenode.kill()
-        assert "docker volume rm new" in two.write("new", "lost").stderr
-        assert two.local_volumes() == []
-        two.docker("volume", "rm", "new")
-        two.docker("volume", "create", "new")
-        assert (two.write("new", "local").stderr, two.local_volumes()) == ("", ["new"])
+    two.docker("volume", "rm", "web")
+    wait_until(lambda: one.volumes("dfs") == ["seen"], "the removal is seen", pause_s=0.5)
+    assert site.admin.exists("/volumes/projects/f")
 
-        cluster.namenode.start()
-        admin.stat("/")  # waits for the namenode
-        two.docker("volume", "rm", "web")
-        wait_until(lambda: one.docker("volume", "ls", "-q") == "hidden", "the removal is seen", pause_s=0.5)
-        assert admin.exists("/volumes/projects/f")
+
+def test_a_user_writes_a_new_volume_that_it_owns(make_site):
+    site = make_site("one")
+    (host,) = site.hosts
+    host.docker("volume", "create", "-d", "dfs", "-o", "uid=999", "-o", "gid=998", "-o", "mode=750", "db")
+    append(host, "db", "written", "--user", "999")
+    assert host.shell("db", "stat -c '%u %g %a' /data").stdout == "999 998 750\n"
+    assert "Permission denied" in host.shell("db", "cat /data/f", "--user", "1000").stderr
+    assert site.admin.cat("/volumes/db/f") == b"written\n"
+
+
+def test_a_volume_in_use_on_another_host_is_not_removed_or_mounted(make_site):
+    site = make_site("holder", "other")
+    holder, other = site.hosts
+    holder.docker("volume", "create", "-d", "dfs", "db")
+    container = holder.hold("db")
+    append(holder, "db", "shared-by-containers")
+
+    assert "in use on holder" in other.attempt("volume", "rm", "db").stderr
+    refusal = other.shell("db", "echo second > /data/f").stderr
+    assert "in use on holder" in refusal
+    assert "dfs volume set db --access shared" in refusal
+
+    site.admin.set_volume("db", access="shared")
+    append(other, "db", "shared-by-hosts")
+    assert holder.docker("exec", container, "cat", "/data/f").split() == ["shared-by-containers", "shared-by-hosts"]
+    holder.docker("rm", "--force", container)
+    wait_until(lambda: not site.admin.volume("db").users, "the volume is released", pause_s=0.2)
+    other.docker("volume", "rm", "db")
+
+
+@pytest.mark.parametrize("container_ends", ["while dockerd is down", "when dockerd starts"])
+def test_a_crash_of_dockerd_leaves_no_volume_in_use(container_ends, make_site):
+    site = make_site("one")
+    (host,) = site.hosts
+    host.docker("volume", "create", "-d", "dfs", "db")
+    container = host.hold("db")
+    host.docker("exec", container, "sh", "-c", "echo before > /data/f")
+
+    host.end_engine(signal.SIGKILL)
+    if container_ends == "while dockerd is down":
+        host.kill_containers()
+    host.start_engine()
+    wait_until(lambda: not site.admin.volume("db").users, "the volume is released", pause_s=0.2)
+    host.docker("rm", container)
+    host.docker("volume", "rm", "db")
+    assert site.admin.cat("/volumes/db/f") == b"before\n"
+
+
+def memory_bytes(pids, field):
+    rollups = [Path(f"/proc/{pid}/smaps_rollup").read_text() for pid in pids]
+    return 1024 * sum(int(text.partition(f"\n{field}:")[2].split()[0]) for text in rollups)
+
+
+def test_twenty_idle_volumes_take_at_most_300_mb(make_site, capsys):
+    site = make_site("one")
+    (host,) = site.hosts
+    for number in range(20):
+        host.docker("volume", "create", "-d", "dfs", f"v{number}")
+        host.docker("exec", host.hold(f"v{number}"), "sh", "-c", "echo used > /data/f && sync /data/f")
+    pids = host.plugin_processes()
+    pss, rss = memory_bytes(pids, "Pss"), memory_bytes(pids, "Rss")
+    with capsys.disabled():
+        print(f"\n20 idle volumes: {len(pids)} processes, PSS {pss / 1e6:.0f} MB, RSS {rss / 1e6:.0f} MB")
+    assert rss <= 300e6

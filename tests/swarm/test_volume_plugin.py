@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 import subprocess
 import sys
 from collections.abc import Iterator
@@ -16,7 +17,6 @@ from tests.deadline import DEADLINE_S
 from tests.swarm import compose, documents, engine
 from tests.swarm.stack import Filters
 
-FOLDER = Path("/var/lib/dfs-volumes-test")
 SOCKET = Path("/run/docker/plugins/dfstest.sock")
 """Where the engine looks; another name than that of a plugin that may run here."""
 
@@ -31,14 +31,14 @@ def project(image: str) -> Iterator[compose.Project]:
 
 
 @pytest.fixture
-def plugin(project: compose.Project) -> Iterator[None]:
+def plugin(project: compose.Project, tmp_path: Path) -> Iterator[None]:
     sockets = engine.client().volumes.get(project.env["LOCAL_VOLUME"]).attrs["Mountpoint"]  # by another name here
     process = subprocess.Popen(
         [
             sys.executable, str(ROOT / "dfs.py"), "--url", project.url, "volume-plugin",
-            "--socket", str(SOCKET), "--folder", str(FOLDER),
+            "--socket", str(SOCKET), "--folder", str(tmp_path),
         ],
-        env=os.environ | {"DFS_LOCAL_SOCKET": sockets},
+        env=os.environ | engine.variables() | {"DFS_LOCAL_SOCKET": sockets},
     )  # fmt: skip
     try:
         wait_until(SOCKET.exists, "the plugin's socket")
@@ -46,8 +46,6 @@ def plugin(project: compose.Project) -> Iterator[None]:
     finally:
         process.terminate()
         process.wait(DEADLINE_S)
-        subprocess.run(["umount", "-l", str(FOLDER / "mnt")], check=False, capture_output=True)
-        (FOLDER / "volumes.json").unlink(missing_ok=True)
 
 
 _LONG = 20 << 20
@@ -81,6 +79,11 @@ def test_containers_share_a_directory_of_the_tree(on_swarm: str, project: compos
         _remove_service("dfs-web")
         engine.client().volumes.get("web").remove()
     assert dfs("ls", "/projects").split() == ["f", "g"]
+
+    commands = documents.block("dfs volume create db")
+    listed = documents.run(commands, {"^dfs": f"python {ROOT / 'dfs.py'} --url {project.url}"})
+    assert re.search(r"^db +exclusive .* 10G .* /volumes/db$", listed, re.MULTILINE)
+    assert re.search(r"^web .* left-behind .* /projects$", listed, re.MULTILINE)
 
 
 def _remove_service(name: str) -> None:
