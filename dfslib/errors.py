@@ -15,7 +15,10 @@ from __future__ import annotations
 
 import errno as _errno
 import os
-from typing import ClassVar, Self
+from typing import ClassVar, Final, Self
+
+NOTHING_THERE: Final = (_errno.ENOENT, _errno.ENOTDIR, _errno.ELOOP, _errno.ENAMETOOLONG)
+"""The errnos of a path that leads to no file."""
 
 
 class DfsError(Exception):

@@ -6,9 +6,9 @@ import argparse
 import sys
 from typing import TYPE_CHECKING
 
-from dfslib.cli.arguments import local_name
 from dfslib.cli.command import Command, add_json
 from dfslib.cli.invocation import Invocation, UsageError
+from dfslib.cli.paths import local_destination
 from dfslib.cli.progress_bar import progress_bar
 from dfslib.cli.sizes import human
 from dfslib.cli.status import format_time
@@ -26,7 +26,9 @@ def describe_backup(backup: BackupInfo) -> str:
 
 
 def _configure(parser: argparse.ArgumentParser) -> None:
-    parser.add_argument("file", metavar="FILE", type=local_name, help="local file to create; - is standard output")
+    parser.add_argument(
+        "file", metavar="FILE", type=local_destination, help="local file to create; - is standard output"
+    )
     parser.add_argument("-f", "--force", action="store_true", help="overwrite an existing file")
     add_json(parser)
 

@@ -19,7 +19,15 @@ from dfslib.cli.command_line import add_common, build_parser, skip_leading_optio
 from dfslib.cli.commands import ALIASES, COMMANDS
 from dfslib.cli.invocation import Invocation
 from dfslib.cli.parsers import Parser, subparser
-from dfslib.cli.paths import SCHEME, any_cluster_path, either_path, remote_path
+from dfslib.cli.paths import (
+    SCHEME,
+    any_cluster_destination,
+    any_cluster_path,
+    either_destination,
+    either_path,
+    local_destination,
+    remote_path,
+)
 from dfslib.cli.profiles import namenode_url, profiles_path, read
 from dfslib.cli.snapshot import snapshot_name
 from dfslib.config import ConfigError
@@ -196,5 +204,6 @@ def _either(before: Sequence[str], word: str) -> list[str]:
 
 _PATHS: Final[dict[object, Callable[[Sequence[str], str], list[str]]]] = {
     remote_path: _remote, either_path: _either, any_cluster_path: _either,
+    either_destination: _either, any_cluster_destination: _either, local_destination: _local,
     local_name: _local, local_path: _local, snapshot_name: _snapshots,
 }  # fmt: skip

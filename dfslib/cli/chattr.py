@@ -9,7 +9,6 @@ from typing import Final
 from dfslib.cli.command import Command
 from dfslib.cli.invocation import Invocation
 from dfslib.cli.paths import expand_for_write, remote_path
-from dfslib.cli.subtree import subtree
 
 IMMUTABLE: Final = "trusted.dfs.immutable"
 """The extended attribute that holds the immutable flag."""
@@ -32,7 +31,7 @@ def _run(args: argparse.Namespace, invocation: Invocation) -> None:
             if not args.recursive:
                 _change(invocation, path, args.change)
                 continue
-            for found in subtree(invocation, path):
+            for found in invocation.walker().walk(path):
                 if found.info.is_file:
                     with invocation.reporting():
                         _change(invocation, found.path, args.change)

@@ -5,7 +5,6 @@ from __future__ import annotations
 import argparse
 import functools
 import threading
-from collections.abc import Iterator
 from typing import TYPE_CHECKING, Any
 
 from dfslib.cli.arguments import whole_number
@@ -46,23 +45,11 @@ class _Check:
         self._tally.add(info.size, path)
 
 
-def _files(invocation: Invocation, path: str) -> Iterator[tuple[str, FileInfo]]:
-    """Yield the regular files at or below `path`."""
-    pending = [(path, invocation.namenode.lstat(path))]
-    while pending:
-        place, info = pending.pop()
-        if info.is_file:
-            yield place, info
-        elif info.is_dir:
-            with invocation.reporting():
-                pending += [(entry.path, entry.info) for entry in reversed(invocation.namenode.ls(place))]
-
-
 def _run(args: argparse.Namespace, invocation: Invocation) -> None:
     found: dict[str, FileInfo] = {}
     for path in expand_for_read(invocation, args.paths, whole=True):
         with invocation.reporting():
-            found.update(_files(invocation, path))
+            found |= {one.path: one.info for one in invocation.walker().walk(path) if one.info.is_file}
     with progress_bar(invocation, "check") as progress:
         tally = Tally(progress)
         tally.expect(sum(info.size for info in found.values()))

@@ -10,7 +10,6 @@ from dfslib.cli.command import Command
 from dfslib.cli.invocation import Invocation
 from dfslib.cli.modes import mode_change
 from dfslib.cli.paths import expand_for_write, remote_path
-from dfslib.cli.subtree import subtree
 from dfslib.client.owners import own_umask
 
 _MINUS_MODE: Final = re.compile(r"-[rwxXst]+(,.*)?")
@@ -40,7 +39,7 @@ def _run(args: argparse.Namespace, invocation: Invocation) -> None:
                 info = invocation.namenode.stat(path)
                 invocation.namenode.chmod(path, args.mode(info.mode, info.is_dir, umask))
                 continue
-            for found in subtree(invocation, path):
+            for found in invocation.walker().walk(path):
                 mode = args.mode(found.info.mode, found.info.is_dir, umask)
                 if mode != found.info.mode and not found.info.is_symlink:
                     with invocation.reporting():

@@ -7,7 +7,6 @@ import argparse
 from dfslib.cli.command import Command
 from dfslib.cli.invocation import Invocation
 from dfslib.cli.paths import expand_for_write, remote_path
-from dfslib.cli.subtree import subtree
 from dfslib.model import ID_MAX
 
 try:
@@ -53,7 +52,7 @@ def _run(args: argparse.Namespace, invocation: Invocation) -> None:
             if not args.recursive:
                 invocation.namenode.chown(path, uid, gid, follow_symlinks=not args.no_dereference)
                 continue
-            for found in subtree(invocation, path):
+            for found in invocation.walker().walk(path):
                 if uid not in (-1, found.info.uid) or gid not in (-1, found.info.gid):
                     with invocation.reporting():
                         invocation.namenode.chown(found.path, uid, gid, follow_symlinks=False)

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import argparse
+from collections import Counter
 from collections.abc import Iterator
-from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
 from dfslib.cli.command import Command, add_human, add_json
@@ -14,13 +14,6 @@ from dfslib.cli.sizes import human, kibibytes
 
 if TYPE_CHECKING:
     from dfslib.client.results import FileInfo
-
-
-@dataclass
-class _Directory:
-    path: str
-    size: int = 0
-    todo: list[str] = field(default_factory=list)
 
 
 def _configure(parser: argparse.ArgumentParser) -> None:
@@ -40,20 +33,13 @@ class _Counter:
 
     def totals(self, path: str) -> Iterator[tuple[str, int]]:
         """Yield (path, bytes) for every directory below `path` and then for `path` itself, in the order of du(1)."""
-        info = self._invocation.namenode.lstat(path)
-        if not info.is_dir:
-            yield path, self._count(info)
-            return
-        stack = [self._open(path)]
-        while stack:
-            top = stack[-1]
-            if top.todo:
-                stack.append(self._open(top.todo.pop()))
-                continue
-            stack.pop()
-            if stack:
-                stack[-1].size += top.size
-            yield top.path, top.size
+        sizes: Counter[int] = Counter()
+        """The bytes found so far at each depth, in the directories that the walk is in."""
+        for found in self._invocation.walker().walk(path, contents_first=True):
+            size = sizes.pop(found.depth + 1, 0) if found.info.is_dir else self._count(found.info)
+            sizes[found.depth] += size
+            if found.info.is_dir or not found.depth:
+                yield found.path, size
 
     def of_project(self, path: str) -> int | None:
         """Return the total of a project from its counters, or None if `path` must be walked."""
@@ -63,17 +49,6 @@ class _Counter:
         if project is None or project.id != info.ino or project.state != "ready":
             return None
         return None if project.shared_files or project.exports else project.bytes - project.unnamed_bytes
-
-    def _open(self, path: str) -> _Directory:
-        directory = _Directory(path)
-        with self._invocation.reporting():
-            for entry in self._invocation.namenode.ls(path):
-                if entry.is_dir:
-                    directory.todo.append(f"{path.rstrip('/')}/{entry.name}")
-                else:
-                    directory.size += self._count(entry.info)
-        directory.todo.reverse()
-        return directory
 
     def _count(self, info: FileInfo) -> int:
         if info.nlink > 1:

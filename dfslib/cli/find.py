@@ -17,7 +17,7 @@ from dfslib.cli.find_tests import Test
 from dfslib.cli.invocation import Invocation, UsageError
 from dfslib.cli.listing import as_json
 from dfslib.cli.paths import expand_for_read, expand_for_removal, remote_path
-from dfslib.cli.subtree import ANY_DEPTH, Found, subtree
+from dfslib.client.walking import ANY_DEPTH, Found
 
 _WITH_VALUE: Final = {
     "name", "iname", "path", "type", "size", "mtime", "mmin", "newer", "maxdepth", "mindepth",
@@ -248,12 +248,11 @@ def _run(args: argparse.Namespace, invocation: Invocation) -> None:
     except ValueError as error:
         raise UsageError(str(error)) from error
     deletes = any(name == "delete" for name, _ in args.expression)
-    deepest = ANY_DEPTH if args.maxdepth is None else args.maxdepth
     for path in (
         expand_for_removal(invocation, args.paths, whole=False) if deletes else expand_for_read(invocation, args.paths)
     ):
         with invocation.reporting():
-            for found in subtree(invocation, path, deepest=deepest, contents_first=deletes):
+            for found in invocation.walker(args.maxdepth).walk(path, contents_first=deletes):
                 if found.depth >= (args.mindepth or 0):
                     expression.evaluate(found)
     expression.finish()

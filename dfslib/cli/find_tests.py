@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import argparse
-import fnmatch
 import math
 import re
 import time
@@ -11,7 +10,8 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import Final
 
-from dfslib.cli.subtree import Found
+from dfslib.client import patterns
+from dfslib.client.walking import Found
 from dfslib.units import parse_size
 
 Test = Callable[[Found], bool]
@@ -25,18 +25,18 @@ _NUMBER: Final = re.compile(r"([+-]?)([0-9]{1,18})([a-zA-Z]?)")
 
 def name(pattern: str) -> Test:
     """Match the last path component against a glob. Wildcards also match a leading dot."""
-    match = re.compile(fnmatch.translate(pattern)).match
-    return lambda found: match(_name(found)) is not None
+    match = patterns.for_text(pattern).match
+    return lambda found: match(found.name) is not None
 
 
 def name_in_any_case(pattern: str) -> Test:
-    match = re.compile(fnmatch.translate(pattern), re.IGNORECASE).match
-    return lambda found: match(_name(found)) is not None
+    match = patterns.for_text(pattern, ignore_case=True).match
+    return lambda found: match(found.name) is not None
 
 
 def path(pattern: str) -> Test:
     """Match the whole path against a glob. `*` also matches slashes."""
-    match = re.compile(fnmatch.translate(pattern)).match
+    match = patterns.for_text(pattern).match
     return lambda found: match(found.path) is not None
 
 
@@ -90,7 +90,3 @@ def _number(text: str, units: dict[str, int], expected: str) -> tuple[Callable[[
         "": lambda value: value == number,
     }
     return compare[match[1]], units[match[3]]
-
-
-def _name(found: Found) -> str:
-    return found.path.rstrip("/").rpartition("/")[2] or "/"

@@ -3,15 +3,12 @@
 from __future__ import annotations
 
 import argparse
-import os
-from collections.abc import Sequence
 
-from dfslib.cli.arguments import local_name
 from dfslib.cli.cat import write_out
 from dfslib.cli.command import Command
-from dfslib.cli.destinations import destination_pairs, local_is_directory, remote_source_is_directory
+from dfslib.cli.destinations import copy, copy_pairs
 from dfslib.cli.invocation import Invocation, UsageError
-from dfslib.cli.paths import expand_for_write, remote_path
+from dfslib.cli.paths import SidedPath, expand_sources, in_dfs, local_destination, remote_path
 from dfslib.cli.put import add_tree_arguments, report_skipped
 from dfslib.cli.quoting import quote
 from dfslib.cli.transferring import transferring
@@ -22,7 +19,7 @@ def _configure(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
         "destination",
         metavar="DST",
-        type=local_name,
+        type=local_destination,
         help="existing local directory, or the new name of a single source; - is standard output",
     )
     add_tree_arguments(parser)
@@ -35,22 +32,13 @@ def _run(args: argparse.Namespace, invocation: Invocation) -> None:
     if args.destination == "-":
         write_out(args.sources, invocation, rate_bytes_s=args.bwlimit)
         return
-    pairs = download_pairs(invocation, args.sources, args.destination, recursive=args.recursive)
+    sources = in_dfs(expand_sources(invocation, args.sources, whole=args.recursive))
+    pairs = copy_pairs(invocation, sources, SidedPath(args.destination, False), recursive=args.recursive)
     with transferring(invocation, "get", args) as transfer:
         skip_equal = args.recursive and not args.force
         options = transfer.options._replace(recursive=args.recursive, skip_equal=skip_equal)
-        transfer.add(invocation.namenode.download(pairs, options))
+        transfer.add(copy(invocation, pairs, options))
     report_skipped(invocation, transfer)
-
-
-def download_pairs(
-    invocation: Invocation, sources: Sequence[str], destination: str, *, recursive: bool
-) -> list[tuple[bytes, str]]:
-    """Expand glob patterns in the DFS sources and pair each source with its local destination path. Raises OSError."""
-    found = expand_for_write(invocation, sources, whole=recursive)
-    is_directory = remote_source_is_directory(invocation) if recursive else None
-    pairs = destination_pairs(found, destination, local_is_directory, source_is_directory=is_directory)
-    return [(os.fsencode(source), target) for source, target in pairs]
 
 
 COMMAND = Command(

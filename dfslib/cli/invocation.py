@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from dfslib.cli.quoting import is_printable, quote
 from dfslib.client.special_files import write_all
-from dfslib.errors import NoToken
+from dfslib.client.walking import ANY_DEPTH, Walker, is_fatal
 
 if TYPE_CHECKING:
     from dfslib.client.namenode import HttpNameNode
@@ -99,6 +99,10 @@ class Invocation:
         url = self.url if self._wait else _listening_first(self.url.split(","))
         return HttpNameNode(url, self.timeout_s, Timing(on_wait=self._on_wait), self.token)
 
+    def walker(self, max_depth: int | None = None) -> Walker:
+        """Return a tree walker that reports unreadable directories and goes on."""
+        return Walker(self.namenode.operations, self.report, ANY_DEPTH if max_depth is None else max_depth)
+
     @property
     def on_terminal(self) -> bool:
         return sys.stdout.isatty()
@@ -147,7 +151,7 @@ class Invocation:
 
         Connection errors and missing-token errors are re-raised instead, because every further request would fail too.
         """
-        if isinstance(error, ConnectionError) or isinstance(error.__cause__, NoToken):
+        if is_fatal(error):
             raise error
         self.complain(describe(error))
 

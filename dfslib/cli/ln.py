@@ -6,9 +6,9 @@ import argparse
 
 from dfslib.cli.arguments import nonempty
 from dfslib.cli.command import Command
-from dfslib.cli.destinations import destination_pairs, remote_is_directory
+from dfslib.cli.destinations import destination_pairs
 from dfslib.cli.invocation import Invocation
-from dfslib.cli.paths import expand_for_write, remote_path
+from dfslib.cli.paths import SidedPath, expand_sources, in_dfs, remote_path
 
 
 def _configure(parser: argparse.ArgumentParser) -> None:
@@ -18,8 +18,8 @@ def _configure(parser: argparse.ArgumentParser) -> None:
 
 
 def _run(args: argparse.Namespace, invocation: Invocation) -> None:
-    targets = args.targets if args.symbolic else expand_for_write(invocation, map(remote_path, args.targets))
-    for target, place in destination_pairs(targets, args.link, remote_is_directory(invocation)):
+    targets = args.targets if args.symbolic else expand_sources(invocation, map(remote_path, args.targets))
+    for (target, _), (place, _) in destination_pairs(invocation, in_dfs(targets), SidedPath(args.link, True)):
         with invocation.reporting():
             if args.symbolic:
                 invocation.namenode.symlink(target, place)

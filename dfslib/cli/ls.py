@@ -5,8 +5,7 @@ from __future__ import annotations
 import argparse
 import shutil
 import time
-from collections.abc import Callable
-from typing import TYPE_CHECKING, Any, Final, TypeVar
+from typing import TYPE_CHECKING, Any, Final
 
 from dfslib.cli.colours import Colours, add_colour, rewrite
 from dfslib.cli.command import Command, add_human, add_json
@@ -14,14 +13,12 @@ from dfslib.cli.invocation import Invocation
 from dfslib.cli.listing import as_json, long_lines
 from dfslib.cli.paths import expand_for_read, remote_path
 from dfslib.cli.sizes import human
-from dfslib.cli.subtree import join
 from dfslib.cli.tables import in_columns
+from dfslib.client.walking import Found
 
 if TYPE_CHECKING:
-    from dfslib.client.entry import Entry
     from dfslib.client.results import FileInfo
 
-T = TypeVar("T")
 _ORDERS: Final = {"time": "mtime_ns", "size": "size"}
 
 
@@ -56,55 +53,47 @@ class _Lister:
 
     def run(self) -> None:
         paths = expand_for_read(self._invocation, self._args.paths)
-        files: list[tuple[str, FileInfo]] = []
-        directories: list[str] = []
+        files: list[Found] = []
+        directories: list[Found] = []
         for path in paths:
             with self._invocation.reporting():
                 info = self._invocation.namenode.lstat(path)
                 if info.is_symlink and not (self._args.long or self._args.numeric or self._args.itself):
                     info = self._invocation.namenode.stat(path)
-                if info.is_dir and not self._args.itself:
-                    directories.append(path)
-                else:
-                    files.append((path, info))
-        files = self._ordered(files, lambda file: file[1])
+                (directories if info.is_dir and not self._args.itself else files).append(Found(path, info))
+        files = self._ordered(files)
         if self._args.json:
-            self._found += [as_json(path, info) for path, info in files]
+            self._found += [as_json(file.path, file.info) for file in files]
         elif files:
-            self._print(files)
+            self._print([(file.path, file.info) for file in files])
         headed = self._args.recursive or len(paths) > 1 or len(self._args.paths) > 1
-        first = not files
-        for path in directories:
-            first = self._directory(path, headed, first)
+        gap = "\n" if files else ""
+        for top in directories:
+            for directory, entries in self._invocation.walker(None if self._args.recursive else 1).listings(top):
+                self._directory(directory, entries, gap if headed else None)
+                gap = "\n"
         if self._args.json:
             self._invocation.json(self._found)
 
-    def _directory(self, top: str, headed: bool, first: bool) -> bool:
-        pending = [top]
-        while pending:
-            path = pending.pop()
-            with self._invocation.reporting():
-                entries = self._ordered(self._invocation.namenode.ls(path), lambda entry: entry.info)
-                if self._args.json:
-                    self._found += [as_json(join(path, entry.name), entry.info, entry.name) for entry in entries]
-                else:
-                    if headed:
-                        self._invocation.line(("" if first else "\n") + f"{self._invocation.name(path)}:")
-                    self._total(entries)
-                    self._print([(entry.name, entry.info) for entry in entries])
-                first = False
-                if self._args.recursive:
-                    pending += [join(path, entry.name) for entry in reversed(entries) if entry.is_dir]
-        return first
+    def _directory(self, directory: Found, entries: list[Found], heading: str | None) -> None:
+        """Print a directory's entries. `heading` is what precedes its name, or None to leave that out."""
+        entries[:] = self._ordered(entries)
+        if self._args.json:
+            self._found += [as_json(entry.path, entry.info, entry.name) for entry in entries]
+            return
+        if heading is not None:
+            self._invocation.line(f"{heading}{self._invocation.name(directory.path)}:")
+        self._total(entries)
+        self._print([(entry.name, entry.info) for entry in entries])
 
-    def _ordered(self, files: list[T], info_of: Callable[[T], FileInfo]) -> list[T]:
+    def _ordered(self, files: list[Found]) -> list[Found]:
         """Sort files as the options request. Ties keep their name order."""
         order = self._args.order
         if order:
-            files = sorted(files, key=lambda file: getattr(info_of(file), _ORDERS[order]), reverse=True)
+            files = sorted(files, key=lambda file: getattr(file.info, _ORDERS[order]), reverse=True)
         return files[::-1] if self._args.reverse else files
 
-    def _total(self, entries: list[Entry]) -> None:
+    def _total(self, entries: list[Found]) -> None:
         if self._args.long or self._args.numeric:
             total = sum(entry.info.allocated for entry in entries)
             self._invocation.line(f"total {human(total) if self._args.human else -(-total // 1024)}")

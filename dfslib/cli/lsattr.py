@@ -8,7 +8,6 @@ from dfslib.cli.chattr import IMMUTABLE
 from dfslib.cli.command import Command
 from dfslib.cli.invocation import Invocation
 from dfslib.cli.paths import expand_for_read, remote_path
-from dfslib.cli.subtree import ANY_DEPTH, subtree
 
 
 def _configure(parser: argparse.ArgumentParser) -> None:
@@ -21,7 +20,7 @@ def _configure(parser: argparse.ArgumentParser) -> None:
 def _run(args: argparse.Namespace, invocation: Invocation) -> None:
     for path in expand_for_read(invocation, args.paths):
         with invocation.reporting():
-            for found in subtree(invocation, path, deepest=ANY_DEPTH if args.recursive else 1):
+            for found in invocation.walker(None if args.recursive else 1).walk(path):
                 if found.info.is_file:
                     with invocation.reporting():
                         mark = "i" if IMMUTABLE in invocation.namenode.listxattr(found.path) else "-"

@@ -34,8 +34,24 @@ def subparser(parser: argparse.ArgumentParser, name: str) -> argparse.ArgumentPa
     return found
 
 
+class _StoreOnce(argparse.Action):
+    """Stores an argument's value, and refuses a second one that differs, which argparse would let replace it."""
+
+    def __call__(
+        self, parser: argparse.ArgumentParser, namespace: argparse.Namespace, value: Any, option: str | None = None
+    ) -> None:
+        earlier = getattr(namespace, self.dest, self.default)
+        if option is not None and earlier is not self.default and earlier != value:
+            parser.error(f"{option} is given twice, but takes only one value")
+        setattr(namespace, self.dest, value)
+
+
 class Parser(argparse.ArgumentParser):
     """A parser that reports bad usage in one line and exits with status 2."""
+
+    def __init__(self, **options: Any) -> None:
+        super().__init__(**options)
+        self.register("action", None, _StoreOnce)
 
     def error(self, message: str) -> NoReturn:
         self.exit(2, f"dfs: {message} (see {self.prog} --help)\n")

@@ -17,15 +17,15 @@ from typing import Final, NamedTuple
 
 from dfslib.cli.arguments import nonempty
 from dfslib.cli.invocation import Invocation
+from dfslib.client.patterns import has_wildcards
 
 SCHEME: Final = "dfs:"
 """The prefix of a DFS path. It is required if the command line also has local paths."""
 CLUSTER_SCHEME: Final = f"{SCHEME}//"
 """The prefix of a path in another cluster."""
-_MAGIC: Final = re.compile(r"[*?[]")
-_ESCAPED: Final = re.compile(r"\\([*?\[\\])")
-_NEGATED: Final = re.compile(r"(?<!\[)\[\^")
-"""Matches `[^`, which shells accept as a synonym of `[!`."""
+_URL: Final = r"[A-Za-z][A-Za-z0-9+.-]+://"
+_HOST: Final = r"[^/:\s]{2,}:(?!\s|[0-5]\d(?!\d))"
+"""Matches `s3://`, `user@host:` and `remote:` as in rsync and rclone, but no drive letter or time of day."""
 _ALL_BELOW: Final = re.compile(r"(^|/)\*\*(/*)$")
 """Matches a trailing `**`, which must not match the directory itself: `rm -r '/a/**'` keeps /a."""
 
@@ -34,6 +34,8 @@ def remote_path(word: str) -> str:
     """Parse a DFS path argument, removing an optional `dfs:` prefix."""
     if word.startswith(CLUSTER_SCHEME):  # do not echo it: it may contain a token
         raise argparse.ArgumentTypeError("only sync and diff take dfs://HOST/PATH: write --url HOST and dfs:/PATH")
+    if re.match(_URL, word) or word[:5].lower() == f"{SCHEME}/" != word[:5]:
+        raise _elsewhere(word)
     return nonempty(nonempty(word).removeprefix(SCHEME))
 
 
@@ -48,6 +50,33 @@ def any_cluster_path(word: str) -> str:
     return word if word.startswith(CLUSTER_SCHEME) else either_path(word)
 
 
+def local_destination(word: str) -> str:
+    """Validate a local path that is written to. One that other programs take for a remote place is refused."""
+    if re.match(_HOST, word):
+        raise _elsewhere(word)
+    return nonempty(word)
+
+
+def either_destination(word: str) -> str:
+    """Validate a path that is written to, and may be local or in DFS."""
+    return either_path(word) if word.startswith(SCHEME) else local_destination(word)
+
+
+def any_cluster_destination(word: str) -> str:
+    return word if word.startswith(CLUSTER_SCHEME) else either_destination(word)
+
+
+def _elsewhere(word: str) -> argparse.ArgumentTypeError:
+    start = word.partition(":")[0]  # the rest may contain a password
+    if f"{start}:" == SCHEME:
+        problem = "this path must be local; dfs cp copies within DFS"
+    elif f"{start}:".lower() == SCHEME:
+        problem = f"write {SCHEME} in lower case"
+    else:
+        problem = f"{start}: looks like a URL or another host, but only local paths and DFS are supported"
+    return argparse.ArgumentTypeError(f"{problem}. For a file whose name begins with {start}:, write ./ before it")
+
+
 class SidedPath(NamedTuple):
     """A path, and whether it is in DFS or local."""
 
@@ -56,6 +85,10 @@ class SidedPath(NamedTuple):
 
     def __str__(self) -> str:
         return SCHEME * self.is_remote + self.path
+
+
+def in_dfs(paths: Iterable[str]) -> list[SidedPath]:
+    return [SidedPath(path, True) for path in paths]
 
 
 def classify_paths(words: Sequence[str]) -> list[SidedPath]:
@@ -67,22 +100,20 @@ def classify_paths(words: Sequence[str]) -> list[SidedPath]:
     ]
 
 
-def matches(invocation: Invocation, word: str) -> list[str]:
-    r"""Expand a glob pattern to DFS paths. Return an empty list if nothing matches.
+def matches(invocation: Invocation, word: str, *, brackets: bool = True, goes_on: bool = False) -> list[str]:
+    """Expand a pattern to DFS paths. Return an empty list if nothing matches.
 
-    A word without `*?[`, or one that names an existing file literally, is returned as is. `*` and `?` match neither a
-    slash nor a leading dot. `**` matches any number of directories or, at the end, everything below. `\*` is a literal
-    star.
+    A word without wildcards, or one that names an existing file literally, is returned as is. `brackets` is as in
+    `Glob`. An unreadable directory raises OSError, or with `goes_on` is reported.
     """
-    if not _MAGIC.search(word):
+    if not has_wildcards(word):
         return [word]
-    try:
-        invocation.namenode.lstat(word)
+    from dfslib.client.globbing import Glob  # imported late to keep --help fast
+
+    search = Glob(invocation.namenode.operations, invocation.report if goes_on else None, brackets=brackets)
+    if search.is_name(word):
         return [word]
-    except (FileNotFoundError, NotADirectoryError):
-        pass
-    pattern = _ALL_BELOW.sub(r"\1**/*\2", _NEGATED.sub("[!", _ESCAPED.sub(r"[\1]", word)))
-    return list(dict.fromkeys(invocation.namenode.glob(pattern, recursive=True, prefer_names=True)))
+    return [found.path for found in search.matches(_ALL_BELOW.sub(r"\1**/*\2", word))]
 
 
 def expand_for_read(invocation: Invocation, words: Iterable[str], *, whole: bool = False) -> list[str]:
@@ -93,24 +124,36 @@ def expand_for_read(invocation: Invocation, words: Iterable[str], *, whole: bool
     found: list[str] = []
     for word in words:
         with invocation.reporting():
-            paths = matches(invocation, word)
+            paths = matches(invocation, word, goes_on=True)
             if not paths:
                 raise no_match(word)
             found += _tops(paths) if whole else paths
     return found
 
 
+def expand_sources(invocation: Invocation, words: Iterable[str], *, whole: bool = False) -> list[str]:
+    """Expand the sources of a copy. A pattern without a match raises OSError, before anything is changed."""
+    found: list[str] = []
+    for word in words:
+        if not (paths := matches(invocation, word)):
+            raise no_match(word)
+        found += _tops(paths) if whole else paths
+    return found
+
+
 def expand_for_write(
     invocation: Invocation, words: Iterable[str], *, whole: bool = False, missing_ok: bool = False
 ) -> list[str]:
-    """Expand patterns for a command that writes.
+    """Expand patterns, like `expand_sources`, for a command that changes the matches. Brackets alone are no pattern.
 
-    A pattern without a match raises OSError before anything is changed, unless `missing_ok` is set. Set `whole` if the
-    command is recursive: matches below another match are then omitted.
+    With `missing_ok` a pattern may match nothing, but it raises OSError if it is unclear what its brackets mean.
     """
     found: list[str] = []
     for word in words:
-        paths = matches(invocation, word)
+        paths = matches(invocation, word, brackets=False)
+        if not paths and "[" in word and (similar := matches(invocation, word)):
+            text = f"no such file; {similar[0]} was left alone, because here brackets are a pattern only with * or ?"
+            raise FileNotFoundError(errno.ENOENT, text, word)
         if not paths and not missing_ok:
             raise no_match(word)
         found += _tops(paths) if whole else paths
@@ -126,7 +169,7 @@ def expand_for_removal(
     passes `*` on unexpanded, and the user did not mean DFS's root.
     """
     for word in words:
-        if _MAGIC.search(word.partition("/")[0]) and matches(invocation, word) != [word]:
+        if has_wildcards(word.partition("/")[0], brackets=False) and matches(invocation, word) != [word]:
             text = f"this pattern may have been meant for local files; to match in DFS, write {shlex.quote('/' + word)}"
             raise OSError(errno.EINVAL, text, word)
     return expand_for_write(invocation, words, whole=whole, missing_ok=missing_ok)
@@ -139,14 +182,9 @@ def with_local_hint(invocation: Invocation, error: OSError, source: str) -> OSEr
             try:
                 invocation.namenode.lstat(source)
             except FileNotFoundError:
-                return local_only_error(source)
+                text = "not in DFS; to use the local file, begin the other path with dfs:, as in dfs:/x"
+                return FileNotFoundError(errno.ENOENT, text, source)
     return error
-
-
-def local_only_error(path: str) -> OSError:
-    """Return the error for a path that is missing in DFS but exists locally."""
-    text = "not in DFS; to use the local file, begin the other path with dfs:, as in dfs:/x"
-    return FileNotFoundError(errno.ENOENT, text, path)
 
 
 def no_match(word: str) -> OSError:

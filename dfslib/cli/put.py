@@ -5,14 +5,13 @@ from __future__ import annotations
 import argparse
 import os
 import sys
-from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
 from dfslib.cli.arguments import local_name
 from dfslib.cli.command import Command
-from dfslib.cli.destinations import destination_pairs, local_source_is_directory, remote_is_directory
+from dfslib.cli.destinations import copy, copy_pairs
 from dfslib.cli.invocation import Invocation, UsageError
-from dfslib.cli.paths import remote_path
+from dfslib.cli.paths import SidedPath, remote_path
 from dfslib.cli.quoting import quote
 from dfslib.cli.transferring import Transfer, add_archive_argument, add_transfer_arguments, counting, transferring
 from dfslib.client.owners import own_user
@@ -63,7 +62,8 @@ def _run(args: argparse.Namespace, invocation: Invocation) -> None:
     if args.sources == ["-"]:
         put_data(args, invocation, args.destination, sys.stdin.buffer)
         return
-    pairs = upload_pairs(invocation, args.sources, args.destination, recursive=args.recursive)
+    sources = [SidedPath(source, False) for source in args.sources]
+    pairs = copy_pairs(invocation, sources, SidedPath(args.destination, True), recursive=args.recursive)
     with transferring(invocation, "put", args) as transfer:
         options = transfer.options._replace(
             recursive=args.recursive,
@@ -71,7 +71,7 @@ def _run(args: argparse.Namespace, invocation: Invocation) -> None:
             keep_modes=args.recursive or args.preserve,
             keep_owners=args.preserve,
         )
-        transfer.add(invocation.namenode.upload(pairs, options))
+        transfer.add(copy(invocation, pairs, options))
     report_skipped(invocation, transfer)
 
 
@@ -92,15 +92,6 @@ def put_data(args: argparse.Namespace, invocation: Invocation, destination: str,
             transfer.count(destination, made.size)
         except OSError as error:
             transfer.fail(error)
-
-
-def upload_pairs(
-    invocation: Invocation, sources: Sequence[str], destination: str, *, recursive: bool
-) -> list[tuple[str, bytes]]:
-    """Pair each local source with its destination path in DFS. Raises OSError."""
-    is_directory = local_source_is_directory if recursive else None
-    pairs = destination_pairs(sources, destination, remote_is_directory(invocation), source_is_directory=is_directory)
-    return [(source, os.fsencode(target)) for source, target in pairs]
 
 
 COMMAND = Command(

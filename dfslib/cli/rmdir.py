@@ -6,7 +6,7 @@ import argparse
 
 from dfslib.cli.command import Command
 from dfslib.cli.invocation import Invocation
-from dfslib.cli.paths import expand_for_write, remote_path
+from dfslib.cli.paths import expand_for_removal, remote_path
 
 
 def _configure(parser: argparse.ArgumentParser) -> None:
@@ -15,7 +15,7 @@ def _configure(parser: argparse.ArgumentParser) -> None:
 
 
 def _run(args: argparse.Namespace, invocation: Invocation) -> None:
-    for path in expand_for_write(invocation, args.paths):
+    for path in expand_for_removal(invocation, args.paths, whole=False):
         with invocation.reporting():
             invocation.namenode.rmdir(path)
             above = path.strip("/").rpartition("/")[0]

@@ -8,7 +8,6 @@ from typing import Final
 from dfslib.cli.command import Command
 from dfslib.cli.invocation import Invocation
 from dfslib.cli.paths import expand_for_write, remote_path
-from dfslib.cli.subtree import subtree
 from dfslib.config import parse_replication
 from dfslib.model import REPLICATION_MAX
 
@@ -45,7 +44,7 @@ def _run(args: argparse.Namespace, invocation: Invocation) -> None:
             if not args.recursive:
                 _set(invocation, path, args.copies, info.replication)
                 continue
-            for found in subtree(invocation, path):
+            for found in invocation.walker().walk(path):
                 if found.info.is_file or found.info.is_dir:
                     with invocation.reporting():
                         _set(invocation, found.path, args.copies, found.info.replication)

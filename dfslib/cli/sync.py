@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Final
 from dfslib.cli.arguments import period
 from dfslib.cli.command import Command
 from dfslib.cli.invocation import Invocation, UsageError
-from dfslib.cli.paths import SCHEME, any_cluster_path
+from dfslib.cli.paths import SCHEME, any_cluster_destination, any_cluster_path
 from dfslib.cli.quoting import on_one_line
 from dfslib.cli.transferring import Transfer, add_archive_argument, add_transfer_arguments, counting, transferring
 from dfslib.cli.tree_pairs import add_selection_arguments, selection_of, two_trees
@@ -28,7 +28,7 @@ def _configure(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
         "a", metavar="A", type=any_cluster_path, help="source: dfs:/x is in DFS, any other path is local"
     )
-    parser.add_argument("b", metavar="B", type=any_cluster_path, help="destination; created if missing")
+    parser.add_argument("b", metavar="B", type=any_cluster_destination, help="destination; created if missing")
     add_archive_argument(parser)
     parser.add_argument("--delete", action="store_true", help="remove files from B that are not in A")
     parser.add_argument("-n", "--dry-run", action="store_true", help="show the changes without making them")

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import argparse
+import contextlib
 import datetime
 import re
 from typing import Final
@@ -38,15 +39,17 @@ def _configure(parser: argparse.ArgumentParser) -> None:
 
 
 def _run(args: argparse.Namespace, invocation: Invocation) -> None:
-    for path in [path for word in args.paths for path in matches(invocation, word) or [word]]:
+    times_ns = None if args.date is None else (args.date, args.date)
+    for path in [path for word in args.paths for path in matches(invocation, word, brackets=False) or [word]]:
         with invocation.reporting():
-            is_there = invocation.namenode.exists(path)
-            if args.no_create and not is_there:
+            if args.no_create:
+                with contextlib.suppress(FileNotFoundError, NotADirectoryError):
+                    invocation.namenode.utime(path, ns=times_ns)
                 continue
-            if args.date is None or not is_there:
+            if times_ns is None or not invocation.namenode.exists(path):
                 invocation.namenode.touch(path)
-            if args.date is not None:
-                invocation.namenode.utime(path, ns=(args.date, args.date))
+            if times_ns is not None:
+                invocation.namenode.utime(path, ns=times_ns)
 
 
 COMMAND = Command(

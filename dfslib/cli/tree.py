@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import argparse
-from typing import TYPE_CHECKING, Any
+import errno
+import os
+from typing import Any
 
 from dfslib.cli.arguments import whole_number
 from dfslib.cli.colours import Colours, add_colour, rewrite
@@ -11,10 +13,7 @@ from dfslib.cli.command import Command, add_json
 from dfslib.cli.invocation import Invocation
 from dfslib.cli.listing import as_json
 from dfslib.cli.paths import expand_for_read, remote_path
-from dfslib.cli.subtree import join
-
-if TYPE_CHECKING:
-    from dfslib.client.entry import Entry
+from dfslib.client.walking import Found, depth_first
 
 
 def _configure(parser: argparse.ArgumentParser) -> None:
@@ -28,58 +27,34 @@ class _Tree:
     def __init__(self, invocation: Invocation, depth: int | None, colours: Colours) -> None:
         self._invocation = invocation
         self._colours = colours
-        self._depth = depth
+        self._walker = invocation.walker(depth)
         self.directories = 0
         self.files = 0
 
-    def print(self, top: str) -> None:
-        self._invocation.line(self._invocation.name(top))
-        stack = [self._level(top, "")]
-        while stack:
-            level = stack[-1]
-            if not level:
-                stack.pop()
+    def print(self, top: Found) -> None:
+        self._invocation.line(self._invocation.name(top.path))
+        for (found, branch), is_left in depth_first((top, ""), self._branches):
+            if is_left or found is top:
                 continue
-            path, prefix, entry, last = level.pop()
-            name = self._colours.paint(self._invocation.name(entry.name), entry.info, entry.name)
-            arrow = f" -> {self._invocation.name(entry.info.target)}" if entry.is_symlink else ""
-            self._invocation.line(f"{prefix}{'└── ' if last else '├── '}{name}{arrow}")
-            self._count(entry)
-            if entry.is_dir and (self._depth is None or len(stack) < self._depth):
-                stack.append(self._level(path, prefix + ("    " if last else "│   ")))
+            name = self._colours.paint(self._invocation.name(found.name), found.info, found.name)
+            arrow = f" -> {self._invocation.name(found.info.target)}" if found.info.is_symlink else ""
+            self._invocation.line(f"{branch}{name}{arrow}")
+            self.directories += found.info.is_dir
+            self.files += not found.info.is_dir
 
-    def _level(self, path: str, prefix: str) -> list[tuple[str, str, Entry, bool]]:
-        """Return (path, prefix, entry, is last) for each entry of a directory, in reverse order for use as a stack."""
-        entries = self._entries(path)
-        found = [(join(path, entry.name), prefix, entry, entry is entries[-1]) for entry in entries]
-        return found[::-1]
+    def _branches(self, row: tuple[Found, str]) -> list[tuple[Found, str]]:
+        """Return a directory's entries, each with the lines that are drawn before its name."""
+        entries, stem = list(self._walker.entries(row[0])), row[1].replace("├── ", "│   ").replace("└── ", "    ")
+        return [(entry, stem + ("└── " if entry is entries[-1] else "├── ")) for entry in entries]
 
-    def json(self, top: str) -> dict[str, Any]:
+    def json(self, top: Found) -> dict[str, Any]:
         """Return the tree at `top` as nested objects; each directory lists its children in `entries`."""
-        root: dict[str, Any] = as_json(top, self._invocation.namenode.stat(top))
-        pending = [(top, root, 0)] if root["type"] == "directory" else []
-        while pending:
-            path, node, depth = pending.pop()
-            if self._depth is not None and depth >= self._depth:
-                continue
-            node["entries"] = []
-            for entry in self._entries(path):
-                below = as_json(join(path, entry.name), entry.info, entry.name)
-                node["entries"].append(below)
-                if entry.is_dir:
-                    pending.append((below["path"], below, depth + 1))
-        return root
-
-    def _entries(self, path: str) -> list[Entry]:
-        with self._invocation.reporting():
-            return self._invocation.namenode.ls(path)
-        return []
-
-    def _count(self, entry: Entry) -> None:
-        if entry.is_dir:
-            self.directories += 1
-        else:
-            self.files += 1
+        nodes = {top.path: as_json(top.path, top.info)}
+        for directory, entries in self._walker.listings(top) if top.info.is_dir else ():
+            below = {entry.path: as_json(entry.path, entry.info, entry.name) for entry in entries}
+            nodes[directory.path]["entries"] = list(below.values())
+            nodes |= below
+        return nodes[top.path]
 
 
 def _run(args: argparse.Namespace, invocation: Invocation) -> None:
@@ -87,10 +62,13 @@ def _run(args: argparse.Namespace, invocation: Invocation) -> None:
     found = []
     for path in expand_for_read(invocation, args.paths):
         with invocation.reporting():
+            top = Found(path, invocation.namenode.stat(path))
             if args.json:
-                found.append(tree.json(path))
+                found.append(tree.json(top))
+            elif top.info.is_dir:
+                tree.print(top)
             else:
-                tree.print(path)
+                raise NotADirectoryError(errno.ENOTDIR, os.strerror(errno.ENOTDIR), path)
     if args.json:
         invocation.json(found)
     else:

@@ -10,8 +10,9 @@ from typing import TYPE_CHECKING, Any
 
 from dfslib.cli.arguments import nonempty
 from dfslib.cli.clusters import split_cluster
+from dfslib.cli.destinations import side_of
 from dfslib.cli.invocation import Invocation, UsageError
-from dfslib.cli.paths import SCHEME, SidedPath, classify_paths, local_only_error
+from dfslib.cli.paths import SCHEME, classify_paths
 
 if TYPE_CHECKING:
     from dfslib.client.namenode import HttpNameNode
@@ -57,13 +58,11 @@ def two_trees(
         for place, given, word in zip(places, (of_a, of_b), (first, second), strict=True)
     ]
     both = all(place.is_remote for place in places)
-    if both and not all(word.startswith(("/", SCHEME)) for word in (first, second)):
-        raise UsageError("cannot determine which path is in DFS: begin it with dfs:, as in dfs:/projects")
-    a, b = _side(of_a, places[0], lists_xattrs=lists_xattrs), _side(of_b, places[1], lists_xattrs=lists_xattrs)
+    if not (first.startswith(SCHEME) or second.startswith(SCHEME)):
+        raise UsageError("cannot determine which path is in DFS: begin each that is with dfs:, as in dfs:/projects")
+    a, b = side_of(of_a, places[0], lists_xattrs=lists_xattrs), side_of(of_b, places[1], lists_xattrs=lists_xattrs)
     found, there = a.status("", follow=True), b.status("", follow=True)
     if found is None:
-        if both and of_a is invocation and os.path.lexists(places[0].path):
-            raise local_only_error(places[0].path)
         text = os.strerror(errno.ENOENT)
         if there is not None:
             text += f", but {shown[1]} exists: the source comes first"
@@ -76,15 +75,6 @@ def two_trees(
     if both and (of_a is of_b or of_a.namenode.status().cluster_id == of_b.namenode.status().cluster_id):
         _check_apart(of_a.namenode, places[0].path, of_b.namenode, places[1].path)
     return a, b
-
-
-def _side(invocation: Invocation, place: SidedPath, *, lists_xattrs: bool) -> Side:
-    from dfslib.client.trees.local_side import LocalSide
-    from dfslib.client.trees.remote_side import RemoteSide
-
-    if place.is_remote:
-        return RemoteSide(invocation.namenode.transport, place.path, lists_xattrs=lists_xattrs)
-    return LocalSide(place.path)
 
 
 def _check_apart(of_a: HttpNameNode, a: str, of_b: HttpNameNode, b: str) -> None:

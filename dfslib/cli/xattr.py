@@ -8,7 +8,7 @@ import os
 from dfslib.cli.arguments import nonempty
 from dfslib.cli.command import Command, add_json
 from dfslib.cli.invocation import Invocation, UsageError
-from dfslib.cli.paths import expand_for_write, remote_path
+from dfslib.cli.paths import expand_for_write, expand_sources, remote_path
 
 _ARGUMENTS = {"list": 0, "get": 1, "set": 2, "remove": 1}
 """The number of arguments that each action takes after the path."""
@@ -37,8 +37,9 @@ def _run(args: argparse.Namespace, invocation: Invocation) -> None:
     name = args.name or ""
     if name and "." not in name:
         name = f"user.{name}"
-    paths = expand_for_write(invocation, [args.path])
-    if args.action in ("list", "get") and len(paths) > 1:
+    only_reads = args.action in ("list", "get")
+    paths = (expand_sources if only_reads else expand_for_write)(invocation, [args.path])
+    if only_reads and len(paths) > 1:
         raise OSError(f"{args.path} matches {len(paths)} files: xattr {args.action} shows one at a time")
     for path in paths:
         with invocation.reporting():

@@ -376,7 +376,7 @@ class Administration:
         if (token_id is None) == (path is None):
             raise ValueError("pass exactly one of token_id and path")
         text = query(id=token_id, path=None if path is None else remote_paths.absolute(path))
-        name = token_id if path is None else os.fspath(path)
+        name = token_id if path is None else remote_paths.given(path)
         answer = self.transport.send(admin_request("DELETE", routes.TOKENS, text, name, done_codes=GONE))
         # The answer is empty if a lost first attempt had succeeded.
         return self.transport.convert(answer, list[TokenInfo], "tokens") if answer.data else self.tokens()
@@ -391,7 +391,7 @@ class Administration:
         text = query(path=remote_paths.absolute(path), ttl=ttl_s, drop=upload, max_bytes=max_bytes)
         # The namenode does not deduplicate this request, so a retry could create a second link.
         body = self.transport.call(
-            admin_request("POST", routes.SHARES, text, os.fspath(path), repeat=Repeat.UNCHANGED), dict
+            admin_request("POST", routes.SHARES, text, remote_paths.given(path), repeat=Repeat.UNCHANGED), dict
         )
         base = urlsplit(self.transport.url)
         host = base.netloc.rpartition("@")[2]  # without a proxy's password

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Generator, Iterator
 from functools import partial
 from types import TracebackType
@@ -10,7 +9,7 @@ from typing import IO, Any, Final, Self
 
 from dfslib.client.async_transport import AsyncTransport
 from dfslib.client.namenode import HttpNameNode
-from dfslib.client.suspending import run
+from dfslib.client.suspending import run, run_in_thread
 from dfslib.client.watching import Event, Watch
 from dfslib.runtime.shown_token import TokenSource
 
@@ -53,9 +52,7 @@ class AsyncNameNode:
     async def __aenter__(self) -> Self:
         return self
 
-    async def __aexit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> None:
+    async def __aexit__(self, *_: object) -> None:
         await self.close()
 
     async def close(self) -> None:
@@ -93,7 +90,7 @@ class AsyncNameNode:
             if name in _ITERATORS:
                 return _iterate(method(*arguments, **named))
             if name in _IN_THREADS:
-                return asyncio.to_thread(method, *arguments, **named)
+                return run_in_thread(partial(method, *arguments, **named))
             return run(method, *arguments, **named)
 
         return call
@@ -142,9 +139,7 @@ class AsyncWatch(AsyncIterator[Event]):
         await run(self._watch.begin)
         return self
 
-    async def __aexit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> None:
+    async def __aexit__(self, *_: object) -> None:
         await self.close()
 
     async def close(self) -> None:

@@ -108,6 +108,9 @@ class AsyncTransport(Transport):
     def renew_connections(self) -> None:
         """Do nothing. This transport's idle connections expire quickly, so they need no explicit renewal."""
 
+    def blocking(self) -> Transport:
+        return Transport(",".join(self.urls), self.timeout_s, token=self._given_token)
+
     def _blocking(self, function: Callable[[], T]) -> T:
         assert self._loop is not None
         return wait(asyncio.to_thread(function), self._loop)
@@ -118,7 +121,9 @@ class AsyncTransport(Transport):
 
     def result(self, future: Future[T]) -> T:
         async def outcome() -> T:
-            return await asyncio.shield(asyncio.wrap_future(future))  # cancelling must not affect its other users
+            wrapped = asyncio.wrap_future(future)
+            wrapped.add_done_callback(lambda done: done.cancelled() or done.exception())  # asyncio logs an unread one
+            return await asyncio.shield(wrapped)  # cancelling must not affect its other users
 
         assert self._loop is not None
         return wait(outcome(), self._loop)
@@ -146,9 +151,11 @@ class AsyncTransport(Transport):
         )
         try:
             answer = wait(request if watched is None else self._while_alive(request, watched), self._loop)
-        except (aiohttp.ClientError, OSError) as error:  # includes TimeoutError
-            if data is not None:
+        except BaseException as error:
+            if data is not None:  # also when cancelled: the rest of a buffered body would still be stored
                 self._loop.call_soon_threadsafe(data.give_up)
+            if not isinstance(error, aiohttp.ClientError | OSError):  # OSError includes TimeoutError
+                raise
             if isinstance(error.__cause__, SourceFailed):
                 raise error.__cause__ from error
             raise _failure(error, url) from error

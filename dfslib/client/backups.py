@@ -11,26 +11,21 @@ import os
 import tempfile
 from typing import BinaryIO, Final
 
-import urllib3.exceptions
-
 from dfslib.client import special_files
 from dfslib.client.bodies import LocalFile
-from dfslib.client.connections import Response
 from dfslib.client.parallel import Progress
 from dfslib.client.part_files import create_part, naming, own_part
 from dfslib.client.results import BackupInfo
 from dfslib.client.special_files import write_all
 from dfslib.client.transport import (
     LONG_ANSWER_S,
+    HttpRequest,
     NoAnswer,
     Transport,
-    WrongServer,
     error_of,
-    failure_of,
-    os_error,
     read_all,
+    read_some,
 )
-from dfslib.errors import DfsError
 from dfslib.runtime.system import DISK
 from dfslib.wire import messages, routes
 
@@ -85,37 +80,25 @@ def _require_free(place: str, force: bool) -> None:
 
 def _fetch(transport: Transport, file: BinaryIO, name: str | None, progress: Progress | None) -> BackupInfo:
     """Download a backup into an empty file, restarting from the beginning after a failure."""
-    retries = transport.retries()
-    while True:
-        try:
-            return _fetch_once(transport, file, name or "-", progress)
-        except WrongServer as failure:
-            raise failure.as_os_error() from failure
-        except NoAnswer as failure:
-            reason, again = str(failure), True
-            error: OSError = failure.as_os_error()
-            transport.fail_over(transport.url)
-        except DfsError as refusal:
-            reason, error, again = refusal.message, os_error(refusal, None, server_message=True), refusal.retryable
-        if not again or not retries.pause(reason):
-            raise error
-        file.seek(0)
-        file.truncate()
+    request = HttpRequest("GET", routes.CLUSTER_BACKUP, server_message=True)
+    return transport.retrying(request, lambda server: _fetch_once(transport, server, file, name or "-", progress))
 
 
-def _fetch_once(transport: Transport, file: BinaryIO, name: str, progress: Progress | None) -> BackupInfo:
+def _fetch_once(transport: Transport, server: str, file: BinaryIO, name: str, progress: Progress | None) -> BackupInfo:
     """Make one attempt to download a metadata backup into `file`.
 
     Raises DfsError, or NoAnswer if the transfer fails or the size or digest is wrong.
     """
-    url = transport.url[:-1] + routes.CLUSTER_BACKUP
+    file.seek(0)
+    file.truncate()
+    url = server[:-1] + routes.CLUSTER_BACKUP
     response = transport.stream_with_token("GET", url, {}, answer_timeout_s=LONG_ANSWER_S)
     try:
         if response.status_code >= 400:
             raise error_of(response, read_all(response, url), url)
         about = messages.decode(response.headers.get(routes.HEADER_BACKUP, "").encode(), BackupInfo)
         digest, size = hashlib.sha256(), 0
-        while piece := _read(response, url):
+        while piece := read_some(response, url, _PIECE_BYTES):
             file.write(piece)
             digest.update(piece)
             size += len(piece)
@@ -127,10 +110,3 @@ def _fetch_once(transport: Transport, file: BinaryIO, name: str, progress: Progr
         return about
     finally:
         response.close()
-
-
-def _read(response: Response, url: str) -> bytes:
-    try:
-        return bytes(response.raw.read(_PIECE_BYTES, decode_content=False))
-    except (urllib3.exceptions.HTTPError, OSError) as error:
-        raise failure_of(error, url) from error

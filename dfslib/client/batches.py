@@ -12,10 +12,11 @@ from urllib.parse import urljoin
 
 from dfslib.client import remote_paths
 from dfslib.client.bodies import Body
+from dfslib.client.connections import Response
 from dfslib.client.content import STALL_S, RemoteContent
 from dfslib.client.remote_paths import RemotePath
 from dfslib.client.results import FileInfo
-from dfslib.client.transport import NoAnswer, Transport, error_of, failure_of, os_error, read_all
+from dfslib.client.transport import NoAnswer, Transport, error_of, os_error, read_all, read_some
 from dfslib.errors import DfsError, Exported
 from dfslib.wire import messages, routes, tar
 from dfslib.wire.paths import encode_path
@@ -82,7 +83,7 @@ def _read(transport: Transport, wanted: list[messages.BatchPart], stall_s: float
     try:
         if answer.status_code != 200:
             raise error_of(answer, read_all(answer, url), url)
-        archive: BinaryIO = io.BufferedReader(_Bytes(answer.raw, url), _PIECE_BYTES)
+        archive: BinaryIO = io.BufferedReader(_Bytes(answer, url), _PIECE_BYTES)
         for _ in wanted:
             yield _next_file(archive, url)
     finally:
@@ -92,18 +93,15 @@ def _read(transport: Transport, wanted: list[messages.BatchPart], stall_s: float
 class _Bytes(io.RawIOBase):
     """A response body as a raw stream. Read errors become NoAnswer."""
 
-    def __init__(self, raw: Any, url: str) -> None:
-        self._raw = raw
+    def __init__(self, response: Response, url: str) -> None:
+        self._response = response
         self._url = url
 
     def readable(self) -> bool:
         return True
 
     def readinto(self, buffer: Any) -> int:
-        try:
-            data = self._raw.read(len(buffer), decode_content=False)
-        except Exception as error:
-            raise failure_of(error, self._url) from error
+        data = read_some(self._response, self._url, len(buffer))
         buffer[: len(data)] = data
         return len(data)
 

@@ -11,11 +11,9 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Final
 
-import urllib3.exceptions
-
 from dfslib.client.operations import Operations
 from dfslib.client.results import FileInfo
-from dfslib.client.transport import HttpRequest, NoAnswer, error_of, failure_of, read_all
+from dfslib.client.transport import HttpRequest, NoAnswer, error_of, read_all, read_some
 from dfslib.errors import DfsError, NotFound
 from dfslib.model import BlockId, InodeId, format_block
 from dfslib.wire import messages, routes
@@ -139,10 +137,8 @@ class Checker:
             if response.status_code != 200:
                 raise error_of(response, read_all(response, url), url)
             length = 0
-            while piece := response.raw.read(_PIECE_BYTES, decode_content=False):
+            while piece := read_some(response, url, _PIECE_BYTES):
                 length += len(piece)
-        except (urllib3.exceptions.HTTPError, OSError) as error:
-            raise failure_of(error, url) from error
         finally:
             response.close()
         if str(length) != response.headers.get("Content-Length"):  # the datanode stops at the first corrupt byte

@@ -7,7 +7,6 @@ one chunk is held in memory.
 from __future__ import annotations
 
 import errno
-import os
 import re
 from collections.abc import Generator, Iterator
 from typing import Final
@@ -44,7 +43,7 @@ class RemoteContent:
 
     def __init__(self, transport: Transport, path: RemotePath, etag: str = "") -> None:
         self._transport = transport
-        self._filename = os.fspath(path)
+        self._filename = remote_paths.given(path)
         self._sources = Sources(transport, remote_paths.target(path), self._filename)
         self.etag = etag
         self.size: int | None = None

@@ -1,4 +1,4 @@
-"""Copies of single files within a cluster or to another. Within one, no data moves, except from and to exports."""
+"""Copies and renames of single files. Within one cluster no data moves, except from and to exports."""
 
 from __future__ import annotations
 
@@ -82,14 +82,24 @@ def copy_between(reader: Operations, source: str, writer: Operations, destinatio
     return info.size
 
 
+def rename(operations: Operations, source: RemotePath, destination: RemotePath, *, replace: bool) -> FileInfo:
+    """Rename as mv(1) does: raise FileExistsError if a symbolic link would replace the file that it leads to."""
+    link = operations.find(source, follow=False) if replace else None
+    if link is not None and link.is_symlink:
+        with suppress(PermissionError):
+            target, present = operations.find(source), operations.find(destination, follow=False)
+            if target is not None and present is not None and target.ino == present.ino:
+                text = f"{os.fsdecode(remote_paths.given(source))} is a link to this file and would overwrite it"
+                raise FileExistsError(errno.EEXIST, text, remote_paths.given(destination))
+    return operations.rename(source, destination, replace=replace)
+
+
 def check_not_inside(source: bytes, destination: bytes) -> None:
     """Raise OSError(EINVAL) if `destination` is `source` or lies inside it."""
     inside = remote_paths.absolute(destination).rstrip(b"/") + b"/"
     if inside.startswith(remote_paths.absolute(source).rstrip(b"/") + b"/"):
-        raise OSError(
-            errno.EINVAL,
-            "cannot copy a file or directory into or onto itself",
-            os.fsdecode(source),
-            None,
-            os.fsdecode(destination),
-        )
+        raise into_itself(os.fsdecode(source), os.fsdecode(destination))
+
+
+def into_itself(source: str, destination: str) -> OSError:
+    return OSError(errno.EINVAL, "cannot copy a file or directory into or onto itself", source, None, destination)

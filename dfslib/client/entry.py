@@ -6,6 +6,8 @@ Passing an entry to a client method always addresses that file, never another fi
 from __future__ import annotations
 
 import os
+from collections.abc import Iterator
+from typing import Self
 
 import msgspec
 
@@ -28,7 +30,7 @@ class Flag(int):
 class Entry(msgspec.Struct, ClusterPath, frozen=True, eq=False):
     """A directory entry, with the interface of `os.DirEntry`, except that it never follows symbolic links.
 
-    `str(entry)` is its name and `os.fspath(entry)` its full path. Entries compare and hash by path, and sort by the
+    `str(entry)` is its name and `entry.path` its full path. Entries compare and hash by path, and sort by the
     bytes of each component, like listings. `parent` is the directory as it was requested, with a leading slash; any
     `..` in it is left for the namenode to resolve.
     """
@@ -50,9 +52,6 @@ class Entry(msgspec.Struct, ClusterPath, frozen=True, eq=False):
 
     def __repr__(self) -> str:
         return f"Entry(name={self.name!r}, parent={self.parent!r})"
-
-    def __fspath__(self) -> str:
-        return self.path
 
     def __eq__(self, other: object) -> bool:
         return self.path == other.path if isinstance(other, Entry) else NotImplemented
@@ -106,3 +105,23 @@ class Entry(msgspec.Struct, ClusterPath, frozen=True, eq=False):
 
 def _components(entry: Entry) -> list[bytes]:
     return os.fsencode(entry.path).split(b"/")
+
+
+class Scan(Iterator[Entry]):
+    """An iterator over directory entries that is also a context manager, like the result of `os.scandir`."""
+
+    def __init__(self, entries: Iterator[Entry]) -> None:
+        self._entries = entries
+
+    def __next__(self) -> Entry:
+        return next(self._entries)
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+    def close(self) -> None:
+        """End the iteration."""
+        self._entries = iter(())

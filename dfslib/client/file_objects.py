@@ -2,8 +2,8 @@
 
 Reads use Range requests with a growing window, so sequential reads make few large requests and random reads make small
 ones. Writes collect in a temporary file, and the content appears atomically at close. Nothing is stored after an
-exception inside `with`, if the object is dropped unclosed, or after a failed write, even if the caller ignored the
-error: the temporary file may then be incomplete.
+exception inside `with`, or after a failed write, even if the caller ignored the error: the temporary file may then be
+incomplete. For files that are never closed, see unclosed.py.
 """
 
 from __future__ import annotations
@@ -13,12 +13,10 @@ import errno
 import io
 import os
 import tempfile
-import warnings
 from collections.abc import Iterator
-from types import TracebackType
 from typing import IO, Any, Final, SupportsIndex, cast
 
-from dfslib.client import remote_paths
+from dfslib.client import remote_paths, unclosed
 from dfslib.client.bodies import Body
 from dfslib.client.content import PIECE_BYTES, RemoteContent
 from dfslib.client.operations import Operations, WriteOptions
@@ -47,10 +45,17 @@ def open_file(
     if kind == "r" and not updating:
         reader = BinaryReader(operations, path)
         return reader if binary else TextReader(reader, encoding or "utf-8", errors, newline)
-    writer = RemoteUpdater(operations, path, kind) if updating else RemoteWriter(operations, path, kind)
-    if binary:
-        return cast(IO[bytes], writer)
-    return RemoteTextWriter(writer, encoding or "utf-8", errors, newline)
+    writer = writer_of(operations, path, mode)
+    if not binary:
+        return RemoteTextWriter(writer, encoding or "utf-8", errors, newline)
+    unclosed.register(writer, *vars(writer).values())
+    return cast(IO[bytes], writer)
+
+
+def writer_of(operations: Operations, path: RemotePath, mode: str) -> RemoteWriter:
+    """Return the binary writer for a mode. It is stored only if it is closed."""
+    kind, _, updating = _parse_mode(mode)
+    return (RemoteUpdater if updating else RemoteWriter)(operations, path, kind)
 
 
 def _parse_mode(mode: str) -> tuple[str, bool, bool]:
@@ -66,7 +71,7 @@ class RemoteReader(io.RawIOBase):
 
     def __init__(self, operations: Operations, path: RemotePath, etag: str = "") -> None:
         super().__init__()
-        self.name = os.fspath(path)
+        self.name = remote_paths.given(path)
         self.mode = "rb"
         self._content = RemoteContent(operations.transport, path, etag)
         self._content.locate()
@@ -187,7 +192,7 @@ class RemoteWriter(io.BufferedIOBase):
 
     def __init__(self, operations: Operations, path: RemotePath, kind: str) -> None:
         super().__init__()
-        self.name = os.fspath(path)
+        self.name = remote_paths.given(path)
         self.mode = f"{kind}b"
         self._operations = operations
         self._path = path
@@ -254,23 +259,19 @@ class RemoteWriter(io.BufferedIOBase):
         try:
             with self._collecting() as spool:
                 spool.seek(0)
+            if unclosed.is_finishing():
+                self._operations = Operations(self._operations.transport.blocking())
             self._send(spool)
         finally:
             self.discard()
 
-    def __exit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> None:
+    def __exit__(self, kind: object, *_: object) -> None:
         if kind is not None:
             self.discard()
         self.close()
 
     def __del__(self) -> None:
-        if not self.closed and self._spool is not None:
-            self.discard()
-            # Python hides ResourceWarning by default, and this one means lost output.
-            message = f"unclosed file {self.name!r}: nothing was written; close it or open it in a `with` statement"
-            warnings.warn(message, RuntimeWarning, stacklevel=2)
+        unclosed.finish(self)
 
     def _send(self, spool: IO[bytes]) -> None:
         body = Body(cast(Any, spool))
@@ -383,22 +384,29 @@ class RemoteUpdater(RemoteWriter):
 class RemoteTextWriter(io.TextIOWrapper):
     """A text layer over a RemoteWriter. An exception inside `with` discards the content."""
 
-    def __init__(self, writer: RemoteWriter, encoding: str, errors: str | None, newline: str | None) -> None:
+    def __init__(self, writer: unclosed.Writer, encoding: str, errors: str | None, newline: str | None) -> None:
         super().__init__(cast(Any, writer), encoding, errors, newline)
         self._writer = writer
+        unclosed.register(self, writer)
 
-    def __exit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> None:
+    def __exit__(self, kind: object, *_: object) -> None:
         if kind is not None:
             self._writer.discard()
         else:
             self.close()
 
+    def discard(self) -> None:
+        self._writer.discard()
+
+    def detach(self) -> Any:
+        writer: Any = super().detach()
+        del self._writer
+        unclosed.register(writer, self, *vars(writer).values())
+        return writer
+
     def __del__(self) -> None:
-        # TextIOWrapper would close the writer, which would upload the partial content.
-        if not self._writer.closed:
-            self._writer.__del__()
+        if hasattr(self, "_writer"):  # unless it was detached, or the encoding is unknown
+            unclosed.finish(self)
 
 
 def append_or_create(operations: Operations, path: RemotePath, body: Body) -> None:
@@ -423,7 +431,7 @@ def append_or_create(operations: Operations, path: RemotePath, body: Body) -> No
 
 def _check_writable(operations: Operations, path: RemotePath, *, exclusive: bool) -> None:
     """Raise the errors that a local open() for writing would raise, so that they do not first appear at close."""
-    filename = os.fspath(path)
+    filename = remote_paths.given(path)
     try:
         info = operations.attributes(path)
     except FileNotFoundError:

@@ -10,12 +10,13 @@ import errno
 import glob
 import os
 import posixpath
+import re
 from collections.abc import Callable, Iterator
-from contextlib import AbstractContextManager, closing, nullcontext
+from contextlib import AbstractContextManager, nullcontext
 from functools import partial
-from itertools import chain
 from pathlib import Path, PurePosixPath
-from typing import Any, ClassVar, cast
+from typing import Any, ClassVar
+from urllib.parse import urlsplit
 
 from fsspec import AbstractFileSystem
 from fsspec.callbacks import Callback, NoOpCallback
@@ -24,25 +25,23 @@ from fsspec.core import get_compression
 from fsspec.implementations.local import LocalFileSystem, make_path_posix
 from fsspec.utils import infer_storage_options, stringify_path
 
-from dfslib.client.content import RemoteContent
 from dfslib.client.copying import check_not_inside
-from dfslib.client.file_objects import BinaryReader, RemoteTextWriter, RemoteWriter, TextReader
+from dfslib.client.file_objects import BinaryReader, RemoteTextWriter, TextReader, writer_of
 from dfslib.client.fsspec_files import DfsReader, DfsWriter
-from dfslib.client.fsspec_patterns import looks_like_pattern, pattern_of, transfer_pairs
-from dfslib.client.fsspec_transfers import Transfers
+from dfslib.client.fsspec_transfers import Transfers, looks_like_pattern, transfer_pairs
+from dfslib.client.globbing import Glob
 from dfslib.client.namenode import HttpNameNode
-from dfslib.client.operations import Operations
-from dfslib.client.parallel import Tally
+from dfslib.client.remote_paths import URL, ClusterPath
 from dfslib.client.results import FileInfo
-from dfslib.client.transfers import TransferOptions
-from dfslib.client.trees.moving import remove_copied, require_no_link
+from dfslib.client.transfers import TransferOptions, raise_error
+from dfslib.client.trees.moving import move
 from dfslib.client.trees.remote_side import RemoteSide
-from dfslib.server_urls import DEFAULT_PORT, server_url
+from dfslib.client.walking import ANY_DEPTH, Found, Walker
+from dfslib.server_urls import DEFAULT_PORT, full_urls, server_url
 
 Details = dict[str, Any]
 OnError = str | Callable[[OSError], object] | None
 _SMALL_BYTES = 1 << 20
-_NOTHING_THERE = (errno.ENOENT, errno.ENOTDIR, errno.ELOOP, errno.ENAMETOOLONG)
 
 
 class DfsFileSystem(AbstractFileSystem):  # type: ignore[misc]  # it has no types
@@ -75,7 +74,7 @@ class DfsFileSystem(AbstractFileSystem):  # type: ignore[misc]  # it has no type
     def _strip_protocol(cls, path: Any) -> Any:
         if isinstance(path, list):
             return [cls._strip_protocol(one) for one in path]
-        text = str(stringify_path(path))
+        text = str(_plain(path))
         if text.startswith("dfs://"):
             text = "/" + text[len("dfs://") :].partition("/")[2]
         return "/" + text.strip("/")
@@ -95,21 +94,16 @@ class DfsFileSystem(AbstractFileSystem):  # type: ignore[misc]  # it has no type
         if about["type"] != "directory":
             return [about if detail else about["name"]]
         entries = self._dfs.ls(about["name"])
-        return [self._resolved(entry.path, entry.info) if detail else entry.path for entry in entries]
+        return [self._described(Found(entry.path, entry.info)) if detail else entry.path for entry in entries]
 
     def info(self, path: str, **_: Any) -> Details:
         path = self._strip_protocol(path)
         info = self._dfs.lstat(path)
         return _details(path, info, self._dfs.stat(path) if info.is_symlink else info)
 
-    def _resolved(self, path: str, info: FileInfo) -> Details:
+    def _described(self, found: Found) -> Details:
         """Describe a directory entry. A symlink has its target's type and size; a broken one has the type `other`."""
-        try:
-            return _details(path, info, self._dfs.stat(path) if info.is_symlink else info)
-        except OSError as error:
-            if error.errno not in (*_NOTHING_THERE, errno.EACCES, errno.EPERM):
-                raise
-            return _details(path, info, info)
+        return _details(found.path, found.info, Walker(self._dfs.operations).target(found))
 
     # fsspec's versions of these tests answer False for every error, even if the cluster is unreachable.
 
@@ -123,13 +117,7 @@ class DfsFileSystem(AbstractFileSystem):  # type: ignore[misc]  # it has no type
         return self._dfs.isfile(self._strip_protocol(path))
 
     def lexists(self, path: str, **_: Any) -> bool:
-        try:
-            self._dfs.lstat(self._strip_protocol(path))
-        except OSError as error:
-            if error.errno not in _NOTHING_THERE:
-                raise
-            return False
-        return True
+        return self._dfs.operations.find(self._strip_protocol(path), follow=False) is not None
 
     def walk(
         self,
@@ -143,36 +131,21 @@ class DfsFileSystem(AbstractFileSystem):  # type: ignore[misc]  # it has no type
     ) -> Iterator[tuple[str, Any, Any]]:
         """Walk a tree. Unlike fsspec's version, raise if a directory exists but cannot be listed, unless `on_error` is
         "omit" or a function. A symlink to a directory counts as a file, unless `follow_links` (cycles excepted)."""
-        if maxdepth is not None and maxdepth < 1:
-            raise ValueError("maxdepth must be at least 1")
-
-        def visit(top: str, ancestors: tuple[int, ...]) -> Iterator[tuple[str, Any, Any]]:
-            try:
-                ancestors += (self._dfs.stat(top).ino if follow_links else 0,)
-                listing = self.ls(top)
-            except OSError as error:
-                if callable(on_error):
-                    on_error(error)
-                elif on_error == "raise" or (on_error is None and error.errno not in _NOTHING_THERE):
-                    raise
-                return
-            directories: Details = {}
-            files: Details = {}
-            for entry in listing:
-                enters = entry["type"] == "directory" and (
-                    entry["ino"] not in ancestors if follow_links else not entry["islink"]
-                )
-                (directories if enters else files)[entry["name"][len(top) :].lstrip("/")] = entry
-            step = (top, directories, files) if detail else (top, list(directories), list(files))
-            if topdown:
-                yield step
-            if maxdepth is None or len(ancestors) < maxdepth:
-                for name in step[1]:
-                    yield from visit(posixpath.join(top, name), ancestors)
-            if not topdown:
-                yield step
-
-        return visit(self._strip_protocol(path), ())
+        walker = Walker(self._dfs.operations, _handler(on_error), _depth(maxdepth), follow_links)
+        if (top := walker.find(self._strip_protocol(path))) is None:
+            return
+        if not top.info.is_dir:
+            yield (top.path, {}, {"": self.info(top.path)}) if detail else (top.path, [], [""])
+            return
+        for directory, entries in walker.listings(top, top_down=topdown):
+            below = {one.name: one for one in entries if walker.is_subdirectory(one)}
+            groups = below.values(), [one for one in entries if one.name not in below]
+            directories, files = (
+                {one.name: self._described(one) for one in group} if detail else [one.name for one in group]
+                for group in groups
+            )
+            yield directory.path, directories, files
+            entries[:] = [below[name] for name in directories if name in below]
 
     def find(
         self, path: str, maxdepth: int | None = None, withdirs: bool = False, detail: bool = False, **options: Any
@@ -185,41 +158,70 @@ class DfsFileSystem(AbstractFileSystem):  # type: ignore[misc]  # it has no type
         options.setdefault("follow_links", withdirs and detail)
         return super().find(path, maxdepth=maxdepth, withdirs=withdirs, detail=detail, **options)
 
-    def glob(self, path: str, maxdepth: int | None = None, **options: Any) -> Any:
+    def glob(
+        self, path: str, maxdepth: int | None = None, detail: bool = False, withdirs: bool = True,
+        on_error: OnError = None, **_: Any,
+    ) -> Any:  # fmt: skip
         """Match a pattern. As in a shell, `*` enters symlinks to directories and `**` does not."""
-        options.setdefault("follow_links", "**" not in path)
-        return super().glob(path, maxdepth=maxdepth, **options)
+        search = self._search(max_depth=_depth(maxdepth), on_error=_handler(on_error))
+        matches = search.matches(self._strip_protocol(path) + "/" * str(path).endswith("/"))
+        found = {self._strip_protocol(one.path): one for one in matches if withdirs or not one.info.is_dir}
+        names = sorted(found)
+        return {name: self._described(found[name]._replace(path=name)) for name in names} if detail else names
 
-    def expand_path(self, path: Any, recursive: bool = False, maxdepth: int | None = None, **_: Any) -> list[str]:
+    def _search(self, **options: Any) -> Glob:
+        return Glob(self._dfs.operations, hidden=True, **options)
+
+    def expand_path(
+        self, path: Any, recursive: bool = False, maxdepth: int | None = None, later: Transfers | None = None, **_: Any
+    ) -> list[str]:
         """Expand names and glob patterns to a sorted list of paths, for `cat`, `copy` and `get`.
 
         A path that exists is taken literally, even if it contains glob characters.
         """
-        if maxdepth is not None and maxdepth < 1:
-            raise ValueError("maxdepth must be at least 1")
-        found: set[str] = set()
+        search = self._search(max_depth=_depth(maxdepth))
+        found: dict[str, FileInfo | None] = {}
         for one in self._listed(path):
-            pattern = pattern_of(self, one)
-            if pattern is None:
-                roots, depth = [one] if not recursive or self.exists(one) else [], maxdepth
+            if not search.is_name(one):
+                roots, depth = [Found(match.path, match.info) for match in search.matches(one)], search.max_depth - 1
+            elif recursive:
+                roots, depth = [Found(one, self._dfs.stat(one))], search.max_depth
             else:
-                roots, depth = self.glob(pattern, maxdepth), None if maxdepth is None else maxdepth - 1
-            found.update(roots)
-            for root in roots if recursive and depth != 0 else ():
-                found.update(self.find(root, depth, withdirs=True, follow_links=True))
+                found[one] = None
+                continue
+            walker = Walker(self._dfs.operations, max_depth=depth * recursive, follow_links=True)
+            found |= {self._strip_protocol(below.path): below.info for root in roots for below in walker.below(root)}
         if not found:
             raise FileNotFoundError(errno.ENOENT, os.strerror(errno.ENOENT), path)
+        if later is not None:
+            later.listed.update((name, info) for name, info in found.items() if info and not info.is_symlink)
         return sorted(found)
 
     def _listed(self, paths: Any) -> list[str]:
         return [self._strip_protocol(one) for one in ([paths] if isinstance(paths, str | os.PathLike) else paths)]
 
+    def _require_here(self, *paths: Any) -> None:
+        """Raise ValueError for a URL of another file system or cluster, which would be taken for a path in this one."""
+        hosts = {urlsplit(url).netloc for url in self._dfs.transport.urls}
+        for path in paths:
+            if isinstance(path, list):
+                self._require_here(*path)
+            elif isinstance(path, str) and re.match(URL, path):
+                scheme, _, rest = path.partition("://")
+                place = rest.partition("/")[0]
+                if scheme != self.protocol or (
+                    place and hosts.isdisjoint(urlsplit(one).netloc for one in full_urls(place))
+                ):
+                    raise ValueError(
+                        f"this {scheme}:// URL is not in {self._dfs.url}: open it with its own file system"
+                    )
+
     def _selected(self, path: str) -> list[str]:
         """Return the paths that `rm` or `mv` acts on, sorted. Raises FileNotFoundError if there are none."""
-        pattern = pattern_of(self, path, destructive=True)
-        found = self.glob(pattern, follow_links=False) if pattern else [path] if self.lexists(path) else []
+        search = self._search(brackets=False, enters_links=False)
+        found = [path] if self.lexists(path) else sorted(self._strip_protocol(one.path) for one in search.matches(path))
         if not found:
-            hint = " (to use brackets as a pattern, pass fs.glob(pattern))" if "[" in path and not pattern else ""
+            hint = " (to use brackets as a pattern, pass fs.glob(pattern))" if "[" in path else ""
             raise FileNotFoundError(errno.ENOENT, os.strerror(errno.ENOENT) + hint, path)
         return found
 
@@ -239,6 +241,7 @@ class DfsFileSystem(AbstractFileSystem):  # type: ignore[misc]  # it has no type
 
     def rm(self, path: Any, recursive: bool = False, maxdepth: int | None = None) -> None:
         """Remove names or patterns. Symlinks are removed, never entered."""
+        self._require_here(path)
         for found in sorted({found for one in self._listed(path) for found in self._selected(one)}, reverse=True):
             if maxdepth is None or not recursive or not self._dfs.lstat(found).is_dir:
                 self._dfs.rm(found, recursive=recursive)
@@ -253,9 +256,10 @@ class DfsFileSystem(AbstractFileSystem):  # type: ignore[misc]  # it has no type
         """Move each source with one atomic rename. A pattern matches directories only with `recursive`."""
         if maxdepth is not None:
             raise ValueError("a tree is moved whole: maxdepth is not supported")
-        path2 = stringify_path(path2)
+        self._require_here(path1, path2)
+        path2 = _plain(path2)
         if isinstance(path1, str | os.PathLike):
-            moves = self._moves(stringify_path(path1), path2, recursive)
+            moves = self._moves(_plain(path1), path2, recursive)
         elif isinstance(path2, str):
             sources = [found for one in self._listed(path1) for found in self._selected(one)]
             moves = [(one, posixpath.join(self._strip_protocol(path2), posixpath.basename(one))) for one in sources]
@@ -268,7 +272,9 @@ class DfsFileSystem(AbstractFileSystem):  # type: ignore[misc]  # it has no type
             self._dfs.lstat(source)
             check_not_inside(os.fsencode(source), os.fsencode(target))
         for source, target in moves:
-            self._rename(source, target)
+            self._dfs.makedirs(self._parent(target), exist_ok=True)
+            a, b = (RemoteSide(self._dfs.transport, path, lists_xattrs=True) for path in (source, target))
+            move(a, b, TransferOptions())
 
     def _moves(self, path1: str, path2: str, recursive: bool) -> list[tuple[str, str]]:
         """Return (old path, new path) for each file that moving the name or glob pattern `path1` to `path2` renames."""
@@ -283,24 +289,11 @@ class DfsFileSystem(AbstractFileSystem):  # type: ignore[misc]  # it has no type
         base = posixpath.commonpath([posixpath.dirname(one) for one in tops] or ["/"])
         return [(one, posixpath.join(target, posixpath.relpath(one, base))) for one in tops]
 
-    def _rename(self, source: str, target: str) -> None:
-        self._dfs.makedirs(self._parent(target), exist_ok=True)
-        try:
-            self._dfs.rename(source, target)
-        except OSError as error:
-            if error.errno != errno.EXDEV:
-                raise
-            # Into or out of an export or a project. Any failure raises before the removal.
-            a, b = (RemoteSide(self._dfs.transport, path) for path in (source, target))
-            options = TransferOptions(archive=True)
-            require_no_link(a, b)
-            self._dfs.copy_within(source, target, options)
-            remove_copied(a, b, options)
-
     # Copying
 
     def cp_file(self, path1: str, path2: str, **_: Any) -> None:
         """Copy within the cluster; no data moves."""
+        self._require_here(path1, path2)
         source, target = self._strip_protocol(path1), self._strip_protocol(path2)
         if self._dfs.stat(source).is_dir:
             self._dfs.makedirs(target, exist_ok=True)
@@ -311,6 +304,8 @@ class DfsFileSystem(AbstractFileSystem):  # type: ignore[misc]  # it has no type
     def copy(
         self, path1: Any, path2: Any, recursive: bool = False, maxdepth: int | None = None, *more: Any, **options: Any
     ) -> None:
+        self._require_here(path1, path2)
+        path1, path2 = _plain(path1), _plain(path2)
         if isinstance(path2, str) and looks_like_pattern(self, path1):
             into = path2.endswith("/") or self.isdir(path2)
             path1, path2 = transfer_pairs(self, path1, path2, into, recursive, maxdepth)
@@ -325,7 +320,8 @@ class DfsFileSystem(AbstractFileSystem):  # type: ignore[misc]  # it has no type
         maxdepth: int | None = None,
         **options: Any,
     ) -> None:
-        lpath = stringify_path(lpath)
+        self._require_here(rpath)
+        rpath, lpath = _plain(rpath), _local(lpath)
         if isinstance(lpath, str) and looks_like_pattern(self, rpath):
             into = lpath.endswith(("/", os.sep)) or LocalFileSystem().isdir(lpath)
             rpath, lpath = transfer_pairs(self, rpath, make_path_posix(lpath), into, recursive, maxdepth)
@@ -333,27 +329,22 @@ class DfsFileSystem(AbstractFileSystem):  # type: ignore[misc]  # it has no type
             super().get(rpath, lpath, recursive, Callback.as_callback(callback), maxdepth, later=later, **options)
 
     def get_file(
-        self, rpath: str, lpath: Any = None, *more: Any, later: Transfers | None = None, **options: Any
-    ) -> None:
-        if later is not None and isinstance(lpath, str | os.PathLike):
-            later.add(os.path.realpath(lpath), partial(self._download, rpath, Path(lpath), later.tally))
-        else:
-            super().get_file(rpath, lpath, *more, **options)
-
-    def _download(self, path: str, local: Path, tally: Tally) -> None:
-        """Download a file, or create a directory, without the two lookups of fsspec's `get_file`."""
-        pieces = RemoteContent(self._dfs.transport, self._strip_protocol(path)).pieces()
-        try:
-            first = next(pieces, b"")
-        except IsADirectoryError:
-            local.mkdir(parents=True, exist_ok=True)
+        self, rpath: str, lpath: Any = None, callback: Callback | None = None, outfile: Any = None,
+        later: Transfers | None = None, **options: Any,
+    ) -> None:  # fmt: skip
+        """Download a file. At a local path it appears atomically, keeps its holes, and is resumed after a failure."""
+        progress, lpath = Callback.as_callback(callback), _local(lpath)
+        if options or outfile is not None or not isinstance(lpath, str):
+            super().get_file(rpath, lpath, progress, outfile, **options)
             return
-        with closing(pieces):
-            local.parent.mkdir(parents=True, exist_ok=True)
-            with local.open("wb") as file:
-                for piece in chain([first], pieces):
-                    file.write(piece)
-                    tally.check()
+
+        def report(done: int, total: int, _: str) -> None:
+            if progress.size != total:
+                progress.set_size(total)
+            progress.relative_update(done - progress.value)
+
+        with Transfers(report) if later is None else nullcontext(later) as transfers:
+            transfers.add_download(self._dfs.operations, self._strip_protocol(rpath), lpath)
 
     def put(
         self,
@@ -364,7 +355,8 @@ class DfsFileSystem(AbstractFileSystem):  # type: ignore[misc]  # it has no type
         maxdepth: int | None = None,
         **options: Any,
     ) -> None:
-        local, lpath = LocalFileSystem(), stringify_path(lpath)
+        self._require_here(rpath)
+        local, lpath, rpath = LocalFileSystem(), stringify_path(lpath), _plain(rpath)
         if isinstance(rpath, str) and looks_like_pattern(local, lpath):
             into = rpath.endswith("/") or self.isdir(rpath)
             lpath, rpath = transfer_pairs(local, lpath, self._strip_protocol(rpath), into, recursive, maxdepth)
@@ -401,7 +393,12 @@ class DfsFileSystem(AbstractFileSystem):  # type: ignore[misc]  # it has no type
     # Content
 
     def created(self, path: str) -> datetime.datetime:
-        return self.modified(path)
+        info = self._dfs.stat(self._strip_protocol(path))
+        if not info.btime_ns:
+            raise OSError(
+                errno.ENODATA, "the creation time is unknown: the file is exported, or older than DFS 0.3.0", path
+            )
+        return datetime.datetime.fromtimestamp(info.btime_ns / 1e9, datetime.UTC)
 
     def modified(self, path: str) -> datetime.datetime:
         return datetime.datetime.fromtimestamp(self._dfs.stat(self._strip_protocol(path)).mtime, datetime.UTC)
@@ -451,27 +448,49 @@ class DfsFileSystem(AbstractFileSystem):  # type: ignore[misc]  # it has no type
         try:
             if codec is not None:
                 writer = DfsWriter(writer, compress=compr[codec])
-            if "b" in mode:
-                return writer
-            text = RemoteTextWriter(writer, encoding or "utf-8", errors, newline)
+            return writer if "b" in mode else RemoteTextWriter(writer, encoding or "utf-8", errors, newline)
         except BaseException:
             writer.discard()
             raise
-        text.reconfigure(write_through=True)  # a dropped file is stored without this layer's buffer
-        return text
 
     def _open(
         self, path: str, mode: str = "rb", autocommit: bool = True, etag: str = "", **options: Any
     ) -> DfsReader | DfsWriter:
         if mode == "rb":
             options.pop("size", None)  # a cache's or a caller's size may be that of an older version
-            return DfsReader(self, path, BinaryReader(Operations(self._dfs.transport), path, etag), **options)
+            return DfsReader(self, path, BinaryReader(self._dfs.operations, path, etag), **options)
         if "r" not in mode:
             self._dfs.makedirs(self._parent(path), exist_ok=True)
-        writer = DfsWriter(cast(RemoteWriter, self._dfs.open(path, mode)), autocommit)
+        writer = DfsWriter(writer_of(self._dfs.operations, path, mode), autocommit)
         if "r" in mode and not autocommit:  # fsspec registers the other modes itself
             self.transaction.files.append(writer)
         return writer
+
+
+def _plain(path: Any) -> Any:
+    """Return a path object as a string, and anything else unchanged."""
+    return path.path if isinstance(path, ClusterPath) else stringify_path(path)
+
+
+def _local(path: Any) -> Any:
+    """Return a local destination as a string. Raises ValueError for a URL, which would become a directory `s3:`."""
+    path = os.fspath(path) if isinstance(path, os.PathLike) else path
+    if isinstance(path, str) and re.match(URL, path):
+        raise ValueError(f"the destination must be a local path, not a {path.partition(':')[0]}:// URL")
+    return path
+
+
+def _depth(maxdepth: int | None) -> int:
+    if maxdepth is not None and maxdepth < 1:
+        raise ValueError("maxdepth must be at least 1")
+    return maxdepth or ANY_DEPTH
+
+
+def _handler(on_error: OnError) -> Callable[[OSError], object] | None:
+    """Convert fsspec's `on_error` to that of a `Walker`."""
+    if on_error is None or callable(on_error):
+        return on_error
+    return raise_error if on_error == "raise" else lambda _: None
 
 
 def _details(path: str, entry: FileInfo, target: FileInfo) -> Details:

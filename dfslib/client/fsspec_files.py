@@ -7,14 +7,13 @@ import inspect
 import io
 import sys
 import threading
-import weakref
 from collections.abc import Callable
-from types import TracebackType
 from typing import IO, Any, Final
 
 from fsspec import AbstractFileSystem
 from fsspec.spec import AbstractBufferedFile
 
+from dfslib.client import unclosed
 from dfslib.client.file_objects import BinaryReader, RemoteWriter
 
 _CLOSING_LIBRARIES: Final = ("fsspec", "pandas", "pyarrow")
@@ -82,8 +81,8 @@ class DfsWriter(io.BufferedIOBase):
         self._stream: IO[bytes] = compress(file, mode=file.mode[0]) if compress else file  # type: ignore[assignment]
         self.autocommit = autocommit
         self._closed = False
-        # Unlike __del__, this also runs at exit while the interpreter can still send requests.
-        self._finalizer = weakref.finalize(self, _close_dropped, self._stream, file, autocommit)
+        self._is_pending = True
+        unclosed.register(self, self._stream, file)
 
     @property
     def closed(self) -> bool:
@@ -131,57 +130,41 @@ class DfsWriter(io.BufferedIOBase):
     def commit(self) -> None:
         """Upload the file's content, unless it was discarded. fsspec calls this when a transaction commits."""
         self._closed = True
-        if self._finalizer.detach():
-            _store(self._stream, self._file)
+        if self._is_pending:
+            self._is_pending = False
+            try:
+                self._stream.close()
+            except BaseException:
+                self._file.discard()
+                raise
+            self._file.close()
 
     def discard(self) -> None:
         """Close the file and discard the buffered data, without uploading anything."""
         self._closed = True
-        if self._finalizer.detach():
-            _discard(self._stream, self._file)
+        if self._is_pending:
+            self._is_pending = False
+            try:
+                if isinstance(self._file, DfsWriter):
+                    self._file.autocommit = False  # some compressors close their file, which must not store it
+                    with contextlib.suppress(OSError, ValueError):  # the trailer is not needed
+                        self._stream.close()
+            finally:
+                self._file.discard()
 
-    def __exit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> None:
+    def __exit__(self, kind: object, *_: object) -> None:
         if kind is not None:
             self.discard()
         self.close()
 
     def __del__(self) -> None:
-        """Override `IOBase.__del__`, which would close the file and hide any error. A finalizer closes it instead."""
+        if hasattr(self, "_is_pending"):  # the compressor may have failed to start
+            unclosed.finish(self)
 
     def _open_stream(self) -> IO[bytes]:
         if self._closed:
             raise ValueError("I/O operation on closed file")
         return self._stream
-
-
-def _store(stream: IO[bytes], file: RemoteWriter | DfsWriter) -> None:
-    try:
-        stream.close()
-    except BaseException:
-        file.discard()
-        raise
-    file.close()
-
-
-def _discard(stream: IO[bytes], file: RemoteWriter | DfsWriter) -> None:
-    try:
-        if isinstance(file, DfsWriter):
-            file.autocommit = False  # some compressors close their file, which must not store it
-            with contextlib.suppress(OSError, ValueError):  # the trailer is not needed
-                stream.close()
-    finally:
-        file.discard()
-
-
-def _close_dropped(stream: IO[bytes], file: RemoteWriter | DfsWriter, autocommit: bool) -> None:
-    """Finalize a writer that was never closed: upload its content if `autocommit` is set, and otherwise discard it.
-
-    The content is also discarded if the program is exiting because of an uncaught exception.
-    """
-    crashed = hasattr(sys, "last_value") and not hasattr(sys, "ps1") and not threading.main_thread().is_alive()
-    (_store if autocommit and not crashed else _discard)(stream, file)
 
 
 def _closed_by_failed_block() -> bool:

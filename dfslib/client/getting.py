@@ -70,16 +70,29 @@ class Downloader:
             with self._lock:
                 self._parts.discard(part)
 
-    def write_into(self, operations: Operations, remote: str, local: str, info: FileInfo) -> None:
-        """Write the file `remote` to a device, FIFO or open descriptor."""
-        with special_files.open_special(local, "wb") as sink:
-            for piece in RemoteContent(operations.transport, remote, info.etag).pieces():
-                try:
-                    special_files.write_all(sink, piece)
-                except OSError as error:
-                    error.filename = local
-                    raise
-                self._tally.add(len(piece), local)
+    def get_named(
+        self, operations: Operations, remote: str, given: str, info: FileInfo, set_metadata: SetMetadata,
+        *, is_part_taken: bool = False,
+    ) -> None:  # fmt: skip
+        """Like `get`, to a path that the user has named: a symbolic link is followed, and a device, FIFO or open
+        descriptor is written to."""
+        local = special_files.resolved(given)
+        try:
+            if not special_files.is_special(local):
+                self.get(operations, remote, local, info, set_metadata, is_part_taken=is_part_taken)
+                return
+            with special_files.open_special(local, "wb") as sink:
+                for piece in RemoteContent(operations.transport, remote, info.etag).pieces():
+                    try:
+                        special_files.write_all(sink, piece)
+                    except OSError as error:
+                        error.filename = local
+                        raise
+                    self._tally.add(len(piece), local)
+        except OSError as error:
+            if error.filename == local:
+                error.filename = given
+            raise
 
     def _open_part(self, local: str, info: FileInfo, is_part_taken: bool) -> PartFile:
         """Open and register a download's temporary file, so that `discard_parts` finds it even if opening is slow."""

@@ -7,20 +7,20 @@ import errno
 import hashlib
 import io
 import os
+import time
 from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
-from types import TracebackType
 from typing import IO, TYPE_CHECKING, Any, ClassVar, Literal, Self, overload
 
-from dfslib.client import file_objects, remote_paths, walking
+from dfslib.client import file_objects, remote_paths
 from dfslib.client.administration import Administration
 from dfslib.client.bodies import Body, Data, Sent
 from dfslib.client.content import ContentChanged, RemoteContent
-from dfslib.client.copying import check_not_inside, copy_file
-from dfslib.client.entry import Entry
+from dfslib.client.copying import check_not_inside, copy_file, rename
+from dfslib.client.entry import Entry, Scan
 from dfslib.client.operations import AttributeChange, Operations, WriteOptions
 from dfslib.client.parallel import Progress
-from dfslib.client.remote_paths import RemotePath, local_path
+from dfslib.client.remote_paths import RemotePath
 from dfslib.client.results import FileInfo
 from dfslib.client.retrying import Timing
 from dfslib.client.snapshots import Snapshots
@@ -32,6 +32,7 @@ from dfslib.client.trees.copier import copy_trees
 from dfslib.client.trees.local_side import LocalSide
 from dfslib.client.trees.remote_side import RemoteSide
 from dfslib.client.volumes import Volumes
+from dfslib.client.walking import OnError, Walker
 from dfslib.client.watching import Watch
 from dfslib.runtime.shown_token import TokenSource
 
@@ -84,7 +85,7 @@ class HttpNameNode(Administration, Snapshots, Volumes):
           leaves it open.
         """
         super().__init__(self.transport_kind(url, timeout_s, timing, token=token, session=session))
-        self._operations = Operations(self.transport)
+        self.operations = Operations(self.transport)
 
     def __repr__(self) -> str:
         return f"{type(self).__name__}({self.url!r})"
@@ -92,19 +93,17 @@ class HttpNameNode(Administration, Snapshots, Volumes):
     def __enter__(self) -> Self:
         return self
 
-    def __exit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> None:
+    def __exit__(self, *_: object) -> None:
         self.close()
 
     def close(self) -> None:
         """Close idle connections. The client stays usable."""
-        self._operations.transport.close()
+        self.transport.close()
 
     @property
     def url(self) -> str:
         """The URL of the namenode currently in use."""
-        return self._operations.transport.url
+        return self.transport.url
 
     # The cluster
 
@@ -112,7 +111,7 @@ class HttpNameNode(Administration, Snapshots, Volumes):
         """Return a `Checker`, which verifies files by reading all their replicas."""
         from dfslib.client.checking import Checker  # imported on demand, for a fast start
 
-        return Checker(self._operations)
+        return Checker(self.operations)
 
     # Attributes and names
 
@@ -122,66 +121,66 @@ class HttpNameNode(Administration, Snapshots, Volumes):
         `str(entry)` is the name. Passed to a method as a path, an entry means `entry.path`. Raises NotADirectoryError
         for a file.
         """
-        return list(self._operations.entries(path))
+        return list(self.operations.entries(path))
 
-    def scandir(self, path: RemotePath = "/", begin: str = "") -> walking.Scan:
+    def scandir(self, path: RemotePath = "/", begin: str = "") -> Scan:
         """Iterate over a directory like `os.scandir`, fetching entries as needed.
 
         Entries are sorted by the bytes of their names, and start at the first name that is at least `begin`.
         """
-        return walking.Scan(self._operations.entries(path, begin))
+        return Scan(self.operations.entries(path, begin))
 
     def stat(self, path: RemotePath) -> FileInfo:
         """Return a file's attributes, following symbolic links."""
-        return self._operations.attributes(path)
+        return self.operations.attributes(path)
 
     def lstat(self, path: RemotePath) -> FileInfo:
         """Return a file's attributes, without following a final symbolic link."""
-        return self._operations.attributes(path, follow=False)
+        return self.operations.attributes(path, follow=False)
 
     def exists(self, path: RemotePath) -> bool:
         """Return whether `path` exists (False for a broken link). Other errors, such as an outage, are raised."""
-        return self._operations.find(path) is not None
+        return self.operations.find(path) is not None
 
     def isdir(self, path: RemotePath) -> bool:
         """Return whether `path` is a directory or a link to one. Raises if that cannot be determined."""
-        info = self._operations.find(path)
+        info = self.operations.find(path)
         return info is not None and info.is_dir
 
     def isfile(self, path: RemotePath) -> bool:
         """Return whether `path` is a regular file or a link to one. Raises if that cannot be determined."""
-        info = self._operations.find(path)
+        info = self.operations.find(path)
         return info is not None and info.is_file
 
     def makedirs(self, path: RemotePath, mode: int | None = None, exist_ok: bool = False) -> None:
         """Create a directory and any missing parents. Raises FileExistsError if it exists, unless `exist_ok`."""
-        if not self._operations.make_directory(path, mode=mode, parents=True) and not exist_ok:
-            raise FileExistsError(errno.EEXIST, os.strerror(errno.EEXIST), os.fspath(path))
+        if not self.operations.make_directory(path, mode=mode, parents=True) and not exist_ok:
+            raise FileExistsError(errno.EEXIST, os.strerror(errno.EEXIST), remote_paths.given(path))
 
     def mkdir(self, path: RemotePath, parents: bool = False, mode: int | None = None) -> None:
         """Create a directory. With `parents`, also create missing parents and accept an existing directory.
 
         Raises FileExistsError or FileNotFoundError.
         """
-        self._operations.make_directory(path, mode=mode, parents=parents)
+        self.operations.make_directory(path, mode=mode, parents=parents)
 
     def rmdir(self, path: RemotePath, force: bool = False) -> None:
         """Remove an empty directory or, with `force`, a directory and its contents.
 
         Raises NotADirectoryError, or OSError(ENOTEMPTY) without `force`.
         """
-        if not self._operations.attributes(path, follow=False).is_dir:
-            raise NotADirectoryError(errno.ENOTDIR, os.strerror(errno.ENOTDIR), os.fspath(path))
-        self._operations.delete(path, recursive=force)
+        if not self.operations.attributes(path, follow=False).is_dir:
+            raise NotADirectoryError(errno.ENOTDIR, os.strerror(errno.ENOTDIR), remote_paths.given(path))
+        self.operations.delete(path, recursive=force)
 
     def rm(self, path: RemotePath, recursive: bool = False) -> None:
         """Remove a file or a symbolic link or, with `recursive`, a directory and its contents.
 
         Raises IsADirectoryError for a directory without `recursive`.
         """
-        if not recursive and self._operations.attributes(path, follow=False).is_dir:
-            raise IsADirectoryError(errno.EISDIR, os.strerror(errno.EISDIR), os.fspath(path))
-        self._operations.delete(path, recursive=recursive)
+        if not recursive and self.operations.attributes(path, follow=False).is_dir:
+            raise IsADirectoryError(errno.EISDIR, os.strerror(errno.EISDIR), remote_paths.given(path))
+        self.operations.delete(path, recursive=recursive)
 
     def unlink(self, path: RemotePath, missing_ok: bool = False, if_match: str = "") -> None:
         """Remove a file or a symbolic link. Raises IsADirectoryError, or FileNotFoundError unless `missing_ok`.
@@ -190,7 +189,7 @@ class HttpNameNode(Administration, Snapshots, Volumes):
         """
         try:
             if if_match:
-                self._operations.delete(path, if_match=if_match)
+                self.operations.delete(path, if_match=if_match)
             else:
                 self.rm(path)
         except FileNotFoundError:
@@ -209,7 +208,7 @@ class HttpNameNode(Administration, Snapshots, Volumes):
             self.copy_tree(src, destination, archive=True)
             return
         try:
-            copy_file(self._operations, src, destination)
+            copy_file(self.operations, src, destination)
         except IsADirectoryError:
             self.copy_tree(src, destination)
 
@@ -218,35 +217,35 @@ class HttpNameNode(Administration, Snapshots, Volumes):
 
         An existing file is replaced, or raises FileExistsError if `replace` is false.
         """
-        return self._operations.rename(src, self._into(src, dst), replace=replace)
+        return rename(self.operations, src, self._into(src, dst), replace=replace)
 
     def ln(self, src: RemotePath, dst: RemotePath) -> FileInfo:
         """Create `dst` as a hard link to the file `src`. Raises FileExistsError."""
-        return self._operations.link(src, dst)
+        return self.operations.link(src, dst)
 
     def symlink(self, target: RemotePath, path: RemotePath) -> FileInfo:
         """Make `path` a symbolic link to `target`, as os.symlink does. Raises FileExistsError."""
-        return self._operations.symlink(target, path)
+        return self.operations.symlink(target, path)
 
     def readlink(self, path: RemotePath) -> str:
         """Return the target of a symbolic link. Raises OSError(EINVAL) if `path` is not a link."""
-        info = self._operations.attributes(path, follow=False)
+        info = self.operations.attributes(path, follow=False)
         if not info.is_symlink:
-            raise OSError(errno.EINVAL, os.strerror(errno.EINVAL), os.fspath(path))
+            raise OSError(errno.EINVAL, os.strerror(errno.EINVAL), remote_paths.given(path))
         return info.target
 
     def touch(self, path: RemotePath) -> FileInfo:
         """Create an empty file, or set an existing file's times to now."""
-        return self._operations.touch(path)
+        return self.operations.touch(path)
 
     def chmod(self, path: RemotePath, mode: int, follow_symlinks: bool = True) -> FileInfo:
         """Set the permission bits (07777)."""
-        return self._operations.set_attributes(path, AttributeChange(mode=mode), follow=follow_symlinks)
+        return self.operations.set_attributes(path, AttributeChange(mode=mode), follow=follow_symlinks)
 
     def chown(self, path: RemotePath, uid: int, gid: int, follow_symlinks: bool = True) -> FileInfo:
         """Set the numeric owner and group. -1 leaves a value unchanged."""
         change = AttributeChange(uid=None if uid == -1 else uid, gid=None if gid == -1 else gid)
-        return self._operations.set_attributes(path, change, follow=follow_symlinks)
+        return self.operations.set_attributes(path, change, follow=follow_symlinks)
 
     def utime(
         self,
@@ -259,33 +258,37 @@ class HttpNameNode(Administration, Snapshots, Volumes):
         """Set the access and modification times to `times` (seconds), `ns` (nanoseconds) or, by default, now."""
         if times is not None and ns is not None:
             raise ValueError("utime: you may specify either 'times' or 'ns' but not both")
-        if ns is None:
-            if times is None:
-                return self._operations.touch(path)
+        if times is not None:
             ns = (round(times[0] * 1e9), round(times[1] * 1e9))
-        change = AttributeChange(atime_ns=ns[0], mtime_ns=ns[1])
-        return self._operations.set_attributes(path, change, follow=follow_symlinks)
+        atime_ns, mtime_ns = ns or (time.time_ns(),) * 2
+        change = AttributeChange(atime_ns=atime_ns, mtime_ns=mtime_ns)
+        try:
+            return self.operations.set_attributes(path, change, follow=follow_symlinks)
+        except PermissionError:
+            if ns is not None or self.operations.attributes(path, follow=follow_symlinks).is_symlink:
+                raise
+            return self.operations.touch(path)  # write permission is enough to set the times to now
 
     def getxattr(self, path: RemotePath, name: str) -> bytes:
         """Return the value of an extended attribute. Raises OSError(ENODATA) if it does not exist."""
-        value = self._operations.extended_attributes(path).get(name)
+        value = self.operations.extended_attributes(path).get(name)
         if value is None:
-            raise OSError(errno.ENODATA, os.strerror(errno.ENODATA), os.fspath(path))
+            raise OSError(errno.ENODATA, os.strerror(errno.ENODATA), remote_paths.given(path))
         return value
 
     def setxattr(
         self, path: RemotePath, name: str, value: bytes, *, create: bool = False, replace: bool = False
     ) -> None:
         """Set an extended attribute. With `create` it must not exist yet; with `replace` it must exist."""
-        self._operations.set_extended_attribute(path, name, value, create=create, replace=replace)
+        self.operations.set_extended_attribute(path, name, value, create=create, replace=replace)
 
     def listxattr(self, path: RemotePath) -> list[str]:
         """Return the sorted names of a file's extended attributes."""
-        return sorted(self._operations.extended_attributes(path))
+        return sorted(self.operations.extended_attributes(path))
 
     def removexattr(self, path: RemotePath, name: str) -> None:
         """Remove an extended attribute. Raises OSError(ENODATA) if it does not exist."""
-        self._operations.remove_extended_attribute(path, name)
+        self.operations.remove_extended_attribute(path, name)
 
     # Content
 
@@ -319,10 +322,10 @@ class HttpNameNode(Administration, Snapshots, Volumes):
     def _pieces(self, path: RemotePath, start: int, end: int | None) -> Iterator[bytes]:
         etag = ""
         if start < 0 or (end is not None and end < 0):
-            info = self._operations.attributes(path)
+            info = self.operations.attributes(path)
             etag = info.etag
             start, end, _ = slice(start, end).indices(info.size)
-        content = RemoteContent(self._operations.transport, path, etag)
+        content = RemoteContent(self.transport, path, etag)
         if end is not None and end <= start:
             content.locate()
             return iter(())
@@ -359,14 +362,14 @@ class HttpNameNode(Administration, Snapshots, Volumes):
     def write_bytes(self, path: RemotePath, data: bytes) -> int:
         """Atomically create or replace a file with `data`. Return the number of bytes."""
         view = memoryview(data)
-        self._operations.write(path, Body(view), WriteOptions())
+        self.operations.write(path, Body(view), WriteOptions())
         return view.nbytes
 
     def write_text(self, path: RemotePath, text: str, encoding: str = "utf-8", errors: str = "strict") -> int:
         """Atomically create or replace a file with `text`. Return the number of characters."""
         if not isinstance(text, str):
             raise TypeError(f"text must be str, not {type(text).__name__}")
-        self._operations.write(path, Body(text.encode(encoding, errors)), WriteOptions())
+        self.operations.write(path, Body(text.encode(encoding, errors)), WriteOptions())
         return len(text)
 
     def tee(
@@ -406,15 +409,15 @@ class HttpNameNode(Administration, Snapshots, Volumes):
             uid=uid,
             gid=gid,
         )
-        return self._operations.write(path, Body(data, moved), options)
+        return self.operations.write(path, Body(data, moved), options)
 
     def append(self, path: RemotePath, data: Data) -> None:
         """Atomically append `data` (bytes or a binary file) to a file, creating the file if it is missing."""
-        file_objects.append_or_create(self._operations, path, Body(data))
+        file_objects.append_or_create(self.operations, path, Body(data))
 
     def truncate(self, path: RemotePath, size: int) -> FileInfo:
         """Set a file's length to `size` bytes, truncating it or extending it with zeros."""
-        return self._operations.truncate(path, size)
+        return self.operations.truncate(path, size)
 
     @overload
     def open(self, path: RemotePath, mode: BinaryMode) -> IO[bytes]: ...
@@ -447,13 +450,14 @@ class HttpNameNode(Administration, Snapshots, Volumes):
         """Open a file like `open()`, in mode r, w, x or a, as binary or as text (UTF-8 by default).
 
         A reader can seek and reads one version of the file; it raises OSError(ESTALE) if the content changes. Written
-        data appears atomically at close. The file is left unchanged after an exception inside `with`, without a close,
-        or after a failed write, whose error every later call raises again, including `close`.
+        data appears atomically at close. The file is left unchanged after an exception inside `with`, or after a failed
+        write, whose error every later call raises again, including `close`. A file that is never closed is stored when
+        it is garbage-collected or at exit, unless the program ends with an uncaught exception.
 
         With `+`, reads and writes use a temporary copy, which is uploaded at close if it was modified. `r+` then raises
         OSError(ESTALE) if the remote file changed meanwhile.
         """
-        return file_objects.open_file(self._operations, path, mode, encoding, errors, newline)
+        return file_objects.open_file(self.operations, path, mode, encoding, errors, newline)
 
     def put(
         self,
@@ -476,7 +480,7 @@ class HttpNameNode(Administration, Snapshots, Volumes):
         bytes_total, path)` is called after each chunk, with the totals of the whole call. `skip_equal` skips files with
         the same size and time on both sides. The first error ends the call.
         """
-        source = local_path(local)
+        source = os.fspath(local)
         remote = remote_paths.to_bytes(path)
         is_directory = Path(source).is_dir()
         if not is_directory:
@@ -505,8 +509,8 @@ class HttpNameNode(Administration, Snapshots, Volumes):
         Each file appears atomically. The next call resumes a large download that was interrupted.
         """
         remote = remote_paths.to_bytes(path)
-        destination = local_path(local)
-        if Path(destination).is_dir() and not self._operations.attributes(path).is_dir:
+        destination = os.fspath(local)
+        if Path(destination).is_dir() and not self.operations.attributes(path).is_dir:
             name = remote_paths.last_name(path)
             remote_paths.check_local_name(name)
             destination = str(Path(destination) / os.fsdecode(name))
@@ -532,14 +536,14 @@ class HttpNameNode(Administration, Snapshots, Volumes):
 
     def rename(self, src: RemotePath, dst: RemotePath, replace: bool = True) -> FileInfo:
         """Atomically rename `src` to exactly `dst`, like `os.rename`. Use `mv` to move into a directory."""
-        return self._operations.rename(src, dst, replace=replace)
+        return self.operations.rename(src, dst, replace=replace)
 
     def copy(self, src: RemotePath, dst: RemotePath, moved: Sent | None = None) -> FileInfo:
         """Copy a file to exactly `dst`, replacing any file there. Raises IsADirectoryError.
 
         Data is transferred only from and to exports; `moved` is then called with the size of each chunk.
         """
-        return copy_file(self._operations, src, dst, moved)
+        return copy_file(self.operations, src, dst, moved)
 
     def copy_tree(
         self,
@@ -574,37 +578,53 @@ class HttpNameNode(Administration, Snapshots, Volumes):
     # Searching
 
     def walk(
-        self,
-        path: RemotePath = "/",
-        topdown: bool = True,
-        onerror: Callable[[OSError], object] | None = None,
-        followlinks: bool = False,
+        self, path: RemotePath = "/", topdown: bool = True, onerror: OnError | None = None, followlinks: bool = False
     ) -> Iterator[tuple[str, builtins.list[str], builtins.list[str]]]:
-        """Yield (path, directories, files) for `path` and every directory below it, like `os.walk`."""
-        return walking.walk(self._operations, path, topdown, onerror, followlinks)
+        """Yield (path, directories, files) for `path` and every directory below it, like `os.walk`.
+
+        Unlike that, it raises for a directory that exists but cannot be listed, unless `onerror` is given.
+        """
+        walker = Walker(self.operations, onerror, follow_links=followlinks)
+        top = walker.find(os.fsdecode(remote_paths.to_bytes(path)))
+        for directory, entries in walker.listings(top, top_down=topdown) if top else ():
+            below = {one.name: one for one in entries if walker.target(one).is_dir}
+            names = list(below)
+            yield directory.path, names, [one.name for one in entries if one.name not in below]
+            entries[:] = [below[name] for name in names if name in below]
 
     def glob(
-        self, pattern: str, recursive: bool = False, include_hidden: bool = False, prefer_names: bool = False
+        self,
+        pattern: str,
+        recursive: bool = False,
+        include_hidden: bool = False,
+        prefer_names: bool = False,
+        *,
+        onerror: OnError | None = None,
     ) -> builtins.list[str]:
         """Return the paths that match `pattern`, relative to the root, like `glob.glob`. `**` needs `recursive`.
 
-        With `prefer_names`, an existing name such as `a[1]` matches only itself.
+        With `prefer_names`, an existing name such as `a[1]` matches only itself. Errors are treated as in `walk`.
         """
-        return walking.glob(self._operations, pattern, recursive, include_hidden, prefer_names)
+        from dfslib.client.globbing import Glob  # imported on demand, for a fast start
+
+        search = Glob(self.operations, onerror, recursive, include_hidden, prefer_names)
+        return [found.path for found in search.matches(pattern)]
 
     def _into(self, source: RemotePath, destination: RemotePath) -> str | bytes:
         """Return the target path of a copy or move: `destination` itself or, if that is a directory, the source's name
         in it.
         """
-        target = os.fspath(destination)
+        target = remote_paths.given(destination)
         try:
-            is_dir = self._operations.attributes(destination).is_dir
+            is_dir = self.operations.attributes(destination).is_dir
         except FileNotFoundError:
             is_dir = False
         if not is_dir:
             return target
         name = remote_paths.last_name(source)
         if name in (b"", b".", b".."):
-            raise OSError(errno.EINVAL, "the source has no file name: give the full target path", os.fspath(source))
+            raise OSError(
+                errno.EINVAL, "the source has no file name: give the full target path", remote_paths.given(source)
+            )
         place = remote_paths.join(target, name)
         return place if isinstance(target, bytes) else os.fsdecode(place)

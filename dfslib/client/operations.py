@@ -28,7 +28,7 @@ from dfslib.client.transport import (
     os_error,
 )
 from dfslib.client.uploads import Limits, Upload, send_single
-from dfslib.errors import DfsError
+from dfslib.errors import NOTHING_THERE, DfsError
 from dfslib.model import NAME_MAX, clamped_time
 from dfslib.wire import attributes, messages, routes
 from dfslib.wire.attributes import attr_of_headers, name_of_body
@@ -36,8 +36,6 @@ from dfslib.wire.paths import decode_component, encode_name, encode_path
 
 PAGE_ENTRIES: Final = 1000
 """Directory entries per request: about 500 KB of JSON, and a few milliseconds."""
-NOTHING_THERE: Final = (errno.ENOENT, errno.ENOTDIR, errno.ELOOP, errno.ENAMETOOLONG)
-"""The errors of a path that leads to no file."""
 Parameter = str | int | bool | bytes | None
 
 
@@ -118,7 +116,7 @@ def file_request(method: str, path: RemotePath, text: str = "", route: str = rou
     `fields` are further fields of `HttpRequest`, or override these.
     """
     repeat = Repeat.ALWAYS if method in routes.SAFE_METHODS else Repeat.ONCE
-    given: dict[str, Any] = {"repeat": repeat, "filename": os.fspath(path), **fields}
+    given: dict[str, Any] = {"repeat": repeat, "filename": remote_paths.given(path), **fields}
     return HttpRequest(method, remote_paths.target(path, text, route), **given)
 
 
@@ -151,7 +149,7 @@ class Operations:
         try:
             return info_of_attr(attr_of_headers(answer.headers))
         except DfsError as error:
-            raise os_error(error, os.fspath(path)) from error
+            raise os_error(error, remote_paths.given(path)) from error
 
     def find(self, path: RemotePath, *, follow: bool = True) -> FileInfo | None:
         """Return the attributes of `path`, or None if it does not exist."""
@@ -170,7 +168,7 @@ class Operations:
             parameters = f"limit={PAGE_ENTRIES}" + ("" if after is None else f"&after={encode_name(after)}")
             answer = self.transport.send(file_request("GET", path, parameters))
             if answer.status in (301, 302, 303, 307, 308):
-                raise NotADirectoryError(errno.ENOTDIR, os.strerror(errno.ENOTDIR), os.fspath(path))
+                raise NotADirectoryError(errno.ENOTDIR, os.strerror(errno.ENOTDIR), remote_paths.given(path))
             listing = self.transport.decode(answer, messages.ListingBody)
             entry = None
             for body in listing.entries:
@@ -232,7 +230,8 @@ class Operations:
 
     def rename(self, source: RemotePath, destination: RemotePath, *, replace: bool = True) -> FileInfo:
         """Rename `source` to exactly `destination`, like rename(2), replacing it unless `replace` is false."""
-        return self._two_paths(source, destination, query(op="rename", noreplace=not replace))
+        text = query(op="rename", noreplace=not replace)
+        return self._two_paths(source, destination, text, CHANGE_ANSWER_S)  # a tree is copied across a project's border
 
     def copy(self, source: RemotePath, destination: RemotePath, *, parents: bool = False) -> FileInfo:
         """Copy a file on the server. The copy shares the source's blocks."""
@@ -245,11 +244,17 @@ class Operations:
     def symlink(self, target: RemotePath, path: RemotePath) -> FileInfo:
         """Make `path` a symbolic link to `target`."""
         text = query(op="symlink", to=remote_paths.to_bytes(target))
-        return self._change(file_request("POST", path, text, filename=os.fspath(target), filename2=os.fspath(path)))
+        return self._change(
+            file_request("POST", path, text, filename=remote_paths.given(target), filename2=remote_paths.given(path))
+        )
 
-    def _two_paths(self, source: RemotePath, destination: RemotePath, text: str) -> FileInfo:
+    def _two_paths(
+        self, source: RemotePath, destination: RemotePath, text: str, timeout_s: float | None = None
+    ) -> FileInfo:
         text += "&" + query(to=remote_paths.absolute(destination))
-        return self._change(file_request("POST", source, text, filename2=os.fspath(destination)))
+        return self._change(
+            file_request("POST", source, text, filename2=remote_paths.given(destination), answer_timeout_s=timeout_s)
+        )
 
     # Attributes
 

@@ -6,6 +6,7 @@ import queue
 import threading
 import time
 from collections.abc import Callable, Iterable
+from contextvars import copy_context
 from typing import Final, Self
 
 Task = Callable[[], None]
@@ -119,7 +120,7 @@ class Workers:
         self._todo.put(task)
         if self._threads < min(self._jobs, self._pending):
             self._threads += 1  # first: the thread may already run when `start` is interrupted
-            threading.Thread(target=self._work, daemon=True).start()
+            threading.Thread(target=copy_context().run, args=[self._work], daemon=True).start()
 
     def drain(self) -> None:
         """Wait for all submitted tasks."""

@@ -7,15 +7,16 @@ from __future__ import annotations
 
 import errno
 import functools
-import glob
 import os
 from collections.abc import Iterator
 from pathlib import PurePosixPath
 from typing import IO, Any, Final, Self
 
+from dfslib.client.globbing import Glob
 from dfslib.client.namenode import HttpNameNode
-from dfslib.client.remote_paths import ClusterPath
+from dfslib.client.remote_paths import ClusterPath, given
 from dfslib.client.results import FileInfo
+from dfslib.client.walking import OnError
 
 Segment = str | os.PathLike[str]
 _LINKS_MAX: Final = 40
@@ -29,22 +30,23 @@ class DfsPath(ClusterPath):
         notes = DfsPath(HttpNameNode("http://localhost:8180/"), "/notes")
         (notes / "today.txt").write_text("The first line.\\n")
 
-    Paths are equal if they have the same namenode URL and the same path. `HttpNameNode` methods accept a DfsPath as a
-    remote path, and refuse it as a local one. Errors are those of `HttpNameNode`.
+    Paths are equal if they have the same namenode URLs and the same path. `HttpNameNode` methods accept a DfsPath as a
+    remote path. Nothing accepts it as a local one. Errors are those of `HttpNameNode`.
     """
 
     __slots__ = ("_pure", "client")
 
     def __init__(self, client: HttpNameNode, *segments: Segment) -> None:
         self.client = client
-        self._pure = PurePosixPath("/", *segments)
+        self._pure = PurePosixPath("/", *map(_text, segments))
 
     def _at(self, path: PurePosixPath) -> Self:
         return type(self)(self.client, path)
 
     # Pure path operations
 
-    def __fspath__(self) -> str:
+    @property
+    def path(self) -> str:
         return str(self._pure)
 
     def __str__(self) -> str:
@@ -62,14 +64,26 @@ class DfsPath(ClusterPath):
     def __hash__(self) -> int:
         return hash(self._key())
 
-    def _key(self) -> tuple[str, PurePosixPath]:
-        return self.client.url, self._pure
+    def _key(self) -> tuple[tuple[str, ...], PurePosixPath]:
+        return tuple(sorted(self.client.transport.urls)), self._pure  # `client.url` changes at a failover
+
+    def _is_elsewhere(self, other: Segment) -> bool:
+        """Whether `other` is a path in another cluster."""
+        if not isinstance(other, DfsPath) or self._key()[0] == other._key()[0]:
+            return False
+        return self.client.status().cluster_id != other.client.status().cluster_id
+
+    def _here(self, other: Segment) -> Segment:
+        """Return `other`. Raises OSError(EXDEV) if it is in another cluster."""
+        if self._is_elsewhere(other):
+            raise OSError(errno.EXDEV, "the paths are in different clusters", self.path, None, _text(other))
+        return other
 
     def __truediv__(self, segment: Segment) -> Self:
-        return self._at(self._pure / segment)
+        return self._at(self._pure / _text(segment))
 
     def joinpath(self, *segments: Segment) -> Self:
-        return self._at(self._pure.joinpath(*segments))
+        return self._at(self._pure.joinpath(*map(_text, segments)))
 
     @property
     def name(self) -> str:
@@ -113,10 +127,10 @@ class DfsPath(ClusterPath):
         return self._at(self._pure.with_suffix(suffix))
 
     def relative_to(self, other: Segment) -> PurePosixPath:
-        return self._pure.relative_to(os.fspath(other))
+        return self._pure.relative_to(_text(other))
 
     def is_relative_to(self, other: Segment) -> bool:
-        return self._pure.is_relative_to(os.fspath(other))
+        return self._pure.is_relative_to(_text(other))
 
     def match(self, pattern: str) -> bool:
         return self._pure.match(pattern)
@@ -154,7 +168,7 @@ class DfsPath(ClusterPath):
             return False
 
     def samefile(self, other: Segment) -> bool:
-        return self.client.stat(self).ino == self.client.stat(other).ino
+        return not self._is_elsewhere(other) and self.client.stat(self).ino == self.client.stat(other).ino
 
     def readlink(self) -> PurePosixPath:
         return PurePosixPath(self.client.readlink(self))
@@ -193,14 +207,16 @@ class DfsPath(ClusterPath):
             raise ValueError(f"Unacceptable pattern: {pattern!r}")
         if pattern.startswith("/"):
             raise NotImplementedError("Non-relative patterns are unsupported")
-        whole = glob.escape(str(self)).rstrip("/") + "/" + pattern
-        return map(self.joinpath, self.client.glob(whole, recursive=True, include_hidden=True))
+        search = Glob(self.client.operations, hidden=True, prefer_names=False)
+        return (self.joinpath(found.path) for found in search.matches(pattern, self.path))
 
     def rglob(self, pattern: str) -> Iterator[Self]:
         return self.glob(f"**/{pattern}")
 
-    def walk(self, top_down: bool = True, follow_symlinks: bool = False) -> Iterator[tuple[Self, list[str], list[str]]]:
-        for path, directories, files in self.client.walk(self, topdown=top_down, followlinks=follow_symlinks):
+    def walk(
+        self, top_down: bool = True, follow_symlinks: bool = False, *, on_error: OnError | None = None
+    ) -> Iterator[tuple[Self, list[str], list[str]]]:
+        for path, directories, files in self.client.walk(self, top_down, on_error, follow_symlinks):
             yield self.joinpath(path), directories, files
 
     # Content
@@ -249,7 +265,7 @@ class DfsPath(ClusterPath):
 
     def rename(self, target: Segment) -> Self:
         """Rename to exactly `target`, which is relative to the root, replacing any file there."""
-        self.client.rename(self, target)
+        self.client.rename(self, self._here(target))
         return type(self)(self.client, target)
 
     replace = rename
@@ -261,4 +277,8 @@ class DfsPath(ClusterPath):
         self.client.symlink(target, self)
 
     def hardlink_to(self, target: Segment) -> None:
-        self.client.ln(target, self)
+        self.client.ln(self._here(target), self)
+
+
+def _text(segment: Segment) -> str:
+    return os.fsdecode(given(segment))

@@ -9,16 +9,29 @@ from __future__ import annotations
 
 import errno
 import os
+import re
+from typing import Final
 
 from dfslib.wire import routes
 
 RemotePath = str | bytes | os.PathLike[str] | os.PathLike[bytes]
+URL: Final = r"[A-Za-z][A-Za-z0-9+.-]+://"
+"""Matches the start of a URL."""
 
 
 class ClusterPath:
-    """Base class of `Entry` and `DfsPath`: path objects that name a file in DFS and are refused as local paths."""
+    """Base class of `Entry` and `DfsPath`: path objects that name a file in DFS, and never a local one."""
 
     __slots__ = ()
+
+    @property
+    def path(self) -> str:
+        """The full path in DFS."""
+        raise NotImplementedError
+
+    def __fspath__(self) -> str:
+        """Raise TypeError, because `open`, `shutil.rmtree` and the like would act on the local file of that name."""
+        raise TypeError(f"a local path is required, but {self.path!r} is a DFS path: use the client's methods for it")
 
 
 class BareName(str):
@@ -34,12 +47,9 @@ class BareName(str):
         return str, (str(self),)
 
 
-def local_path(path: str | os.PathLike[str]) -> str:
-    """Return a local path as a string. Raises TypeError for an `Entry` or `DfsPath`, which are not local."""
-    text = os.fspath(path)
-    if isinstance(path, ClusterPath):
-        raise TypeError(f"a local path is required, but {text!r} is a DFS path: pass a string instead")
-    return text
+def given(path: RemotePath) -> str | bytes:
+    """Return a DFS path as the string or bytes that the caller gave, like `os.fspath`."""
+    return path.path if isinstance(path, ClusterPath) else os.fspath(path)
 
 
 def to_bytes(path: RemotePath) -> bytes:
@@ -54,9 +64,9 @@ def to_bytes(path: RemotePath) -> bytes:
         raise TypeError(
             f"a path is required, but {str(path)!r} is only a name in {path.parent!r}: pass the entry itself"
         )
-    raw = os.fsencode(path)
+    raw = os.fsencode(given(path))
     if not raw:
-        raise FileNotFoundError(errno.ENOENT, os.strerror(errno.ENOENT), os.fspath(path))
+        raise FileNotFoundError(errno.ENOENT, os.strerror(errno.ENOENT), given(path))
     if b"\0" in raw:
         raise ValueError("embedded null byte")
     return raw
@@ -79,11 +89,13 @@ def plain(path: RemotePath) -> str:
 
 
 def _rooted(path: RemotePath) -> bytes:
-    """Encode a path as bytes. Raises OSError(EINVAL) if it begins with `..`."""
+    """Encode a path as bytes. Raises OSError(EINVAL) if it begins with `..` or is a URL."""
     raw = to_bytes(path)
     if raw == b".." or raw.startswith(b"../"):
         text = "the path is relative, but DFS has no working directory: begin it with a slash"
-        raise OSError(errno.EINVAL, text, os.fspath(path))
+        raise OSError(errno.EINVAL, text, given(path))
+    if b"://" in raw and re.match(URL, os.fsdecode(raw)):  # not repeated in the error: it may contain a password
+        raise OSError(errno.EINVAL, "a path in DFS is required, not a URL: pass the address to the client instead")
     return raw
 
 

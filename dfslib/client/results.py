@@ -27,6 +27,7 @@ class FileInfo(msgspec.Struct, frozen=True):
     - `replication`: `default`, `all` or a number of replicas.
     - `replicas`: set in the result of a write; the lowest number of datanodes that hold, or are about to receive, any
       part of the file.
+    - `btime_ns`: when it was created, or 0 if that is unknown.
     """
 
     type: str
@@ -46,6 +47,7 @@ class FileInfo(msgspec.Struct, frozen=True):
     rdev: int
     replication: str
     replicas: int | None = None
+    btime_ns: int = 0
 
     @property
     def is_dir(self) -> bool:
@@ -121,7 +123,7 @@ class FileInfo(msgspec.Struct, frozen=True):
         """Return the fields for `--json`, with the mode in octal and without empty optional fields."""
         fields = {name: getattr(self, name) for name in FileInfo.__struct_fields__}
         fields["mode"] = f"{self.mode:04o}"
-        optional = {"target": "", "rdev": 0, "etag": "", "replicas": None}
+        optional = {"target": "", "rdev": 0, "etag": "", "replicas": None, "btime_ns": 0}
         return {key: value for key, value in fields.items() if key not in optional or value != optional[key]}
 
 
@@ -810,6 +812,7 @@ def info_of_attr(attr: Attr) -> FileInfo:
         target=os.fsdecode(attr.target),
         rdev=attr.rdev,
         replication=attributes.format_replication(attr.replication),
+        btime_ns=attr.btime_ns,
     )
 
 
@@ -833,4 +836,5 @@ def info_of_body(body: messages.AttrBody) -> FileInfo:
         rdev=body.rdev,
         replication=body.replication,
         replicas=body.replicas,
+        btime_ns=body.btime_ns,
     )

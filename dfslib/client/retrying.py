@@ -9,6 +9,8 @@ from typing import Final
 
 import msgspec
 
+from dfslib.runtime.backoff import Backoff
+
 FIRST_PAUSE_S: Final = 0.05
 """The first backoff delay. A restarted namenode, or a connection closed while idle, recovers about this fast."""
 LONGEST_PAUSE_S: Final = 2.0
@@ -36,11 +38,12 @@ class Retries:
         self._timeout_s = timeout_s
         self._timing = timing
         self._deadline: float | None = None
-        self._failures = 0
+        self._backoff = Backoff(FIRST_PAUSE_S, LONGEST_PAUSE_S, timing.chance)
 
     def progressed(self) -> None:
         """Reset the backoff and the deadline, because the server has responded."""
-        self._deadline, self._failures = None, 0
+        self._deadline = None
+        self._backoff.reset()
 
     def pause(self, reason: str) -> bool:
         """Sleep before the next attempt and return True, or return False immediately if the deadline has passed."""
@@ -50,8 +53,6 @@ class Retries:
         left = self._deadline - now
         if left <= 0:
             return False
-        longest = min(LONGEST_PAUSE_S, FIRST_PAUSE_S * 2 ** min(self._failures, 30))
-        self._failures += 1
         self._timing.on_wait(reason, left)
-        self._timing.sleep(min(left, longest * (0.5 + self._timing.chance() / 2)))
+        self._timing.sleep(min(left, self._backoff.next_s()))
         return True

@@ -174,7 +174,7 @@ class Snapshots:
                 return _total(results)
             if not untried:  # entries that failed, or were restored elsewhere, still fill the list
                 text = "only some of the deleted entries were restored: continue with each subdirectory, or give a time"
-                on_error(OSError(errno.E2BIG, text, os.fspath(path)))
+                on_error(OSError(errno.E2BIG, text, remote_paths.given(path)))
                 return _total(results)
 
     def _restore(

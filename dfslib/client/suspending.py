@@ -6,8 +6,13 @@ The code runs in a greenlet. To wait, it passes an awaitable to `wait`, which su
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable
-from typing import Any, TypeVar
+import contextlib
+import threading
+from collections.abc import Awaitable, Callable, Coroutine
+from concurrent import futures
+from concurrent.futures import Future
+from contextvars import ContextVar, copy_context
+from typing import Any, Final, TypeVar
 
 from greenlet import getcurrent, greenlet
 
@@ -44,4 +49,54 @@ def wait(awaitable: Awaitable[T], loop: asyncio.AbstractEventLoop) -> T:
     async def awaited() -> T:
         return await awaitable
 
-    return asyncio.run_coroutine_threadsafe(awaited(), loop).result()
+    if (call := _CALL.get(None)) is None:
+        return asyncio.run_coroutine_threadsafe(awaited(), loop).result()
+    if call.takes_cancellation():
+        if isinstance(awaitable, Coroutine):
+            awaitable.close()
+        raise asyncio.CancelledError
+    return call.result(asyncio.run_coroutine_threadsafe(awaited(), loop))
+
+
+class _Call:
+    """A call that runs in threads. Once it is cancelled, each thread gets one CancelledError, and can then clean up."""
+
+    def __init__(self) -> None:
+        self.cancelled: Future[Any] = Future()
+        self._thread = threading.local()
+
+    def takes_cancellation(self) -> bool:
+        """Return True once in each thread after the call was cancelled."""
+        if not self.cancelled.done() or hasattr(self._thread, "is_cancelled"):
+            return False
+        self._thread.is_cancelled = True
+        return True
+
+    def result(self, future: Future[T]) -> T:
+        futures.wait([future, self.cancelled], return_when=futures.FIRST_COMPLETED)
+        if not future.done() and self.takes_cancellation():
+            future.cancel()
+            raise asyncio.CancelledError
+        return future.result()
+
+
+_CALL: Final[ContextVar[_Call]] = ContextVar("call")
+
+
+async def run_in_thread(function: Callable[[], T]) -> T:
+    """Run `function` in a thread. Cancelling the task stops it, and the threads that it starts, at their next `wait`.
+
+    The task ends only after the function has, so no work continues afterwards.
+    """
+    call, context = _Call(), copy_context()
+    context.run(_CALL.set, call)
+    running = asyncio.get_running_loop().run_in_executor(None, context.run, function)
+    try:
+        return await asyncio.shield(running)
+    except asyncio.CancelledError:
+        call.cancelled.set_result(None)
+        while not running.done():
+            with contextlib.suppress(asyncio.CancelledError):  # cancelled again; the first one is raised below
+                await asyncio.wait([running])
+        running.exception()  # the result of the cancellation, which asyncio would otherwise log
+        raise

@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-import errno
 import os
-import stat
 from collections.abc import Callable
 from typing import Final, NamedTuple
 
@@ -54,20 +52,3 @@ class TransferOptions(NamedTuple):
     """Preserve times. Otherwise, within DFS, copies get the current time and replaced files keep their modes, as with
     cp(1).
     """
-
-
-def not_copied(what: str, path: str) -> OSError:
-    return OSError(errno.EOPNOTSUPP, f"not copied, it is a {what}", path)
-
-
-def is_a_directory(path: str) -> IsADirectoryError:
-    return IsADirectoryError(errno.EISDIR, os.strerror(errno.EISDIR), path)
-
-
-def kind_of_mode(mode: int) -> str:
-    """Return the name of a special file's type, for messages."""
-    if stat.S_ISFIFO(mode):
-        return "fifo"
-    if stat.S_ISSOCK(mode):
-        return "socket"
-    return "device"

@@ -37,6 +37,7 @@ from dfslib.version import VERSION
 from dfslib.wire import messages, routes
 from dfslib.wire.error_headers import message_in
 from dfslib.wire.servers import SPEAKS_HTTPS, another_server, proxy_failure, wrong_server
+from dfslib.wire.undecodable import UNDECODABLE
 from dfslib.wire.versions import Role
 
 T = TypeVar("T")
@@ -278,6 +279,10 @@ class Transport:
         """Close idle connections."""
         self._sender.close()
 
+    def blocking(self) -> Transport:
+        """Return a transport to the same cluster that needs no event loop, for finalizers."""
+        return self
+
     def fail_over(self, server: str) -> str:
         """Switch to the server listed after `server`, wrapping around, and return its URL."""
         self.url = self.urls[(self.urls.index(server) + 1) % len(self.urls)]
@@ -297,7 +302,10 @@ class Transport:
             except BaseException as error:  # noqa: BLE001 - `result` raises it
                 future.set_exception(error)
 
-        threading.Thread(target=run, daemon=True).start()
+        try:
+            threading.Thread(target=run, daemon=True).start()
+        except RuntimeError:  # some Python versions start no thread at exit, when unclosed files are stored
+            run()
         return future
 
     def result(self, future: Future[T]) -> T:
@@ -313,26 +321,39 @@ class Transport:
         Raises the OSError that the server reports, ConnectionError if no response comes in time, or whatever reading
         the body's source raised.
         """
-        retries = self.retries()
         answer_timeout_s = request.answer_timeout_s or self.timeout_s
         if request.repeat is Repeat.ONCE:
             answer_timeout_s = min(answer_timeout_s, CHANGE_ANSWER_S)
             named = {**request.headers, routes.HEADER_REQUEST_ID: uuid.uuid4().hex}
             request = msgspec.structs.replace(request, headers=named, answer_timeout_s=answer_timeout_s)
         lost = _LostResponses(request, self.timing, answer_timeout_s)
-        server, asked = self.url, 1
-        while True:
-            error: OSError
+
+        def attempt(server: str) -> HttpAnswer:
             try:
                 return self.attempt(request, server)
-            except WrongServer as failure:
-                raise failure.as_os_error() from failure
-            except NoAnswer as failure:
-                again = lost.may_repeat(failure)
-                reason, error = str(failure), failure.as_os_error()
             except DfsError as refusal:
                 if lost.any and refusal.code in request.done_codes:
                     return HttpAnswer(204, {}, b"")
+                raise
+
+        return self.retrying(request, attempt, lost)
+
+    def retrying(self, request: HttpRequest, attempt: Callable[[str], T], lost: _LostResponses | None = None) -> T:
+        """Call `attempt` with the URL of one namenode after the other, until it succeeds. Raises like `send`.
+
+        `attempt` makes `request` once, and raises NoAnswer or DfsError. Without `lost`, it must be safe to repeat.
+        """
+        retries, server, asked = self.retries(), self.url, 1
+        while True:
+            error: OSError
+            try:
+                return attempt(server)
+            except WrongServer as failure:
+                raise failure.as_os_error() from failure
+            except NoAnswer as failure:
+                again = lost is None or lost.may_repeat(failure)
+                reason, error = str(failure), failure.as_os_error()
+            except DfsError as refusal:
                 again = refusal.retryable
                 reason = f"{server}: {refusal.message}"
                 error = os_error(refusal, request.filename, request.filename2, server_message=request.server_message)
@@ -358,7 +379,7 @@ class Transport:
         body = self.decode(answer, dict)
         try:
             return result_of(body.get(field) if field else body, kind)
-        except msgspec.ValidationError as error:
+        except UNDECODABLE as error:
             raise self._invalid(error) from error
 
     def decode(self, answer: HttpAnswer, kind: type[T]) -> T:
@@ -501,6 +522,14 @@ def read_all(response: Response, url: str) -> bytes:
     """Read the rest of a response body, undecoded. Raises NoAnswer if the connection breaks."""
     try:
         return bytes(response.raw.read(decode_content=False))
+    except (urllib3.exceptions.HTTPError, OSError) as error:
+        raise failure_of(error, url) from error
+
+
+def read_some(response: Response, url: str, count: int) -> bytes:
+    """Read up to `count` bytes of a response body, or none at its end. Raises like `read_all`."""
+    try:
+        return bytes(response.raw.read(count, decode_content=False))
     except (urllib3.exceptions.HTTPError, OSError) as error:
         raise failure_of(error, url) from error
 

@@ -11,7 +11,6 @@ Sending a part twice is harmless, so every failure is retried with that part alo
 from __future__ import annotations
 
 import errno
-import os
 import threading
 from collections import deque
 from collections.abc import Iterator, Mapping
@@ -164,7 +163,7 @@ class Upload:
             raise
 
     def _request(self, query: str) -> HttpRequest:
-        return HttpRequest("POST", remote_paths.target(self._path, query), filename=os.fspath(self._path))
+        return HttpRequest("POST", remote_paths.target(self._path, query), filename=remote_paths.given(self._path))
 
     def _send_parts(self) -> int:
         """Upload all parts concurrently, wait until they are stored, and return the offset at which the data ends."""

@@ -1,201 +1,151 @@
-"""`os.scandir`, `os.walk` and `glob.glob` for DFS."""
+"""Walks of DFS trees, for `walk`, `glob`, fsspec and the recursive commands. This module must stay quick to import."""
 
 from __future__ import annotations
 
-import errno
-import fnmatch
-import os
-import re
-from collections.abc import Callable, Iterator
-from types import TracebackType
-from typing import Final, Self
+import posixpath
+from collections.abc import Callable, Iterable, Iterator
+from typing import TYPE_CHECKING, Final, NamedTuple, TypeVar
 
-from dfslib.client.entry import Entry
-from dfslib.client.operations import Operations
-from dfslib.client.remote_paths import RemotePath
+from dfslib.errors import NOTHING_THERE, NoToken
 
-Step = tuple[str, list[str], list[str]]
-_MAGIC: Final = re.compile(r"[*?[]")
+if TYPE_CHECKING:
+    from dfslib.client.operations import Operations
+    from dfslib.client.results import FileInfo
 
-
-class Scan(Iterator[Entry]):
-    """An iterator over directory entries that is also a context manager, like the result of `os.scandir`."""
-
-    def __init__(self, entries: Iterator[Entry]) -> None:
-        self._entries = entries
-
-    def __next__(self) -> Entry:
-        return next(self._entries)
-
-    def __enter__(self) -> Self:
-        return self
-
-    def __exit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> None:
-        self.close()
-
-    def close(self) -> None:
-        """End the iteration."""
-        self._entries = iter(())
+T = TypeVar("T")
+OnError = Callable[[OSError], object]
+ANY_DEPTH: Final = 1 << 30
 
 
-def walk(
-    operations: Operations,
-    top: RemotePath,
-    topdown: bool = True,
-    onerror: Callable[[OSError], object] | None = None,
-    followlinks: bool = False,
-) -> Iterator[Step]:
-    """Yield (path, directory names, other names) for `top` and every directory below it, like `os.walk`.
+def depth_first(top: T, children: Callable[[T], Iterable[T]]) -> Iterator[tuple[T, bool]]:
+    """Yield each node of a tree twice: with False before the nodes below it, and with True after them.
 
-    A symbolic link to a directory counts as a directory, but is entered only with `followlinks`. With `topdown` the
-    caller may edit the list of directories in place. Errors go to `onerror` or are ignored, except ConnectionError.
+    `children` is called after the first of the two, so the caller can still prune the node.
     """
-    stack: list[str | Step] = [os.fsdecode(top)]
+    yield top, False
+    stack = [(top, iter(children(top)))]
     while stack:
-        path = stack.pop()
-        if isinstance(path, tuple):
-            yield path
-            continue
-        try:
-            entries = list(operations.entries(path))
-        except OSError as error:
-            if isinstance(error, ConnectionError):
-                raise
-            if onerror is not None:
-                onerror(error)
-            continue
-        links = {entry.name for entry in entries if entry.is_symlink}
-        directories = [entry.name for entry in entries if is_directory(operations, path, entry)]
-        among = set(directories)
-        files = [entry.name for entry in entries if entry.name not in among]
-        if topdown:
-            yield path, directories, files
+        if (node := next(stack[-1][1], None)) is None:
+            yield stack.pop()[0], True
         else:
-            stack.append((path, directories, files))
-        below = [name for name in directories if followlinks or name not in links]
-        stack += [_join(path, name) for name in reversed(below)]
+            yield node, False
+            stack.append((node, iter(children(node))))
 
 
-def _join(path: str, name: str) -> str:
-    return path + name if path.endswith("/") else f"{path}/{name}"
+class Found(NamedTuple):
+    """A file that a walk has reached. `path` begins with the start path as it was given, whose `depth` is 0."""
+
+    path: str
+    info: FileInfo
+    depth: int = 0
+    parent: Found | None = None
+
+    @property
+    def name(self) -> str:
+        return self.path.rstrip("/").rpartition("/")[2] or "/"
 
 
-def is_directory(operations: Operations, path: str, entry: Entry) -> bool:
-    """Whether an entry of `path` is a directory or a symbolic link to one."""
-    if not entry.is_symlink:
-        return entry.info.is_dir
-    try:
-        return operations.attributes(_join(path, entry.name)).is_dir
-    except OSError as error:
-        if error.errno not in (errno.ENOENT, errno.ENOTDIR, errno.ELOOP, errno.EACCES):
-            raise
-        return False
+class Walker(NamedTuple):
+    """Walks trees depth first, in the order of names.
 
-
-def glob(
-    operations: Operations,
-    pattern: str,
-    recursive: bool = False,
-    include_hidden: bool = False,
-    prefer_names: bool = False,
-) -> list[str]:
-    """Return the paths that match `pattern`, sorted within each directory, like `glob.glob`.
-
-    With `prefer_names`, a pattern component that is the exact name of an entry matches only that entry.
+    - `on_error`: called for a directory that cannot be listed, which is then skipped. Without it, a missing directory
+      is skipped and other errors are raised. An unreachable cluster or a refused token always raises.
+    - `max_depth`: the depth of the deepest entries.
+    - `follow_links`: enter symbolic links to directories, except those that lead back to an ancestor.
+    - `hidden`: include names that begin with a dot.
     """
-    absolute = pattern.startswith("/")
-    parts = [part for part in pattern.split("/") if part]
-    if not parts:
-        return ["/"] if absolute else []
-    finder = _Finder(operations, recursive, include_hidden, prefer_names, directories_only=pattern.endswith("/"))
-    return list(finder.find("/" if absolute else "", parts))
 
+    operations: Operations
+    on_error: OnError | None = None
+    max_depth: int = ANY_DEPTH
+    follow_links: bool = False
+    hidden: bool = True
 
-class _Finder:
-    def __init__(
-        self,
-        operations: Operations,
-        recursive: bool,
-        include_hidden: bool,
-        prefer_names: bool,
-        directories_only: bool,
-    ) -> None:
-        self._operations = operations
-        self._recursive = recursive
-        self._include_hidden = include_hidden
-        self._prefer_names = prefer_names
-        self._directories_only = directories_only
+    def walk(self, path: str, *, contents_first: bool = False) -> Iterator[Found]:
+        """Yield `path` and everything below it, as find(1) does. Raises OSError if `path` itself is inaccessible."""
+        return self.below(Found(path, self.operations.attributes(path, follow=False)), contents_first=contents_first)
 
-    def find(self, base: str, parts: list[str]) -> Iterator[str]:
-        """Yield the paths below `base` that match the components `parts`. `base` is "" for a relative pattern."""
-        part, rest = parts[0], parts[1:]
-        if self._recursive and part == "**" and not (self._prefer_names and self._exists(base + part)):
-            yield from self._find_any_depth(base, rest)
-        elif not _MAGIC.search(part):
-            yield from self._find_literally(base, part, rest)
-        else:
-            for entry in self._matching(base, part):
-                yield from self._descend(base + entry.name, entry, base, rest)
+    def below(self, top: Found, *, contents_first: bool = False) -> Iterator[Found]:
+        """Like `walk`, from a file whose attributes are known."""
+        return (found for found, is_left in depth_first(top, self.entries) if is_left == contents_first)
 
-    def _find_literally(self, base: str, part: str, rest: list[str]) -> Iterator[str]:
-        path = base + part
-        if rest:
-            yield from self.find(path + "/", rest)
-        elif self._exists(path):
-            yield path + "/" * self._directories_only
+    def listings(self, top: Found, *, top_down: bool = True) -> Iterator[tuple[Found, list[Found]]]:
+        """Yield the directory `top` and each one below it with its entries, as `os.walk` does.
 
-    def _find_any_depth(self, base: str, rest: list[str]) -> Iterator[str]:
-        if rest:
-            yield from self.find(base, rest)
-        elif base:
-            yield base
-        for entry in self._listing(base):
-            if not self._include_hidden and entry.name.startswith("."):
-                continue
-            if entry.is_dir:
-                yield from self._find_any_depth(f"{base}{entry.name}/", rest) if rest else self._all(base, entry)
-            elif not rest and not self._directories_only:
-                yield base + entry.name
+        With `top_down`, the caller may remove and reorder entries, and the walk follows that.
+        """
 
-    def _all(self, base: str, entry: Entry) -> Iterator[str]:
-        path = base + entry.name
-        yield path + "/" * self._directories_only
-        for found in self._find_any_depth(path + "/", []):
-            if found != path + "/":
-                yield found
+        def read(directories: Iterable[Found]) -> Iterator[tuple[Found, list[Found]]]:
+            for directory in directories:
+                try:
+                    entries = list(self._read(directory.path, directory))
+                except OSError as error:
+                    self.fail(error)
+                else:
+                    yield directory, entries
 
-    def _descend(self, path: str, entry: Entry, base: str, rest: list[str]) -> Iterator[str]:
-        if not rest and not self._directories_only:
-            yield path
-        elif is_directory(self._operations, base or "/", entry):
-            if rest:
-                yield from self.find(path + "/", rest)
-            else:
-                yield path + "/"
+        for first in read([top]):
+            for listing, is_left in depth_first(first, lambda listing: read(filter(self._enters, listing[1]))):
+                if is_left != top_down:
+                    yield listing
 
-    def _matching(self, base: str, part: str) -> Iterator[Entry]:
-        match = re.compile(fnmatch.translate(part)).match
-        hidden = self._include_hidden or part.startswith(".")
-        entries = self._listing(base)
-        named = [entry for entry in entries if entry.name == part] if self._prefer_names else []
-        if named:
-            yield from named
-            return
-        for entry in entries:
-            if match(entry.name) and (hidden or not entry.name.startswith(".")):
-                yield entry
+    def entries(self, directory: Found) -> Iterable[Found]:
+        """Return the entries of a directory that the walk enters, and none for anything else."""
+        return self.listing(directory.path, directory) if self._enters(directory) else ()
 
-    def _listing(self, base: str) -> list[Entry]:
+    def listing(self, path: str, directory: Found | None = None) -> Iterator[Found]:
+        """Yield the entries of the directory at `path`, fetching them as needed. An empty path means the root."""
         try:
-            return list(self._operations.entries(base or "/"))
-        except (FileNotFoundError, NotADirectoryError, PermissionError):
-            return []
+            yield from self._read(path, directory)
+        except OSError as error:
+            self.fail(error)
 
-    def _exists(self, path: str) -> bool:
+    def find(self, path: str, *, follow: bool = True) -> Found | None:
+        """Return the file at `path` as the start of a walk, or None after an error that is not raised."""
         try:
-            info = self._operations.attributes(path, follow=self._directories_only)
-        except (FileNotFoundError, NotADirectoryError):
-            return False
-        return info.is_dir or not self._directories_only
+            return Found(path, self.operations.attributes(path or "/", follow=follow))
+        except OSError as error:
+            self.fail(error)
+            return None
+
+    def target(self, found: Found) -> FileInfo:
+        """Return the attributes of the file that a symbolic link leads to. Anything else keeps its own.
+
+        So does a link that is broken, or that leads where the client may not go.
+        """
+        try:
+            return self.operations.attributes(found.path) if found.info.is_symlink else found.info
+        except OSError as error:
+            if error.errno not in NOTHING_THERE and (not isinstance(error, PermissionError) or is_fatal(error)):
+                raise
+            return found.info
+
+    def is_subdirectory(self, found: Found) -> bool:
+        """Whether the walk takes an entry for a directory, at any depth."""
+        if not (found.info.is_symlink and self.follow_links):
+            return found.info.is_dir
+        target, above = self.target(found), found.parent
+        while above is not None and self.target(above).ino != target.ino:
+            above = above.parent
+        return target.is_dir and above is None
+
+    def fail(self, error: OSError) -> None:
+        """Raise, report or ignore an error, as `on_error` says."""
+        if self.on_error is not None and not is_fatal(error):
+            self.on_error(error)
+        elif error.errno not in NOTHING_THERE:
+            raise error
+
+    def _enters(self, found: Found) -> bool:
+        return found.depth < self.max_depth and self.is_subdirectory(found)
+
+    def _read(self, path: str, directory: Found | None) -> Iterator[Found]:
+        prefix, depth = posixpath.join(path, ""), 1 if directory is None else directory.depth + 1
+        for entry in self.operations.entries(path or "/"):
+            if self.hidden or not entry.name.startswith("."):
+                yield Found(prefix + entry.name, entry.info, depth, directory)
+
+
+def is_fatal(error: BaseException) -> bool:
+    """Whether every further request would fail too, because the cluster is unreachable or refuses the token."""
+    return isinstance(error, ConnectionError) or isinstance(error.__cause__, NoToken)

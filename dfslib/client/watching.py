@@ -6,7 +6,6 @@ import errno
 import os
 from collections import deque
 from collections.abc import Iterator
-from types import TracebackType
 from typing import Final, Self
 
 import urllib3.exceptions
@@ -16,7 +15,15 @@ from dfslib.client.connections import Response
 from dfslib.client.operations import query
 from dfslib.client.remote_paths import RemotePath
 from dfslib.client.results import Result
-from dfslib.client.transport import NoAnswer, Transport, WrongServer, error_of, failure_of, os_error, read_all
+from dfslib.client.transport import (
+    HttpRequest,
+    NoAnswer,
+    Transport,
+    error_of,
+    failure_of,
+    os_error,
+    read_all,
+)
 from dfslib.errors import DfsError
 from dfslib.wire import events, messages, routes
 from dfslib.wire.attributes import exact_bytes
@@ -80,9 +87,7 @@ class Watch(Iterator[Event]):
     def __enter__(self) -> Self:
         return self.begin()
 
-    def __exit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> None:
+    def __exit__(self, *_: object) -> None:
         self.close()
 
     def __next__(self) -> Event:
@@ -102,41 +107,23 @@ class Watch(Iterator[Event]):
 
     def _connect(self) -> None:
         """Connect, with retries, and wait for the first message, which has the starting position."""
-        retries = self._transport.retries()
-        server, asked = self._transport.url, 1
-        while True:
-            error: OSError
-            try:
-                self._disconnect()
-                self._ask(server)
-                while not self._waiting:
-                    self._receive()
-                if self._waiting[0].event == events.POSITION:
-                    self.position = self._waiting.popleft().position
-                return
-            except WrongServer as failure:
-                raise failure.as_os_error() from failure
-            except NoAnswer as failure:
-                reason, error = str(failure), failure.as_os_error()
-            except DfsError as refusal:
-                reason, error = f"{server}: {refusal.message}", os_error(refusal, os.fsdecode(self._path))
-                if not refusal.retryable:
-                    raise error from refusal
-            server, asked = self._transport.fail_over(server), asked + 1
-            if asked > len(self._transport.urls):
-                asked = 1
-                if not retries.pause(reason):
-                    raise error
+        target = f"{routes.EVENTS}?{query(path=self._path, after=self.position or None)}"
+        request = HttpRequest("GET", target, filename=os.fsdecode(self._path))
+        self._transport.retrying(request, lambda server: self._ask(server[:-1] + target))
 
-    def _ask(self, server: str) -> None:
-        """Open the event stream on `server`. Raises NoAnswer or DfsError."""
-        url = f"{server[:-1]}{routes.EVENTS}?{query(path=self._path, after=self.position or None)}"
+    def _ask(self, url: str) -> None:
+        """Make one attempt to open the event stream. Raises NoAnswer or DfsError."""
+        self._disconnect()
         answer = self._transport.stream_with_token("GET", url, {}, None, max(self._transport.timeout_s, _SILENCE_S))
         if answer.status_code != 200:
             raise error_of(answer, read_all(answer, url), url)
         self._answer = answer
         self._pieces = answer.raw.stream(_PIECE_BYTES, decode_content=False)
         self._parser = events.Parser()
+        while not self._waiting:
+            self._receive()
+        if self._waiting[0].event == events.POSITION:
+            self.position = self._waiting.popleft().position
 
     def _receive(self) -> None:
         """Read and parse one chunk of the stream. Raises NoAnswer if the stream has ended."""

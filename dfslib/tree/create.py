@@ -7,8 +7,8 @@ from typing import Final
 
 import msgspec
 
-from dfslib.errors import Exists, InvalidArgument, NameTooLong, NotADirectory
-from dfslib.model import PATH_MAX, ROOT, Attr, FileType, InodeId
+from dfslib.errors import Exists, InvalidArgument, NameTooLong, NotADirectory, NotFound
+from dfslib.model import PATH_MAX, ROOT, SNAPSHOTS, Attr, FileType, InodeId
 from dfslib.tree import keys, projects, records, shared_names
 from dfslib.tree.acls import inherit
 from dfslib.tree.attrs import touch_directory
@@ -129,10 +129,11 @@ def make_root(txn: Txn, now_ns: int) -> None:
     records.put_attr(txn, root)
 
 
-def make_directories(txn: Txn, names: Sequence[bytes], now_ns: int) -> InodeId:
+def make_directories(txn: Txn, names: Sequence[bytes], now_ns: int, *, for_setting: bool = False) -> InodeId:
     """Create the directory at the path `names` and its missing ancestors (mkdir -p), and return its inode number.
 
     Symbolic links in the path are followed. Raises NotADirectory if a component is not a directory.
+    `for_setting`: the path is that of a token, quota or the like, so a missing `.snapshots` raises NotFound.
     """
     directory = records.get_directory(txn, ROOT)
     for depth, name in enumerate(names, 1):
@@ -144,6 +145,8 @@ def make_directories(txn: Txn, names: Sequence[bytes], now_ns: int) -> InodeId:
         found = records.named_attr(txn, dentry.ino) if dentry else None
         if found and found.type is FileType.SYMLINK:
             parent, name, found = resolve(txn, TreePath(names[:depth]))  # the link's target
+        if for_setting and found is None and name == SNAPSHOTS:  # a real directory would hide the snapshots
+            raise NotFound("the directory is in no snapshot yet: create the snapshot first")
         directory = found or create(txn, parent, name, DEFAULT_DIRECTORY, now_ns)
         if not directory.is_dir:
             raise NotADirectory

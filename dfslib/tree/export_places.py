@@ -26,7 +26,7 @@ def place_export(txn: Txn, record: ExportRecord, like: AttrChange, now_ns: int) 
     """
     if (placed := find_placed(txn, record)) is not None:
         return placed
-    ino = make_directories(txn, record.path.split(b"/")[1:], now_ns)
+    ino = make_directories(txn, record.path.split(b"/")[1:], now_ns, for_setting=True)
     if (other := find_export(txn, ino)) is not None:
         raise Exists(
             f"another machine ({other.exporter[:8]}) exports a folder at this path: stop that export, "

@@ -108,6 +108,7 @@ PARAMETERS: Final = {
     "id": Parameter("text", "the id of a token or share link, or the access key of an S3 key"),
     "only": Parameter("path", "look up only these relative paths, separated by //"),
     "limit": Parameter("number", "the maximum number of entries, up to 10000"),
+    "lost": Parameter("flag", "also report whether any of the data is on no reachable datanode"),
     "max_bytes": Parameter("text", "a quota or a drop box's limit, in bytes; in `/quotas`, `none` removes it"),
     "max_files": Parameter("text", "the quota in inodes of all types; in `/quotas`, `none` removes this limit"),
     "mode": Parameter("mode", "permissions, in octal"),
@@ -329,7 +330,7 @@ ENDPOINTS: Final = (
         f"{routes.RANGES}/{{path}}",
         "List the ranges of a file that are not holes",
         trees.DataRanges,
-        ("start",),
+        ("start", "lost"),
     ),
     Endpoint(
         Who.CLIENT,

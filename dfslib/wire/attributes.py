@@ -86,6 +86,7 @@ def attr_body(attr: Attr, *, path: bytes = b"", name: bytes = b"", replicas: int
         atime_ns=attr.atime_ns,
         mtime_ns=attr.mtime_ns,
         ctime_ns=attr.ctime_ns,
+        btime_ns=attr.btime_ns,
         atime=format_time(attr.atime_ns),
         mtime=format_time(attr.mtime_ns),
         ctime=format_time(attr.ctime_ns),
@@ -128,6 +129,8 @@ def attr_headers(attr: Attr) -> dict[str, str]:
         headers["Accept-Ranges"] = "bytes"
     if attr.type is FileType.SYMLINK:
         headers[routes.HEADER_TARGET] = encode_name(attr.target)
+    if attr.btime_ns:
+        headers[routes.HEADER_BTIME] = str(attr.btime_ns)
     if attr.rdev:
         headers[routes.HEADER_RDEV] = str(attr.rdev)
     return headers
@@ -149,6 +152,7 @@ def attr_of_headers(headers: Mapping[str, str]) -> Attr:
             mtime_ns=int(headers[routes.HEADER_MTIME]),
             ctime_ns=int(headers[routes.HEADER_CTIME]),
             version=int(headers[routes.HEADER_VERSION]),
+            btime_ns=int(headers.get(routes.HEADER_BTIME, "0")),
             rdev=int(headers.get(routes.HEADER_RDEV, "0")),
             target=decode_component(headers.get(routes.HEADER_TARGET, "")),
             replication=_parse_replication(headers[routes.HEADER_REPLICATION]),

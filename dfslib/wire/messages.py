@@ -79,6 +79,7 @@ class AttrBody(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):
     atime_ns: int
     mtime_ns: int
     ctime_ns: int
+    btime_ns: int = 0
     atime: str = ""
     mtime: str = ""
     ctime: str = ""

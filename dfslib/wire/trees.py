@@ -12,7 +12,7 @@ from typing import Annotated, Final
 import msgspec
 from msgspec import Meta
 
-from dfslib.model import FILE_SIZE_MAX, Attr, FileType
+from dfslib.model import FILE_SIZE_MAX, Attr, FileType, InodeId
 from dfslib.security.acl import ACCESS_XATTR
 
 CONTENT_TYPE: Final = "application/msgpack"
@@ -92,20 +92,26 @@ class Scan(msgspec.Struct, frozen=True, array_like=True):
     """Namenode to client: one page of a recursive directory listing.
 
     `entries` belong to the requested directory. With that directory's last page, `following` has the complete listings
-    of the next directories in depth-first order, as many as fit.
+    of the next directories in depth-first order, as many as fit. `lost` has the inode numbers of the listed files
+    whose data is on no reachable datanode. It is None if the cluster is known to have no such file at all.
     """
 
     entries: list[Listed]
     more: bool
     following: dict[bytes, list[Listed]]
+    lost: list[InodeId] | None = None
 
 
 Offset = Annotated[int, Meta(ge=0, le=FILE_SIZE_MAX)]
 
 
 class DataRanges(msgspec.Struct, frozen=True):
-    """The byte ranges [start, end) of a file that are not holes. `next`: the offset at which to continue, if any."""
+    """The byte ranges [start, end) of a file that are not holes. `next`: the offset at which to continue, if any.
+
+    `lost`, if it was requested: some of the file's data is on no reachable datanode.
+    """
 
     etag: str
     ranges: list[tuple[Offset, Offset]]
     next: Offset | None = None
+    lost: bool | None = None

@@ -273,6 +273,8 @@ class _Run:
             reason = "the options, the user or the destination's token have changed"
         elif olds[0].held != state.held[0]:
             reason = "files were purged from the source's snapshots"
+        elif isinstance(self._b, RemoteSide) and self._b.may_have_lost_files():
+            reason = "the destination may have lost data"
         elif altered is None:
             reason = "the destination has changed, or its snapshot has"
         else:

@@ -367,23 +367,16 @@ class Carrier:
 
     def _download(self, step: Step, data: bytes | None) -> int:
         assert isinstance(self._a, RemoteSide) and isinstance(step.source, FileInfo)
-        given = self._b.place(step.path)
-        local = given if step.path else special_files.resolved(given)  # a link that the user names is followed
-        arguments = self._a.operations, self._a.place(step.path), local, step.source
+        arguments = self._a.operations, self._a.place(step.path), self._b.place(step.path), step.source
 
         def set_metadata(descriptor: int, info: FileInfo) -> None:
             if not set_local_metadata(descriptor, replace(step.metadata, mtime_ns=info.mtime_ns)):
                 self._run.count(owners_dropped=1)
 
-        try:
-            if not step.path and special_files.is_special(local):
-                self._run.downloader.write_into(*arguments)
-            else:
-                self._run.downloader.get(*arguments, set_metadata, data, is_part_taken=step.is_part_taken)
-        except OSError as error:
-            if error.filename == local:
-                error.filename = given
-            raise
+        if step.path:
+            self._run.downloader.get(*arguments, set_metadata, data, is_part_taken=step.is_part_taken)
+        else:
+            self._run.downloader.get_named(*arguments, set_metadata)
         return step.source.size
 
     def _store(self, step: Step) -> int:

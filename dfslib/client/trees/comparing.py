@@ -16,7 +16,7 @@ from dfslib.client.transfers import JOBS, raise_error
 from dfslib.client.trees.pairing import Leave, Pair, Walk
 from dfslib.client.trees.remote_side import in_one_cluster
 from dfslib.client.trees.selection import Selection
-from dfslib.client.trees.sides import Side, Status, above, is_directory
+from dfslib.client.trees.sides import Side, Status, above, is_directory, require_data
 
 
 class Kind(enum.Enum):
@@ -96,7 +96,10 @@ def compare(a: Side, b: Side, options: Options) -> Outcome:
                 for one in (*(unselected.pop(path) for path in above(pair.path) if path in unselected), pair):
                     if (kind := difference(a, b, one, options.reading)) is not None:
                         outcome.differences.append(Difference(one.path, kind))
-                    elif must_read(a, b, one, options.reading):
+                        continue
+                    require_data(a, one.path, one.a)
+                    require_data(b, one.path, one.b)
+                    if must_read(a, b, one, options.reading):
                         workers.submit(functools.partial(read, one.path))
             except OSError as error:
                 options.on_error(error)

@@ -14,7 +14,7 @@ import functools
 import os
 import posixpath
 import stat
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Collection, Iterable, Sequence
 from contextlib import suppress
 from itertools import groupby
 from typing import Final, NamedTuple
@@ -23,9 +23,10 @@ import msgspec
 from msgspec.structs import replace
 
 from dfslib.client import special_files
+from dfslib.client.copying import into_itself
 from dfslib.client.parallel import Stopped
 from dfslib.client.results import FileInfo
-from dfslib.client.transfers import TransferOptions, is_a_directory, kind_of_mode, not_copied
+from dfslib.client.transfers import TransferOptions
 from dfslib.client.trees.carrying import Carrier, Directory, Run, Step, Summary
 from dfslib.client.trees.comparing import Kind, Reading, difference, must_read, same_content
 from dfslib.client.trees.keeping import Keeping
@@ -34,7 +35,7 @@ from dfslib.client.trees.pairing import Leave, Pair, Walk, folded, name_clash
 from dfslib.client.trees.remote_side import RemoteSide, in_one_cluster
 from dfslib.client.trees.scope import Scope
 from dfslib.client.trees.selection import Selection
-from dfslib.client.trees.sides import Side, Status, is_directory
+from dfslib.client.trees.sides import Side, Status, is_directory, require_data
 from dfslib.wire.trees import Action, Metadata
 
 _POSTPONED_MAX: Final = 4096
@@ -121,7 +122,7 @@ class _Tops:
         if found is None:
             raise FileNotFoundError(errno.ENOENT, os.strerror(errno.ENOENT), a.top)
         if is_directory(found) and not options.recursive:
-            raise is_a_directory(a.top)
+            raise IsADirectoryError(errno.EISDIR, os.strerror(errno.EISDIR), a.top)
         return found
 
     def _top(self, a: Side, b: Side, source: Status) -> Pair:
@@ -235,17 +236,8 @@ class _Copier:
         self._refusals = 0
 
     def copy(self, top: Pair) -> None:
-        failed, scope = self._run.summary.failed, self._mirroring.scope
-        settle = self._carrier.settle
-        walk = Walk(
-            self._a,
-            self._b,
-            self._mirroring.selection,
-            self._run.fail,
-            settle=settle,
-            visits_extra=self._mirroring.delete,
-            names_in=None if scope is None else scope.names_in,
-        )
+        failed, mirroring = self._run.summary.failed, self._mirroring
+        walk = Walk(self._a, self._b, mirroring.selection, self._run.fail, copy=self, visits_extra=mirroring.delete)
         for item in walk.pairs(top):
             self._run.tally.check()
             try:
@@ -269,6 +261,12 @@ class _Copier:
             self._remove(self._doomed)
         self._finished = self._late
         self._catch_up()
+
+    def settle(self) -> None:
+        self._carrier.settle()
+
+    def names_in(self, directory: str) -> Collection[str] | None:
+        return None if self._mirroring.scope is None else self._mirroring.scope.names_in(directory)
 
     def _visit(self, pair: Pair) -> None:
         parent = self._open
@@ -323,9 +321,7 @@ class _Copier:
         pair, parent = opened.pair, opened.parent
         above = parent.directory if parent else None
         if self._is_within and pair.a is not None and pair.a.st_ino == self._top_inode:
-            raise OSError(
-                errno.EINVAL, "cannot copy a file or directory into or onto itself", self._a.top, None, self._b.top
-            )
+            raise into_itself(self._a.top, self._b.top)
         self._respell(pair, parent)
         if pair.b is not None and not is_directory(pair.b):
             if not self._mirroring.delete or pair.holds_unselected:
@@ -361,9 +357,7 @@ class _Copier:
         if self._is_within and present is not None:
             self._top_inode = present.st_ino
             if top.a is not None and top.a.st_ino == present.st_ino:
-                raise OSError(
-                    errno.EINVAL, "cannot copy a file or directory into or onto itself", self._a.top, None, self._b.top
-                )
+                raise into_itself(self._a.top, self._b.top)
         return True
 
     def _catch_up(self) -> None:
@@ -433,8 +427,9 @@ class _Copier:
         is_file, is_link = stat.S_ISREG(source.st_mode), stat.S_ISLNK(source.st_mode)
         if not (is_file or is_link or options.archive):
             if options.recursive or isinstance(source, FileInfo):
-                kind = source.type if isinstance(source, FileInfo) else kind_of_mode(source.st_mode)
-                self._refuse(not_copied(f"{kind}; -a copies special files", self._a.place(pair.path)))
+                kind = {stat.S_IFIFO: "fifo", stat.S_IFSOCK: "socket"}.get(stat.S_IFMT(source.st_mode), "device")
+                text = f"not copied, it is a {kind}; -a copies special files"
+                self._refuse(OSError(errno.EOPNOTSUPP, text, self._a.place(pair.path)))
                 return
             is_file = True  # a pipe or device that the user names is read
         self._respell(pair, parent)
@@ -446,6 +441,9 @@ class _Copier:
             self._require_other_file(pair)
         present = pair.b
         stays = kind_of_change is None and (options.skip_equal or not is_file) and not self._is_taken(source, present)
+        stays = stays and not (present is not None and self._b.is_lost(pair.path, present))
+        if self._is_within and not stays:  # the copy would share the blocks without reading them
+            require_data(self._a, pair.path, source)
         scope = self._mirroring.scope
         if scope is not None:
             scope.count_links(pair, stays=stays)

@@ -56,6 +56,9 @@ class LocalSide:
     def target(self, path: str, found: Status) -> str:
         return os.readlink(self.place(path))
 
+    def is_lost(self, path: str, found: Status) -> bool:
+        return False
+
     def digest(self, path: str, moved: Sent) -> str:
         with open(self.place(path), "rb") as file:
             return hashlib.file_digest(file, "blake2b").hexdigest()

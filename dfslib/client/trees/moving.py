@@ -1,19 +1,46 @@
-"""The last phase of a move between trees: verify the copy, then remove the source."""
+"""Moves of files and trees: a rename if that is possible, and otherwise a verified copy and a removal."""
 
 from __future__ import annotations
 
 import errno
 import functools
+import os
 import stat
 from collections.abc import Callable
 
+from dfslib.client.copying import check_not_inside, rename
 from dfslib.client.parallel import Tally, run_all
 from dfslib.client.transfers import JOBS, TransferOptions
+from dfslib.client.trees.carrying import Summary
 from dfslib.client.trees.comparing import Kind, Options, Reading, compare
+from dfslib.client.trees.copier import copy_trees
+from dfslib.client.trees.remote_side import RemoteSide, in_one_cluster
 from dfslib.client.trees.sides import Side, Status, is_directory
 
 
-def remove_copied(a: Side, b: Side, options: TransferOptions) -> None:
+def move(a: Side, b: Side, options: TransferOptions, *, replace: bool = True) -> Summary:
+    """Move the file or tree `a` to exactly `b`. Without `replace`, raises FileExistsError if that exists.
+
+    To or from a local disk or an export, it is copied with all attributes, and removed only if nothing failed.
+    """
+    if isinstance(a, RemoteSide) and in_one_cluster(a, b):
+        try:
+            options.on_file(a.top, rename(a.operations, a.top, b.top, replace=replace).size)
+            return Summary()
+        except OSError as error:
+            if error.errno != errno.EXDEV:
+                raise
+        check_not_inside(os.fsencode(a.top), os.fsencode(b.top))
+    if not replace and b.status("") is not None:
+        raise FileExistsError(errno.EEXIST, os.strerror(errno.EEXIST), b.top)
+    _require_no_link(a, b)
+    summary = copy_trees([(a, b)], options._replace(archive=True))
+    if not summary.failed:
+        _remove_copied(a, b, options)
+    return summary
+
+
+def _remove_copied(a: Side, b: Side, options: TransferOptions) -> None:
     """Remove the source tree `a` after verifying that its copy in `b` is identical and durable.
 
     Nothing is removed if any file differs or is the source file itself. Files that were added to `a` or changed after
@@ -43,7 +70,7 @@ def remove_copied(a: Side, b: Side, options: TransferOptions) -> None:
         options.on_error(error)
 
 
-def require_no_link(a: Side, b: Side) -> None:
+def _require_no_link(a: Side, b: Side) -> None:
     """Raise FileExistsError if a move would write through a symbolic link in `b` and overwrite an unrelated file."""
     tops = a.status(""), b.status("")
     if tops[0] is None or tops[1] is None or stat.S_ISLNK(tops[0].st_mode):

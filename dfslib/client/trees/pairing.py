@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import errno
 import unicodedata
-from collections.abc import Callable, Collection, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
+from typing import Protocol
 
 import msgspec
 
@@ -12,6 +13,7 @@ from dfslib.client.part_files import is_part_name, part_names
 from dfslib.client.trees.local_side import LocalSide
 from dfslib.client.trees.selection import Selection
 from dfslib.client.trees.sides import Side, Status, is_directory
+from dfslib.client.walking import OnError, depth_first
 
 
 class Pair(msgspec.Struct, eq=False):
@@ -38,6 +40,20 @@ class Leave(msgspec.Struct):
     pair: Pair
 
 
+_Opened = tuple[Pair, Pair | None, tuple[dict[str, Status], dict[str, Status]] | None]
+"""An entry, its directory and, if it is a directory in either tree, its listings in both."""
+
+
+class Copy(Protocol):
+    """A copy that writes tree B while it is being walked."""
+
+    def settle(self) -> None:
+        """Wait until all pairs so far have been copied."""
+
+    def names_in(self, directory: str) -> Collection[str] | None:
+        """Return the only names to visit in a directory that both trees have, or None for all."""
+
+
 def folded(name: str) -> str:
     """Normalise a file name's case and Unicode form, to detect names that would collide on some file systems.
 
@@ -50,10 +66,8 @@ class Walk:
     """A depth-first walk over two trees at once, which pairs their entries by path.
 
     - `on_error`: called for a directory that cannot be listed, which is then skipped.
-    - `settle`: waits until all pairs so far have been copied. Pass it if B is being written; the walk then detects
-      different names that B treats as one file.
+    - `copy`: pass it if B is being written. The walk then detects different names that B treats as one file.
     - `visits_extra`: also yield entries that exist only in B.
-    - `names_in`: for a directory that both trees have, the only names to visit, or None for all.
     """
 
     def __init__(
@@ -61,58 +75,56 @@ class Walk:
         a: Side,
         b: Side,
         selection: Selection | None,
-        on_error: Callable[[OSError], None],
+        on_error: OnError,
         *,
-        settle: Callable[[], None] | None = None,
+        copy: Copy | None = None,
         visits_extra: bool = True,
-        names_in: Callable[[str], Collection[str] | None] | None = None,
     ) -> None:
         self._a, self._b = a, b
         self._selection = selection
         self._on_error = on_error
-        self._settle = settle
+        self._copy = copy
         self._visits_extra = visits_extra
-        self._names_in = names_in
 
     def pairs(self, top: Pair) -> Iterator[Pair | Leave]:
         """Walk both trees from `top`, and yield a `Pair` of attributes for each path.
 
         If a path is a directory in either tree, its contents follow, and then a `Leave` marker.
         """
-        parents: list[Pair] = []
-        levels = [iter((top,))]
-        while levels:
-            if (pair := next(levels[-1], None)) is None:
-                levels.pop()
-                if parents:
-                    left = parents.pop()
-                    if parents and left.holds_unselected:
-                        parents[-1].holds_unselected = True
-                    yield Leave(left)
-                continue
+        for first in self._opened([top], None):
+            for (pair, parent, listings), is_left in depth_first(first, self._below):
+                if not is_left:
+                    yield pair
+                elif listings is not None:
+                    if parent is not None and pair.holds_unselected:
+                        parent.holds_unselected = True
+                    yield Leave(pair)
+
+    def _below(self, opened: _Opened) -> Iterable[_Opened]:
+        pair, _, listings = opened
+        return () if listings is None or pair.is_pruned else self._opened(self._children(pair.path, *listings), pair)
+
+    def _opened(self, pairs: Iterable[Pair], parent: Pair | None) -> Iterator[_Opened]:
+        """Yield those of a directory's entries that the walk visits, and list the directories among them."""
+        for pair in pairs:
             has_directory = is_directory(pair.a) or is_directory(pair.b)
-            if self._selection and parents and not self._selection.takes(pair.path, is_directory=has_directory):
+            if self._selection and parent and not self._selection.takes(pair.path, is_directory=has_directory):
                 pair.is_selected = False
                 if pair.b is not None:
-                    pair.holds_unselected = parents[-1].holds_unselected = True
+                    pair.holds_unselected = parent.holds_unselected = True
                 if not has_directory or not self._selection.enters(pair.path):
                     continue
-            if not has_directory:
-                yield pair
-                continue
             try:
-                in_a, in_b = self._listings(pair)
+                listings = self._listings(pair) if has_directory else None
             except OSError as error:  # an empty directory in its place would look like a complete copy
-                if parents:
-                    parents[-1].holds_unselected = True
+                if parent is not None:
+                    parent.holds_unselected = True
                 self._on_error(error)
                 continue
-            yield pair
-            parents.append(pair)
-            levels.append(iter(()) if pair.is_pruned else self._children(pair.path, in_a, in_b))
+            yield pair, parent, listings
 
     def _listings(self, pair: Pair) -> tuple[dict[str, Status], dict[str, Status]]:
-        names = self._names_in(pair.path) if self._names_in and is_directory(pair.a) and is_directory(pair.b) else None
+        names = self._copy.names_in(pair.path) if self._copy and is_directory(pair.a) and is_directory(pair.b) else None
         if names is not None and isinstance(self._b, LocalSide):  # left by a killed download, or a user's
             parts = [part for name in names for part in part_names(name)]
             found = self._b.lookup(pair.path, parts)
@@ -132,14 +144,14 @@ class Walk:
         prefix = f"{path}/" if path else ""
         spellings: dict[str, list[str]] = {}
         """The names that B has or has received so far, keyed by their case-normalised form."""
-        if self._settle is not None and in_a.keys() - in_b.keys():
+        if self._copy is not None and in_a.keys() - in_b.keys():
             for name in in_b:
                 spellings.setdefault(folded(name), []).append(name)
         taken = set(filter(is_part_name, in_a))
         for name in sorted(in_a):
             pair = Pair(prefix + name, in_a[name], in_b.pop(name, None))
             pair.is_part_taken = bool(taken) and not taken.isdisjoint(part_names(name))
-            if pair.b is None and self._settle is not None and self._takes(pair):
+            if pair.b is None and self._copy is not None and self._takes(pair):
                 similar = spellings.setdefault(folded(name), [])
                 try:
                     if similar:
@@ -167,8 +179,8 @@ class Walk:
         This applies only if the destination's file system treats the two names as one. Raises FileExistsError if the
         destination entry is the copy of another source file.
         """
-        assert self._settle is not None
-        self._settle()
+        assert self._copy is not None
+        self._copy.settle()
         try:
             found = self._b.status(pair.path)
         except NotADirectoryError:

@@ -23,10 +23,10 @@ from dfslib.client.operations import AttributeChange, Operations, file_request, 
 from dfslib.client.results import FileInfo, info_of_attr
 from dfslib.client.transport import Transport
 from dfslib.client.trees.sides import Side, Status, Xattrs, changed, is_portable
-from dfslib.model import CAPABILITY_XATTR, SNAPSHOTS, TYPE_BITS, FileType
+from dfslib.model import CAPABILITY_XATTR, FIRST_EXPORT_INODE, SNAPSHOTS, TYPE_BITS, FileType
 from dfslib.security.acl import ACCESS_XATTR, ACL_XATTRS
 from dfslib.wire import routes
-from dfslib.wire.trees import CONTENT_TYPE, PATH_SEPARATOR, Action, Batch, Change, Listed, Metadata, Scan
+from dfslib.wire.trees import CONTENT_TYPE, PATH_SEPARATOR, Action, Batch, Change, DataRanges, Listed, Metadata, Scan
 from dfslib.wire.undecodable import UNDECODABLE
 
 _TYPES: Final = {bits: kind for kind, bits in TYPE_BITS.items()}
@@ -59,6 +59,7 @@ class RemoteSide:
         self._prefix = top.rstrip("/") + "/"
         self._lists_xattrs = lists_xattrs
         self._read_ahead: dict[bytes, list[Listed]] = {}
+        self._lost: set[int] = set()
         self._page_entries = _PAGE_MAX
         self._expected: OrderedDict[str, Collection[str]] = OrderedDict()
         self._looked_up: dict[bytes, list[Listed]] = {}
@@ -160,9 +161,11 @@ class RemoteSide:
     def _get(self, text: str, place: str) -> Scan:
         answer = self.operations.transport.send(file_request("GET", self.top, text, routes.TREE, filename=place))
         try:
-            return msgspec.msgpack.decode(answer.data, type=Scan)
+            scan = msgspec.msgpack.decode(answer.data, type=Scan)
         except UNDECODABLE as error:
             raise OSError(errno.EIO, f"the namenode sent an invalid listing: {error}", place) from error
+        self._lost.update(scan.lost or ())
+        return scan
 
     def apply(self, changes: list[Change], source: RemoteSide | None = None) -> int:
         """Apply a batch of changes to the tree in one atomic transaction.
@@ -180,6 +183,16 @@ class RemoteSide:
         return (
             found if isinstance(found, FileInfo) else self.operations.attributes(self.place(path), follow=False)
         ).target
+
+    def is_lost(self, path: str, found: Status) -> bool:
+        if path or not (stat.S_ISREG(found.st_mode) and found.st_size) or found.st_ino >= FIRST_EXPORT_INODE:
+            return found.st_ino in self._lost
+        request = file_request("GET", self.top, query(start=found.st_size, lost=True), routes.RANGES)
+        return bool(self.operations.transport.call(request, DataRanges).lost)
+
+    def may_have_lost_files(self) -> bool:
+        """Whether the cluster has an unreachable datanode, or a block without replicas."""
+        return self._page(b"", None, 1).lost is not None
 
     def digest(self, path: str, moved: Sent) -> str:
         digest = hashlib.blake2b()

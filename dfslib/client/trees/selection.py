@@ -6,6 +6,7 @@ import re
 from collections.abc import Sequence
 from typing import NamedTuple
 
+from dfslib.client import patterns
 from dfslib.client.trees.sides import above
 
 
@@ -48,21 +49,7 @@ def _compiled(pattern: str) -> re.Pattern[str]:
     """Compile a pattern to a regular expression. Directory paths must end in a slash when matched against it."""
     anchored = "/" in pattern.rstrip("/")
     end = "/" if pattern.endswith("/") else "/?"
-    text = "".join(_translated(part) for part in re.split(r"(\*\*/|\*\*|\*|\?|\[[!^]?\]?[^\]]*\])", pattern.strip("/")))
+    text = patterns.for_paths(pattern.strip("/"))
     if text.endswith("/.*"):
         text = text[:-1] + "+"  # matches the directory's contents, not the directory itself
     return re.compile(("" if anchored else "(?:.*/)?") + text + end, re.DOTALL)
-
-
-def _translated(part: str) -> str:
-    if part == "**/":
-        return "(?:.*/)?"
-    if part == "**":
-        return ".*"
-    if part in ("*", "?"):
-        return "[^/]" + part.replace("?", "")
-    if part.startswith("[") and part.endswith("]"):
-        negated = part[1:2] in ("!", "^")
-        if characters := re.escape(part[1 + negated : -1]).replace("\\-", "-"):
-            return f"[^/{characters}]" if negated else f"[{characters}]"
-    return re.escape(part)

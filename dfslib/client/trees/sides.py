@@ -44,6 +44,9 @@ class Side(Protocol):
     def target(self, path: str, found: Status) -> str:
         """Return a symbolic link's target."""
 
+    def is_lost(self, path: str, found: Status) -> bool:
+        """Whether a file's content is known to be unreadable, because no reachable datanode has it."""
+
     def digest(self, path: str, moved: Sent) -> str:
         """Return the checksum of a file's content. `moved` is called for each piece that crosses the network."""
 
@@ -99,3 +102,9 @@ def above(path: str) -> Iterator[str]:
     """Yield the ancestors of a relative path, the nearest first, without the tree's root."""
     while path := path.rpartition("/")[0]:
         yield path
+
+
+def require_data(side: Side, path: str, found: Status | None) -> None:
+    """Raise OSError(EIO) if an entry is a file whose content is lost."""
+    if found is not None and side.is_lost(path, found):
+        raise OSError(errno.EIO, "its data is on no reachable datanode; see dfs status", side.place(path))

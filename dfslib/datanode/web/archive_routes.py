@@ -43,7 +43,7 @@ async def get_tree(request: web.Request) -> web.StreamResponse:
         raise InvalidArgument("parameter 'path' must be an absolute path")
     walk = TreeWalk(request.app[SERVICES].namenode, path, values.get("within", b""))
     first = await walk.first_page()
-    name = decode_component(request.match_info["name"])
+    name = decode_component(request.rel_url.raw_name)  # `match_info` is already decoded
     response = web.StreamResponse(headers=archive_headers(name))
     if request.method == "HEAD":
         return response

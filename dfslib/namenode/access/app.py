@@ -253,7 +253,7 @@ def _through_bucket_link(txn: ReadTxn, path: tuple[bytes, ...]) -> tuple[bytes, 
 
 def _require_directory(txn: Txn, path: tuple[bytes, ...], now_ns: int) -> None:
     """Create the directory if it is missing, and refuse symbolic links. Raises NotADirectory, InvalidArgument."""
-    make_directories(txn, path, now_ns)
+    make_directories(txn, path, now_ns, for_setting=True)
     for depth in range(1, len(path) + 1):
         attr = resolve(txn, TreePath(path[:depth]), follow=False).attr
         if attr is None or not attr.is_dir:  # another client could point a link elsewhere

@@ -46,7 +46,7 @@ class SetProject(Operation, frozen=True):
 
     def run(self, txn: Txn, now_ns: int) -> Done:
         if self.parents:
-            make_directories(txn, self.place.target.path.names, now_ns)
+            make_directories(txn, self.place.target.path.names, now_ns, for_setting=True)
         top = _directory(txn, self.place)
         record = projects.find_project(txn, top.ino)
         is_new = record is None

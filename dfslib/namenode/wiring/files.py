@@ -36,6 +36,7 @@ from dfslib.namenode.api.webdav.calls import Spaces, WebDavCalls
 from dfslib.namenode.api.webdav.locks import Locker
 from dfslib.namenode.blocks.garbage import GarbageCollector
 from dfslib.namenode.blocks.layer import BlockLayer
+from dfslib.namenode.blocks.lost_files import LostFiles
 from dfslib.namenode.blocks.pack import Packer
 from dfslib.namenode.blocks.receive import Receiver
 from dfslib.namenode.blocks.reclaiming import ReclaimPolicy
@@ -176,9 +177,10 @@ class Files:
         marker = Marker(engine, service, self.sessions.quotas_changed)
         snapshots = SnapshotRoutes(engine, paths, service, meter.sizes)
         history = HistoryChangeRoutes(engine, paths, service, undo, monotonic_s)
+        lost = LostFiles(engine, registry, context.ports.clock)
         self.routes: Final = [
             *file_routes.routes(),
-            *TreeRoutes(paths, service, writer, packer, limits, settings["DFS_BODY_TIMEOUT"]).routes(),
+            *TreeRoutes(paths, service, writer, packer, limits, lost, settings["DFS_BODY_TIMEOUT"]).routes(),
             *snapshots.routes(),
             *ScheduleRoutes(engine, paths, service, self.scheduler, undo).routes(),
             *ErasureRoutes(engine, paths, service, blocks).routes(),

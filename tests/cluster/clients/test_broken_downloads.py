@@ -62,7 +62,7 @@ def put_data(cluster: Cluster) -> None:
 def sender(cluster: Cluster, path: str = "/fs/f") -> Server:
     """The datanode that a reader of the file is sent to."""
     with HttpNameNode(cluster.url) as dfs:
-        location = dfs._operations.transport.stream("GET", cluster.url[:-1] + path, {}).headers["Location"]
+        location = dfs.transport.stream("GET", cluster.url[:-1] + path, {}).headers["Location"]
     return next(server for server in cluster.datanodes if location.startswith(server.url + "/"))
 
 

@@ -168,8 +168,8 @@ def test_a_datanode_is_drained_stopped_and_forgotten(make_cluster: MakeCluster) 
 class Up:
     """`dfs up` on free ports."""
 
-    def __init__(self, folder: Path, *arguments: str) -> None:
-        self.port = free_ports(11)[0]
+    def __init__(self, folder: Path, *arguments: str, port: int = 0) -> None:
+        self.port = port or free_ports(11)[0]
         self.url = f"http://127.0.0.1:{self.port}/"
         self.log = folder / "up.log"
         with self.log.open("ab") as log:
@@ -205,8 +205,8 @@ def up(tmp_path: Path) -> Iterator[StartUp]:
     """What still runs at the end is killed."""
     running: list[Up] = []
 
-    def start(*arguments: str) -> Up:
-        running.append(Up(tmp_path, *arguments))
+    def start(*arguments: str, port: int = 0) -> Up:
+        running.append(Up(tmp_path, *arguments, port=port))
         return running[-1]
 
     yield start
@@ -290,12 +290,12 @@ def test_up_keeps_its_s3_key_until_it_is_revoked(up: StartUp, tmp_path: Path) ->
 def test_up_starts_without_a_gateway_if_its_port_is_taken(up: StartUp) -> None:
     port = free_ports(11)[0]
     with socket.create_server(("127.0.0.1", port + 10)):
-        cluster = up("--datanodes", "1", "--port", str(port))
+        cluster = up("--datanodes", "1", port=port)
         assert "curl" in cluster.lines()[0]
         assert "starting without an S3 gateway" in cluster.log.read_text()
         cluster.process.send_signal(signal.SIGINT)
         assert cluster.process.wait(DEADLINE_S) == 0
-        assert up("--datanodes", "1", "--port", str(port), "--s3-port", str(port + 10)).process.wait(DEADLINE_S) == 1
+        assert up("--datanodes", "1", "--s3-port", str(port + 10), port=port).process.wait(DEADLINE_S) == 1
 
 
 def test_up_is_interrupted_while_it_starts(up: StartUp) -> None:

@@ -18,6 +18,7 @@ from fsspec.tests import abstract
 
 from dfslib.client.filesystem_spec import DfsFileSystem
 from dfslib.client.namenode import HttpNameNode
+from dfslib.client.operations import Operations
 from dfslib.client.path import DfsPath
 from tests.cluster.harness.real_cluster import Cluster
 from tests.deadline import DEADLINE_S
@@ -239,7 +240,7 @@ def test_datasets_include_symlinks_and_removals_do_not_enter_them(fs, client, to
 
 def test_a_failed_listing_is_an_error(fs, top, monkeypatch):
     fs.pipe(f"{top}/tree/closed/file", b"")
-    listing = HttpNameNode.ls
+    listing = Operations.entries
 
     def failing(self, path):
         if path.endswith("closed"):
@@ -247,7 +248,7 @@ def test_a_failed_listing_is_an_error(fs, top, monkeypatch):
         return listing(self, path)
 
     with monkeypatch.context() as patch:
-        patch.setattr(HttpNameNode, "ls", failing)
+        patch.setattr(Operations, "entries", failing)
         with pytest.raises(OSError, match="injected"):
             fs.copy(f"{top}/tree", f"{top}/copy", recursive=True)
         assert fs.find(top, on_error="omit") == []

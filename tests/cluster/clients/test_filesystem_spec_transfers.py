@@ -8,9 +8,9 @@ import threading
 import pytest
 
 from dfslib.client import parallel
-from dfslib.client.content import RemoteContent
 from dfslib.client.filesystem_spec import DfsFileSystem
 from dfslib.client.fsspec_files import DfsWriter
+from dfslib.client.operations import Operations
 from tests.deadline import DEADLINE_S
 
 LONG = b"long" * (2 << 20)
@@ -48,15 +48,15 @@ def test_a_new_tree_can_be_put_exclusively(fs, top, tmp_path):
 def test_a_failed_get_leaves_no_file_half_written(fs, top, tmp_path, monkeypatch):
     """`simplecache::` would serve such a file."""
     fs.pipe(f"{top}/long", LONG)
-    begun, pieces = threading.Event(), RemoteContent.pieces
+    begun, attributes = threading.Event(), Operations.attributes
 
-    def fail_second(content):
-        if content._filename.endswith("missing"):
+    def fail_second(operations, path):
+        if path.endswith("missing"):
             assert begun.wait(DEADLINE_S)
         begun.set()
-        return pieces(content)
+        return attributes(operations, path)
 
-    monkeypatch.setattr(RemoteContent, "pieces", fail_second)
+    monkeypatch.setattr(Operations, "attributes", fail_second)
     monkeypatch.setattr(parallel, "_JOIN_S", 0)  # as if the download took minutes
     with pytest.raises(FileNotFoundError):
         fs.get([f"{top}/long", f"{top}/missing"], [f"{tmp_path}/long", f"{tmp_path}/missing"])

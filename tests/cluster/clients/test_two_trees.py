@@ -79,15 +79,15 @@ def ok(result: Result) -> str:
 def test_sync_there_and_back_and_within(run: Run, site: Path, tmp_path: Path) -> None:
     before = tree(site)
     ok(run("sync", "site", "dfs:/deep/site"))
-    ok(run("sync", "/deep/site", "/copy"))
+    ok(run("sync", "dfs:/deep/site", "dfs:/copy"))
     ok(run("sync", "dfs:/copy", "back"))
     assert tree(tmp_path / "back") == before
-    for pair in (("site", "dfs:/deep/site"), ("/deep/site", "/copy"), ("dfs:/copy", "back")):
+    for pair in (("site", "dfs:/deep/site"), ("dfs:/deep/site", "dfs:/copy"), ("dfs:/copy", "back")):
         assert run("sync", "--delete", "--dry-run", *pair).out == "", "a second run does nothing"
         assert ok(run("diff", "--checksum", *pair)) == ""
 
 
-@pytest.mark.parametrize(("a", "b"), [("site", "dfs:/b"), ("dfs:/a", "b"), ("/a", "/b")])
+@pytest.mark.parametrize(("a", "b"), [("site", "dfs:/b"), ("dfs:/a", "b"), ("dfs:/a", "dfs:/b")])
 def test_b_becomes_equal_to_a(run: Run, dfs: HttpNameNode, site: Path, tmp_path: Path, a: str, b: str) -> None:
     ok(run("sync", "site", "dfs:/a"))
     ok(run("sync", a, b))
@@ -160,11 +160,11 @@ def test_nothing_is_deleted_where_a_directory_could_not_be_read(
     [
         (("nix", "dfs:/a"), 1, "the source comes first"),
         (("nix", "dfs:/nix"), 1, "No such file"),
-        (("/a", "/a/x"), 1, "one path is inside the other"),
+        (("dfs:/a", "dfs:/a/x"), 1, "one path is inside the other"),
         (("dfs:/a/x", "dfs:/"), 1, "one path is inside the other"),
-        (("--delete", "/inner", "/a"), 1, "one path is inside the other"),
-        (("/a", "/inner/new"), 1, "one path is inside the other"),
-        (("/a", "/link"), 1, "both paths are the same"),
+        (("--delete", "dfs:/inner", "dfs:/a"), 1, "one path is inside the other"),
+        (("dfs:/a", "dfs:/inner/new"), 1, "one path is inside the other"),
+        (("dfs:/a", "dfs:/link"), 1, "both paths are the same"),
         (("a", "b"), 2, "cannot determine which path is in DFS"),
         (("--delete", "empty", "dfs:/a"), 1, "empty is empty"),
         (("--delete", "file", "dfs:/a"), 1, "one is a directory"),

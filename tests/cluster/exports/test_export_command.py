@@ -13,7 +13,7 @@ from uuid import uuid4
 import fsspec
 import pytest
 
-from dfslib.client.namenode import HttpNameNode
+from dfslib.client.trees import moving
 from tests.cluster.harness.exporter import Exporter
 from tests.cluster.harness.plain_http import call
 from tests.cluster.harness.real_cluster import ROOT, Cluster, MakeCluster, free_ports
@@ -132,16 +132,16 @@ def test_fsspec_moves_out_of_an_export_only_what_it_has_copied(cluster: Cluster,
     (source := shared / "moved").mkdir()
     (source / "early").write_text("early")
     os.utime(source / "early", (1000, 1000))
-    copy_within = HttpNameNode.copy_within
+    copy_trees = moving.copy_trees
 
     def copy_then_write(*arguments):
-        summary = copy_within(*arguments)
+        summary = copy_trees(*arguments)
         (source / "late").write_text("late")
         return summary
 
     fs = fsspec.filesystem("dfs", host="127.0.0.1", port=cluster.namenode.port)
     with monkeypatch.context() as patches:
-        patches.setattr(HttpNameNode, "copy_within", copy_then_write)
+        patches.setattr(moving, "copy_trees", copy_then_write)
         with pytest.raises(OSError, match="not removed"):
             fs.mv("/rw/moved", "/interrupted", recursive=True)
     fs.mv("/rw/moved", "/arrived", recursive=True)

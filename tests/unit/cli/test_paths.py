@@ -90,13 +90,13 @@ def test_a_directory_is_taken_once_with_what_is_in_it(run: Run, cluster: FakeClu
     assert sorted(name for name in cluster.attrs if name.startswith(b"d")) == [b"d", b"d/.c.csv"]
 
 
-@pytest.mark.parametrize("words", ["cp notes /d", "cp -r notes /d", "mv notes /d", "sync {here}/notes /d"])
+@pytest.mark.parametrize("words", ["cp notes /d", "cp -r notes /d", "mv notes /d"])
 def test_a_local_file_among_paths_of_dfs_is_explained(
     run: Run, cluster: FakeCluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, words: str
 ) -> None:
     monkeypatch.chdir(tmp_path)
     (tmp_path / "notes").mkdir()
-    result = run(*words.format(here=tmp_path).split())
+    result = run(*words.split())
     assert (result.status, result.err.count("\n"), "begin the other path with dfs:" in result.err) == (1, 1, True)
 
 
@@ -113,3 +113,60 @@ def test_a_star_may_be_a_name(run: Run, cluster: FakeCluster) -> None:
     cluster.put("/*", b"")
     assert run("rm", "*").status == 0
     assert (b"*" in cluster.attrs, b"d" in cluster.attrs) == (False, True)
+
+
+@pytest.mark.parametrize(
+    "words", ["rm -f {}", "rm {}", "mv {} /e", "mv dfs:{} .", "find {} -delete", "chmod 600 {}", "xattr set {} a b"]
+)
+def test_brackets_alone_change_no_other_file(run, cluster, tmp_path, monkeypatch, words):
+    monkeypatch.chdir(tmp_path)
+    cluster.put("/scan1.csv", b"other")
+    cluster.namenode.seen.clear()
+    result = run(*words.format("/scan[1].csv").split())
+    assert (result.status, "/scan1.csv was left alone" in result.err) == (1, True)
+    assert {seen.method for seen in cluster.namenode.seen} <= {"GET", "HEAD"}
+
+
+def test_a_name_with_brackets_can_be_created_and_removed_twice(run, cluster):
+    assert run("touch", "/d/[a].csv").status == 0
+    assert b"d/[a].csv" in cluster.attrs
+    assert [run("rm", "-f", "/e/[a].csv").status, run("rm", "/d/[a-b].*").status] == [0, 0]
+    assert run("ls", "/d").out == ".c.csv\n[a].csv\nsub\n"
+
+
+@pytest.mark.parametrize("place", ["s3://bucket/x", "S3://bucket", "me:secret@nas:/x", "nas:backup", "nas:", "DFS:/x"])
+@pytest.mark.parametrize("words", ["sync dfs:/d", "cp -r dfs:/d", "cp -r /d", "mv dfs:/d", "get -r /d", "backup"])
+def test_a_remote_place_is_no_destination(run, cluster, tmp_path, monkeypatch, words, place):
+    monkeypatch.chdir(tmp_path)
+    result = run(*words.split(), place)
+    assert (result.status, "write ./ before it" in result.err, "secret" in result.err) == (2, True, False)
+    assert (list(tmp_path.iterdir()), cluster.namenode.seen) == ([], [])
+
+
+@pytest.mark.parametrize("words", ["get /d/a.csv dfs:/e", "mkdir -p s3://bucket/x", "sync /d /e", "diff /d /e"])
+def test_a_path_whose_side_is_unclear_is_refused(run, cluster, words):
+    assert (run(*words.split()).status, cluster.namenode.seen) == (2, [])
+
+
+@pytest.mark.parametrize("name", ["./nas:backup", "copy-2027-01-09T12:00", "notes: a"])
+def test_a_local_name_may_have_a_colon(run, tmp_path, monkeypatch, name):
+    monkeypatch.chdir(tmp_path)
+    assert run("get", "/d/a.csv", name).status == 0
+    assert (tmp_path / name).read_bytes() == b"/d/a.csv"
+
+
+@pytest.mark.parametrize("words", ["cp /*/a.csv /s", "get /*/a.csv .", "put x/a.csv y/a.csv /s", "mv /*/a.csv /s"])
+def test_one_source_does_not_overwrite_another(run, cluster, tmp_path, monkeypatch, words):
+    monkeypatch.chdir(tmp_path)
+    cluster.put("/e/a.csv", b"")
+    result = run(*words.split())
+    assert (result.status, "both" in result.err) == (1, True)
+    assert (b"s/a.csv" in cluster.attrs, list(tmp_path.iterdir())) == (False, [])
+
+
+@pytest.mark.parametrize(
+    "words", ["token create --path /d --path /e", "s3 key create --groups 1 --groups=2", "--url a ls --url b"]
+)
+def test_a_repeated_option_is_refused(run, words):
+    result = run(*words.split())
+    assert (result.status, "is given twice" in result.err) == (2, True)

@@ -71,6 +71,8 @@ class FakeCluster:
         query = parse_query(raw)
         if path.startswith("/projects"):
             return Reply(200, b'{"projects": []}')
+        if path.startswith("/ranges"):
+            return Reply(200, b'{"etag": "", "ranges": [], "lost": false}')
         if path.startswith("/cluster"):
             return self.administer(path, query)
         name = decode_component(path.removeprefix("/fs")).strip(b"/")

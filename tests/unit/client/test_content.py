@@ -138,7 +138,7 @@ def test_an_empty_file(dfs: HttpNameNode, cluster: FakeCluster, tmp_path: Path) 
 
 def test_a_part_of_the_content(dfs: HttpNameNode, cluster: FakeCluster) -> None:
     cluster.put("/f", b"0123456789")
-    content = RemoteContent(dfs._operations.transport, "/f")
+    content = RemoteContent(dfs.transport, "/f")
     assert b"".join(content.pieces(2, 5)) == b"234"
     assert (content.size, b"".join(content.pieces(10))) == (10, b"")
     assert b"".join(content.pieces(8, 100)) == b"89"
@@ -245,17 +245,6 @@ def test_an_exception_writes_nothing(dfs: HttpNameNode, cluster: FakeCluster, mo
     with pytest.raises(ZeroDivisionError), dfs.open("/f", mode) as file:
         file.write(b"x" if "b" in mode else "x")
         raise ZeroDivisionError
-    assert b"f" not in cluster.data
-
-
-@pytest.mark.parametrize("mode", ["w", "wb"])
-def test_an_object_that_is_dropped_writes_nothing_and_says_so(
-    dfs: HttpNameNode, cluster: FakeCluster, mode: str
-) -> None:
-    file = dfs.open("/f", mode)
-    file.write(b"x" if mode == "wb" else "x")
-    with pytest.warns(RuntimeWarning, match="nothing was written"):
-        del file
     assert b"f" not in cluster.data
 
 

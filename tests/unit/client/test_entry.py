@@ -130,7 +130,7 @@ def test_entries_pickle_also_for_another_process(odd: FakeCluster, dfs: HttpName
     assert [copy.info for copy in copies] == [entry.info for entry in entries]
     script = (
         "import os, pickle, sys; found = pickle.load(sys.stdin.buffer); assert len(set(found)) == len(found);"
-        "sys.stdout.buffer.write(pickle.dumps((found, [os.fspath(entry) for entry in found])))"
+        "sys.stdout.buffer.write(pickle.dumps((found, [entry.path for entry in found])))"
     )
     answer = subprocess.run(
         [sys.executable, "-c", script], input=pickle.dumps(entries), capture_output=True, check=True, timeout=60

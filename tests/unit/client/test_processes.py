@@ -35,14 +35,14 @@ def test_a_spawned_pool_calls_its_methods(cluster: FakeCluster) -> None:
 def test_a_forked_process_uses_no_connection_of_its_parent(cluster: FakeCluster) -> None:
     with HttpNameNode(cluster.namenode.url) as dfs:
         assert dfs.exists("/")
-        kept = dfs._operations.transport._sender._session
+        kept = dfs.transport._sender._session
         child = os.fork()
         if not child:
             try:
-                right = dfs.exists("/") and dfs._operations.transport._sender._session is not kept
+                right = dfs.exists("/") and dfs.transport._sender._session is not kept
                 os._exit(0 if right else 1)
             finally:
                 os._exit(2)
         assert os.waitstatus_to_exitcode(os.waitpid(child, 0)[1]) == 0
-        assert dfs._operations.transport._sender._session is kept
+        assert dfs.transport._sender._session is kept
         assert dfs.exists("/")

@@ -408,11 +408,11 @@ def _prepare(txn: Txn, who: Principal, volume: Volume, leases: LeasedAmong, now_
 def _make_directory(txn: Txn, volume: Volume, size: int | None, now_ns: int, *, needs_project: bool) -> Site:
     """Create a volume's directory. The default one is a project whenever it can be."""
     names = names_in(volume.subdir)
-    parent = records.get_directory(txn, make_directories(txn, names[:-1], now_ns))
+    parent = records.get_directory(txn, make_directories(txn, names[:-1], now_ns, for_setting=True))
     is_possible = not projects.enclosing(txn, parent) and projects.count_projects(txn) < projects.PROJECTS_MAX // 2
     if needs_project or (volume.has_default_directory and is_possible):
         MakeProjectDirectory(place_of(volume.subdir), size, None).run(txn, now_ns)
-    return Site(make_directories(txn, names, now_ns))
+    return Site(make_directories(txn, names, now_ns, for_setting=True))
 
 
 def _apply_access(txn: Txn, volume: Volume) -> None:

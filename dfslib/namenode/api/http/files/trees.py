@@ -17,6 +17,7 @@ from dfslib.namenode.access.admission import payer_of
 from dfslib.namenode.access.limits import Limits
 from dfslib.namenode.access.permissions import READ, require
 from dfslib.namenode.api.http.files.parsing import open_path, to_of
+from dfslib.namenode.blocks.lost_files import LostFiles
 from dfslib.namenode.blocks.pack import Packer
 from dfslib.namenode.blocks.write import BlockWriter
 from dfslib.namenode.operations.by_path.paths import Paths
@@ -44,13 +45,21 @@ from dfslib.wire.undecodable import UNDECODABLE
 
 class TreeRoutes:
     def __init__(
-        self, paths: Paths, service: Service, writer: BlockWriter, packer: Packer, limits: Limits, body_timeout_s: float
+        self,
+        paths: Paths,
+        service: Service,
+        writer: BlockWriter,
+        packer: Packer,
+        limits: Limits,
+        lost: LostFiles,
+        body_timeout_s: float,
     ) -> None:
         self._paths = paths
         self._service = service
         self._writer = writer
         self._packer = packer
         self._limits = limits
+        self._lost = lost
         self._body_timeout_s = body_timeout_s
 
     def routes(self) -> list[web.RouteDef]:
@@ -77,15 +86,20 @@ class TreeRoutes:
                 raise InvalidArgument("'only' cannot be combined with 'below', 'after' or 'limit'")
             else:
                 found = opened.look(FindEntries(top, _names_by_directory(only), with_xattrs))
+        listed = (one.attr for listing in (found.entries, *found.following.values()) for one in listing)
+        found = replace(found, lost=await self._lost.among(listed))
         return web.Response(body=msgspec.msgpack.encode(found), content_type=trees.CONTENT_TYPE)
 
     async def ranges(self, request: web.Request) -> web.Response:
         opened, query = await open_path(self._paths, request)
         target = opened.target
-        start = Params(query, allowed("GET", routes.RANGES)).number("start", 0, FILE_SIZE_MAX) or 0
+        params = Params(query, allowed("GET", routes.RANGES))
+        start = params.number("start", 0, FILE_SIZE_MAX) or 0
         with naming(target.text):
-            find = FindData(ByPath(target, followed), start)
-            return answer_json(opened.look(find))
+            found = opened.look(FindData(ByPath(target, followed), start))
+            if params.flag("lost"):
+                found = replace(found, lost=bool(await self._lost.among([opened.stat()])))
+            return answer_json(found)
 
     async def apply(self, request: web.Request) -> web.Response:
         opened, query = await open_path(self._paths, request, is_deep=True)

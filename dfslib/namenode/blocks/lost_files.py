@@ -1,0 +1,50 @@
+"""Finds the files whose data cannot be read, so that a sync does not take them for good copies."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Collection, Iterable
+from functools import partial
+
+from dfslib.model import Attr, BlockId, FileType, InodeId, NodeId
+from dfslib.namenode.cluster.membership.registry import Registry
+from dfslib.runtime.clocks import Clock
+from dfslib.tree import holders, keys, records, stripes
+from dfslib.tree.transactions.engine import MetadataEngine, ReadTxn
+
+
+class LostFiles:
+    """A file is lost if one of its blocks is on no reachable datanode, and cannot be computed from its stripe."""
+
+    def __init__(self, engine: MetadataEngine, registry: Registry, clock: Clock) -> None:
+        self._engine = engine
+        self._registry = registry
+        self._clock = clock
+
+    async def among(self, entries: Iterable[Attr]) -> list[InodeId] | None:
+        """Return the lost files among `entries`, or None if the indexes show that the cluster has none at all."""
+        readable = {node.id for node in self._registry.readable(self._clock.monotonic_s())}
+        if self._engine.read(partial(_has_every_block, readable)):
+            return None
+        files = [attr.ino for attr in entries if attr.type is FileType.FILE]
+        return await asyncio.to_thread(
+            self._engine.read_long, lambda txn: [ino for ino in files if _is_lost(txn, ino, readable)]
+        )
+
+
+def _has_every_block(readable: Collection[NodeId], txn: ReadTxn) -> bool:
+    """Whether every block has a replica, and every datanode that holds one is reachable."""
+    without_replicas = txn.scan(keys.unsettled(0, BlockId(0)), keys.unsettled(1, BlockId(0)))
+    numbers = set(map(keys.node_number, readable))
+    return next(iter(without_replicas), None) is None and numbers.issuperset(holders.scan_numbers(txn))
+
+
+def _is_lost(txn: ReadTxn, ino: InodeId, readable: set[NodeId]) -> bool:
+    for _, page in records.scan_pages(txn, ino):
+        for block in {extent.block for extent in page}:
+            record = records.find_block(txn, block)
+            if record is not None and record.wants_copies and readable.isdisjoint(record.nodes):
+                shards = stripes.shards_of(txn, record)
+                if shards is None or not shards.is_readable_from(readable):
+                    return True
+    return False
