@@ -49,6 +49,8 @@ class _Attachment:
         self.task: asyncio.Task[None]
         self.flushing: asyncio.Task[None] | None = None
         """The final flush, which begins when the mount becomes unused."""
+        self.is_overdue = False
+        """Whether it is unused, and a request has given up waiting for its release."""
         self._attached = 0
         self._container: Process | None = None
         """A process of a container that uses the mount. While it runs, /proc need not be searched again."""
@@ -56,6 +58,7 @@ class _Attachment:
     def add(self, hold: Hold) -> None:
         self.holds.append(hold)
         self._attached += 1
+        self.is_overdue = False
         if self.flushing is not None:
             self.flushing.cancel()
             self.flushing = None
@@ -132,13 +135,16 @@ class Attachments:
         return attachment.reply()
 
     async def detach(self, name: str, user: str, wait_s: float) -> Reply:
+        """Docker unmounts a container's volumes one by one, so it waits only until the first has been too slow."""
+        reply = Reply()
         for attachment in self._of(name):
             if hold := next((hold for hold in attachment.holds if hold.user == user), None):
                 attachment.holds.remove(hold)
-                await self.settle(name, wait_s)
-                return attachment.reply()
-        await self.settle(name, wait_s)  # the hold was dropped, and its container has stopped now
-        return Reply()
+                reply = attachment.reply()
+                break
+        is_stalled = any(one.is_overdue for one in self._all)
+        await self.settle(name, 0 if is_stalled else wait_s)  # also if the hold was dropped: its container has stopped
+        return reply
 
     async def settle(self, name: str | None, wait_s: float) -> None:
         unused = [one for one in self._of(name) if not await one.is_used()]
@@ -146,6 +152,8 @@ class Attachments:
             attachment.changed.set()
         if unused:
             await asyncio.wait([attachment.task for attachment in unused], timeout=wait_s)
+        for attachment in unused:
+            attachment.is_overdue = not attachment.holds and not attachment.task.done()
 
     def inspect(self, name: str) -> Reply:
         attachment = self._open(name)
