@@ -421,6 +421,10 @@ class VFS:
         """The volume that the session has joined."""
         return self._session.volume
 
+    @property
+    def is_connected(self) -> bool:
+        return self._session.connected
+
     def refusal(self) -> DfsError | None:
         return self._fence or self._session.refusal
 

@@ -177,7 +177,8 @@ class Mount:
     async def flush(self) -> None:
         """Wait, without a time limit, until the namenode has all changes or the mount has ended.
 
-        Raises InputOutput if a change was lost.
+        It waits out an outage even without changes, so that `stop` can then release the volume. Raises InputOutput if a
+        change was lost.
         """
         flushing = asyncio.create_task(self._flush(), name="flush")
         try:
@@ -193,7 +194,8 @@ class Mount:
         while True:
             with suppress(InUse):  # programs keep writing, or the mount's timeout has passed
                 await self._vfs.getxattr(_ITSELF, ROOT, FLUSH_XATTR)
-                return
+                if self._vfs.is_connected or self._vfs.refusal() is not None:
+                    return
             await asyncio.sleep(_FLUSH_AGAIN_S)
 
     def fence(self) -> None:

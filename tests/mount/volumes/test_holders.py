@@ -192,3 +192,19 @@ def test_volume_that_was_unmounted_by_hand_is_not_given_out_as_a_local_directory
     one.container(place)
     run(["umount", str(place)])
     assert "unmounted by hand" in one.error("Mount", Name=name, ID="two")
+
+
+def test_volumes_of_a_container_that_stops_in_an_outage_are_released_after_it(make_cluster, make_plugin):
+    cluster = make_cluster(1, DFS_SESSION_GRACE="600")
+    plugin = make_plugin(cluster.url)
+    for name in ("first", "second"):
+        plugin.driver("Create", Name=name)
+        plugin.mount(name)
+    cluster.namenode.kill()
+    for name in ("first", "second"):
+        plugin.driver("Unmount", Name=name, ID="one")
+    assert plugin.end(signal.SIGTERM) == 0
+    cluster.namenode.start()
+    with HttpNameNode(cluster.url) as dfs:
+        wait_until(lambda: [volume.users for volume in dfs.volumes()] == [(), ()], "both are released", pause_s=0.2)
+    wait_until(lambda: not plugin.mount_processes(), "the mount process exits")
