@@ -1,20 +1,31 @@
-"""Reads an object's bytes from this host's disk or from datanodes, a bounded distance ahead of the client."""
+"""Reads a file's bytes from this host's disk or from datanodes, a bounded distance ahead of the client, and sends them.
+
+A download first fetches the layout of all that it will send, and pins those blocks. So it ends with the version that it
+began with, even if the file is replaced, changed or deleted meanwhile.
+"""
 
 from __future__ import annotations
 
 import asyncio
 from collections import deque
-from collections.abc import AsyncGenerator, Awaitable, Callable, Iterator
-from typing import Final, NamedTuple, TypeVar
+from collections.abc import AsyncGenerator, Awaitable, Callable, Iterator, Mapping, Sequence
+from contextlib import aclosing, suppress
+from itertools import count
+from typing import Final, NamedTuple, Protocol, TypeVar
 
-from dfslib.errors import InputOutput, NotFound, SourceChanged
+from aiohttp import web
+from msgspec.structs import replace
+
+from dfslib.errors import DfsError, InputOutput, NotFound, SourceChanged
 from dfslib.gateway.namenode import Namenode
 from dfslib.model import BlockId, format_block
 from dfslib.peer.blocks.block_cache import Fetching
 from dfslib.peer.blocks.block_fetches import BlockFetches
 from dfslib.peer.blocks.datanodes import Datanodes
 from dfslib.peer.blocks.local import LocalReader
-from dfslib.wire.objects import Caller, Find, Found, Name
+from dfslib.runtime.tasks import Tasks
+from dfslib.wire.objects import ANONYMOUS, PIN_S, Caller, Find, Found, Name, Pin, Written
+from dfslib.wire.ranges import ByteRange
 
 _PIECE_BYTES: Final = 2 << 20
 _AHEAD_BYTES: Final = 6 << 20
@@ -26,6 +37,12 @@ _READS_MAX: Final = 16
 _LOOKUPS_MAX: Final = 4
 """How often a layout is fetched again without any progress, because its blocks have moved."""
 _ATTEMPTS: Final = 4
+_EXTENTS_MAX: Final = 1 << 17
+_SHARED_EXTENTS_MAX: Final = 1 << 19
+"""The extents that one download, and all together, fetch in advance, at about 300 bytes each. More are not pinned."""
+_DEFERRED_BYTES_MAX: Final = 4 << 20
+_PIN_AFTER_S: Final = 0.25
+"""Most downloads end sooner, and cost no call. An unused block is kept for longer than this."""
 
 T = TypeVar("T")
 Data = bytes | bytearray | memoryview
@@ -47,12 +64,27 @@ class _Read(NamedTuple):
     reading: Fetching | None
 
 
+class Answerable(Protocol):
+    """A client's request. Once it `is_answered`, an error can no longer be reported to it."""
+
+    is_answered: bool
+
+    @property
+    def http(self) -> web.Request: ...
+
+    @property
+    def timeout_s(self) -> float: ...
+
+
 class Downloads:
-    def __init__(self, namenode: Namenode, local: LocalReader, datanodes: Datanodes) -> None:
+    def __init__(self, namenode: Namenode, local: LocalReader, datanodes: Datanodes, tasks: Tasks) -> None:
         self._namenode = namenode
+        self._tasks = tasks
         self._local = local
         self._fetches = BlockFetches(local, datanodes)
         self._running = 0
+        self._extents = 0
+        self._numbers = count()
 
     def at_hand(self, found: Found, start: int, end: int) -> bytes | None:
         """Return bytes [start, end) if one extent has them all, in the layout or in this host's page cache."""
@@ -65,12 +97,69 @@ class Downloads:
         is_local = self._local.has(extent.block, found.holders[extent.block])
         return None if not is_local or (data := self._local.find(extent.block, start, end)) is None else bytes(data)
 
-    async def read(self, caller: Caller, name: Name, found: Found, start: int, end: int) -> AsyncGenerator[Data, None]:
-        """Yield bytes [start, end) of the version `found`, whose layout begins at `start` or is empty.
+    async def read(
+        self, caller: Caller, name: Name, found: Found, parts: Sequence[ByteRange | bytes]
+    ) -> AsyncGenerator[Data, None]:
+        """Yield ranges of the version `found`, and the given bytes between them.
 
-        Raises SourceChanged if more of the layout is needed and the object has been replaced, and InputOutput.
+        Its layout must be empty, or begin where the lowest range does. Raises SourceChanged if more of the layout is
+        needed and the file has changed, and InputOutput.
         """
+        ranges = [part for part in parts if isinstance(part, ByteRange)]
+        first, last = min(part.start for part in ranges), max(part.end for part in ranges)
+        found = await self._with_layout(caller, name, found, first, last)
         self._running += 1
+        self._extents += len(found.extents)
+        has_ended = asyncio.Event()
+        pinning = asyncio.get_running_loop().call_later(
+            _PIN_AFTER_S, lambda: self._tasks.spawn(self._pin(list(found.holders), has_ended), "pin")
+        )
+        try:
+            for part in parts:
+                if not isinstance(part, ByteRange):
+                    yield part
+                    continue
+                async with aclosing(self._read_range(caller, name, found, *part)) as pieces:
+                    async for piece in pieces:
+                        yield piece
+        finally:
+            self._running -= 1
+            self._extents -= len(found.extents)
+            pinning.cancel()
+            has_ended.set()
+
+    async def _with_layout(self, caller: Caller, name: Name, found: Found, start: int, end: int) -> Found:
+        """Extend the layout of `found` to bytes [start, end), as far as memory allows."""
+        if found.end >= end:
+            return found
+        extents, holders, deferred = list(found.extents), dict(found.holders), dict(found.deferred)
+        at = max(start, found.end)
+        while (
+            at < end
+            and len(extents) < min(_EXTENTS_MAX, _SHARED_EXTENTS_MAX - self._extents)
+            and sum(map(len, deferred.values())) < _DEFERRED_BYTES_MAX
+        ):
+            more = await self._find_again(caller, name, found, at, end)
+            extents += more.extents
+            holders |= more.holders
+            deferred |= {block: data for block, data in more.deferred.items() if data}
+            at = more.end
+        return replace(found, end=at, extents=extents, holders=holders, deferred=deferred)
+
+    async def _pin(self, blocks: list[BlockId], has_ended: asyncio.Event) -> None:
+        """Keep blocks pinned until a download has ended. Renewing the pin also restores it after a failover."""
+        number = next(self._numbers)
+        while not has_ended.is_set():
+            with suppress(DfsError):  # a namenode that is away deletes nothing
+                await self._namenode.call(ANONYMOUS, Pin(number, blocks), Written)
+            with suppress(TimeoutError):
+                await asyncio.wait_for(has_ended.wait(), PIN_S / 4)
+        with suppress(DfsError):  # the pin then expires
+            await self._namenode.call(ANONYMOUS, Pin(number, []), Written)
+
+    async def _read_range(
+        self, caller: Caller, name: Name, found: Found, start: int, end: int
+    ) -> AsyncGenerator[Data, None]:
         is_known, lookups = found.end > start, 0
         reads: deque[_Read] = deque()
         try:
@@ -91,7 +180,6 @@ class Downloads:
                     start, lookups = start + size, 0
                     yield data
         finally:
-            self._running -= 1
             await _cancel(reads)
 
     async def _find_again(self, caller: Caller, name: Name, before: Found, start: int, end: int) -> Found:
@@ -161,12 +249,30 @@ async def _cancel(reads: deque[_Read]) -> None:
             await reading.cancel()
 
 
-async def retry_if_replaced(answer: Callable[[], Awaitable[T]], has_begun: Callable[[], bool]) -> T:
+async def stream(
+    request: Answerable, status: int, headers: Mapping[str, str], body: AsyncGenerator[Data, None]
+) -> web.StreamResponse:
+    """Send a response. Its first piece is awaited before the headers, so that an error can still be reported."""
+    async with aclosing(body):
+        piece = await anext(body, None)
+        if piece is not None and headers.get("Content-Length") == str(len(piece)):
+            return web.Response(status=status, headers=headers, body=bytes(piece))
+        response = web.StreamResponse(status=status, headers=headers)
+        request.is_answered = True
+        await response.prepare(request.http)
+        while piece is not None:
+            async with asyncio.timeout(request.timeout_s):
+                await response.write(piece)
+            piece = await anext(body, None)
+    return response
+
+
+async def retry_if_replaced(request: Answerable, answer: Callable[[], Awaitable[T]]) -> T:
     """Call `answer`, and again if its file is replaced before the response has begun. Raises SourceChanged."""
     for _ in range(_ATTEMPTS - 1):
         try:
             return await answer()
         except SourceChanged:
-            if has_begun():
+            if request.is_answered:
                 raise
     return await answer()

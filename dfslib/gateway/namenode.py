@@ -17,13 +17,14 @@ from dfslib.runtime.ports import Ports
 from dfslib.runtime.tls import ClientTls
 from dfslib.wire.objects import Call, Caller
 from dfslib.wire.open_modes import Probe
-from dfslib.wire.session import RENEW, ForClient, Node, Recall
+from dfslib.wire.session import RENEW, ForClient, Node, Recall, Result
 from dfslib.wire.webdav import DavCall
 
 T = TypeVar("T")
 
 TIMEOUT_S: Final = 20.0
 """How long a request waits for an absent server. A failover takes seconds, and clients give up after a minute."""
+_LONG_S: Final = 3600.0
 
 
 class Listener:
@@ -78,13 +79,29 @@ class Namenode:
     async def close(self) -> None:
         await self.session.close()
 
-    async def call(self, caller: Caller, call: Call | DavCall, result: type[T]) -> T:
-        """Make a call with the rights of `caller`, and return its result. Raises the namenode's errors, Unavailable."""
+    async def call(self, caller: Caller, call: Call | DavCall, result: type[T], *, is_long: bool = False) -> T:
+        """Make a call with the rights of `caller`, and return its result. Raises the namenode's errors, Unavailable.
+
+        A call that `is_long` takes time in proportion to the size of a file or tree.
+        """
         if not self.opened.is_set() or (self.session.refusal is not None and self._admission.problem):
             raise Unavailable("the gateway has not been admitted to the cluster: see its log")
         try:
-            answer = await self.session.ask(ForClient(caller, call))
+            answer = await (self._ask_long if is_long else self.session.ask)(ForClient(caller, call))
         except TokenRefused as error:  # the key was revoked while its change waited
             raise UnknownKey(error.message) from None
         assert isinstance(answer, result)
         return answer
+
+    async def _ask_long(self, request: ForClient) -> Result:
+        """Wait for an answer for as long as the namenode is connected, up to an hour."""
+        asking, loop = asyncio.create_task(self.session.ask(request, patient=True)), asyncio.get_running_loop()
+        began_s = loop.time()
+        try:
+            while not (await asyncio.wait([asking], timeout=1))[0]:
+                away_s = loop.time() - max(began_s, self.session.last_connected_s)
+                if away_s > TIMEOUT_S or loop.time() - began_s > _LONG_S:
+                    raise Unavailable(f"no answer from the namenode for {loop.time() - began_s:.0f} s")
+            return asking.result()
+        finally:
+            asking.cancel()

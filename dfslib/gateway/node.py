@@ -137,7 +137,7 @@ class GatewayNode:
             jobs = Jobs()
             jobs.add("local datanodes", partial(_tick, local), every_s=1)
             jobs.start(tasks)
-            downloads = Downloads(namenode, local, datanodes)
+            downloads = Downloads(namenode, local, datanodes, tasks)
             self._handle = self.handler(Cluster(namenode, Lookups(namenode, tasks), uploads, downloads))
             yield
 

@@ -13,6 +13,8 @@ from contextlib import suppress
 from random import Random
 from typing import Final
 
+from msgspec.structs import replace
+
 from dfslib.errors import BlockGone, DfsError, NotEnoughDatanodes, Unavailable
 from dfslib.gateway.namenode import Namenode
 from dfslib.model import BlockRef
@@ -23,7 +25,6 @@ from dfslib.runtime.tasks import Tasks
 from dfslib.wire import objects as wire
 from dfslib.wire.objects import Caller, Written
 from dfslib.wire.session import INLINE_MAX, NOTHING, Allocate
-from dfslib.wire.webdav import PrepareStore, Store
 
 _BLOCK_BYTES: Final = 16 << 20
 _BUDGET_BYTES: Final = 96 << 20
@@ -33,8 +34,7 @@ _BLOCKS_AT_ONCE: Final = 32
 _ATTEMPTS: Final = 6
 """With the backoff between them, the attempts to store a block span a failover."""
 
-Commit = Callable[[wire.Source], wire.Put | wire.PutPart | wire.Stage | Store]
-Target = wire.Prepare | PrepareStore
+Commit = Callable[[wire.Source], wire.Put | wire.PutPart | wire.Stage]
 
 
 class _Budget:
@@ -70,7 +70,7 @@ class Uploads:
         return self._blocks.chance.randbytes(wire.NONCE_BYTES)
 
     async def store(
-        self, caller: Caller, target: Target, body: AsyncIterator[bytes], commit: Commit, *, is_sized: bool
+        self, caller: Caller, target: wire.Prepare, body: AsyncIterator[bytes], commit: Commit, *, is_sized: bool
     ) -> Written:
         """Store a body, and make the call that `commit` returns once all of it has arrived.
 
@@ -79,6 +79,7 @@ class Uploads:
         if is_sized and target.size <= INLINE_MAX:
             data = b"".join([piece async for piece in body])
             return await self._namenode.call(caller, commit(wire.Inline(data)), Written)
+        target = replace(target, is_staged=target.size > _BLOCK_BYTES)
         prepared = await self._namenode.call(caller, target, wire.Prepared)
         long_body = _Body(self._blocks, self._budget, caller, target.name, prepared.replication)
         try:

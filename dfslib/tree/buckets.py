@@ -72,7 +72,7 @@ def put_link(txn: Txn, name: str, directory: InodeId) -> None:
 
     A directory that is not a bucket now starts with default settings, even if it was a public bucket earlier.
     """
-    links = list(_scan_links(txn))
+    links = list(scan_links(txn))
     stale = [old for old, ino in links if not is_in_tree(txn, ino)]
     if len(links) - len(stale) >= KEYS_MAX:
         raise InvalidArgument(f"the cluster has reached its limit of {KEYS_MAX} linked buckets: unlink some first")
@@ -90,8 +90,8 @@ def delete_link(txn: Txn, name: str) -> None:
         _reset_unless_bucket(txn, directory)
 
 
-def is_linked(txn: ReadTxn, directory: InodeId) -> bool:
-    return any(ino == directory for _, ino in _scan_links(txn))
+def _is_linked(txn: ReadTxn, directory: InodeId) -> bool:
+    return any(ino == directory for _, ino in scan_links(txn))
 
 
 def get_settings(txn: ReadTxn, ino: InodeId) -> BucketSettings:
@@ -116,7 +116,7 @@ def put_settings(txn: Txn, ino: InodeId, settings: BucketSettings) -> None:
 
 
 def _reset_unless_bucket(txn: Txn, directory: InodeId) -> None:
-    if txn.get(keys.bucket_settings(directory)) is None or is_linked(txn, directory):
+    if txn.get(keys.bucket_settings(directory)) is None or _is_linked(txn, directory):
         return
     place = next(records.scan_names(txn, directory), None)
     found = None if place is None else find_bucket(txn, place[1].decode("latin-1"))
@@ -140,7 +140,8 @@ def _linked(txn: ReadTxn, name: str, link: bytes) -> Bucket | None:
     return Bucket(name, records.named_attr(txn, ino), tuple(path.split(b"/")[1:]), is_linked=True)
 
 
-def _scan_links(txn: ReadTxn) -> Iterator[tuple[str, InodeId]]:
+def scan_links(txn: ReadTxn) -> Iterator[tuple[str, InodeId]]:
+    """Yield each linked bucket name with its directory, which may be gone."""
     for key, link in txn.scan(keys.BUCKET_LINKS, prefix_end(keys.BUCKET_LINKS)):
         yield keys.bucket_of(key), _decode_link(link)
 

@@ -44,6 +44,14 @@ def replace_content(txn: Txn, ino: InodeId, size: int, pieces: Sequence[Extent],
     return _finish_change(txn, file, -freed, write_extents(txn, ino, pieces), now_ns)
 
 
+def adopt_content(txn: Txn, ino: InodeId, size: int, upload: Attr, now_ns: int) -> Attr:
+    """Give an empty file the extents of the upload whose inode number it has taken (`uploads.take_upload`)."""
+    file = replace(_resized(_regular(txn, ino), size), allocated=upload.allocated)
+    if file.allocated and file.replication != upload.replication:
+        records.put_state(txn, keys.recopied(ino))
+    return _finish_change(txn, file, 0, 0, now_ns)
+
+
 def write_content(txn: Txn, ino: InodeId, offset: int, pieces: Sequence[Extent], now_ns: int) -> Attr:
     """Write `pieces`, whose offsets are relative to `offset`, into a file and extend the file as needed."""
     return _write(txn, _regular(txn, ino), offset, pieces, now_ns)

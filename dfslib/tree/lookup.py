@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from typing import Final, NamedTuple
 
 from dfslib.errors import NameTooLong, NotADirectory, NotFound, TooManySymlinks
-from dfslib.model import NAME_MAX, ROOT, SYMLINKS_MAX, Attr, FileType, InodeId
+from dfslib.model import FIRST_SNAPSHOT_INODE, NAME_MAX, ROOT, SYMLINKS_MAX, Attr, FileType, InodeId
 from dfslib.tree import keys, records
 from dfslib.tree.exports import require_entries
 from dfslib.tree.transactions.engine import DamagedMetadata, ReadTxn
@@ -16,10 +16,14 @@ _WALKED_MAX: Final = 4096
 
 
 class TreePath(NamedTuple):
-    """A parsed path: its components, which may include '..', and whether a trailing slash requires a directory."""
+    """A parsed path: its components, which may include '..', and whether a trailing slash requires a directory.
+
+    In a path that `is_literal`, no symbolic link is followed, and `.snapshots` is not entered.
+    """
 
     names: Sequence[bytes]
     must_be_dir: bool = False
+    is_literal: bool = False
 
 
 class Location(NamedTuple):
@@ -33,8 +37,8 @@ class Location(NamedTuple):
     attr: Attr | None
 
 
-def resolve(txn: ReadTxn, path: TreePath, *, follow: bool = True) -> Location:
-    """Resolve `path` from the root, whose '..' is itself. The last component need not exist.
+def resolve(txn: ReadTxn, path: TreePath, *, follow: bool = True, top: Attr | None = None) -> Location:
+    """Resolve `path` from the root, whose '..' is itself, or from `top`. The last component need not exist.
 
     Symbolic links are followed; the last one only with `follow` or a trailing slash. Raises NotFound or NotADirectory
     for an intermediate component, TooManySymlinks, NameTooLong.
@@ -43,8 +47,8 @@ def resolve(txn: ReadTxn, path: TreePath, *, follow: bool = True) -> Location:
     follow = follow or must_be_dir
     dir_or_nothing = False  # set if the last link's target ends in a slash: nothing can be created through it
     pending = list(reversed(path.names))
-    directory = _root(txn)
-    here = Location(ROOT, b"", directory)
+    directory = _root(txn) if top is None else top
+    here = Location(directory.parent, b"", directory)
     links = walked = 0
     while pending:
         walked += 1
@@ -58,13 +62,13 @@ def resolve(txn: ReadTxn, path: TreePath, *, follow: bool = True) -> Location:
         if len(name) > NAME_MAX:
             raise NameTooLong  # only possible in a link's target
         dentry = records.get_dentry(txn, directory.ino, name)
-        if dentry is None:
+        if dentry is None or (path.is_literal and dentry.ino >= FIRST_SNAPSHOT_INODE):
             require_entries(txn, directory.ino, [name, *reversed(pending), *([b""] if must_be_dir else [])])
             if pending or dir_or_nothing:
                 raise NotFound
             return Location(directory.ino, name, None)
         child = records.named_attr(txn, dentry.ino)
-        if child.type is FileType.SYMLINK and (pending or follow):
+        if child.type is FileType.SYMLINK and (pending or follow) and not path.is_literal:
             links += 1
             if links > SYMLINKS_MAX:
                 raise TooManySymlinks

@@ -82,11 +82,17 @@ def enforce_quotas(txn: Txn, session: str, *, is_acknowledged: bool) -> None:
 
     `session` is the id of the mount's session, or empty. A change that the mount has already acknowledged is not
     checked, and uses up its grant instead.
+
+    A file that a request by path replaces stays as an orphan until its readers are done. Its bytes count as freed,
+    unless orphans already hold more than the whole quota, so that keeping them open gains a client little.
     """
     growth: dict[InodeId, Usage] = {}
     for old, new in _written(txn):
         if old is not None and new is not None and old.nlink and old.project != new.project:
             old = replace(old, project=new.project)  # it was there before, and is only counted now
+        is_replaced = not session and old is not None and new is not None and old.nlink and not new.nlink
+        if is_replaced and new is not None and new.project and _has_few_orphans(txn, new.project):
+            new = None
         for attr, sign in ((old, -1), (new, 1)):
             if attr is not None and attr.project:
                 growth[attr.project] = plus(growth.get(attr.project, _NOTHING), attr, sign)
@@ -97,6 +103,11 @@ def enforce_quotas(txn: Txn, session: str, *, is_acknowledged: bool) -> None:
                 _use_grant(txn, project, session, amount)
             else:
                 require_room(txn, project, amount, session)
+
+
+def _has_few_orphans(txn: ReadTxn, project: InodeId) -> bool:
+    record = find_project(txn, project)
+    return record is None or record.max_bytes is None or record.usage.orphan_bytes <= record.max_bytes
 
 
 def require_room(txn: ReadTxn, project: InodeId, more: Amount, session: str = "") -> int:

@@ -1,7 +1,7 @@
 """Checks that a file which a reader resolved by path still belongs to that path when the reader fetches its data.
 
-Overwriting a file keeps its inode. So a file that was first moved and then overwritten has content that the original
-path never had. And a file that was replaced by a rename may be gone, although the path always had a file.
+Writing in place keeps the inode. So a file that was first moved and then overwritten has content that the original
+path never had. And a file that was replaced may be gone, although the path always had a file.
 """
 
 from __future__ import annotations

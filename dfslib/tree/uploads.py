@@ -27,11 +27,13 @@ UPLOADS_MAX: Final = 10_000
 class Upload(NamedTuple):
     """Identifies an upload.
 
-    `digest` proves that the caller began it: inode numbers can be guessed, and recur after a restore.
+    `digest` proves that the caller began it: inode numbers can be guessed, and recur after a restore. An S3
+    upload that `is_multipart` is also bound to its key.
     """
 
     ino: InodeId
     digest: bytes
+    is_multipart: bool = False
 
 
 def begin_upload(
@@ -67,6 +69,14 @@ def get_upload(txn: ReadTxn, upload: Upload) -> Attr:
     if stored is None or attr is None or not hmac.compare_digest(stored, records.encode(upload.digest)):
         raise Stale("no such upload for this path: it has finished, expired or been aborted; start the upload again")
     return attr
+
+
+def take_upload(txn: Txn, upload: Attr) -> None:
+    """Delete an upload but not its extents. The caller must create a file with its number, which adopts them."""
+    txn.delete(keys.upload(upload.ino))
+    txn.delete(keys.orphan(upload.ino))
+    records.delete_attr(txn, upload.ino)
+    records.add_totals(txn, files=-1)
 
 
 def end_upload(txn: Txn, ino: InodeId) -> None:

@@ -1,7 +1,8 @@
 """The calls that a gateway makes for its clients, inside `session.ForClient`, and their results.
 
-A call names an object by bucket and key. The namenode resolves that name and checks the caller's rights in the
-transaction that does the work, so conditional writes are atomic across gateways and mounts.
+S3 names a file by bucket and key, and WebDAV by its path; wire/webdav.py adds the calls that only it makes.
+The namenode resolves that name and checks the caller's rights in the transaction that does the work, so conditional
+writes are atomic across gateways and mounts.
 
 A body reaches the namenode in one of these ways:
 
@@ -18,11 +19,13 @@ from typing import Annotated, Final
 import msgspec
 
 from dfslib.model import FILE_SIZE_MAX, NAME_MAX, Attr, BlockId, BlockRef, Extent, InodeId, NodeId
+from dfslib.wire.conditions import NO_CONDITIONS, Conditions
 
 PARTS_MAX: Final = 10_000
 PART_BYTES_MAX: Final = 5 << 30
 NONCE_BYTES: Final = 16
 FINDS_MAX: Final = 64
+PIN_S: Final = 60.0
 
 Offset = Annotated[int, msgspec.Meta(ge=0, le=FILE_SIZE_MAX)]
 PartNumber = Annotated[int, msgspec.Meta(ge=1, le=PARTS_MAX)]
@@ -61,6 +64,11 @@ class Name(msgspec.Struct, frozen=True, array_like=True, gc=False):
     key: bytes = b""
     is_from_root: bool = False
 
+    @property
+    def directory(self) -> Name:
+        """The deepest directory that holds all keys which begin with this one."""
+        return Name(self.bucket, self.key[: self.key.rfind(b"/") + 1])
+
 
 def tree_name(names: Sequence[bytes], *, is_dir: bool = False) -> Name:
     """Return the name of the path with these components."""
@@ -89,14 +97,30 @@ class PartList(msgspec.Struct, frozen=True, array_like=True):
     checksums: list[Digest] = []
 
 
-class Condition(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """The ETags of which the present object must have one, and of which it must have none. `*` matches any."""
+class Term(msgspec.Struct, frozen=True, array_like=True, gc=False):
+    """A condition of WebDAV's `If` header: that a resource has an ETag, or is covered by the lock with a token."""
 
-    if_match: tuple[str, ...] = ()
-    if_none_match: tuple[str, ...] = ()
+    value: str
+    is_etag: bool
+    is_negated: bool
 
 
-UNCONDITIONAL: Final = Condition()
+class Clause(msgspec.Struct, frozen=True, array_like=True):
+    """Conditions that must all hold for the resource `name`, which is None if it is on another server."""
+
+    name: Name | None
+    terms: tuple[Term, ...]
+
+
+class Guard(msgspec.Struct, frozen=True, array_like=True):
+    """A request's conditional headers and, for WebDAV, the `clauses` of its `If` header and its lock `tokens`."""
+
+    conditions: Conditions = NO_CONDITIONS
+    clauses: tuple[Clause, ...] = ()
+    tokens: frozenset[str] = frozenset()
+
+
+UNGUARDED: Final = Guard()
 
 
 class UploadId(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -157,10 +181,12 @@ class Copied(msgspec.Struct, frozen=True, array_like=True, tag=4):
 
 
 class Joined(msgspec.Struct, frozen=True, array_like=True, tag=5):
-    """These parts of a multipart upload, which ends. The call fails with SourceChanged if one has been replaced."""
+    """These parts of a multipart upload, which ends. The call fails with SourceChanged unless it has this version."""
 
     upload: UploadId
-    parts: Annotated[list[Part], msgspec.Meta(max_length=PARTS_MAX)]
+    version: int
+    numbers: Annotated[list[PartNumber], msgspec.Meta(max_length=PARTS_MAX)]
+    parts: PartList
 
 
 Source = Inline | Uploaded | Staged | Copied | Joined
@@ -187,6 +213,13 @@ class GetCors(msgspec.Struct, frozen=True, array_like=True, tag=3):
     """Get a bucket's CORS rules, or nothing if it does not exist. Returns `Value`."""
 
     bucket: str
+
+
+class Pin(msgspec.Struct, frozen=True, array_like=True, tag=4):
+    """Keep these blocks for PIN_S for one of the session's downloads, or with none release them. Returns `Written`."""
+
+    download: int
+    blocks: list[BlockId]
 
 
 # Queries
@@ -237,13 +270,17 @@ def key_after_prefix(prefix: bytes) -> bytes:
 
 
 class Prepare(msgspec.Struct, frozen=True, array_like=True, tag=14):
-    """Raise the errors that a `Put` or `PutPart` of `size` bytes would. Returns `Prepared`."""
+    """Raise the errors that a `Put` or `PutPart` of `size` bytes would. Returns `Prepared`.
+
+    A body that `is_staged` needs quota in addition to what it replaces.
+    """
 
     name: Name
     size: Offset
-    condition: Condition = UNCONDITIONAL
+    guard: Guard = UNGUARDED
     upload: UploadId | None = None
     number: PartNumber = 1
+    is_staged: bool = False
 
 
 class ListParts(msgspec.Struct, frozen=True, array_like=True, tag=15):
@@ -290,19 +327,19 @@ class SetCors(msgspec.Struct, frozen=True, array_like=True, tag=22):
 
 
 class Put(msgspec.Struct, frozen=True, array_like=True, tag=23):
-    """Create or replace an object. Returns `Written`."""
+    """Create or replace a file. In a bucket, it has a `description`, and its parents are created. Returns `Written`."""
 
     name: Name
     source: Source
-    description: Description
-    condition: Condition = UNCONDITIONAL
+    description: Description | None
+    guard: Guard = UNGUARDED
 
 
 class Delete(msgspec.Struct, frozen=True, array_like=True, tag=24):
-    """Remove an object if it exists. Returns `Written`."""
+    """Remove an object if it exists or, outside a bucket, a file or a whole tree. Returns `Written`."""
 
     name: Name
-    condition: Condition = UNCONDITIONAL
+    guard: Guard = UNGUARDED
 
 
 class SetTags(msgspec.Struct, frozen=True, array_like=True, tag=25):
@@ -359,7 +396,7 @@ Change = (
     CreateBucket | DeleteBucket | SetCors | Put | Delete | SetTags | BeginMultipart | PutPart | BeginStaging | Stage
     | Abort
 )  # fmt: skip
-Call = Check | Read | Change | FindMany
+Call = Check | Read | Change | FindMany | Pin
 
 
 # Results. Their tags continue those of answers.py.
@@ -428,9 +465,12 @@ class Prepared(msgspec.Struct, frozen=True, array_like=True, tag=35):
 
 
 class Parts(msgspec.Struct, frozen=True, array_like=True, tag=36):
+    """Some parts of a multipart upload. Its `version` changes whenever a part does."""
+
     settings: Multipart
     parts: list[Part]
     more: bool
+    version: int
 
 
 class ListedUpload(msgspec.Struct, frozen=True, array_like=True):

@@ -1,7 +1,7 @@
 """The calls that a WebDAV gateway makes for its clients, inside `session.ForClient`, and their results.
 
-Names are paths from the root (`objects.tree_name`). Bytes are read with `objects.Find`, and long bodies are staged as
-objects are. Every change checks its preconditions and the locks in the transaction that does the work.
+Names are paths from the root (`objects.tree_name`). Files are read, written and deleted with the calls of
+objects.py. Every change checks its preconditions and the locks in the transaction that does the work.
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ from typing import Annotated, Final
 import msgspec
 
 from dfslib.model import FileType, InodeId
-from dfslib.wire.objects import Inline, Name, Offset, Staged, Uploaded
+from dfslib.wire.objects import UNGUARDED, Guard, Name
 
 LOCK_S_MAX: Final = 3600
 """The longest lock without a refresh. It is how long a client that has died can block others."""
@@ -23,69 +23,20 @@ LockToken = Annotated[str, msgspec.Meta(pattern=r"\Aopaquelocktoken:[0-9a-f-]{36
 LockSeconds = Annotated[int, msgspec.Meta(ge=1, le=LOCK_S_MAX)]
 
 
-class Term(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """A condition of an `If` header: that a resource has an ETag, or is covered by the lock with a token."""
-
-    value: str
-    is_etag: bool
-    is_negated: bool
-
-
-class Clause(msgspec.Struct, frozen=True, array_like=True):
-    """Conditions that must all hold for the resource `name`, which is None if it is on another server."""
-
-    name: Name | None
-    terms: tuple[Term, ...]
-
-
-class Guard(msgspec.Struct, frozen=True, array_like=True):
-    """A request's preconditions and the lock tokens that it submits.
-
-    One of the `clauses` must hold, if there are any. `headers` holds the fields of `conditions.Conditions`.
-    """
-
-    clauses: tuple[Clause, ...] = ()
-    tokens: frozenset[str] = frozenset()
-    headers: tuple[str | None, str | None, str | None, str | None] = (None, None, None, None)
-
-
 class Describe(msgspec.Struct, frozen=True, array_like=True, tag=80):
     """Describe a resource and, unless `after` is None, some of its members after that name. Returns `Described`."""
 
     name: Name
-    guard: Guard = Guard()
+    guard: Guard = UNGUARDED
     after: bytes | None = None
     with_properties: bool = False
     with_space: bool = False
 
 
-class PrepareStore(msgspec.Struct, frozen=True, array_like=True, tag=81):
-    """Raise the errors that a `Store` of `size` bytes would. Returns `objects.Prepared`."""
-
-    name: Name
-    guard: Guard
-    size: Offset
-
-
 # Changes. Each returns `objects.Written`, and raises WouldBlock if a lock is in its way.
 
 
-class Store(msgspec.Struct, frozen=True, array_like=True, tag=82):
-    """Create a file in an existing directory, or replace its content."""
-
-    name: Name
-    guard: Guard
-    source: Inline | Uploaded | Staged
-
-
 class MakeCollection(msgspec.Struct, frozen=True, array_like=True, tag=83):
-    name: Name
-    guard: Guard
-
-
-class Remove(msgspec.Struct, frozen=True, array_like=True, tag=84):
-    """Remove a file or a whole tree."""
-
     name: Name
     guard: Guard
 
@@ -148,8 +99,8 @@ class Unlock(msgspec.Struct, frozen=True, array_like=True, tag=90):
     token: str
 
 
-Change = Store | MakeCollection | Remove | Copy | Move | Patch | Lock | Refresh | Unlock
-DavCall = Describe | PrepareStore | Change
+Change = MakeCollection | Copy | Move | Patch | Lock | Refresh | Unlock
+DavCall = Describe | Change
 
 
 class ActiveLock(msgspec.Struct, frozen=True, array_like=True, gc=False):

@@ -7,7 +7,7 @@ from pathlib import Path
 
 NAMENODE = Path(__file__).resolve().parents[2] / "dfslib/namenode"
 ITS_OWN = {
-    "api/bodies/uploads.py",
+    "files/uploads.py",
     "sessions/writeback.py",
     "sessions/leases.py",
     "sessions/quota_grants.py",
@@ -26,7 +26,7 @@ def transacting(path: Path) -> bool:
 def test_only_the_door_leads_to_a_transaction() -> None:
     faces = [
         path
-        for folder in ("api/http/files", "api/bodies", "api/page", "sessions", "operations")
+        for folder in ("api/http/files", "files", "api/page", "sessions", "operations")
         for path in (NAMENODE / folder).rglob("*.py")
     ]
     found = {path.relative_to(NAMENODE).as_posix() for path in faces if transacting(path)}

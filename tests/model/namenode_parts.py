@@ -16,7 +16,6 @@ from dfslib.errors import NotFound, Unavailable
 from dfslib.model import BlockId, NodeId, format_block
 from dfslib.namenode.access.entries import Entries
 from dfslib.namenode.access.reclaim_tokens import ReclaimTokens
-from dfslib.namenode.api.bodies.storing import BodyStore
 from dfslib.namenode.blocks import tails
 from dfslib.namenode.blocks.compaction import Compaction
 from dfslib.namenode.blocks.deferral import Deferral
@@ -31,6 +30,7 @@ from dfslib.namenode.blocks.repair.worker import Repair
 from dfslib.namenode.blocks.unsynced import Unsynced
 from dfslib.namenode.cluster.identity import Cluster
 from dfslib.namenode.cluster.membership.registry import Registry
+from dfslib.namenode.files.bodies import BodyStore
 from dfslib.namenode.operations.service import Service
 from dfslib.namenode.operations.steps import Steps
 from dfslib.namenode.quotas.room import Room

@@ -380,6 +380,13 @@ class ReferenceFs:
             self._enter(place, made, now)
             if kept is None:
                 made.xattrs = {}
+        else:  # a new inode replaces it
+            old, made = (
+                made,
+                Node(FileType.FILE, made.mode, made.uid, made.gid, made.atime_ns, xattrs=dict(made.xattrs)),
+            )
+            self._remove(place, old, now)
+            place.parent.entries[place.name] = made
         made.data, made.size = dict(node.data), node.size
         made.change(now)
         return made

@@ -12,10 +12,10 @@ import pytest
 from crc32c import crc32c
 
 from dfslib.errors import NotEnoughDatanodes
-from dfslib.model import ROOT, BlockRef, Extent, FileType, InodeId, Origin
+from dfslib.model import ROOT, BlockRef, Extent, FileType, InodeId
 from dfslib.namenode.blocks import deferral as deferral_module
 from dfslib.namenode.blocks import fragments
-from dfslib.namenode.blocks.receive import ReceivedBody
+from dfslib.namenode.operations.by_path.changes import Append, Copy, Put, Writable
 from dfslib.namenode.operations.context import Context
 from dfslib.namenode.operations.fingerprints import IdentifiedRequest
 from dfslib.namenode.sessions.session import Session
@@ -23,7 +23,6 @@ from dfslib.tree import content, extents, records
 from dfslib.tree.deferred import find_deferred, scan_deferred
 from dfslib.tree.fsck.check import check
 from dfslib.tree.operations.attributes import Touch
-from dfslib.tree.operations.contents import Copy, Put, Write
 from dfslib.tree.operations.places import ByPath, file_or_new, followed
 from dfslib.tree.operations.targets import parse_target
 from dfslib.tree.transactions.engine import ReadTxn
@@ -105,6 +104,7 @@ class Worker:
         done = await self._attempt(operation)
         if not done:
             await self._parts.engine.transact(lambda _: None)  # whatever it has asked for is decided behind this
+        file.ino = self._parts.engine.read(path(file.name).number)  # replacing it has made a new inode
         file.model = read(self._parts, file.ino)
         assert file.model == after if done else file.model in (before, after)
 
@@ -190,7 +190,7 @@ class Worker:
         """Once or several times at once, under one id."""
         parts, place = self._parts, path(file.name)
         request_id = b"put %d %d" % (self._number, self._next())
-        origin = Origin(b"/" + file.name, file.ino, 0, 0)
+        target = Writable(parts.engine.read(path(file.name).attr), 3, InodeId(0), b"/" + file.name)
 
         async def attempt() -> None:
             request = IdentifiedRequest(request_id, b"put")
@@ -198,26 +198,19 @@ class Worker:
             if parts.service.remembered(context):
                 return
 
-            def put(new: ReceivedBody) -> Put:
-                return Put(place, new.size, new.pieces, new.blocks, deferred=new.deferred)
-
-            await parts.storing.store(request.passing(body(parts, data)), len(data), origin, 3, context, put)
+            await parts.storing.store(Put(place), target, request.passing(body(parts, data)), len(data), context)
 
         await all_of([attempt() for _ in range(self._random.choice([1, 1, 3]))])
 
     async def _append(self, file: File, data: bytes) -> None:
         parts, inode = self._parts, ByPath(parse_target(file.name.decode()), followed)
         request_id = b"append %d %d" % (self._number, self._next())
-        origin = Origin(b"/" + file.name, file.ino, 0, 0)
+        target = Writable(parts.engine.read(path(file.name).attr), 3, InodeId(0), b"/" + file.name)
 
         async def attempt() -> None:
             request = IdentifiedRequest(request_id, b"append")
             context = Context(identity=request)
-
-            def write(added: ReceivedBody) -> Write:
-                return Write(inode, added.pieces, added.blocks, added.deferred, append=True)
-
-            await parts.storing.store(request.passing(body(parts, data)), len(data), origin, 3, context, write)
+            await parts.storing.store(Append(inode), target, request.passing(body(parts, data)), len(data), context)
 
         await all_of([attempt() for _ in range(self._random.choice([1, 1, 2]))])
 

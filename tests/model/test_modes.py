@@ -19,6 +19,7 @@ from dfslib.errors import DfsError
 from dfslib.model import ROOT, FileType, InodeId, User
 from dfslib.namenode.access.clients import Clients
 from dfslib.namenode.access.permissions import LIST, READ, require
+from dfslib.namenode.operations.by_path.changes import Copy, Delete, Move, Put
 from dfslib.namenode.operations.context import Context
 from dfslib.namenode.operations.principal import THE_CLUSTER, Principal
 from dfslib.namenode.operations.queries import GetAttr
@@ -29,8 +30,7 @@ from dfslib.tree import records
 from dfslib.tree.attrs import AttrChange
 from dfslib.tree.create import NewInode, make_root
 from dfslib.tree.operations.attributes import SetAttributes, SetXattr, Touch
-from dfslib.tree.operations.contents import Copy, Put
-from dfslib.tree.operations.names import Create, RemovalKind, Remove, Rename
+from dfslib.tree.operations.names import Create, RemovalKind
 from dfslib.tree.operations.operation import Operation
 from dfslib.tree.operations.places import ByPath, entry_itself, file_or_new, followed, name_itself
 from dfslib.tree.operations.targets import parse_target
@@ -178,10 +178,10 @@ def one_of_all(random: Random, path: str, to: str) -> tuple[str, Operation, list
     directory = NewInode(type=FileType.DIRECTORY, mode=0o755)
     times = AttrChange(atime_ns=5 * NS, mtime_ns=5 * NS)
     choices: list[tuple[str, Operation, list[object]]] = [
-        ("put", Put(place, 0, [], []), [path]),
+        ("put", Put(place), [path]),
         ("mkdir", Create(ByPath(one, name_itself), directory), [path]),
-        ("remove", Remove(ByPath(one, entry_itself), RemovalKind.EITHER), [path]),
-        ("rename", Rename(ByPath(one, entry_itself), ByPath(other, name_itself)), [path, to]),
+        ("remove", Delete(ByPath(one, entry_itself), RemovalKind.EITHER), [path]),
+        ("rename", Move(ByPath(one, entry_itself), ByPath(other, name_itself)), [path, to]),
         ("copy", Copy(existing, ByPath(other, file_or_new)), [path, to]),
         ("touch", Touch(place), [path]),
         ("utime", SetAttributes(existing, times), [path]),

@@ -29,11 +29,11 @@ from dfslib.model import (
     InodeId,
     NodeId,
 )
+from dfslib.namenode.operations.by_path.replacing import copy_file
 from dfslib.namenode.store.lmdb_engine import LmdbEngine
 from dfslib.runtime.system import SYSTEM
 from dfslib.tree import content, extents, holders, keys, lookup, records
 from dfslib.tree.attrs import AttrChange, set_attrs
-from dfslib.tree.copy import copy
 from dfslib.tree.create import NewInode, create, make_directories, make_root
 from dfslib.tree.fsck.check import check
 from dfslib.tree.link import link
@@ -446,7 +446,7 @@ class NamespaceModel(RuleBasedStateMachine):
             old = lookup.resolve(txn, lookup.TreePath(*source))
             if old.attr is None:
                 raise NotFound
-            return copy(txn, old, lookup.resolve(txn, lookup.TreePath(*to)), self.now)
+            return copy_file(txn, old.attr, lookup.resolve(txn, lookup.TreePath(*to)), self.now)
 
         self.both(lambda: self.reference.copy(source, to, self.now), fn)
 

@@ -12,9 +12,10 @@ import pytest
 from dfslib.errors import AccessDenied, DfsError
 from dfslib.model import ROOT, Attr, FileType, InodeId, Rights
 from dfslib.namenode.access.clients import Clients
+from dfslib.namenode.operations.by_path.changes import Copy, Delete, FindWritable, Move, Put, Writable
 from dfslib.namenode.operations.context import Context
 from dfslib.namenode.operations.principal import THE_CLUSTER, Principal
-from dfslib.namenode.operations.queries import FindWritable, GetAttr, ListXattrs, Writable
+from dfslib.namenode.operations.queries import GetAttr, ListXattrs
 from dfslib.namenode.operations.service import Service
 from dfslib.runtime.system import EXECUTOR
 from dfslib.security.keys import root_of
@@ -22,8 +23,8 @@ from dfslib.tree import records
 from dfslib.tree.attrs import AttrChange
 from dfslib.tree.create import DEFAULT_DIRECTORY, NewInode, make_root
 from dfslib.tree.operations.attributes import RemoveXattr, SetAttributes, SetXattr, Touch
-from dfslib.tree.operations.contents import Copy, Put, Write
-from dfslib.tree.operations.names import Create, Link, MakeDirectories, RemovalKind, Remove, Rename
+from dfslib.tree.operations.contents import Write
+from dfslib.tree.operations.names import Create, Link, MakeDirectories, RemovalKind
 from dfslib.tree.operations.operation import Operation, Query
 from dfslib.tree.operations.places import (
     ByPath,
@@ -56,17 +57,17 @@ def any_operation(random: Random) -> Operation | Query[object]:
     one, other = somewhere(random), somewhere(random)
     to = ("/yours", "/yours/a/b", "../yours/b", "../..", "a", "/mine/b", "/mine/../yours")
     link = NewInode(type=FileType.SYMLINK, mode=0o777, target=random.choice(to).encode())
-    parents = random.choice([(), one.path.names[:-1]])
+    parents = random.choice([False, True])
     choices: list[Operation | Query[object]] = [
         Create(ByPath(one, name_itself), DIRECTORY),
         Create(ByPath(one, new_link), link),
         Create(ByPath(one, new_link), link),
         MakeDirectories(one, DEFAULT_DIRECTORY),
-        Remove(ByPath(one, entry_itself), random.choice(list(RemovalKind))),
-        Rename(ByPath(one, entry_itself), ByPath(other, name_itself)),
+        Delete(ByPath(one, entry_itself), random.choice(list(RemovalKind))),
+        Move(ByPath(one, entry_itself), ByPath(other, name_itself)),
         Link(ByPath(one, unfollowed), ByPath(other, new_link)),
         Touch(ByPath(one, file_or_new)),
-        Put(ByPath(one, file_or_new), 0, [], [], parents=parents),
+        Put(ByPath(one, file_or_new), parents=parents),
         Write(ByPath(one, followed), [], append=True),
         Copy(ByPath(other, followed), ByPath(one, file_or_new), parents),
         SetAttributes(ByPath(one, random.choice([followed, unfollowed])), AttrChange(mode=0o600)),
@@ -75,8 +76,8 @@ def any_operation(random: Random) -> Operation | Query[object]:
         RemoveXattr(ByPath(one, followed), b"user.a"),
         GetAttr(ByPath(one, random.choice([followed, unfollowed]))),
         ListXattrs(ByPath(one, followed)),
-        FindWritable(ByPath(one, file_or_new)),
-        FindWritable(ByPath(one, file_or_new), parents=True),
+        FindWritable(ByPath(one, file_or_new), Put(ByPath(one, file_or_new))),
+        FindWritable(ByPath(one, file_or_new), Put(ByPath(one, file_or_new), parents=True)),
     ]
     return random.choice(choices)
 
@@ -98,7 +99,7 @@ def test_nothing_of_the_other_changes_or_is_told() -> None:
         service = Service(engine, itertools.count(1000).__next__, lambda: 1, clients)
         await engine.transact(lambda txn: make_root(txn, 1))
         for path in map(parse_target, YOURS):
-            new = Put(ByPath(path, file_or_new), 0, [], [], parents=path.path.names[:-1])
+            new = Put(ByPath(path, file_or_new), parents=True)
             await service.run(new, Context(who=THE_CLUSTER))
         await service.run(MakeDirectories(parse_target("/mine"), DEFAULT_DIRECTORY), Context(who=THE_CLUSTER))
         token = TokenRecord("00000001", b"", Rights.WRITE, (b"mine",), 1)

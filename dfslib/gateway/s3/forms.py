@@ -23,7 +23,7 @@ from dfslib.gateway.s3.errors import S3Error
 from dfslib.gateway.s3.request import Request, check_key, to_bytes, to_text
 from dfslib.gateway.s3.writing import store_object
 from dfslib.transfer.body import send_continue
-from dfslib.wire.objects import UNCONDITIONAL, Description, Name
+from dfslib.wire.objects import UNGUARDED, Description, Name
 from dfslib.wire.undecodable import UNDECODABLE
 
 _FIELDS_MAX: Final = 100
@@ -58,7 +58,7 @@ async def post_object(cluster: Cluster, authenticator: Authenticator, request: R
     if not (redirect.isascii() and redirect.isprintable()):
         raise S3Error("InvalidArgument", "success_action_redirect must be a URL")
     body = Body(_content(file, request), form, sizes)
-    description = await store_object(cluster, caller, name, body, template, UNCONDITIONAL)
+    description = await store_object(cluster, caller, name, body, template, UNGUARDED)
     headers = metadata.written_headers(description) | {"Location": request.location(name)}
     if redirect:
         result = urlencode({"bucket": name.bucket, "key": name.key, "etag": headers["ETag"]})

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable, Mapping
-from email.utils import parsedate_to_datetime
 from typing import Final
 from urllib.parse import parse_qsl
 from xml.etree.ElementTree import Element
@@ -13,7 +12,8 @@ from dfslib.gateway.s3 import checksums
 from dfslib.gateway.s3.documents import OWNER_ID, malformed
 from dfslib.gateway.s3.errors import S3Error, not_implemented
 from dfslib.gateway.s3.request import is_utf8, to_bytes
-from dfslib.wire.objects import UNCONDITIONAL, Condition, Description, Found
+from dfslib.wire.conditions import Conditions, Selected
+from dfslib.wire.objects import UNGUARDED, Description, Found, Guard
 
 CONTENT_HEADERS: Final = frozenset(
     {"cache-control", "content-disposition", "content-encoding", "content-language", "content-type", "expires"}
@@ -127,32 +127,28 @@ def parse_etags(text: str | None) -> tuple[str, ...]:
     return tuple(one.strip().strip('"').encode("ascii", "replace").decode() for one in text.split(","))
 
 
-def write_condition(headers: Mapping[str, str]) -> Condition:
+def conditions_of(headers: Mapping[str, str], prefix: str = "") -> Conditions:
+    """Return the conditional headers, or those with a prefix, with their entity tags quoted."""
+    match, none_match = headers.get(f"{prefix}if-match"), headers.get(f"{prefix}if-none-match")
+    return Conditions(
+        quoted(match) if match else None,
+        quoted(none_match.replace("W/", "")) if none_match else None,
+        headers.get(f"{prefix}if-modified-since"),
+        headers.get(f"{prefix}if-unmodified-since"),
+    )
+
+
+def quoted(etags: str) -> str:
+    tags = parse_etags(etags)
+    return "*" if "*" in tags else ",".join(f'"{tag}"' for tag in tags)
+
+
+def write_guard(headers: Mapping[str, str]) -> Guard:
+    """Return the conditions of a write. As in S3, dates do not apply."""
     if "If-Match" not in headers and "If-None-Match" not in headers:
-        return UNCONDITIONAL
-    return Condition(parse_etags(headers.get("If-Match")), parse_etags(headers.get("If-None-Match")))
+        return UNGUARDED
+    return Guard(Conditions(*conditions_of(headers)[:2]))
 
 
-def is_modified(headers: Mapping[str, str], found: Found, prefix: str = "") -> bool:
-    """Evaluate the conditions of a read (RFC 9110, 13.2.2), and return False for "not modified". Raises S3Error."""
-    matching, mtime_s = {"*", found.description.etag}, found.attr.mtime_ns // 10**9
-    if etags := parse_etags(headers.get(f"{prefix}if-match")):
-        holds = not matching.isdisjoint(etags)
-    else:
-        holds = (since_s := _parse_date(headers.get(f"{prefix}if-unmodified-since"))) is None or mtime_s <= since_s
-    if not holds:
-        raise precondition_failed()
-    if etags := parse_etags(headers.get(f"{prefix}if-none-match", "").replace("W/", "")):
-        return matching.isdisjoint(etags)
-    return (since_s := _parse_date(headers.get(f"{prefix}if-modified-since"))) is None or mtime_s > since_s
-
-
-def precondition_failed() -> S3Error:
-    return S3Error("PreconditionFailed", "a precondition of the request does not hold")
-
-
-def _parse_date(text: str | None) -> float | None:
-    try:
-        return parsedate_to_datetime(text).timestamp() if text else None
-    except (ValueError, OverflowError):  # an invalid date is ignored
-        return None
+def validators_of(found: Found) -> Selected:
+    return Selected(f'"{found.description.etag}"', found.attr.mtime_ns)

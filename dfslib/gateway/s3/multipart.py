@@ -11,6 +11,7 @@ from xml.etree.ElementTree import Element
 from aiohttp import web
 
 from dfslib.errors import NoSuchUpload, NotFound, SourceChanged
+from dfslib.gateway.downloads import retry_if_replaced
 from dfslib.gateway.node import Cluster
 from dfslib.gateway.s3 import checksums, metadata
 from dfslib.gateway.s3.bodies import Body, read_document
@@ -21,7 +22,18 @@ from dfslib.gateway.s3.request import Request, check_key, parse_number, to_text
 from dfslib.gateway.s3.writing import COPY_SOURCE, checksum_fields, checksum_of, with_source
 from dfslib.model import InodeId
 from dfslib.wire import objects as wire
-from dfslib.wire.objects import PART_BYTES_MAX, PARTS_MAX, Description, Found, Multipart, Name, Part, Parts, Written
+from dfslib.wire.objects import (
+    PART_BYTES_MAX,
+    PARTS_MAX,
+    Description,
+    Found,
+    Multipart,
+    Name,
+    Part,
+    PartList,
+    Parts,
+    Written,
+)
 
 _ID: Final = re.compile(r"(\d{1,18})-([0-9a-f]{32})", re.ASCII)
 _COPY_RANGE: Final = re.compile(r"bytes=(\d{1,18})-(\d{1,18})", re.ASCII)
@@ -118,7 +130,7 @@ async def complete(cluster: Cluster, request: Request) -> web.Response:
     if not 0 < len(listed) <= PARTS_MAX:
         raise malformed(f"it must list 1 to {PARTS_MAX} parts")
     try:
-        description = await _join(cluster, request, listed)
+        description = await retry_if_replaced(request, lambda: _join(cluster, request, listed))
     except SourceChanged as error:
         raise S3Error("InvalidPart", error.message) from None
     except NoSuchUpload as error:  # this may be a retry of a request whose response was lost
@@ -140,7 +152,7 @@ async def complete(cluster: Cluster, request: Request) -> web.Response:
 
 async def _join(cluster: Cluster, request: Request, listed: list[Element]) -> Description:
     page = await _list(cluster, request, 0, _PAGE)
-    stored, settings = {part.number: part for part in page.parts}, page.settings
+    stored, settings, version = {part.number: part for part in page.parts}, page.settings, page.version
     while page.more:
         page = await _list(cluster, request, page.parts[-1].number, _PAGE)
         stored.update((part.number, part) for part in page.parts)
@@ -152,8 +164,12 @@ async def _join(cluster: Cluster, request: Request, listed: list[Element]) -> De
     etag = f"{_md5(b''.join(bytes.fromhex(part.etag) for part in parts))}-{len(parts)}"
     upload = _upload_of(request)
     description = Description(etag, settings.algorithm, checksum, settings.headers, settings.tags, str(upload))
-    put = wire.Put(request.name, wire.Joined(upload, parts), description, metadata.write_condition(request.headers))
-    await cluster.namenode.call(request.caller, put, Written)
+    sums = [part.checksum for part in parts] if all(part.checksum for part in parts) else []
+    joined = wire.Joined(
+        upload, version, [part.number for part in parts], PartList([part.size for part in parts], sums)
+    )
+    put = wire.Put(request.name, joined, description, metadata.write_guard(request.headers))
+    await cluster.namenode.call(request.caller, put, Written, is_long=True)
     return description
 
 

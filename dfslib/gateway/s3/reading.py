@@ -2,24 +2,24 @@
 
 from __future__ import annotations
 
-import asyncio
 import re
-from contextlib import aclosing
 from typing import Final
 
 from aiohttp import web
 
-from dfslib.gateway.downloads import retry_if_replaced
+from dfslib.errors import RangeNotSatisfiable
+from dfslib.gateway.downloads import retry_if_replaced, stream
 from dfslib.gateway.node import Cluster
 from dfslib.gateway.s3 import checksums
 from dfslib.gateway.s3.documents import document, element, fields, joined
 from dfslib.gateway.s3.errors import S3Error
-from dfslib.gateway.s3.metadata import CONTENT_HEADERS, checksum_headers, is_modified, is_sendable
+from dfslib.gateway.s3.metadata import CONTENT_HEADERS, checksum_headers, conditions_of, is_sendable, validators_of
 from dfslib.gateway.s3.request import Request, parse_number
 from dfslib.model import FILE_SIZE_MAX
-from dfslib.wire.conditions import http_date
+from dfslib.wire.conditions import http_date, range_applies
 from dfslib.wire.content_types import content_type
 from dfslib.wire.objects import PARTS_MAX, Find, Found, PartList
+from dfslib.wire.ranges import ByteRange, parse_ranges
 
 _RANGE: Final = re.compile(r"bytes=(\d{0,30})-(\d{0,30})", re.ASCII | re.IGNORECASE)
 _PARTS_PER_PAGE: Final = 1000
@@ -29,7 +29,7 @@ _SANDBOX: Final = "sandbox allow-scripts allow-forms allow-popups allow-download
 
 async def get_object(cluster: Cluster, request: Request) -> web.StreamResponse:
     """Answer a GET or HEAD. If the object is replaced before its first byte is sent, answer with the new one."""
-    return await retry_if_replaced(lambda: _get(cluster, request), lambda: request.is_answered)
+    return await retry_if_replaced(request, lambda: _get(cluster, request))
 
 
 async def _get(cluster: Cluster, request: Request) -> web.StreamResponse:
@@ -40,16 +40,16 @@ async def _get(cluster: Cluster, request: Request) -> web.StreamResponse:
     start = 0 if first is None else min(first, FILE_SIZE_MAX)
     end = 0 if is_head or number or first is None else FILE_SIZE_MAX if last is None else min(last + 1, FILE_SIZE_MAX)
     found = await cluster.lookups.find(request.caller, Find(request.name, start, end, bool(number)))
-    headers = _headers(request, found)
-    if not is_modified(request.headers, found):
+    headers, selected = _headers(request, found), validators_of(found)
+    if conditions_of(request.headers).is_known(selected):
         kept = ("ETag", "Last-Modified", "cache-control", "expires")
         return web.Response(status=304, headers={name: headers[name] for name in kept if name in headers})
     span, checksum = range(found.size), found.description.checksum
     if number:
         span, checksum = _part_of(found, number)
         headers |= {"x-amz-mp-parts-count": str(len(found.parts.sizes))} if found.parts else {}
-    elif asked is not None and request.headers.get("If-Range") in (None, headers["ETag"], headers["Last-Modified"]):
-        span, checksum = _span_of(asked, found.size), ""
+    elif asked is not None and range_applies(request.headers.get("If-Range"), selected):
+        span, checksum = _span_of(request.headers["Range"], found.size), ""
     elif asked is not None:
         asked, found = None, Found(found.attr, found.description)
     is_partial = bool(span) and (asked is not None or bool(number))
@@ -64,24 +64,8 @@ async def _get(cluster: Cluster, request: Request) -> web.StreamResponse:
         return web.Response(status=status, headers=headers)
     if (body := cluster.downloads.at_hand(found, span.start, span.stop)) is not None:
         return web.Response(status=status, headers=headers, body=body)
-    return await _send(cluster, request, found, span, status, headers)
-
-
-async def _send(
-    cluster: Cluster, request: Request, found: Found, span: range, status: int, headers: dict[str, str]
-) -> web.StreamResponse:
-    async with aclosing(cluster.downloads.read(request.caller, request.name, found, span.start, span.stop)) as pieces:
-        piece = await anext(pieces)  # before the headers, so that an error can still be reported
-        if len(piece) == len(span):
-            return web.Response(status=status, headers=headers, body=bytes(piece))
-        response = web.StreamResponse(status=status, headers=headers | request.extra_headers)
-        request.is_answered = True
-        await response.prepare(request.http)
-        while piece:
-            async with asyncio.timeout(request.timeout_s):
-                await response.write(piece)
-            piece = await anext(pieces, b"")
-    return response
+    pieces = cluster.downloads.read(request.caller, request.name, found, [ByteRange(span.start, span.stop)])
+    return await stream(request, status, headers | request.extra_headers, pieces)
 
 
 def _headers(request: Request, found: Found) -> dict[str, str]:
@@ -117,15 +101,12 @@ def _parse_range(header: str) -> tuple[int | None, int | None] | None:
     return None if first is not None and last is not None and last < first else (first, last)
 
 
-def _span_of(asked: tuple[int | None, int | None], size: int) -> range:
-    first, last = asked
-    if first is None:
-        span = range(max(0, size - (last or 0)), size)
-    else:
-        span = range(first, size if last is None else min(last + 1, size))
-    if not span and not (first is None and last):
-        raise S3Error("InvalidRange", "the range is outside the object", ActualObjectSize=str(size))
-    return span
+def _span_of(header: str, size: int) -> range:
+    try:
+        ranges = parse_ranges(header, size)
+    except RangeNotSatisfiable:
+        raise S3Error("InvalidRange", "the range is outside the object", ActualObjectSize=str(size)) from None
+    return range(*ranges[0]) if ranges else range(size)
 
 
 def _part_number(request: Request) -> int:

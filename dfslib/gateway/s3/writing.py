@@ -12,7 +12,7 @@ from xml.etree.ElementTree import Element
 
 from aiohttp import web
 
-from dfslib.errors import DfsError, SourceChanged
+from dfslib.errors import ConditionFailed, DfsError, SourceChanged
 from dfslib.gateway.node import Cluster
 from dfslib.gateway.s3 import checksums, metadata
 from dfslib.gateway.s3.bodies import OBJECT_BYTES_MAX, Body, read_document
@@ -20,7 +20,9 @@ from dfslib.gateway.s3.documents import Xml, document, element, fields, malforme
 from dfslib.gateway.s3.errors import S3Error, not_implemented, s3_error
 from dfslib.gateway.s3.request import Request, check_key, to_bytes
 from dfslib.wire import objects as wire
+from dfslib.wire.conditions import Conditions
 from dfslib.wire.objects import Caller, Description, Found, Name, Written
+from dfslib.wire.ranges import ByteRange
 
 COPY_SOURCE: Final = "x-amz-copy-source"
 _DELETED_MAX: Final = 1000
@@ -34,13 +36,13 @@ async def put_object(cluster: Cluster, request: Request) -> web.Response:
         return await with_source(cluster, request, _copy)
     headers = request.headers
     template = Description("", headers=metadata.stored_headers(headers), tags=metadata.tags_in_header(headers))
-    body, condition = Body.of(request, OBJECT_BYTES_MAX), metadata.write_condition(headers)
-    description = await store_object(cluster, request.caller, request.name, body, template, condition)
+    body, guard = Body.of(request, OBJECT_BYTES_MAX), metadata.write_guard(headers)
+    description = await store_object(cluster, request.caller, request.name, body, template, guard)
     return web.Response(headers=metadata.written_headers(description))
 
 
 async def store_object(
-    cluster: Cluster, caller: Caller, name: Name, body: Body, template: Description, condition: wire.Condition
+    cluster: Cluster, caller: Caller, name: Name, body: Body, template: Description, guard: wire.Guard
 ) -> Description:
     """Store a body as an object with the headers and tags of `template`, and return its description."""
 
@@ -49,9 +51,9 @@ async def store_object(
 
     await cluster.uploads.store(
         caller,
-        wire.Prepare(name, body.size or 0, condition),
+        wire.Prepare(name, body.size or 0, guard),
         body.pieces(),
-        lambda source: wire.Put(name, source, describe(), condition),
+        lambda source: wire.Put(name, source, describe(), guard),
         is_sized=body.size is not None,
     )
     return describe()
@@ -71,8 +73,8 @@ async def with_source(cluster: Cluster, request: Request, copy: Copy) -> web.Res
     source = Name(bucket.decode("ascii", "replace"), key)
     for _ in range(_COPY_ATTEMPTS):
         found = await cluster.namenode.call(request.caller, wire.Find(source), Found)
-        if not metadata.is_modified(request.headers, found, f"{COPY_SOURCE}-"):
-            raise metadata.precondition_failed()
+        if metadata.conditions_of(request.headers, f"{COPY_SOURCE}-").is_known(metadata.validators_of(found)):
+            raise ConditionFailed("the source of the copy has not been modified")
         try:
             return await copy(cluster, request, source, found)
         except SourceChanged:
@@ -91,7 +93,7 @@ async def checksum_of(cluster: Cluster, caller: Caller, name: Name, found: Found
     if not algorithm or (stored.algorithm == algorithm and len(span) == found.size and "-" not in stored.checksum):
         return algorithm and stored.checksum
     digest = checksums.new_hash(algorithm)
-    async with aclosing(cluster.downloads.read(caller, name, found, span.start, span.stop)) as pieces:
+    async with aclosing(cluster.downloads.read(caller, name, found, [ByteRange(span.start, span.stop)])) as pieces:
         async for piece in pieces:
             await asyncio.to_thread(digest.update, piece)
     return checksums.encoded(digest.digest())
@@ -111,8 +113,8 @@ async def _copy(cluster: Cluster, request: Request, source: Name, found: Found) 
         metadata.tags_in_header(headers) if new_tags else old.tags,
     )
     copied = wire.Copied(source, found.attr.ino, found.attr.version, 0, found.size)
-    put = wire.Put(request.name, copied, description, metadata.write_condition(headers))
-    written = await cluster.namenode.call(caller, put, Written)
+    put = wire.Put(request.name, copied, description, metadata.write_guard(headers))
+    written = await cluster.namenode.call(caller, put, Written, is_long=True)
     return document(
         "CopyObjectResult",
         fields(LastModified=timestamp(written.mtime_ns), ETag=f'"{description.etag}"'),
@@ -133,7 +135,7 @@ def _is_replaced(request: Request, what: str) -> bool:
 
 async def delete_object(cluster: Cluster, request: Request) -> web.Response:
     await cluster.namenode.call(
-        request.caller, wire.Delete(request.name, metadata.write_condition(request.headers)), Written
+        request.caller, wire.Delete(request.name, metadata.write_guard(request.headers)), Written
     )
     return web.Response(status=204)
 
@@ -175,8 +177,9 @@ async def _delete_listed(cluster: Cluster, request: Request, listed: Element) ->
     require_null_version(listed.findtext("VersionId"))
     if listed.findtext("Size") or listed.findtext("LastModifiedTime"):
         raise not_implemented("conditions on the size or time of an object")
-    condition = wire.Condition(metadata.parse_etags(listed.findtext("ETag", "")[:100]))
-    await cluster.namenode.call(request.caller, wire.Delete(Name(request.name.bucket, key), condition), Written)
+    etag = listed.findtext("ETag", "")[:100]
+    guard = wire.Guard(Conditions(metadata.quoted(etag))) if etag else wire.UNGUARDED
+    await cluster.namenode.call(request.caller, wire.Delete(Name(request.name.bucket, key), guard), Written)
 
 
 async def put_tagging(cluster: Cluster, request: Request) -> web.Response:

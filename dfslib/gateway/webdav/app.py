@@ -8,7 +8,7 @@ from typing import Any, Final
 
 from aiohttp import web
 
-from dfslib.errors import CrossesProjects, DfsError
+from dfslib.errors import DfsError
 from dfslib.gateway.node import Cluster
 from dfslib.gateway.webdav import contents, documents, locks, names, properties
 from dfslib.gateway.webdav.request import Refusal, Request, status_of
@@ -80,8 +80,6 @@ def _failure(http: web.Request, error: Exception) -> web.Response:
     status, message = 500, "internal error: see the gateway's log"
     if isinstance(error, Refusal):
         status, message = error.status, str(error)
-    elif isinstance(error, CrossesProjects):
-        status, message = status_of(error), "cannot move across the border of a project: copy, and then delete"
     elif isinstance(error, DfsError):
         status, message = status_of(error), error.message
     is_expected = isinstance(error, Refusal | DfsError)

@@ -3,14 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import AsyncGenerator, AsyncIterator
-from contextlib import aclosing
 from html import escape
 from typing import Final
 
 from aiohttp import web
 
 from dfslib.errors import AccessDenied, FileTooLarge, IncompleteBody, InvalidArgument, NotFound
-from dfslib.gateway.downloads import Data, retry_if_replaced
+from dfslib.gateway.downloads import retry_if_replaced, stream
 from dfslib.gateway.node import Cluster
 from dfslib.gateway.webdav.properties import VISIBLE, pages
 from dfslib.gateway.webdav.request import Request
@@ -21,9 +20,8 @@ from dfslib.wire import objects
 from dfslib.wire import webdav as wire
 from dfslib.wire.conditions import validators
 from dfslib.wire.content_types import stored_headers
-from dfslib.wire.objects import Find, Found
+from dfslib.wire.objects import Find, Guard
 from dfslib.wire.paths import encode_path
-from dfslib.wire.ranges import ByteRange
 
 _EXPECTED_LENGTH: Final = "X-Expected-Entity-Length"
 """Finder sends every body in chunks, and its length in this header."""
@@ -36,9 +34,9 @@ _PAGE_HEADERS: Final = {
 async def get(cluster: Cluster, request: Request) -> web.StreamResponse:
     """Answer a GET or HEAD. If the file is replaced before its first byte is sent, answer with the new one."""
     if request.guard.clauses:
-        call = wire.Describe(request.name, wire.Guard(request.guard.clauses))
+        call = wire.Describe(request.name, Guard(clauses=request.guard.clauses))
         await cluster.namenode.call(request.caller, call, wire.Described)
-    return await retry_if_replaced(lambda: _get(cluster, request), lambda: request.is_answered)
+    return await retry_if_replaced(request, lambda: _get(cluster, request))
 
 
 async def _get(cluster: Cluster, request: Request) -> web.StreamResponse:
@@ -59,17 +57,10 @@ async def _get(cluster: Cluster, request: Request) -> web.StreamResponse:
     if is_whole and (data := cluster.downloads.at_hand(found, 0, found.size)) is not None:
         return web.Response(headers=planned.headers, body=data)
     headers = {**planned.headers, "Content-Length": str(planned.size)}
-    return await request.stream(planned.status, headers, _read(cluster, request, found, planned))
-
-
-async def _read(cluster: Cluster, request: Request, found: Found, planned: Planned) -> AsyncGenerator[Data, None]:
-    for part in planned.parts:
-        if not isinstance(part, ByteRange):
-            yield part
-            continue
-        async with aclosing(cluster.downloads.read(request.caller, request.name, found, *part)) as read:
-            async for piece in read:
-                yield piece
+    if not planned.size:
+        return web.Response(headers=headers)
+    body = cluster.downloads.read(request.caller, request.name, found, planned.parts)
+    return await stream(request, planned.status, headers, body)
 
 
 async def _list(cluster: Cluster, request: Request) -> web.StreamResponse:
@@ -90,17 +81,16 @@ async def _list(cluster: Cluster, request: Request) -> web.StreamResponse:
             head = ""
         yield b"</ul>\n"
 
-    return await request.stream(200, _PAGE_HEADERS, body())
+    return await stream(request, 200, _PAGE_HEADERS, body())
 
 
 async def put(cluster: Cluster, request: Request) -> web.Response:
     size = _announced_size(request)
 
-    def commit(source: objects.Source) -> wire.Store:
-        assert isinstance(source, objects.Inline | objects.Uploaded | objects.Staged)
-        return wire.Store(request.name, request.guard, source)
+    def commit(source: objects.Source) -> objects.Put:
+        return objects.Put(request.name, source, None, request.guard)
 
-    target = wire.PrepareStore(request.name, request.guard, size or 0)
+    target = objects.Prepare(request.name, size or 0, request.guard)
     written = await cluster.uploads.store(
         request.caller, target, _body(request, size), commit, is_sized=size is not None
     )

@@ -17,7 +17,7 @@ from dfslib.gateway.webdav.request import INFINITY, Refusal, Request, status_of
 from dfslib.model import PATH_MAX, FileType
 from dfslib.runtime.logs import event
 from dfslib.wire import webdav as wire
-from dfslib.wire.objects import Written, tree_name
+from dfslib.wire.objects import Delete, Guard, Written, tree_name
 from dfslib.wire.paths import encode_path
 
 log = logging.getLogger("dfs.webdav")
@@ -40,14 +40,14 @@ async def mkcol(cluster: Cluster, request: Request) -> web.Response:
 
 async def delete(cluster: Cluster, request: Request) -> web.Response:
     await _require_whole(cluster, request)
-    await cluster.namenode.call(request.caller, wire.Remove(request.name, request.guard), Written)
+    await cluster.namenode.call(request.caller, Delete(request.name, request.guard), Written)
     return web.Response(status=204)
 
 
 async def move(cluster: Cluster, request: Request) -> web.Response:
     call = wire.Move(request.name, request.guard, tree_name(_destination(request)), _may_overwrite(request))
     await _require_whole(cluster, request)
-    written = await cluster.namenode.call(request.caller, call, Written)
+    written = await cluster.namenode.call(request.caller, call, Written, is_long=True)
     return web.Response(status=201 if written.created else 204)
 
 
@@ -57,7 +57,7 @@ async def copy(cluster: Cluster, request: Request) -> web.Response:
     has_members = await _is_collection(cluster, request, is_listed=is_deep) and is_deep
     staging = _STAGING + cluster.uploads.new_nonce().hex().encode() if has_members else b""
     call = wire.Copy(request.name, request.guard, tree_name(target), may_overwrite, staging)
-    written = await cluster.namenode.call(request.caller, call, Written)
+    written = await cluster.namenode.call(request.caller, call, Written, is_long=True)
     failures = []
     if has_members and written.created:
         failures = await _TreeCopy(cluster, request, target, target).run()
@@ -76,13 +76,15 @@ async def _replace_tree(
     is_moved, tokens = False, request.guard.tokens
     try:
         if not (failures := await _TreeCopy(cluster, request, staged, target).run()):
-            call = wire.Move(tree_name(staged), wire.Guard(request.guard.clauses, tokens), tree_name(target), True)
+            call = wire.Move(
+                tree_name(staged), Guard(clauses=request.guard.clauses, tokens=tokens), tree_name(target), True
+            )
             await cluster.namenode.call(request.caller, call, Written)
             is_moved = True
         return failures
     finally:
         if not is_moved:
-            discard = wire.Remove(tree_name(staged), wire.Guard(tokens=tokens))
+            discard = Delete(tree_name(staged), Guard(tokens=tokens))
             try:
                 await cluster.namenode.call(request.caller, discard, Written)
             except DfsError as error:  # the client gets the error of the copy
@@ -102,7 +104,7 @@ class _TreeCopy:
         self._request = request
         self._target = target
         self._destination = destination
-        self._guard = wire.Guard(tokens=request.guard.tokens)
+        self._guard = Guard(tokens=request.guard.tokens)
         self._failures: list[str] = []
 
     async def run(self) -> list[str]:
@@ -139,7 +141,8 @@ class _TreeCopy:
         source, target = tree_name((*self._request.names, *path)), tree_name((*self._target, *path))
         if len(target.key) >= PATH_MAX:
             raise NameTooLong
-        await self._cluster.namenode.call(self._request.caller, wire.Copy(source, self._guard, target, False), Written)
+        call = wire.Copy(source, self._guard, target, False)
+        await self._cluster.namenode.call(self._request.caller, call, Written, is_long=True)
 
     def _failed(self, path: Sequence[bytes], error: BaseException, *, is_dir: bool) -> None:
         if not isinstance(error, DfsError) or status_of(error) in (401, 429, 500, 503, 507):

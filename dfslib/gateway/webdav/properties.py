@@ -13,6 +13,7 @@ from aiohttp import web
 from msgspec.structs import replace
 
 from dfslib.errors import NoSpace
+from dfslib.gateway.downloads import stream
 from dfslib.gateway.node import Cluster
 from dfslib.gateway.webdav import documents
 from dfslib.gateway.webdav.documents import DAV
@@ -22,7 +23,7 @@ from dfslib.model import FileType, clamped_time
 from dfslib.wire import webdav as wire
 from dfslib.wire.conditions import http_date
 from dfslib.wire.content_types import content_type
-from dfslib.wire.objects import Caller, Written
+from dfslib.wire.objects import Caller, Guard, Written
 
 VISIBLE: Final = (FileType.FILE, FileType.DIRECTORY)
 _NAMED_MAX: Final = 16 << 10
@@ -131,7 +132,7 @@ async def pages(cluster: Cluster, caller: Caller, call: wire.Describe) -> AsyncG
         yield page
         if not page.more:
             return
-        call = replace(call, guard=wire.Guard(), after=page.members[-1].name)
+        call = replace(call, guard=Guard(), after=page.members[-1].name)
 
 
 async def propfind(cluster: Cluster, request: Request) -> web.StreamResponse:
@@ -152,7 +153,7 @@ async def propfind(cluster: Cluster, request: Request) -> web.StreamResponse:
             is_first = False
         yield (text + documents.MULTISTATUS_END).encode()
 
-    return await request.stream(207, documents.HEADERS, body())
+    return await stream(request, 207, documents.HEADERS, body())
 
 
 def _subjects(page: wire.Described, names: Sequence[bytes], *, with_self: bool) -> Iterable[_Subject]:

@@ -1,12 +1,10 @@
-"""A WebDAV request: its path, credentials and headers, and the streaming of its response."""
+"""A WebDAV request: its path, credentials and headers."""
 
 from __future__ import annotations
 
 import asyncio
 import re
 from base64 import b64decode
-from collections.abc import AsyncGenerator, Mapping
-from contextlib import aclosing
 from typing import Final
 from urllib.parse import urlsplit
 
@@ -14,14 +12,12 @@ from aiohttp import web
 
 from dfslib import errors
 from dfslib.errors import DfsError, IncompleteBody, InvalidArgument
-from dfslib.gateway.downloads import Data
 from dfslib.gateway.webdav import documents
 from dfslib.transfer.body import pieces
 from dfslib.transfer.browsers import hostname
 from dfslib.wire.conditions import parse_conditions
-from dfslib.wire.objects import Caller, Name, tree_name
+from dfslib.wire.objects import Caller, Clause, Guard, Name, Term, tree_name
 from dfslib.wire.paths import split_path
-from dfslib.wire.webdav import Clause, Guard, Term
 
 INFINITY: Final = "infinity"
 _TERM: Final = re.compile(r'\s*(not\b\s*)?(?:<([^<>\s]+)>|\[\s*((?:W/)?"[^"]*")\s*\])', re.IGNORECASE)
@@ -96,21 +92,6 @@ class Request:
             raise IncompleteBody(f"the request body did not arrive within {self.timeout_s:g} s") from None
         return bytes(data)
 
-    async def stream(
-        self, status: int, headers: Mapping[str, str], body: AsyncGenerator[Data, None]
-    ) -> web.StreamResponse:
-        """Send a response. Its first piece is awaited before the headers, so that an error can still be reported."""
-        async with aclosing(body):
-            piece = await anext(body, None)
-            response = web.StreamResponse(status=status, headers=headers)
-            self.is_answered = True
-            await response.prepare(self.http)
-            while piece is not None:
-                async with asyncio.timeout(self.timeout_s):
-                    await response.write(piece)
-                piece = await anext(body, None)
-        return response
-
     def _guard(self) -> Guard:
         """Parse the conditional headers, and the `If` header (RFC 4918, 10.4.2)."""
         text, at = " ".join(self.headers.getall("If", ())), 0
@@ -127,7 +108,7 @@ class Request:
         tokens = frozenset(term.value for clause in clauses for term in clause.terms if not term.is_etag)
         if self.lock_token:  # Office 2016 submits its lock in this header
             tokens |= {self.lock_token}
-        return Guard(tuple(clauses), tokens, parse_conditions(self.headers))
+        return Guard(parse_conditions(self.headers), tuple(clauses), tokens)
 
 
 def status_of(error: DfsError) -> int:

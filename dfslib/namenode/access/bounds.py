@@ -1,7 +1,8 @@
 """Confines a path-scoped token to its directory, wherever symbolic links or `..` lead.
 
 Paths are resolved just as the operation resolves them, in the same transaction, and every step is checked. In the
-ancestors of its directory, the token sees only the names that lead there, so it cannot learn what else exists.
+ancestors of its directory, the token sees only the names that lead there, so it cannot learn what else exists. A
+literal path cannot lead anywhere else, so it is only compared.
 """
 
 from __future__ import annotations
@@ -11,8 +12,10 @@ from typing import Final
 
 from dfslib.errors import AccessDenied, DfsError, Exported, NotFound
 from dfslib.model import ROOT, Entry, InodeId
-from dfslib.namenode.operations.objects.places import Confined
-from dfslib.namenode.operations.queries import FindWritable, GetAttr
+from dfslib.namenode.operations.by_path.changes import FindWritable
+from dfslib.namenode.operations.by_path.contents import Copied
+from dfslib.namenode.operations.by_path.literal import absolute
+from dfslib.namenode.operations.queries import GetAttr
 from dfslib.namenode.operations.snapshots import RestorePart
 from dfslib.tree import keys, records
 from dfslib.tree.lookup import Location
@@ -95,11 +98,10 @@ def require_within(txn: ReadTxn, what: Operation | Query[object], path: Sequence
 
     An inode that is addressed by number and not by path counts as outside.
     """
-    if isinstance(what, Confined):
-        if any(one[: len(path)] != tuple(path) for one in what.paths(txn)):
-            raise AccessDenied("this path is outside the key's directory")
+    if isinstance(what, Operation) and what.checks_scope:
         return
     fields = {field: getattr(what, field) for field in what.__struct_fields__}
+    fields |= {field: value.place for field, value in fields.items() if isinstance(value, Copied)}
     places = {
         field: value if isinstance(value, ByPath) else ByPath(value, followed)
         for field, value in fields.items()
@@ -108,9 +110,20 @@ def require_within(txn: ReadTxn, what: Operation | Query[object], path: Sequence
     if not places or any(isinstance(value, ByNumber | Named) for value in fields.values()):
         raise AccessDenied("a token that is limited to a directory must address files by path")
     for field, place in places.items():
+        if place.target.path.is_literal:
+            names = absolute(txn, place.target)
+            is_shown = isinstance(what, Query) and what.shows_ancestors and is_inside(path, names)
+            if not (is_shown or is_inside(names, path)):
+                raise AccessDenied("this path is outside the token's directory")
+            continue
         with place.naming():
             is_changed = field != "inode" and not isinstance(what, RestorePart)  # it never replaces a directory there
             _require_place(Bounds(txn, path), what, place, is_changed=is_changed)
+
+
+def is_inside(path: Sequence[bytes], top: Sequence[bytes]) -> bool:
+    """Return whether a literal path is `top` or lies below it."""
+    return tuple(path[: len(top)]) == tuple(top)
 
 
 def _require_place(bounds: Bounds, what: Operation | Query[object], place: ByPath, *, is_changed: bool) -> None:

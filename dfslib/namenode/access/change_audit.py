@@ -10,10 +10,13 @@ from msgspec.structs import asdict, replace
 
 from dfslib.model import ROOT, FileType, InodeId
 from dfslib.namenode.history.schedules import schedule
-from dfslib.namenode.operations import erasure, projects, snapshots, uploads
+from dfslib.namenode.operations import erasure, projects, snapshots
+from dfslib.namenode.operations.by_path import changes
+from dfslib.namenode.operations.by_path.contents import Assemble, Copied, Joined, Uploaded
+from dfslib.namenode.operations.by_path.crossing import Discard, Stage
+from dfslib.namenode.operations.by_path.literal import absolute
+from dfslib.namenode.operations.by_path.trees import ApplyBatch
 from dfslib.namenode.operations.context import Context
-from dfslib.namenode.operations.objects.changes import ObjectOperation
-from dfslib.namenode.operations.trees import ApplyBatch
 from dfslib.namenode.operations.volumes.changes import ImportVolume, VolumeOperation
 from dfslib.runtime.audit import ANONYMOUS, audit
 from dfslib.runtime.logs import Event, event
@@ -27,8 +30,8 @@ from dfslib.tree.transactions.engine import ReadTxn, Txn
 from dfslib.wire.trees import Action, Change
 
 _Fields = dict[str, object]
-_NOT_LOGGED: Final = (attributes.NoteAccess, uploads.BeginUpload, uploads.WritePart, uploads.AbortUpload)
-"""Reads, and the steps of an upload that change no file."""
+_NOT_LOGGED: Final = (attributes.NoteAccess, Assemble, Stage, Discard)
+"""Reads, and the steps that prepare a large copy or move."""
 _DEPTH_MAX: Final = 256
 """The most components in a logged path. Renames can nest directories without limit."""
 _CREATES: Final = {FileType.DIRECTORY: "mkdir", FileType.SYMLINK: "symlink"}
@@ -48,7 +51,9 @@ class ChangeAudit:
             audit.info(line if is_confirmed else event(line.what, **line.values, outcome="unconfirmed"))
 
     def _wrapped(self, txn: ReadTxn, operation: Operation, actor: _Fields, lines: list[Event]) -> Operation:
-        if isinstance(operation, _NOT_LOGGED) or (isinstance(operation, ObjectOperation) and not operation.action):
+        if isinstance(operation, _NOT_LOGGED) or (
+            isinstance(operation, changes.PathOperation) and not operation.action
+        ):
             return operation
         if isinstance(operation, Follow):  # a path is valid only at the time of its operation in the batch
             steps = [one._replace(operation=self._wrapped(txn, one.operation, actor, lines)) for one in operation.steps]
@@ -85,15 +90,22 @@ class _Recorded(Operation, frozen=True):
     def _describe(self) -> _Fields:
         operation, path = self.operation, self._path
         match operation:
-            case ObjectOperation():
-                target, *sources = (_text(b"/" + b"/".join(one)) for one in operation.paths(self.unrestricted))
-                if sources:
-                    action = "copy" if operation.action == "put" else operation.action
-                    return {"action": action, "path": sources[0], "to": target}
-                return {"action": operation.action, "path": target}
             case VolumeOperation(volume):
                 given = {name: value for name, value in operation.details().items() if value is not None}
                 return {"action": operation.action, "volume": volume.name, "definitions": volume.definitions, **given}
+            case changes.Put(place, Copied(source)):
+                return {"action": "copy", "path": path(source), "to": path(place)}
+            case changes.Put(place, content):
+                size = sum(content.parts.sizes) if isinstance(content, Joined) else getattr(content, "size", 0)
+                return {"action": "put", "path": path(place), "size": size}
+            case changes.Append(place, Uploaded(size=size)):
+                return {"action": "append", "path": path(place), "size": size}
+            case changes.PathOperation(place) if not isinstance(operation, changes.Delete):
+                return {"action": operation.action, "path": path(place)}
+            case changes.Copy(source, target):
+                return {"action": "copy", "path": path(source), "to": path(target)}
+            case changes.Move(source, target):
+                return {"action": "rename", "path": path(source), "to": path(target)}
             case names.Create(place, new):
                 link = {"target": _text(new.target)} if new.type is FileType.SYMLINK else {}
                 return {"action": _CREATES.get(new.type, "create"), "path": path(place), **link}
@@ -101,23 +113,17 @@ class _Recorded(Operation, frozen=True):
                 return {"action": "create-unnamed", "path": path(ByNumber(place.parent))}
             case names.MakeDirectories(target):
                 return {"action": "mkdir", "path": _text(target.raw)}
-            case names.Remove(place, what):
+            case names.Remove(place, what) | changes.Delete(place, what):
                 return {"action": "delete-tree" if what is names.RemovalKind.TREE else "delete", "path": path(place)}
             case names.Rename(source, target, _, exchange):
                 action = "exchange" if exchange else "rename-whiteout" if operation.whiteout else "rename"
                 return {"action": action, "path": path(source), "to": path(target)}
             case names.Link(inode, place):
                 return {"action": "link", "path": path(inode), "to": path(place)}
-            case contents.Put(place):
-                return {"action": "put", "path": path(place), "size": operation.size}
-            case uploads.CommitUpload(place):
-                return {"action": "append" if operation.append else "put", "path": path(place), "size": operation.size}
             case contents.Write(inode):
                 return {"action": "append" if operation.append else "write", "path": path(inode)}
             case contents.Punch(inode):
                 return {"action": "punch", "path": path(inode)}
-            case contents.Copy(source, target):
-                return {"action": "copy", "path": path(source), "to": path(target)}
             case contents.CopyRange(part, ino):
                 return {"action": "copy", "path": path(ByNumber(part.ino)), "to": path(ByNumber(ino))}
             case attributes.SetAttributes(inode, change, size):
@@ -171,7 +177,7 @@ class _Recorded(Operation, frozen=True):
         if isinstance(where, UnusedName):
             return _text(where.chosen(self.unrestricted).raw)
         if isinstance(where, ByPath):
-            return _text(where.target.raw)
+            return _text(b"/" + b"/".join(absolute(self.unrestricted, where.target)))
         if isinstance(where, Named):
             return _path_of(self.unrestricted, where.parent, where.name)
         return _path_of(self.unrestricted, where.number(self.unrestricted))  # type: ignore[union-attr]

@@ -7,23 +7,23 @@ import logging
 from collections.abc import Callable, Container, Sequence
 from typing import Final, TypeVar
 
-from dfslib.errors import AccessDenied, NotFound, NoToken, NotPermitted
-from dfslib.model import Attr, NodeId, Rights
+from dfslib.errors import AccessDenied, NoToken, NotPermitted
+from dfslib.model import NodeId, Rights
 from dfslib.namenode.access.bounds import require_within
 from dfslib.namenode.access.inodes import filter_visible, require_learned
 from dfslib.namenode.access.permissions import READ, require
 from dfslib.namenode.access.views import ReadView, WriteView
+from dfslib.namenode.operations.by_path.changes import FindWritable
 from dfslib.namenode.operations.context import Context
 from dfslib.namenode.operations.learned import Name
 from dfslib.namenode.operations.principal import ANYBODY, THE_CLUSTER, Principal
-from dfslib.namenode.operations.queries import FindWritable
 from dfslib.runtime.logs import event
 from dfslib.security.keys import Root
 from dfslib.security.tokens import gateway_of, is_of_operator, read_token
 from dfslib.tree import keys, records
 from dfslib.tree.immutable import clears_immutable
 from dfslib.tree.operations.attributes import NoteAccess
-from dfslib.tree.operations.contents import Copy, CopyRange
+from dfslib.tree.operations.contents import CopyRange
 from dfslib.tree.operations.operation import Done, Operation, Query
 from dfslib.tree.shares import ShareRecord, find_share, is_in_place
 from dfslib.tree.tokens import TokenRecord, are_required, find_token, had_admin
@@ -233,8 +233,8 @@ class Clients:
             require_learned(txn, what, who, context.learned)
         elif who.path:
             require_within(txn, what, who.path)
-        if who.user is not None and isinstance(what, CopyRange | Copy):  # a copy reads its source
-            require(who.user, _source(ReadView(txn, who.user, by_number=False), what), READ)
+        if who.user is not None and isinstance(what, CopyRange):  # a copy reads its source
+            require(who.user, records.get_attr(txn, what.source.ino), READ)
 
     def run(self, txn: Txn, operation: Operation, context: Context, now_ns: int) -> Done:
         """Run an operation with the client's permissions."""
@@ -264,16 +264,6 @@ def _record_of(txn: ReadTxn, shown: str) -> TokenRecord | None:
     token = read_token(shown)
     known = find_token(txn, token.id) if token is not None else None
     return known if token and known and hmac.compare_digest(known.digest, token.digest) else None
-
-
-def _source(txn: ReadTxn, what: CopyRange | Copy) -> Attr:
-    if isinstance(what, CopyRange):
-        return records.get_attr(txn, what.source.ino)
-    with what.source.naming():
-        attr = what.source.entry(txn).attr
-        if attr is None:
-            raise NotFound
-        return attr
 
 
 def require_writing(who: Principal) -> None:

@@ -1,45 +1,94 @@
-"""Evaluates a request's preconditions (RFC 9110, section 13) in the transaction that carries it out."""
+"""Evaluates the preconditions of a request, in any protocol, in the transaction that carries it out."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
-from contextlib import AbstractContextManager, contextmanager
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager, suppress
+from typing import NamedTuple
 
-from dfslib.errors import AccessDenied, DfsError
-from dfslib.namenode.access.bounds import Bounds
+from dfslib.errors import AccessDenied, ConditionFailed, DfsError, Exported, NotADirectory, NotFound
+from dfslib.model import FileType, format_etag
+from dfslib.namenode.access.bounds import Bounds, is_inside
 from dfslib.namenode.access.views import ReadView
+from dfslib.namenode.operations.by_path.descriptions import describe
+from dfslib.namenode.operations.by_path.literal import any_entry, existing_object, existing_resource, place_of
+from dfslib.namenode.operations.by_path.locks import Locks
 from dfslib.namenode.operations.principal import Principal
 from dfslib.tree.lookup import find
 from dfslib.tree.operations.targets import RequestPath
 from dfslib.tree.transactions.engine import ReadTxn
 from dfslib.wire.conditions import Conditions, Selected, validators
+from dfslib.wire.objects import Clause, Name
 
 
-def holding(
-    target: RequestPath, conditions: Conditions, who: Principal
-) -> Callable[[ReadTxn], AbstractContextManager[None]]:
-    """Return a context manager factory that enforces HTTP preconditions around an operation (`Context.holding`). The
-    check sees only the files that `who` may see.
+class Preconditions(NamedTuple):
+    """The conditional headers of a request for `target` (RFC 9110, 13). They see only the files that `who` may see.
 
-    The operation runs first, so that its own errors take precedence (section 13.2.1). Then ConditionFailed is raised
-    unless the conditions held before the operation.
+    WebDAV adds the `clauses` of its `If` header, of which one must hold (RFC 4918, 10.4). They refer to `locks`.
     """
 
+    target: RequestPath
+    conditions: Conditions
+    who: Principal
+    clauses: Sequence[Clause] = ()
+    locks: Locks | None = None
+
     @contextmanager
-    def enter(txn: ReadTxn) -> Iterator[None]:
-        seen = Bounds(txn, who.path) if who.path else txn
-        before = _selected_at(seen if who.user is None else ReadView(seen, who.user, by_number=False), target)
-        yield
-        conditions.require(before)
+    def holding(self, txn: ReadTxn) -> Iterator[None]:
+        """Enforce the preconditions around an operation or query (`Context.holding`). Raises ConditionFailed.
 
-    return enter
+        The headers are compared with the state before it, but its own errors take precedence (RFC 9110, 13.2.1).
+        """
+        who = self.who
+        seen = Bounds(txn, who.path) if who.path and not self.target.path.is_literal else txn
+        if who.user is not None:
+            seen = ReadView(seen, who.user, by_number=False)
+        if self.clauses and not any(self._holds(seen, clause) for clause in self.clauses):
+            raise ConditionFailed("no condition of the If header holds")
+        before = self._selected(seen)
+        try:
+            yield
+        except DfsError:
+            raise
+        except Exception:  # it needs more work, which would be in vain
+            self._require(before)
+            raise
+        self._require(before)
 
+    def _require(self, selected: Selected | None) -> None:
+        if selected is None and self.target.bucket is not None and self.conditions.if_match is not None:
+            raise NotFound("the key does not exist")  # as in S3
+        self.conditions.require(selected)
 
-def _selected_at(txn: ReadTxn, target: RequestPath) -> Selected | None:
-    """Return the validators of the target, following symbolic links, or None if it does not exist."""
-    try:
-        return validators(find(txn, target.path))
-    except AccessDenied:  # the client must not learn what is there
-        raise
-    except DfsError:
-        return None
+    def _selected(self, txn: ReadTxn) -> Selected | None:
+        """Return the validators of what a GET of the target would return, or None if it does not exist."""
+        target = self.target
+        try:
+            if not target.path.is_literal:
+                return validators(find(txn, target.path))
+            attr = (existing_resource if target.bucket is None else existing_object)(txn, target).attr
+        except AccessDenied:  # the client must not learn what is there
+            raise
+        except DfsError:
+            return None
+        assert attr is not None
+        return validators(attr) if target.bucket is None else Selected(f'"{describe(txn, attr).etag}"', attr.mtime_ns)
+
+    def _holds(self, txn: ReadTxn, clause: Clause) -> bool:
+        etag, tokens = self._state(txn, clause.name)
+        return all(
+            (one.value == etag if one.is_etag else one.value in tokens) != one.is_negated for one in clause.terms
+        )
+
+    def _state(self, txn: ReadTxn, name: Name | None) -> tuple[str | None, set[str]]:
+        """Return a resource's ETag and lock tokens. One that the client cannot reach has none."""
+        place = None if name is None or not name.is_from_root else place_of(name, any_entry)
+        if place is not None and self.locks is not None and is_inside(place.target.path.names, self.who.path):
+            with suppress(AccessDenied, Exported, NotFound, NotADirectory):
+                location = place.entry(txn)
+                attr = location.attr
+                # Clients submit the parent's lock with an untagged list when they add a member.
+                locks = self.locks.on_parent(txn, location) if attr is None else self.locks.covering(txn, location)
+                is_file = attr is not None and attr.type is FileType.FILE and not place.must_be_dir
+                return format_etag(attr) if attr is not None and is_file else None, {lock.token for lock in locks}
+        return None, set()

@@ -15,6 +15,7 @@ from dfslib.model import Attr, InodeId, User
 from dfslib.namenode.access.permissions import LIST, READ, SEARCH, WRITE, may, may_read_open_file, require
 from dfslib.tree import keys, records
 from dfslib.tree.create import LINKABLE
+from dfslib.tree.operations.operation import UserView
 from dfslib.tree.transactions.engine import ReadTxn, Txn, Writes
 
 _SETGID: Final = 0o2000
@@ -23,7 +24,7 @@ _TREE_MAX: Final = 10_000
 """The most entries whose permissions are checked for one recursive removal."""
 
 
-class ReadView:
+class ReadView(UserView):
     """A ReadTxn that raises AccessDenied for keys that the user may not read.
 
     `by_number` is for mounts, whose kernel checked the mode when the file was opened. As in NFS, the owner then keeps
@@ -31,13 +32,13 @@ class ReadView:
     """
 
     def __init__(self, txn: ReadTxn, user: User, *, by_number: bool) -> None:
-        self._read = txn
-        self._user = user
+        self.whole = txn
+        self.user = user
         self._by_number = by_number
 
     @property
     def number(self) -> int:
-        return self._read.number
+        return self.whole.number
 
     def get(self, key: bytes) -> bytes | None:
         kind = key[:1]
@@ -45,7 +46,7 @@ class ReadView:
             self._require(keys.parent_of(key), SEARCH)
         elif kind == keys.CHUNKS:
             self._require_content(InodeId(keys.owner(key)))
-        return self._read.get(key)
+        return self.whole.get(key)
 
     def scan(self, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
         kind = start[:1]
@@ -55,30 +56,30 @@ class ReadView:
             self._require_content(InodeId(keys.owner(start)))
         elif kind == keys.XATTRS:
             return self._readable_xattrs(start, end)
-        return self._read.scan(start, end)
+        return self.whole.scan(start, end)
 
     def _readable_xattrs(self, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
         """Scan the xattrs that the user may read (xattr(7)). A scan includes the values, so the others are hidden."""
         ino = InodeId(keys.owner(start))
-        hidden = (b"trusted.",) if may(self._user, records.get_attr(self._read, ino), READ) else (b"trusted.", b"user.")
+        hidden = (b"trusted.",) if may(self.user, records.get_attr(self.whole, ino), READ) else (b"trusted.", b"user.")
         at = len(keys.xattrs(ino))
-        return ((key, value) for key, value in self._read.scan(start, end) if not key.startswith(hidden, at))
+        return ((key, value) for key, value in self.whole.scan(start, end) if not key.startswith(hidden, at))
 
     def _require(self, ino: InodeId, wanted: int) -> None:
-        require(self._user, records.get_attr(self._read, ino), wanted)
+        require(self.user, records.get_attr(self.whole, ino), wanted)
 
     def _require_content(self, ino: InodeId) -> None:
         """Require the right to read a file's extents. Writers need them too."""
-        attr = records.get_attr(self._read, ino)
-        may_read = may_read_open_file(self._user, attr) if self._by_number else may(self._user, attr, READ)
+        attr = records.get_attr(self.whole, ino)
+        may_read = may_read_open_file(self.user, attr) if self._by_number else may(self.user, attr, READ)
         if not (may_read or self._may_write(attr)):
             raise AccessDenied
 
     def _may_write(self, attr: Attr) -> bool:
-        return may(self._user, attr, WRITE) or (self._by_number and self._owns(attr))
+        return may(self.user, attr, WRITE) or (self._by_number and self._owns(attr))
 
     def _owns(self, attr: Attr) -> bool:
-        return attr.uid == self._user.uid
+        return attr.uid == self.user.uid
 
 
 class WriteView(ReadView):
@@ -164,7 +165,7 @@ class WriteView(ReadView):
     def _change_name(self, key: bytes) -> None:
         parent, name = keys.parent_of(key), keys.name_of(key)
         directory = records.get_directory(self._txn, parent)
-        require(self._user, directory, WRITE | SEARCH)
+        require(self.user, directory, WRITE | SEARCH)
         if (dentry := records.get_dentry(self._txn, parent, name)) is not None:
             self._check_sticky(directory, dentry.ino)
             self._renamed.add(dentry.ino)
@@ -203,7 +204,7 @@ class WriteView(ReadView):
                 seen += 1
                 if seen > _TREE_MAX:
                     raise AccessDenied(f"cannot remove more than {_TREE_MAX} entries at once: remove some first")
-                require(self._user, directory, READ | WRITE | SEARCH)
+                require(self.user, directory, READ | WRITE | SEARCH)
                 self._check_sticky(directory, dentry.ino)
                 if records.named_attr(self._txn, dentry.ino).is_dir:
                     waiting.append(dentry.ino)
@@ -219,14 +220,14 @@ class WriteView(ReadView):
             return records.encode(self._own(new))
         if ino in self._made or ino in self._written:
             # An upload names the owner that the file had on the client. Only a supplementary group is a choice.
-            is_chosen = self._owns(old) and new.gid != self._user.gid and new.gid in self._user.groups
+            is_chosen = self._owns(old) and new.gid != self.user.gid and new.gid in self.user.groups
             new = replace(new, uid=old.uid, gid=new.gid if is_chosen else old.gid)
         if new.capability and new.capability != old.capability:
             raise NotPermitted("only root can give a file capabilities")
         if ino not in self._made:
             self._require_change(old, new)
         if (new.mode, new.acl) != (old.mode, old.acl):
-            if new.gid not in self._user.all_groups:
+            if new.gid not in self.user.all_groups:
                 new = replace(new, mode=new.mode & ~_SETGID)  # chmod(2)
         elif new.gid != old.gid or new.version != old.version:
             new = replace(new, mode=new.unprivileged_mode)  # chown(2), write(2)
@@ -236,11 +237,11 @@ class WriteView(ReadView):
         """Give a new inode the user's uid, and the user's gid unless the directory is setgid."""
         assert self._parent is not None
         inherits = records.get_directory(self._txn, self._parent).mode & _SETGID
-        return replace(new, uid=self._user.uid, gid=new.gid if inherits else self._user.gid)
+        return replace(new, uid=self.user.uid, gid=new.gid if inherits else self.user.gid)
 
     def _require_change(self, old: Attr, new: Attr) -> None:
         ino, owns = old.ino, self._owns(old)
-        if new.uid != old.uid or (new.gid != old.gid and not (owns and new.gid in self._user.all_groups)):
+        if new.uid != old.uid or (new.gid != old.gid and not (owns and new.gid in self.user.all_groups)):
             raise NotPermitted("only root can change a file's owner, or set a group that the owner is not in")
         is_as_by_write = new.mode == old.unprivileged_mode and self._may_write(old)
         if new.mode != old.mode and not (owns or is_as_by_write):
@@ -253,7 +254,7 @@ class WriteView(ReadView):
         if new.immutable != old.immutable:
             raise NotPermitted("only root can set or clear the immutable flag")
         if new.parent != old.parent:  # its `..`
-            require(self._user, old, WRITE)
+            require(self.user, old, WRITE)
         is_content = (new.size, new.version, new.allocated) != (old.size, old.version, old.allocated)
         if (is_content or new.replication != old.replication) and not self._may_write(old):
             raise AccessDenied

@@ -13,7 +13,6 @@ from dfslib.errors import FileTooLarge
 from dfslib.model import BLOCK_SIZE, FILE_SIZE_MAX, BlockRef, Extent, NodeId, Origin
 from dfslib.namenode.blocks.pack import SMALL_BYTES, Packer
 from dfslib.namenode.blocks.write import BlockWriter, OutgoingBlock
-from dfslib.tree.operations.contents import Deferred
 
 _FINISHING: Final = 2
 """The most blocks being fsynced while the next one arrives. This bounds an upload's memory."""
@@ -21,7 +20,7 @@ _FINISHING: Final = 2
 
 @dataclass
 class ReceivedBody:
-    """Bytes that are durable on datanodes, or `deferred`, but not part of a file yet. Offsets start at 0.
+    """Bytes that are durable on datanodes, but not part of a file yet. Offsets start at 0.
 
     The caller sets `used` once it has committed them to a file. Otherwise they are discarded.
     """
@@ -30,7 +29,6 @@ class ReceivedBody:
     pieces: list[Extent]
     blocks: list[BlockRef]
     used: bool = False
-    deferred: Deferred | None = None
 
 
 class Receiver:

@@ -6,7 +6,8 @@ metadata archive that still refers to it. While space is short, both are checked
 
 from __future__ import annotations
 
-from typing import Final, NamedTuple
+from collections.abc import Iterable
+from typing import Final, NamedTuple, Protocol
 
 from dfslib.namenode.blocks.context import BlockContext
 from dfslib.namenode.cluster.identity import Cluster
@@ -32,12 +33,19 @@ class Reclaimable(NamedTuple):
     archived: int
 
 
+class Pins(Protocol):
+    def pinned(self) -> Iterable[int]:
+        """Return the blocks that gateways are downloading. Datanodes report theirs with each heartbeat."""
+        ...
+
+
 class ReclaimPolicy:
-    def __init__(self, context: BlockContext, cluster: Cluster, delay_s: float) -> None:
+    def __init__(self, context: BlockContext, cluster: Cluster, delay_s: float, pins: Pins | None = None) -> None:
         """Set up the policy. `delay_s` is DFS_GARBAGE_DELAY."""
         self._registry = context.registry
         self._monotonic = context.clock.monotonic_s
         self._cluster = cluster
+        self._pins = pins
         self.delay_s: Final = delay_s
         self.is_urgent = False
         """Whether the last `assess` found that unused blocks should be deleted early. Any thread may read it."""
@@ -54,8 +62,9 @@ class ReclaimPolicy:
         serving = [*nodes, *silent]
         is_short = now_s - self._registry.out_of_space_s < _SHORT_FOR_S or any(node.is_full for node in nodes)
         self.is_urgent = is_short and all(node.downloading is not None for node in serving)
+        needed = frozenset(block for node in serving for block in node.downloading or ())
         return Reclaimable(
-            frozenset(block for node in serving for block in node.downloading or ()),
+            needed if self._pins is None else needed.union(self._pins.pinned()),
             self.is_urgent,
             min((node.beat_s for node in serving), default=float("-inf")) - _REPORTED_S,
             self._cluster.copied or 0,

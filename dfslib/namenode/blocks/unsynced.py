@@ -146,6 +146,16 @@ class Unsynced:
         """Return a file's blocks that are not known to be on enough disks."""
         return self._blocks.get(ino, {}).keys()
 
+    def all_noted(self) -> tuple[Mapping[InodeId, Collection[BlockId]], bool]:
+        """Return `noted` of every file, and whether a datanode may also have unknown unsynced blocks.
+
+        Any thread may call this, but must copy what it iterates over.
+        """
+        for state in list(self._nodes.values()):
+            if state.before_join or state.syncing_all:
+                return self._blocks, True
+        return self._blocks, False
+
     def shared(self, source: InodeId, target: InodeId) -> None:
         """Record that `target` now shares blocks of `source`, which may be unsynced. Call this before the commit is
         acknowledged.

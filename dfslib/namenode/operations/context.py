@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from contextlib import AbstractContextManager, nullcontext
+from contextlib import AbstractContextManager
 
 import msgspec
 
@@ -12,10 +12,6 @@ from dfslib.namenode.operations.fingerprints import Identity
 from dfslib.namenode.operations.learned import Learned
 from dfslib.namenode.operations.principal import ANYBODY, Principal
 from dfslib.tree.transactions.engine import ReadTxn, Txn
-
-
-def _no_conditions(_: ReadTxn) -> AbstractContextManager[None]:
-    return nullcontext()
 
 
 class Context(msgspec.Struct, frozen=True, kw_only=True):
@@ -27,7 +23,7 @@ class Context(msgspec.Struct, frozen=True, kw_only=True):
     - `learned`: the inodes that a path-scoped mount may use by number. If None, such a client may use none.
     - `identity`: the id by which a retry is recognized.
     - `holding`: a context manager entered around the operation in the transaction, but not for a recognized retry. If
-      it raises, the operation is rolled back.
+      it raises, the operation is rolled back. It also applies to the queries of requests by path.
     - `prepare`: called inside `holding` before the operation, without the client's restrictions.
     - `directories`: the directories whose attributes are returned after the change.
     - `address`, `mount`: the client's address and mount name, for the audit log.
@@ -39,7 +35,7 @@ class Context(msgspec.Struct, frozen=True, kw_only=True):
     session: str = ""
     learned: Learned | None = None
     identity: Identity | None = None
-    holding: Callable[[ReadTxn], AbstractContextManager[None]] = _no_conditions
+    holding: Callable[[ReadTxn], AbstractContextManager[None]] | None = None
     prepare: Callable[[Txn], None] | None = None
     directories: Sequence[InodeId] = ()
     address: str = ""

@@ -12,11 +12,8 @@ from dfslib.tree import records
 from dfslib.tree.content import read_some, require_whole
 from dfslib.tree.deferred import find_deferred, find_part
 from dfslib.tree.exports import require_entries
-from dfslib.tree.lookup import nearest
-from dfslib.tree.operations.contents import not_a_file
 from dfslib.tree.operations.operation import Query
-from dfslib.tree.operations.places import ByPath, Inode
-from dfslib.tree.projects import inherited
+from dfslib.tree.operations.places import Inode
 from dfslib.tree.transactions.engine import ReadTxn
 from dfslib.tree.xattr import list_xattrs
 
@@ -197,41 +194,3 @@ class ListXattrs(Query[dict[bytes, bytes]], frozen=True):
 
     def read(self, txn: ReadTxn) -> dict[bytes, bytes]:
         return list_xattrs(txn, self.inode.number(txn))
-
-
-class Writable(NamedTuple):
-    """The file that a `Put` would replace (None if it would create one), and the replication that it would get.
-
-    That is the replication of the file, or of the nearest existing directory. So is the `project`.
-    """
-
-    present: Attr | None
-    replication: int
-    project: InodeId
-
-
-class FindWritable(Query[Writable], frozen=True):
-    """Check the target of a `Put` in advance, and raise the error that the `Put` would raise.
-
-    With `parents`, missing directories are not an error.
-    """
-
-    place: ByPath
-    parents: bool = False
-
-    def read(self, txn: ReadTxn) -> Writable:
-        try:
-            parent, _, attr = self.place.entry(txn)
-        except NotFound:
-            if not self.parents:
-                raise
-            return _new_file(txn, nearest(txn, self.place.target.path.names))
-        if attr is None:
-            return _new_file(txn, records.get_attr(txn, parent))
-        if attr.type is not FileType.FILE:
-            raise not_a_file(attr)
-        return Writable(attr, attr.replication, inherited(txn, attr))
-
-
-def _new_file(txn: ReadTxn, directory: Attr) -> Writable:
-    return Writable(None, directory.replication, inherited(txn, directory))

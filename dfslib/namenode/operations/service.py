@@ -1,18 +1,19 @@
 """The entry point for clients: every change goes through `Service.run`, and every read through `Service.look`.
 
-A change has four stages. If any of them refuses it, nothing has changed.
+A change has five stages. If any of them refuses it, nothing has changed.
 
     authorise   Check the client's rights. This happens in the transaction, since files may be moved until then.
     once        If the request is a retry, return the stored result and stop (once.py).
     run         Apply the operation, and store its result in the same transaction.
+    sync        If it shares blocks that are only in memory, roll back, wait for the disks, and start again.
     recall      If the change conflicts with leases, roll back, recall them, and start again (recalls.py).
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Sequence
-from contextlib import suppress
+from collections.abc import Awaitable, Callable, Iterator, Sequence
+from contextlib import contextmanager, nullcontext, suppress
 from functools import partial
 from typing import Final, NamedTuple, Protocol, TypeVar
 
@@ -28,6 +29,8 @@ from dfslib.tree.operations.operation import Done, Operation, Query
 from dfslib.tree.transactions.engine import MetadataEngine, ReadTxn, Short, Txn
 
 T = TypeVar("T")
+
+_UNCONDITIONAL: Final = nullcontext()
 
 
 class Outcome(NamedTuple):
@@ -65,12 +68,26 @@ class Programs(Protocol):
     checked instead.
     """
 
-    def overwritten(self, txn: Txn) -> list[InodeId]:
+    def overwritten(self, txn: Txn, operation: Operation) -> list[InodeId]:
         """Return the files that `txn` has overwritten and that may be running. Called in the transaction's thread."""
         ...
 
     async def require_stopped(self, inodes: Sequence[InodeId]) -> None:
         """Raise InUse if any of these files really is running as a program on a mount."""
+        ...
+
+
+class Durability(Protocol):
+    """Keeps a request by path from being acknowledged while it shares blocks that are only in memory."""
+
+    def pending(self, txn: Txn, operation: Operation) -> Callable[[], Awaitable[None]] | None:
+        """Return a function that waits until such blocks are on disk, or None. Called in the transaction's thread."""
+        ...
+
+
+class Observer(Protocol):
+    def observe(self, txn: Txn) -> None:
+        """Look at a client's change at the end of its transaction, in that thread. It may still be rolled back."""
         ...
 
 
@@ -116,6 +133,10 @@ class _MayBeRunning(Exception):
         self.inodes = inodes
 
 
+class _NotDurable(Exception):
+    """Rolls back a transaction that shares unsynced blocks, because a power cut could cost what it replaces."""
+
+
 class Service:
     def __init__(
         self,
@@ -127,6 +148,7 @@ class Service:
         programs: Programs | None = None,
         audit: Audit | None = None,
         reclaim: Callable[[InodeId], Awaitable[None]] | None = None,
+        durability: Durability | None = None,
     ) -> None:
         """Create the service. Without a `gate`, every client may do everything.
 
@@ -141,6 +163,8 @@ class Service:
         self._programs = programs
         self._reclaim = reclaim
         self._audit = audit
+        self._durability = durability
+        self._observers: tuple[Observer, ...] = ()
         self._thread_turn = asyncio.Lock()
         self._settling: set[asyncio.Task[None]] = set()
 
@@ -150,7 +174,9 @@ class Service:
         Raises Stale, RequestIdReused, and the errors of the operation and of `MetadataEngine.transact`.
         """
         gate, reclaim = self._gate, self._reclaim
-        programs = None if context.session else self._programs
+        programs, durability = (None, None) if context.session else (self._programs, self._durability)
+        sync: Callable[[], Awaitable[None]] | None = None
+        has_synced = False
         identity = context.identity if context.session else None
         trail = None if self._audit is None else _AuditTrail(self._audit)
 
@@ -163,13 +189,14 @@ class Service:
                 gate.authorise(txn, operation, context)
 
         def change(txn: Txn) -> Outcome:
+            nonlocal sync
             authorise(txn)
             if context.session and txn.get(keys.session(context.session)) is None:
                 raise Stale("the session has ended")
 
             def run() -> Done:
                 recorded = operation if trail is None else trail.recording(txn, operation, context)
-                with context.holding(txn):
+                with _UNCONDITIONAL if context.holding is None else context.holding(txn):
                     if context.prepare is not None:
                         context.prepare(txn)
                     if gate is None:
@@ -178,8 +205,12 @@ class Service:
 
             done, repeated = once(txn, context.identity, run, self._stamp)
             check_change(txn, context)
-            if programs is not None and (running := programs.overwritten(txn)):
+            if programs is not None and (running := programs.overwritten(txn, operation)):
                 raise _MayBeRunning(running)
+            if durability is not None and (sync := durability.pending(txn, operation)) and not has_synced:
+                raise _NotDurable
+            for observer in self._observers:
+                observer.observe(txn)
             directories = () if repeated else context.directories
             return Outcome(
                 done, repeated, [attr for ino in directories if (attr := records.find_attr(txn, ino)) is not None]
@@ -189,8 +220,14 @@ class Service:
             while True:
                 try:
                     if trail is None:
-                        return await self.transact(change, context.by)
-                    return await self._audited(change, context.by, trail)
+                        outcome = await self.transact(change, context.by)
+                    else:
+                        outcome = await self._audited(change, context.by, trail)
+                    break
+                except _NotDurable:
+                    assert sync is not None
+                    await sync()
+                    has_synced = True
                 except _MayBeRunning as refused:
                     assert programs is not None
                     await programs.require_stopped(refused.inodes)
@@ -208,6 +245,18 @@ class Service:
                 raise
             context.identity.check(before.fingerprint)
             return Outcome(before.done, True, [])
+        if sync is not None:  # the source was written again meanwhile, and may never rest
+            await sync()
+        return outcome
+
+    @contextmanager
+    def observed_by(self, observer: Observer) -> Iterator[None]:
+        """Show `observer` every change of a client during the block."""
+        self._observers += (observer,)
+        try:
+            yield
+        finally:
+            self._observers = tuple(one for one in self._observers if one is not observer)
 
     def transact(self, run: Callable[[Txn], T], by: object = None) -> Awaitable[T]:
         """Run an internal change of the tree, recalling leases but skipping authorisation and retry detection."""
@@ -302,7 +351,10 @@ class Service:
         if self._gate is None:
             return query.read(txn)
         self._gate.authorise(txn, query, context)
-        return self._gate.read(txn, query, context)
+        if context.holding is None or context.session:
+            return self._gate.read(txn, query, context)
+        with context.holding(txn):
+            return self._gate.read(txn, query, context)
 
     def remembered(self, context: Context) -> Remembered | None:
         """Return the result stored under the request's id, which may belong to a different request.

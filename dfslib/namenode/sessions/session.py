@@ -23,6 +23,7 @@ from dfslib.runtime.clock_offset import ClockOffset
 from dfslib.tree import keys, records
 from dfslib.tree.transactions.engine import Writes
 from dfslib.tree.volumes import Use
+from dfslib.wire.objects import PIN_S
 from dfslib.wire.quotas import QuotasChanged
 from dfslib.wire.session import Answer, Attributes, Failure, Level, Nodes, Recall, Waiting, encode
 from dfslib.wire.volumes import VolumeWanted
@@ -87,6 +88,8 @@ class Session:
         """The inodes that it may use by number, if it is scoped to a directory."""
         self.blocks: dict[BlockId, Sequence[NodeId]] = {}
         """Granted blocks that are neither committed nor abandoned, with their datanodes."""
+        self._pins: dict[int, tuple[float, Sequence[BlockId]]] = {}
+        """For each of a gateway's downloads, when its pin expires and the blocks that it needs."""
         self.running: dict[int, asyncio.Task[None]] = {}
         self._changes = 0
         self._recalling = 0
@@ -125,6 +128,19 @@ class Session:
     def looking(self) -> Context:
         """The context in which this session's read-only queries run."""
         return Context(who=self.who, by=self, session=self.id, learned=self.learned)
+
+    def pin(self, download: int, blocks: Sequence[BlockId]) -> None:
+        """Replace the blocks that are kept for one download."""
+        if blocks:
+            self._pins[download] = asyncio.get_running_loop().time() + PIN_S, blocks
+        else:
+            self._pins.pop(download, None)
+
+    def pinned(self) -> list[BlockId]:
+        """Return the blocks that its downloads need, and forget the pins that have expired."""
+        now_s = asyncio.get_running_loop().time()
+        self._pins = {download: pin for download, pin in self._pins.items() if pin[0] > now_s}
+        return [block for _, blocks in self._pins.values() for block in blocks]
 
     def learn(self, parent: InodeId, name: bytes, ino: InodeId) -> None:
         """Record a lookup by a path-scoped mount, which allows it to refer to the inode by number."""

@@ -23,6 +23,7 @@ from dfslib.namenode.sessions.probes import Probes
 from dfslib.namenode.sessions.session import Session
 from dfslib.security.modes import EXECUTE, WRITE, may
 from dfslib.tree import keys, records
+from dfslib.tree.operations.operation import Operation
 from dfslib.tree.transactions.engine import Txn
 from dfslib.wire.open_modes import OpenMode
 
@@ -125,7 +126,7 @@ class Sharing:
 
     # Changes by clients that open nothing.
 
-    def overwritten(self, txn: Txn) -> list[InodeId]:
+    def overwritten(self, txn: Txn, operation: Operation) -> list[InodeId]:
         """Return the files whose content a transaction changes and that may be running as programs on a mount."""
         may_be_any = self._awaits_reclaims
         if not self._files and not may_be_any:
@@ -139,7 +140,9 @@ class Sharing:
             if not (is_running or may_be_any) or (before := txn.before(key)) is None:
                 continue
             old, new = records.decode_attr(before), records.find_attr(txn, ino)
-            is_changed = old.type is FileType.FILE and new is not None and new.version != old.version
+            if new is None or old.type is not FileType.FILE:
+                continue
+            is_changed = new.version != old.version or (operation.replaces_files and new.nlink < old.nlink)
             if is_changed and (is_running or old.mode & 0o111):
                 found.append(ino)
         return found

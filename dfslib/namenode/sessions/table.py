@@ -144,6 +144,10 @@ class Sessions:
         """Return how long a mount has sent nothing while this namenode was serving, as of the last `tick`."""
         return self._ticked_s - session.heard_s
 
+    def pinned(self) -> list[BlockId]:
+        """Return the blocks that the downloads of gateways need. Implements `reclaiming.Pins`."""
+        return [block for session in self._sessions.values() for block in session.pinned()]
+
     # ------------------------------------------------------------------------------------------ coming, going
 
     async def begin(

@@ -8,17 +8,14 @@ from typing import Final
 from dfslib.namenode.access.change_audit import ChangeAudit
 from dfslib.namenode.access.entries import Entries
 from dfslib.namenode.access.reclaim_tokens import ReclaimTokens
-from dfslib.namenode.api.bodies.fetching import Fetcher
-from dfslib.namenode.api.bodies.redirect import Readers
-from dfslib.namenode.api.bodies.storing import BodyStore
-from dfslib.namenode.api.bodies.uploads import Uploads
-from dfslib.namenode.api.gateway_contents import Contents
+from dfslib.namenode.api.gateway_calls import GatewayCalls
 from dfslib.namenode.api.http.buckets import BucketRoutes
 from dfslib.namenode.api.http.erasure import ErasureRoutes
 from dfslib.namenode.api.http.files.app import FileRoutes
 from dfslib.namenode.api.http.files.changes import ChangeRoutes
 from dfslib.namenode.api.http.files.deferred import DeferredFiles
 from dfslib.namenode.api.http.files.locations import LocationRoutes
+from dfslib.namenode.api.http.files.redirect import Readers
 from dfslib.namenode.api.http.files.trees import TreeRoutes
 from dfslib.namenode.api.http.history.changes import HistoryChangeRoutes
 from dfslib.namenode.api.http.history.reading import HistoryReadRoutes
@@ -31,9 +28,9 @@ from dfslib.namenode.api.http.shares.serving import LinkRoutes
 from dfslib.namenode.api.http.traffic import Traffic
 from dfslib.namenode.api.http.volumes import VolumeRoutes
 from dfslib.namenode.api.s3.callers import Callers
-from dfslib.namenode.api.s3.calls import GatewayCalls
-from dfslib.namenode.api.webdav.calls import Spaces, WebDavCalls
+from dfslib.namenode.api.webdav.calls import WebDavCalls
 from dfslib.namenode.api.webdav.locks import Locker
+from dfslib.namenode.blocks.durability import SharedBlocks
 from dfslib.namenode.blocks.garbage import GarbageCollector
 from dfslib.namenode.blocks.layer import BlockLayer
 from dfslib.namenode.blocks.lost_files import LostFiles
@@ -43,6 +40,9 @@ from dfslib.namenode.blocks.reclaiming import ReclaimPolicy
 from dfslib.namenode.cluster.identity import State
 from dfslib.namenode.exports.client import ExportedFiles
 from dfslib.namenode.exports.relaying import RelayRoutes
+from dfslib.namenode.files.bodies import BodyStore
+from dfslib.namenode.files.service import FileService
+from dfslib.namenode.files.uploads import Uploads
 from dfslib.namenode.history.schedules.scheduler import Scheduler
 from dfslib.namenode.history.schedules.undo import Undo
 from dfslib.namenode.history.snapshots.engine import TreeEngine
@@ -101,14 +101,22 @@ class Files:
             self.sessions.load
         )  # before any change: mounts may still hold earlier leases
         self.traffic: Final = Traffic(engine, self.sessions, lambda: cluster.state is State.OPEN, monotonic_s)
-        reclaiming = ReclaimPolicy(blocks.context, cluster, settings["DFS_GARBAGE_DELAY"])
+        reclaiming = ReclaimPolicy(blocks.context, cluster, settings["DFS_GARBAGE_DELAY"], self.sessions)
         readers = Readers(self.sessions, reclaiming.arrival_s, monotonic_s)
         collector = GarbageCollector(blocks.context._replace(engine=engine), context.stamps, reclaiming, readers)
         meter = Meter(store.engine, monotonic_s)
         audit = ChangeAudit() if settings["DFS_AUDIT"] == "changes" else None
         room = Room(engine, self.sessions, wall_ns)
         service = Service(
-            engine, wall_ns, stamp, clients, self.sessions.leases, self.sessions.sharing, audit, room.reclaim
+            engine,
+            wall_ns,
+            stamp,
+            clients,
+            self.sessions.leases,
+            self.sessions.sharing,
+            audit,
+            room.reclaim,
+            SharedBlocks(blocks.unsynced, writer),
         )
         self.service = service
         exported = ExportedFiles(engine, peers.to_exporters, peers.tunnels.session, peers.exporters, trust, monotonic_s)
@@ -118,7 +126,6 @@ class Files:
             Entries(engine, Steps(engine)),
         )
         writing = Writing(service, contexts, self.sessions, writer, packer, deferral, blocks.unsynced, trust.sending)
-        receiver = Receiver(writer, packer)
         uploads = Uploads(engine, context.ports.clock, lambda: chance.randbytes(16).hex())
 
         def is_log_enough() -> bool:
@@ -126,13 +133,13 @@ class Files:
             return context.works_without_datanodes or is_one_disk_enough or durability.standby.node is not None
 
         paths = Paths(engine, service, self.sessions.leases, exported, entries)
-        bodies = BodyStore(service, writer, receiver, deferral, is_log_enough)
-        gateway_contents = Contents(service, writer, bodies, writing, uploads)
+        bodies = BodyStore(service, writer, Receiver(writer, packer), deferral, is_log_enough)
         followers = context.leadership and FollowerDisks(context.leadership.members, peers.tls, monotonic_s).steps_left
         own_disk = OwnDisk(store.engine, partial(context.ports.disk.space, context.folder), followers)
         undo = Undo(store.engine, context.ports.clock, own_disk, default=settings["DFS_AUTO_SNAPSHOTS"])
         callers, locker = Callers(engine, clients, wall_ns), Locker(engine, service, self.sessions)
-        webdav = WebDavCalls(service, paths, gateway_contents, locker, Spaces(engine, room, blocks.df), undo)
+        files = FileService(service, paths, bodies, uploads, room, undo)
+        webdav = WebDavCalls(engine, files, locker, blocks.df)
         volumes = Volumes(engine, service, self.sessions, stamp, monotonic_s)
         session_routes = SessionRoutes(
             self.sessions,
@@ -145,7 +152,7 @@ class Files:
                 ReclaimTokens(peers.root),
                 WritebackRequests(engine, service, self.sessions, contexts, deferral, writing),
                 QuotaGrants(engine, service, room),
-                GatewayCalls(engine, service, callers, paths, gateway_contents, room, limits, webdav),
+                GatewayCalls(engine, files, writing, callers, limits, webdav),
             ),
             volumes,
             cluster,
@@ -156,23 +163,12 @@ class Files:
             count=self.traffic.count_mount,
         )
         self.scheduler: Final = Scheduler(store.engine, paths, context.tasks, context.ports.clock)
-        changes = ChangeRoutes(
-            service,
-            paths,
-            bodies,
-            writer,
-            limits,
-            settings["DFS_BODY_TIMEOUT"],
-            Fetcher(exported, service, receiver, writer, room),
-            uploads,
-            undo,
-            room,
-        )
+        changes = ChangeRoutes(files, exported, limits, settings["DFS_BODY_TIMEOUT"])
         deferred = DeferredFiles(engine, deferral, lambda: chance.randbytes(16).hex())
         file_routes = FileRoutes(
             engine, paths, changes, deferred, registry, monotonic_s, chance, readers, trust, limits, exported
         )
-        drop_boxes = DropBoxes(paths, bodies, writer, room, changes.body_of, lambda: chance.randbytes(4).hex())
+        drop_boxes = DropBoxes(files)
         locations = LocationRoutes(engine, paths, clients, trust, registry, deferral, monotonic_s)
         marker = Marker(engine, service, self.sessions.quotas_changed)
         snapshots = SnapshotRoutes(engine, paths, service, meter.sizes)

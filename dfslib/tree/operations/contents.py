@@ -7,16 +7,13 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from dfslib.errors import ConditionFailed, DfsError, InvalidArgument, IsADirectory, NotFound
-from dfslib.model import Attr, BlockId, BlockRef, Extent, FileType, InodeId
+from dfslib.errors import ConditionFailed, DfsError, InvalidArgument, IsADirectory
+from dfslib.model import Attr, BlockId, BlockRef, Extent, InodeId
 from dfslib.tree import content, extents, records
-from dfslib.tree.acls import limited_mode
-from dfslib.tree.attrs import AttrChange, kill_privileges, set_attrs
-from dfslib.tree.copy import copy
-from dfslib.tree.create import DEFAULT_FILE, create, make_directories
+from dfslib.tree.attrs import kill_privileges
 from dfslib.tree.deferred import add_deferred
 from dfslib.tree.operations.operation import Done, Operation
-from dfslib.tree.operations.places import Inode, Place
+from dfslib.tree.operations.places import Inode
 from dfslib.tree.transactions.engine import Txn
 
 
@@ -39,48 +36,6 @@ class Deferred(NamedTuple):
         """Raise NotDeferred unless the data may stay in the metadata store for this file."""
         if not self.may_stay(attr):
             raise NotDeferred
-
-
-class Put(Operation, frozen=True):
-    """Create a file or replace its content. The directory path `parents` is created first if it is missing.
-
-    `umask` applies to the mode in `change` (`acls.limited_mode`). Raises NotDeferred if `deferred` is refused.
-    """
-
-    place: Place
-    size: int
-    pieces: Sequence[Extent]
-    blocks: Sequence[BlockRef]
-    replication: int | None = None
-    change: AttrChange = AttrChange()
-    parents: Sequence[bytes] = ()
-    deferred: Deferred | None = None
-    umask: int | None = None
-
-    def run(self, txn: Txn, now_ns: int) -> Done:
-        if self.parents:
-            make_directories(txn, self.parents, now_ns)
-        parent, name, attr = self.place.entry(txn)
-        created = attr is None
-        if attr is None:
-            attr = create(txn, parent, name, replace(DEFAULT_FILE, replication=self.replication), now_ns)
-        elif attr.type is not FileType.FILE:
-            raise not_a_file(attr)
-        elif self.replication is not None and attr.replication != self.replication:
-            attr = replace(attr, replication=self.replication)
-            records.put_attr(txn, attr)
-        if self.deferred is not None:
-            add_deferred(txn, self.deferred.block, self.deferred.data)
-        for block in self.blocks:
-            extents.add_block(txn, block)
-        if self.size or not created:
-            attr = content.replace_content(txn, attr.ino, self.size, self.pieces, now_ns)
-        if self.deferred is not None:
-            self.deferred.require(attr)
-        if self.change != AttrChange():
-            mode = limited_mode(txn, parent, self.change.mode, self.umask)
-            attr = set_attrs(txn, attr.ino, replace(self.change, mode=mode), now_ns)
-        return Done(attr, created)
 
 
 class Write(Operation, frozen=True):
@@ -150,23 +105,6 @@ class CopyRange(Operation, frozen=True):
         if self.whole and records.get_attr(txn, self.source.ino).size < self.source.end:
             raise ConditionFailed
         return Done(content.copy_range(txn, self.source, self.target, self.offset, now_ns))
-
-
-class Copy(Operation, frozen=True):
-    """Copy a file, creating or overwriting the target. The directory path `parents` is created first if missing."""
-
-    source: Place
-    target: Place
-    parents: Sequence[bytes] = ()
-
-    def run(self, txn: Txn, now_ns: int) -> Done:
-        source = self.source.entry(txn)
-        if source.attr is None:
-            raise NotFound
-        with self.target.naming():
-            make_directories(txn, self.parents, now_ns)
-            target = self.target.entry(txn)
-            return Done(copy(txn, source, target, now_ns), created=target.attr is None)
 
 
 def not_a_file(attr: Attr, path: str = "") -> DfsError:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import enum
 
-from dfslib.errors import Exists, NotADirectory
+from dfslib.errors import Exists
 from dfslib.tree.create import NewInode, create, create_unnamed, make_directories
 from dfslib.tree.link import link
 from dfslib.tree.lookup import Location
@@ -70,49 +70,41 @@ class RemovalKind(enum.Enum):
 
 
 class Remove(Operation, frozen=True):
-    """Remove an entry. Raises NotFound, IsADirectory, NotADirectory, NotEmpty, InvalidArgument for the root."""
+    """Remove an entry for a mount. Raises NotFound, IsADirectory, NotADirectory, NotEmpty, InvalidArgument."""
 
-    place: Place
+    place: Named
     what: RemovalKind
 
     def run(self, txn: Txn, now_ns: int) -> Done:
-        if self.what is RemovalKind.FILE and isinstance(self.place, Named):  # no path to resolve
+        if self.what is RemovalKind.FILE:  # needs no lookup of its own
             unlink(txn, self.place.parent, self.place.name, now_ns)
-            return Done(None)
-        parent, name, attr = self.place.entry(txn)
-        if self.what is RemovalKind.TREE:
-            detach(txn, parent, name, now_ns)
-        elif self.what is RemovalKind.EMPTY_DIRECTORY or (
-            self.what is RemovalKind.EITHER and attr is not None and attr.is_dir
-        ):
-            rmdir(txn, parent, name, now_ns)
         else:
-            unlink(txn, parent, name, now_ns)
+            remove(txn, self.place.entry(txn), self.what, now_ns)
         return Done(None)
 
 
-class Rename(Operation, frozen=True):
-    """Rename an entry, or swap two with `exchange`. tree/rename.py lists the errors."""
+def remove(txn: Txn, location: Location, what: RemovalKind, now_ns: int) -> None:
+    """Remove an entry of the given kind. Raises as `Remove`."""
+    parent, name, attr = location
+    if what is RemovalKind.TREE:
+        detach(txn, parent, name, now_ns)
+    elif what is RemovalKind.EMPTY_DIRECTORY or (what is RemovalKind.EITHER and attr is not None and attr.is_dir):
+        rmdir(txn, parent, name, now_ns)
+    else:
+        unlink(txn, parent, name, now_ns)
 
-    source: Place
-    target: Place
+
+class Rename(Operation, frozen=True):
+    """Rename an entry for a mount, or swap two with `exchange`. tree/rename.py lists the errors."""
+
+    source: Named
+    target: Named
     noreplace: bool = False
     exchange: bool = False
     whiteout: tuple[int, int] | None = None
 
     def run(self, txn: Txn, now_ns: int) -> Done:
-        if isinstance(self.source, Named) and isinstance(self.target, Named):  # no path to resolve
-            return self._rename(txn, self.source, self.target, now_ns)
-        source = self.source.entry(txn)
-        with self.target.naming():
-            target = self.target.entry(txn)
-            if self.target.must_be_dir and not (source.attr and source.attr.is_dir):
-                raise NotADirectory
-        with (self.target if source.name else self.source).naming():
-            return self._rename(txn, source, target, now_ns)
-
-    def _rename(self, txn: Txn, source: Named | Location, target: Named | Location, now_ns: int) -> Done:
-        names = Name(source.parent, source.name), Name(target.parent, target.name)
+        names = Name(self.source.parent, self.source.name), Name(self.target.parent, self.target.name)
         if self.exchange:
             exchange(txn, *names, now_ns)
             return Done(None)

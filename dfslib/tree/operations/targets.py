@@ -10,10 +10,11 @@ from dfslib.wire.paths import display, split_path
 
 
 class RequestPath(NamedTuple):
-    """A requested path, both parsed and as text for error messages."""
+    """A requested path, both parsed and as text for error messages. With a `bucket`, it starts at that directory."""
 
     path: TreePath
     text: str
+    bucket: str | None = None
 
     @property
     def raw(self) -> bytes:

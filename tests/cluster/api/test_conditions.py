@@ -103,13 +103,17 @@ def test_reading(cluster: Cluster, etag: str) -> None:
             assert answer.headers.get("ETag") == (etag if status != 412 else None), (method, headers)
 
 
-def test_a_file_that_is_replaced_after_the_redirect_is_checked_again(cluster: Cluster) -> None:
+def test_a_file_that_changes_after_the_redirect_is_checked_again(cluster: Cluster) -> None:
     first = call(cluster.url, "PUT", "/fs/raced", b"AAAAAAAAAA").headers["etag"]
     location = address_of(cluster.url, "/fs/raced", If_Match=first)
-    call(cluster.url, "PUT", "/fs/raced", b"BBBBBBBBBB")
+    second = call(cluster.url, "POST", "/fs/raced?op=append", b"BBBBBBBBBB").headers["etag"]
     answer = requests.get(location, headers={"If-Match": first, "Range": "bytes=5-9"}, timeout=60)
     assert answer.status_code == 412
     assert call(cluster.url, "GET", "/fs/raced", If_Match=first).status == 412
+    location = address_of(cluster.url, "/fs/raced", If_Match=second)
+    call(cluster.url, "PUT", "/fs/raced", b"C" * 20)  # a new inode, which that URL never gives
+    answer = requests.get(location, headers={"If-Match": second, "Range": "bytes=8-11"}, timeout=60)
+    assert (answer.status_code, answer.content) == (206, b"AABB")
 
 
 def test_a_time_that_was_set_counts_after_the_redirect(cluster: Cluster) -> None:

@@ -176,9 +176,9 @@ def test_each_name_of_a_file_with_several(dfs: HttpNameNode, folder: str) -> Non
     def change() -> None:
         dfs.ln(f"{folder}/in/one", f"{folder}/in/two")
         dfs.ln(f"{folder}/in/one", f"{folder}/outside")
-        dfs.write_text(f"{folder}/outside", "22")
+        dfs.append(f"{folder}/outside", b"22")
         dfs.rm(f"{folder}/in/one")
-        dfs.write_text(f"{folder}/outside", "333")
+        dfs.append(f"{folder}/outside", b"333")
 
     assert [line.replace(f"{folder}/in", "") for line in told(dfs, f"{folder}/in", change)] == [
         "created /two", "changed /one", "changed /two", "deleted /one", "changed /two",
@@ -314,7 +314,7 @@ def test_a_reader_that_takes_nothing(make_cluster: MakeCluster) -> None:
         for number in range(1, names):
             dfs.ln(f"{folder}/0", f"{folder}/{number}")
         for number in range(writes):  # 7 MB of events, more than the system keeps for a connection
-            dfs.write_text(f"{folder}/0", str(number))
+            dfs.append(f"{folder}/0", b"%d" % number)
         expected = [next(events).position.encode() for _ in range(names - 1 + names * writes)]
         slow.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 1 << 20)
         while b"id: %b\n" % expected[-1] not in received[-10_000:]:

@@ -24,7 +24,7 @@ def test_put_makes_and_replaces_a_file(cluster: Cluster) -> None:
     assert made.json()["etag"] == made.headers["etag"]
     replaced = call(cluster.url, "PUT", "/fs/put.txt", b"two two")
     assert (replaced.status, replaced.json()["size"]) == (200, 7)
-    assert replaced.json()["ino"] == made.json()["ino"]
+    assert replaced.json()["ino"] != made.json()["ino"]
     assert replaced.json()["version"] > made.json()["version"]
     assert read_file(cluster.url, "/fs/put.txt").body == b"two two"
 

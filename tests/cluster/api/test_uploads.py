@@ -53,7 +53,7 @@ def test_parts_in_any_order_become_the_file_at_the_commit(cluster, dfs):
     for _ in range(2):
         assert post(url, "commit", headers={"X-DFS-Request-Id": "order"}, upload=upload, size=11).status_code == 200
     assert dfs.cat("/order") == b"hello world"
-    assert (dfs.stat("/order").ino, dfs.stat("/order").mode) == (before.ino, 0o640)
+    assert (dfs.stat("/order").ino != before.ino, dfs.stat("/order").mode) == (True, 0o640)
     assert post(url, "part", b"late", upload=upload, offset=0).json()["error"] == "ESTALE"
 
 

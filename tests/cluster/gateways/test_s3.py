@@ -220,7 +220,7 @@ def test_a_directory_with_settings_outlives_its_last_object(bucket: Bucket, dfs:
     dfs.link_bucket("inner", f"{bucket.path}/inner")
     for key in bucket.listed():
         bucket.delete_object(Key=key)
-    assert bucket.listed() == ["inner/", "private/"]
+    assert (bucket.listed(), [entry.name for entry in dfs.ls(bucket.path)]) == ([], ["inner", "private"])
     assert Bucket(bucket.gateway, bucket.key, "inner").listed() == []
 
 

@@ -216,7 +216,8 @@ def test_quotas_hold_and_are_shown(dav: Dav, dfs: HttpNameNode) -> None:
     assert int(shown[f"{dav.top}/"][f"{D}quota-available-bytes"].text) > 150_000
     assert dav.status("PUT", "p/more", bytes(60_000)) == dav.put_chunked("p/more", bytes(100_000)) == 507
     assert dav.transfer("COPY", "p/file", "p/copy") == 507
-    assert dav.transfer("MOVE", "p/file", "out") == 502
+    dav.put("large", bytes(60_000))
+    assert dav.transfer("MOVE", "large", "p/more") == 507
     assert dav.members("p") == ["file"]
 
 

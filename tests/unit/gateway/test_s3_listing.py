@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from types import SimpleNamespace
 from typing import Any
 from urllib.parse import unquote, unquote_to_bytes, urlencode
@@ -14,18 +15,20 @@ from hypothesis import example, given, settings
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from dfslib.errors import Exists, NotADirectory
+from dfslib.errors import Exists, NotADirectory, NotFound
 from dfslib.gateway.s3.listing import list_objects, list_versions
 from dfslib.gateway.s3.request import Request
-from dfslib.namenode.operations.objects import changes, listing
-from dfslib.namenode.operations.objects.contents import Content
-from dfslib.namenode.operations.objects.descriptions import EMPTY_ETAG, OBJECT, describe, encode_description
-from dfslib.namenode.operations.objects.places import locate
+from dfslib.namenode.api.s3 import calls, listing
+from dfslib.namenode.operations.by_path.changes import Put
+from dfslib.namenode.operations.by_path.descriptions import EMPTY_ETAG, OBJECT, describe, encode_description
+from dfslib.namenode.operations.by_path.literal import object_or_new, place_of
+from dfslib.namenode.operations.principal import ANYBODY
 from dfslib.tree.create import make_root
 from dfslib.tree.keys import xattr
 from dfslib.tree.transactions.engine import Txn
 from dfslib.tree.transactions.write_buffer import WriteBuffer
-from dfslib.wire.objects import UNCONDITIONAL, Description, ListKeys, Name
+from dfslib.wire import objects as wire
+from dfslib.wire.objects import Description, ListKeys, Name
 from tests.interleaving import memory_engine
 
 LETTERS = [b"a", b"b", b"-", b"0", b"!", b"\xff"]
@@ -47,21 +50,26 @@ def bucket_with(keys: list[bytes], deleted: list[bytes]) -> tuple[Txn, list[byte
     """Put the keys that do not conflict, delete some, and return the store and the keys that are left."""
     txn, stored = memory_engine().read(WriteBuffer), set()
     make_root(txn, 0)
-    changes.CreateBucket(Name("bucket"), None, is_public=False).run(txn, 0)
+    calls.operation_of(wire.CreateBucket(Name("bucket")), ANYBODY).run(txn, 0)
     for key in keys:
+        name, description = Name("bucket", key), Description(EMPTY_ETAG)
         try:
-            changes.Put(Name("bucket", key), None, Content(0, []), Description(EMPTY_ETAG), UNCONDITIONAL).run(txn, 0)
+            if key.endswith(b"/"):
+                calls.operation_of(wire.Put(name, wire.Inline(b""), description), ANYBODY).run(txn, 0)
+            else:
+                Put(place_of(name, object_or_new), parents=True, description=description).run(txn, 0)
             stored.add(key)
         except (Exists, NotADirectory):
             assert any(key.startswith(other + b"/") or other.startswith(key + b"/") for other in stored)
     for key in deleted:
-        changes.Delete(Name("bucket", key), None, UNCONDITIONAL, ()).run(txn, 0)
+        with suppress(NotFound):
+            calls.operation_of(wire.Delete(Name("bucket", key)), ANYBODY).run(txn, 0)
     return txn, sorted(stored.difference(deleted))
 
 
 def page_of(txn: Txn, operation: Any, query: dict[str, Any]) -> Element:
     async def call(_: object, asked: ListKeys, __: object) -> object:
-        return listing.list_keys(txn, asked, None)
+        return calls.query_of(asked, ANYBODY).read(txn)
 
     request = Request(HTTP.clone(rel_url=f"/bucket?{urlencode(query)}"), [], 1.0)
     with pytest.raises(StopIteration) as done:  # it never has to wait
@@ -120,7 +128,7 @@ def test_a_page_may_end_with_a_name_that_is_not_text() -> None:
 
 def test_a_copied_description_gives_no_etag_to_other_content_with_the_same_inode_number() -> None:
     txn, _ = bucket_with([b"key"], [])
-    attr = locate(txn, Name("bucket", b"key")).attr
+    attr = place_of(Name("bucket", b"key"), object_or_new).attr(txn)
     for btime_ns, is_trusted in ((attr.btime_ns, True), (attr.btime_ns + 1, False)):
         value = encode_description(replace(attr, btime_ns=btime_ns), Description("a" * 32))
         txn.put(xattr(attr.ino, OBJECT), value)

@@ -168,7 +168,7 @@ def test_every_error_that_the_object_layer_names_has_an_s3_code() -> None:
     top = Path(s3.__file__).parents[2]
     files = [
         *top.glob("gateway/**/*.py"),
-        *top.glob("namenode/operations/objects/*.py"),
+        *(top / f"namenode/operations/by_path/{name}.py" for name in ("literal", "contents", "multipart", "uploads")),
         *top.glob("namenode/api/s3/*.py"),
     ]
     raised = {name for file in files for name in re.findall(r"raise (\w+)", file.read_text())}

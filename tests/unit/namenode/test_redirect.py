@@ -9,7 +9,7 @@ from functools import partial
 from pathlib import Path
 
 from dfslib.model import ROOT, Attr, BlockId, Extent, FileType
-from dfslib.namenode.api.bodies.redirect import choose_source, read_start
+from dfslib.namenode.api.http.files.redirect import choose_source, read_start
 from dfslib.namenode.cluster.membership.registry import Datanode
 from dfslib.tree import holders, keys, records
 from dfslib.tree.content import replace_content

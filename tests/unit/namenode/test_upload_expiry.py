@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from random import Random
 
-from dfslib.namenode.api.bodies.uploads import IDLE_S, Uploads
+from dfslib.namenode.files.uploads import IDLE_S, Uploads
 from dfslib.runtime.clocks import Clock
 from dfslib.tree import records
 from dfslib.tree.fsck.check import check

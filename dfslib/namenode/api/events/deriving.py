@@ -3,7 +3,7 @@
 | a transaction | events |
 |---|---|
 | creates a name | `created`, also for a hard link and for each new parent directory |
-| changes content or attributes | `changed`, for each name of the file |
+| changes content or attributes, or replaces a file with a new one | `changed`, for each name of the file |
 | renames a file or a directory | `moved`; an entry that it replaces gets no event |
 | swaps two names | `exchanged` |
 | removes a name or a whole tree | `deleted` |
@@ -137,8 +137,10 @@ def _name_events(
     moves = {source.place: one.place for source, one in pairs if source and source.path is not None}
     removed = [one for rest in sources.values() for one in rest]
     removed += [source for source, one in pairs if source and one.path is None]
+    new_files = {one.place for source, one in pairs if source is None and one.type is FileType.FILE}
+    replaced = {one.place for one in removed if one.type is FileType.FILE} & new_files
     for one in removed:
-        if one.path is not None and one.place not in moves.values():
+        if one.path is not None and one.place not in moves.values() and one.place not in replaced:
             was_empty = one.ino in inodes and inodes[one.ino][1] is None  # otherwise its entries are deleted later
             yield _event(Kind.DELETED, one.path, one.ino, one.type, has_below=not was_empty)
     swapped: set[Place] = set()
@@ -146,7 +148,9 @@ def _name_events(
         if one.path is None or one.place in swapped:
             continue
         after = inodes.get(one.ino, (None, None))[1]
-        if source is None or (source.path is None and one.type is not FileType.DIRECTORY):
+        if one.place in replaced:
+            yield _event(Kind.CHANGED, one.path, one.ino, one.type, after)
+        elif source is None or (source.path is None and one.type is not FileType.DIRECTORY):
             yield _event(Kind.CREATED, one.path, one.ino, one.type, after)
         elif source.path is not None and moves.get(one.place) == source.place:
             swapped.add(source.place)

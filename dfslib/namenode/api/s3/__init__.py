@@ -1,1 +1,1 @@
-"""The namenode's side of gateways: admits them, and answers the calls that they make for their clients."""
+"""The namenode's side of S3: who its clients are, and the queries and changes that only it has."""

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import stat
-from collections.abc import Sequence
 from contextlib import suppress
 from typing import Final
 
@@ -22,17 +21,17 @@ from dfslib.errors import (
     WouldBlock,
 )
 from dfslib.model import InodeId, Rights
-from dfslib.namenode.api.webdav.changes import Change
-from dfslib.namenode.api.webdav.guards import Checks, get_parent, get_resource
-from dfslib.namenode.api.webdav.queries import check_store
+from dfslib.namenode.operations.by_path.changes import PathOperation, Put
+from dfslib.namenode.operations.by_path.literal import existing_resource, file_resource_or_new, place_of
+from dfslib.namenode.operations.by_path.locks import Locks
 from dfslib.namenode.operations.context import Context
-from dfslib.namenode.operations.objects.places import Confined, Path, path_of
 from dfslib.namenode.operations.once import Remembered
+from dfslib.namenode.operations.principal import Principal
 from dfslib.namenode.operations.service import Service
 from dfslib.namenode.sessions.table import Sessions
 from dfslib.security.modes import WRITE, require
-from dfslib.tree.create import DEFAULT_FILE, create
-from dfslib.tree.operations.operation import Done, Query
+from dfslib.tree.operations.operation import Done, Query, user_of
+from dfslib.tree.operations.places import ByPath
 from dfslib.tree.tokens import find_token
 from dfslib.tree.transactions.engine import MetadataEngine, ReadTxn, Txn
 from dfslib.tree.tree_locks import TreeLock, below, delete_lock, put_lock, scan_locks
@@ -46,86 +45,85 @@ _RECLAIMS_S: Final = 10.0
 """How long a request waits for mounts to reclaim their locks from a namenode that has just started."""
 
 
-class _Grantable(Query[TreeLock], Confined, frozen=True):
+class _Grantable(Query[TreeLock], frozen=True):
     """Returns the lock that a call would get. Raises WouldBlock, TooManyLocks."""
 
+    place: ByPath
+    locks: Locks
     call: wire.Lock
-    checks: Checks
-
-    def paths(self, txn: ReadTxn) -> Sequence[Path]:
-        return [path_of(txn, self.call.name)]
 
     def read(self, txn: ReadTxn) -> TreeLock:
-        call, checks, who = self.call, self.checks, self.checks.who
-        place = checks.open(txn, call.name)
-        attr = get_resource(place)
-        require(who.user, attr, WRITE)
-        if attr.is_dir and attr.mode & stat.S_ISVTX and who.user is not None and who.user.uid != attr.uid:
+        call, locks, user = self.call, self.locks, user_of(txn)
+        location, attr = self.place.entry(txn), self.place.attr(txn)
+        require(user, attr, WRITE)
+        if attr.is_dir and attr.mode & stat.S_ISVTX and user is not None and user.uid != attr.uid:
             raise AccessDenied("only its owner can lock a sticky directory, because it holds the files of others")
-        others = checks.covering(txn, place) + (checks.locks_below(txn, attr) if call.is_deep else [])
+        others = locks.covering(txn, location) + (locks.below(txn, attr) if call.is_deep else [])
         if any(call.is_exclusive or other.is_exclusive for other in others):
             raise WouldBlock("the resource has a conflicting lock")
-        checks.require_free_on_mounts(txn, attr, is_deep=call.is_deep, write=call.is_exclusive)
+        locks.require_free_on_mounts(txn, attr, is_deep=call.is_deep, write=call.is_exclusive)
         present = list(scan_locks(txn))
         for what, count, most in (
             ("the cluster", len(present), _LOCKS_MAX),
-            ("this token", sum(one.holder == who.token for one in present), _OF_HOLDER_MAX),
+            ("this token", sum(one.holder == locks.holder for one in present), _OF_HOLDER_MAX),
             ("this resource", sum(one.ino == attr.ino for one in present), _OF_RESOURCE_MAX),
         ):
             if count >= most:
                 raise TooManyLocks(f"{what} already has {most} WebDAV locks")
-        expires_ns = checks.now_ns() + call.timeout_s * 10**9
-        return TreeLock(attr.ino, call.token, call.is_exclusive, call.is_deep, who.token, call.owner, expires_ns)
+        expires_ns = locks.manager.now_ns() + call.timeout_s * 10**9
+        return TreeLock(attr.ino, call.token, call.is_exclusive, call.is_deep, locks.holder, call.owner, expires_ns)
 
 
-class _Take(Change, frozen=True):
+class _Take(PathOperation, frozen=True):
+    locks: Locks
     call: wire.Lock
     announced: InodeId
 
     def run(self, txn: Txn, now_ns: int) -> Done:
-        lock = _Grantable(self.call, self.checks).read(txn)
+        lock = _Grantable(self.place, self.locks, self.call).read(txn)
         if lock.ino != self.announced:
             raise SourceChanged("the resource has just been replaced")
         put_lock(txn, lock)
         return Done(None)
 
 
-class _CreateLocked(Change, frozen=True):
+class _CreateLocked(PathOperation, frozen=True):
     """Create an empty file with its lock (RFC 4918, 7.3). No mount can know it yet, so the lock is never pending."""
 
     action = "put"
 
+    locks: Locks
     call: wire.Lock
 
     def run(self, txn: Txn, now_ns: int) -> Done:
-        place, found = check_store(txn, self.name, self.checks)
-        if not found.is_new:
+        if self.place.entry(txn).attr is not None:
             raise Exists
-        attr = create(txn, get_parent(place).ino, place.names[-1], DEFAULT_FILE, now_ns)
-        checks = self.checks._replace(guard=wire.Guard())  # its conditions applied to the missing file
-        put_lock(txn, _Grantable(self.call, checks).read(txn))
-        return Done(attr, created=True)
+        done = Put(self.place, locks=self.locks).run(txn, now_ns)
+        put_lock(txn, _Grantable(self.place, self.locks, self.call).read(txn))
+        return done
 
 
-class Refresh(Change, frozen=True):
+class Refresh(PathOperation, frozen=True):
+    locks: Locks
     timeout_s: int
 
     def run(self, txn: Txn, now_ns: int) -> Done:
-        covering = self.checks.covering(txn, self.checks.open(txn, self.name))
-        if not (locks := list(filter(self.checks.is_submitted, covering))):
+        if not (locks := list(filter(self.locks.is_submitted, self.locks.covering(txn, self.place.entry(txn))))):
             raise ConditionFailed("the If header names no lock that this client has on the resource")
         for lock in locks:
             put_lock(txn, replace(lock, expires_ns=now_ns + self.timeout_s * 10**9))
         return Done(None)
 
 
-class Unlock(Change, frozen=True):
+class Unlock(PathOperation, frozen=True):
     """An administrator may also release the locks of others."""
 
+    locks: Locks
     token: str
+    who: Principal
 
     def run(self, txn: Txn, now_ns: int) -> Done:
-        who, covering = self.checks.who, self.checks.covering(txn, self.checks.open(txn, self.name))
+        who, covering = self.who, self.locks.covering(txn, self.place.entry(txn))
         if (lock := next((one for one in covering if one.token == self.token), None)) is None:
             raise LockLost("the resource has no lock with this token")
         if lock.holder != who.token and (who.rights is not Rights.ADMIN or who.is_bound):
@@ -135,7 +133,7 @@ class Unlock(Change, frozen=True):
 
 
 class Locker:
-    """Keeps the stored locks and the mounts' lock manager consistent."""
+    """Keeps the stored locks and the mounts' lock manager consistent. Implements `locks.LockManager`."""
 
     def __init__(self, engine: MetadataEngine, service: Service, sessions: Sessions) -> None:
         self._engine = engine
@@ -146,35 +144,39 @@ class Locker:
         self._unsettled: list[TreeLock] = []
         """Pending locks whose requests were cancelled. Their transactions may still commit."""
 
-    def on_mounts(self, ino: InodeId | None, write: bool) -> list[InodeId]:
-        """See `LockWaits.locked`."""
+    def locked_on_mounts(self, ino: InodeId | None, write: bool) -> list[InodeId]:
         return self._waits.locked(ino, write)
+
+    def now_ns(self) -> int:
+        return self._service.now_ns()
 
     async def probe(self, ino: InodeId) -> None:
         """Ask mounts to release their locks on a file whose descriptors are already closed."""
         await asyncio.gather(*(self._sessions.probes.ask(one, ino) for one in self._waits.holders(ino)))
 
-    async def take(self, call: wire.Lock, checks: Checks, context: Context) -> Done:
+    async def take(self, call: wire.Lock, context: Context, locks: Locks) -> Done:
         """Lock a resource, which is created as an empty file if it is missing."""
         with suppress(NotFound):
-            return await self._take_existing(call, checks, context)
+            return await self._take_existing(call, context, locks)
         with suppress(Exists):  # another client has just created it
-            return (await self._service.run(_CreateLocked(call.name, checks.who.user, checks, call), context)).done
-        return await self._take_existing(call, checks, context)
+            create = _CreateLocked(place_of(call.name, file_resource_or_new), locks, call)
+            return (await self._service.run(create, context)).done
+        return await self._take_existing(call, context, locks)
 
-    async def _take_existing(self, call: wire.Lock, checks: Checks, context: Context) -> Done:
+    async def _take_existing(self, call: wire.Lock, context: Context, locks: Locks) -> Done:
         try:
             async with asyncio.timeout(_RECLAIMS_S):
                 await self._waits.until_reclaims_end()
         except TimeoutError:
             raise Unavailable("the namenode has just started, and mounts are reclaiming their locks") from None
-        lock = self._service.unless_done(context, lambda: self._service.look(_Grantable(call, checks), context))
+        place = place_of(call.name, existing_resource)
+        lock = self._service.unless_done(context, lambda: self._service.look(_Grantable(place, locks, call), context))
         if isinstance(lock, Remembered):
             await self._service.until_replicated()
             return lock.done
         self._pending.append(lock)
         try:
-            outcome = await self._service.run(_Take(call.name, checks.who.user, checks, call, lock.ino), context)
+            outcome = await self._service.run(_Take(place, locks, call, lock.ino), context)
         except asyncio.CancelledError:
             self._unsettled.append(lock)
             raise

@@ -1,24 +1,22 @@
-"""Describes WebDAV resources, and checks a write before its body is received."""
+"""Describes WebDAV resources and their members."""
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable
 from typing import Final
 
-from dfslib.errors import IsADirectory, NotFound
+from dfslib.errors import NotFound
 from dfslib.model import Attr, Entry, FileType, InodeId, format_etag
 from dfslib.namenode.access.bounds import ancestor_entries
-from dfslib.namenode.api.webdav.guards import Checks, get_parent, get_resource, is_within
-from dfslib.namenode.operations.objects.places import Confined, Path, Place, locate, path_of
-from dfslib.namenode.operations.objects.queries import Writable, find_writable
-from dfslib.security.modes import LIST, SEARCH, WRITE, require
+from dfslib.namenode.operations.by_path.locks import Locks, directories_above
+from dfslib.security.modes import LIST, require
 from dfslib.tree import keys, records
 from dfslib.tree.exports import require_entries
-from dfslib.tree.operations.operation import Query
+from dfslib.tree.operations.operation import Query, user_of
+from dfslib.tree.operations.places import ByPath
 from dfslib.tree.transactions.engine import ReadTxn, prefix_end
 from dfslib.tree.tree_locks import TreeLock, has_locks
 from dfslib.wire import webdav as wire
-from dfslib.wire.objects import Name
 
 _MEMBERS_MAX: Final = 500
 """Members per answer, which take the namenode a few milliseconds."""
@@ -32,20 +30,20 @@ def read_properties(txn: ReadTxn, ino: InodeId) -> dict[bytes, bytes]:
     return {key[len(prefix) :]: value for key, value in txn.scan(prefix, prefix_end(prefix))}
 
 
-class Describe(Query[wire.Described], Confined, frozen=True):
-    """In an ancestor of the caller's scope, it shows only the member that leads there, and no properties or locks."""
+class Describe(Query[wire.Described], frozen=True):
+    """In an ancestor of the caller's `scope`, it shows only the member that leads there, and no properties or locks."""
 
+    shows_ancestors = True
+
+    place: ByPath
     call: wire.Describe
-    checks: Checks
-
-    def paths(self, txn: ReadTxn) -> Sequence[Path]:
-        path, scope = path_of(txn, self.call.name), self.checks.who.path
-        return [scope if is_within(scope, path) else path]
+    scope: tuple[bytes, ...]
+    locks: Locks
 
     def read(self, txn: ReadTxn) -> wire.Described:
-        call, checks, scope = self.call, self.checks, self.checks.who.path
-        place = checks.open(txn, call.name)
-        attr, depth = get_resource(place), len(place.names)
+        call, scope, location = self.call, self.scope, self.place.entry(txn)
+        attr, depth = location.attr, len(self.place.target.path.names)
+        assert attr is not None
         is_above = depth < len(scope)
         if is_above and not attr.is_dir:
             raise NotFound("the resource does not exist")
@@ -54,7 +52,7 @@ class Describe(Query[wire.Described], Confined, frozen=True):
         def describe(name: bytes, attr: Attr, depth: int) -> wire.Resource:
             is_shown = depth >= len(scope)
             properties = read_properties(txn, attr.ino) if call.with_properties and is_shown else {}
-            locks = self._active(checks.locks_on(txn, attr.ino), depth) if any_locks and is_shown else []
+            locks = self._active(self.locks.on(txn, attr.ino), depth) if any_locks and is_shown else []
             etag = format_etag(attr) if attr.type is FileType.FILE else ""
             created_ns = attr.btime_ns or attr.mtime_ns
             return wire.Resource(
@@ -63,8 +61,8 @@ class Describe(Query[wire.Described], Confined, frozen=True):
 
         inherited = [
             lock
-            for level, above in enumerate(place.found[:-1] if any_locks and not is_above else ())
-            for lock in self._active(checks.locks_on(txn, above.ino), level)
+            for level, above in enumerate(directories_above(txn, location) if any_locks and not is_above else ())
+            for lock in self._active(self.locks.on(txn, above), level)
             if lock.is_deep
         ]
         members: list[wire.Resource] = []
@@ -75,21 +73,20 @@ class Describe(Query[wire.Described], Confined, frozen=True):
             members.append(member := describe(entry.name, entry.attr, depth + 1))
             if member.properties or member.locks:
                 size_bytes += len(records.encode(member))
-        own = describe(place.names[-1] if depth else b"", attr, depth)
+        own = describe(location.name, attr, depth)
         return wire.Described(own, inherited[-_INHERITED_MAX:], members, more, {})
 
     def _entries(self, txn: ReadTxn, attr: Attr, is_above: bool) -> Iterable[Entry]:
-        who = self.checks.who
         if self.call.after is None or not attr.is_dir:
             return ()
         if is_above:
-            return ancestor_entries(txn, who.path, attr.ino) or ()
-        require(who.user, attr, LIST)
+            return ancestor_entries(txn, self.scope, attr.ino) or ()
+        require(user_of(txn), attr, LIST)
         require_entries(txn, attr.ino)
         return records.scan_entries(txn, attr.ino, self.call.after)
 
     def _active(self, locks: Iterable[TreeLock], depth: int) -> list[wire.ActiveLock]:
-        now_ns = self.checks.now_ns()
+        now_ns = self.locks.manager.now_ns()
         return [
             wire.ActiveLock(
                 one.token,
@@ -101,26 +98,3 @@ class Describe(Query[wire.Described], Confined, frozen=True):
             )
             for one in locks
         ]
-
-
-def check_store(txn: ReadTxn, name: Name, checks: Checks) -> tuple[Place, Writable]:
-    """Raise the errors of writing a file, except those that depend on its content."""
-    place = locate(txn, name)
-    if place.is_dir or (place.attr is not None and place.attr.is_dir):
-        raise IsADirectory("a collection has no content: create one with MKCOL")
-    get_parent(place)
-    found = find_writable(txn, place)
-    require(checks.who.user, place.found[-1], WRITE | SEARCH if found.is_new else WRITE)
-    checks.require_writable(txn, checks.open(txn, name))
-    return place, found
-
-
-class PrepareStore(Query[Writable], Confined, frozen=True):
-    name: Name
-    checks: Checks
-
-    def paths(self, txn: ReadTxn) -> Sequence[Path]:
-        return [path_of(txn, self.name)]
-
-    def read(self, txn: ReadTxn) -> Writable:
-        return check_store(txn, self.name, self.checks)[1]

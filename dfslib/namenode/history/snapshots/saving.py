@@ -41,6 +41,8 @@ def _save_inode(txn: Txn, ino: InodeId, written: Sequence[bytes], newest: Mappin
     inode_key = keys.inode(ino)
     old, new = txn.before(inode_key), txn.get(inode_key)
     attr = records.decode_attr(either) if (either := old or new) is not None else None
+    if attr is not None and not attr.nlink and new is not None and (named := records.decode_attr(new)).nlink:
+        old, attr = None, named  # an upload or O_TMPFILE gets its first name, so no snapshot has it
     project = table.WHOLE_TREE if attr is None else attr.project
     tag, last_inode = table.newest_covering(newest, project)
     if attr is None or ino > last_inode:

@@ -1,1 +1,1 @@
-"""The entry point for clients that name files by path. It waits for mounts and continues into exports."""
+"""The operations by path, which HTTP, `/tree`, S3, WebDAV and drop boxes share. namenode/files/ runs them."""

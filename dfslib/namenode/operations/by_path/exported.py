@@ -10,12 +10,13 @@ from crc32c import crc32c
 
 from dfslib.errors import Exists, Exported, IsADirectory, NotADirectory, NotFound, NotSupported
 from dfslib.model import Attr, Entry, FileType, InodeId, NodeId
+from dfslib.namenode.operations.by_path.changes import Delete, Move, Overwrite
 from dfslib.namenode.operations.context import Context
 from dfslib.namenode.operations.principal import Principal
 from dfslib.security.acl import ACL_XATTRS
 from dfslib.tree.attrs import AttrChange
 from dfslib.tree.operations.attributes import RemoveXattr, SetAttributes, SetXattr, Touch
-from dfslib.tree.operations.names import Create, Link, MakeDirectories, RemovalKind, Remove, Rename
+from dfslib.tree.operations.names import Create, Link, MakeDirectories, RemovalKind
 from dfslib.tree.operations.operation import Done, Operation
 from dfslib.tree.operations.places import ByPath, followed
 from dfslib.tree.operations.targets import RequestPath, naming
@@ -110,7 +111,7 @@ class ExportedEntry:
             isinstance(operation, Create) and operation.new.type is FileType.DIRECTORY
         )
         if self._target.path.must_be_dir and not makes_directory:
-            await self._require_directory(who, follow=not isinstance(operation, Remove | Rename))
+            await self._require_directory(who, follow=not isinstance(operation, Delete | Move))
         await self._require_conditions(who, conditions)
         match operation:
             case Create(new=new, exclusive=True):
@@ -118,9 +119,10 @@ class ExportedEntry:
                 return await self._send(create, context, created=True)
             case MakeDirectories(new=new):
                 return await self._make_directories(new.mode & ~new.umask, context)
-            case Remove(what=what):
+            case Delete(what=what):
                 return await self._send(wire.Remove(path, _REMOVALS[what]), context)
-            case Rename(target=ByPath(to), noreplace=noreplace, exchange=False):
+            case Move(target=ByPath(to), overwrite=overwrite):
+                noreplace = overwrite is Overwrite.NOTHING
                 return await self._send(wire.Rename(path, await self._destination(to, who), noreplace), context)
             case Link(place=ByPath(to)):
                 return await self._send(wire.Link(path, await self._destination(to, who)), context, created=True)

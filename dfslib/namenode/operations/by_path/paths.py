@@ -20,11 +20,10 @@ from dfslib.namenode.operations.principal import Principal
 from dfslib.namenode.operations.queries import FindUsable, GetAttr, ListXattrs
 from dfslib.namenode.operations.service import Service
 from dfslib.tree.lookup import TreePath
-from dfslib.tree.operations.operation import Done, Operation, Query
+from dfslib.tree.operations.operation import Query
 from dfslib.tree.operations.places import ByPath, followed, name_itself, unfollowed
 from dfslib.tree.operations.targets import RequestPath, naming
 from dfslib.tree.transactions.engine import MetadataEngine
-from dfslib.wire.conditions import NO_CONDITIONS, Conditions
 
 T = TypeVar("T")
 
@@ -150,27 +149,16 @@ class ClientPath:
             return self.look(ListXattrs(ByPath(self.target, followed)))
         return await self._exports.xattrs(place, self.who)
 
-    async def change(self, operation: Operation, context: Context, conditions: Conditions = NO_CONDITIONS) -> Done:
-        """Apply an operation on this path, in the tree or at its exporter.
-
-        The tree checks preconditions through `context.holding`; `conditions` are the same ones, for an export.
-        """
-
-        async def in_tree() -> Done:
-            with naming(self.target.text):
-                return (await self._service.run(operation, context)).done
-
-        return await self.dispatch(in_tree, lambda entry: entry.apply(operation, context, conditions))
-
     async def dispatch(
         self, in_tree: Callable[[], Awaitable[T]], in_export: Callable[[ExportedEntry], Awaitable[T]]
     ) -> T:
         """Call the handler `in_tree`. If that finds the path to be inside an export, call `in_export` instead.
 
-        This serves changes with a body, which take different routes to datanodes and to exporters.
+        Errors of both get the request's path.
         """
         try:
-            return await in_tree()
+            with naming(self.target.text):
+                return await in_tree()
         except Exported:
             place = self._locate(self.target)
             if place is None:  # another path of the request leads into an export

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Sequence
+from collections.abc import Collection
 from typing import ClassVar, Final
 
 from msgspec.structs import replace
@@ -11,7 +11,6 @@ from dfslib.errors import AccessDenied, Exists, InvalidArgument, NoSpace, NotFou
 from dfslib.model import Rights
 from dfslib.namenode.history.snapshots import table
 from dfslib.namenode.history.snapshots.locating import Locator
-from dfslib.namenode.operations.objects.places import Confined
 from dfslib.namenode.operations.principal import Principal
 from dfslib.namenode.operations.projects import LeasedAmong, Limit, MakeProjectDirectory, SetProject
 from dfslib.namenode.operations.snapshots import TakeSnapshot
@@ -37,16 +36,14 @@ _CLONE_NS: Final = 86_400 * 10**9
 """The snapshot of an interrupted clone expires after this time."""
 
 
-class VolumeOperation(Operation, Confined, frozen=True):
+class VolumeOperation(Operation, frozen=True):
     """An operation on the volume `name`. It checks the scope of `who` itself (rights.py)."""
 
+    checks_scope = True
     action: ClassVar[str]
     """Its name in the audit log."""
     name: VolumeId
     who: Principal
-
-    def paths(self, txn: ReadTxn) -> Sequence[tuple[bytes, ...]]:
-        return ()
 
     def details(self) -> dict[str, object]:
         """Return further fields for the audit log. Those that are None are left out."""

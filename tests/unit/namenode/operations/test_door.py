@@ -10,10 +10,15 @@ from unittest.mock import patch
 import pytest
 
 from dfslib.errors import NoSpace, NotPermitted, Unavailable
-from dfslib.model import ROOT, BlockId, BlockRef, Extent, FileType, InodeId, NodeId
+from dfslib.model import ROOT, Attr, BlockId, BlockRef, Extent, FileType, InodeId, NodeId
 from dfslib.namenode.history.snapshots.engine import TreeEngine
 from dfslib.namenode.history.snapshots.restoring import Stage
 from dfslib.namenode.history.snapshots.table import Kind, Snapshot
+from dfslib.namenode.operations.by_path import crossing
+from dfslib.namenode.operations.by_path.changes import Append, Copy, Delete, Move, Put
+from dfslib.namenode.operations.by_path.contents import Assemble, Content, Uploaded
+from dfslib.namenode.operations.by_path.trees import ApplyBatch
+from dfslib.namenode.operations.by_path.uploads import AbortUpload, BeginUpload, WritePart
 from dfslib.namenode.operations.context import Context
 from dfslib.namenode.operations.erasure import DisableErasure, EnableErasure
 from dfslib.namenode.operations.fingerprints import Identity
@@ -23,8 +28,7 @@ from dfslib.namenode.operations.queries import GetAttr
 from dfslib.namenode.operations.recalls import Change, Held
 from dfslib.namenode.operations.service import Service
 from dfslib.namenode.operations.snapshots import DeleteSnapshot, Progress, RestorePart, TakeSnapshot
-from dfslib.namenode.operations.trees import ApplyBatch
-from dfslib.namenode.operations.uploads import AbortUpload, BeginUpload, CommitUpload, WritePart
+from dfslib.namenode.operations.volumes.changes import VolumeOperation
 from dfslib.runtime.system import EXECUTOR
 from dfslib.security.acl import ACCESS_XATTR
 from dfslib.tree.attrs import AttrChange
@@ -32,7 +36,7 @@ from dfslib.tree.content import Range
 from dfslib.tree.create import DEFAULT_DIRECTORY, NewInode, make_root
 from dfslib.tree.operations import places
 from dfslib.tree.operations.attributes import NoteAccess, RemoveXattr, SetAcl, SetAttributes, SetXattr, Touch
-from dfslib.tree.operations.contents import Copy, CopyRange, Deferred, Punch, Put, Write
+from dfslib.tree.operations.contents import CopyRange, Deferred, Punch, Write
 from dfslib.tree.operations.mount_requests import Follow, followed
 from dfslib.tree.operations.names import Create, CreateUnnamed, Link, MakeDirectories, RemovalKind, Remove, Rename
 from dfslib.tree.operations.operation import Done, Operation, Query
@@ -53,6 +57,8 @@ ONE, OTHER = InodeId(2), InodeId(3)
 BLOCK = BlockId(77)
 UPLOAD = Upload(InodeId(4), b"digest")
 UPLOADED = ByPath(parse_target("/uploaded"), file_or_new)
+AT_ONE, AT_OTHER = (ByPath(parse_target(path), file_or_new) for path in ("/one", "/other"))
+CONTENT = Content(4, [Extent(0, 4, BLOCK)], [BlockRef(BLOCK, 4, 1, (NodeId("n"),))])
 PROJECT = ByPath(parse_target("/project"), places.followed)
 TOP = ByPath(parse_target("/"), places.followed)
 FIRST = Snapshot(1, b"first", Kind.NAMED, ROOT, b"/", InodeId(0), InodeId(5), 0)
@@ -67,7 +73,7 @@ PREPARED = [
     TakeSnapshot(TOP, b"first", 0, ANYBODY),
     EnableErasure(PROJECT, None, None, False, 6, 3),
 ]
-EXAMPLES: dict[type[Operation], Operation] = {
+EXAMPLES: dict[type, Operation] = {
     Create: Create(Named(ROOT, b"new"), FILE),
     CreateUnnamed: CreateUnnamed(Named(ROOT, b""), FILE),
     MakeDirectories: MakeDirectories(parse_target("/a/b"), DEFAULT_DIRECTORY),
@@ -82,19 +88,21 @@ EXAMPLES: dict[type[Operation], Operation] = {
     RemoveXattr: RemoveXattr(ByNumber(ONE), b"user.a"),
     Put: Put(
         ByPath(parse_target("/d/new"), file_or_new),
-        4,
-        [Extent(0, 4, BLOCK)],
-        [BlockRef(BLOCK, 4, 1, (NodeId("n"),))],
-        parents=[b"d"],
+        CONTENT,
+        parents=True,
     ),
     Write: Write(ByNumber(ONE), [Extent(0, 4, BLOCK)], deferred=Deferred(BLOCK, b"data"), append=True),
     Punch: Punch(ByNumber(ONE), 2, 5),
     CopyRange: CopyRange(Range(ONE, 0, 4), OTHER, 0),
-    Copy: Copy(Named(ROOT, b"one"), Named(ROOT, b"other")),
+    Copy: Copy(AT_ONE, AT_OTHER),
+    Append: Append(AT_ONE, CONTENT),
+    Delete: Delete(AT_ONE, RemovalKind.EITHER),
+    Move: Move(AT_ONE, ByPath(parse_target("/project/one"), places.name_itself)),
+    Assemble: Assemble(Upload(InodeId(0), b"digest"), Attr(ONE, FileType.FILE, 0), [range(9)]),
     Follow: followed([wire.Step(wire.Unlink(ROOT, b"one"), 1, ONE)], lambda: BLOCK, lambda _: True),
     BeginUpload: BeginUpload(UPLOADED, b"other digest", None, False),
-    WritePart: WritePart(UPLOADED, UPLOAD, 0, [Extent(0, 4, BLOCK)], [BlockRef(BLOCK, 4, 1, (NodeId("n"),))]),
-    CommitUpload: CommitUpload(UPLOADED, UPLOAD, 0, 0, False, None, AttrChange(), []),
+    WritePart: WritePart(UPLOADED, CONTENT, upload=UPLOAD, offset=0),
+    Uploaded: Put(UPLOADED, Uploaded(UPLOAD, 0)),
     AbortUpload: AbortUpload(UPLOADED, UPLOAD),
     SetProject: SetProject(PROJECT, list, max_files=Limit(5)),
     MakeProjectDirectory: MakeProjectDirectory(ByPath(parse_target("/made"), places.followed), 10, None),
@@ -120,7 +128,6 @@ EXAMPLES: dict[type[Operation], Operation] = {
         None,
         [trees.Change(trees.Action.MAKE, b"made", FileType.DIRECTORY, trees.Metadata())],
         {},
-        lambda _: None,
     ),
 }
 
@@ -176,8 +183,13 @@ def all_of(engine: MemoryEngine) -> list[tuple[bytes, bytes]]:
 
 
 def test_there_is_an_example_of_each_operation() -> None:
-    own = {kind for kind in Operation.__subclasses__() if kind.__module__.startswith("dfslib.namenode.operations.")}
-    assert set(EXAMPLES) == own  # the audit's wrapper around them is no operation of its own
+    packages = ("dfslib.namenode.operations.", "dfslib.tree.operations.")  # not the audit's wrapper around them
+    kinds = [Operation]
+    for kind in kinds:
+        kinds += kind.__subclasses__()
+    own = {kind for kind in kinds[1:] if "run" in vars(kind) and kind.__module__.startswith(packages)}
+    own = {kind for kind in own if not issubclass(kind, VolumeOperation)}
+    assert set(map(type, EXAMPLES.values())) == own - {crossing.Stage, crossing.Discard}  # those are parts of a `Move`
 
 
 @pytest.mark.parametrize("operation", EXAMPLES.values(), ids=[kind.__name__ for kind in EXAMPLES])

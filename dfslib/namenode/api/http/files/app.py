@@ -16,11 +16,11 @@ from dfslib.namenode.access.admission import payer_of, principal_of
 from dfslib.namenode.access.aliases import alias_of, relative_to
 from dfslib.namenode.access.limits import Limits
 from dfslib.namenode.access.permissions import READ, require
-from dfslib.namenode.api.bodies.redirect import Popularity, Readers, choose_source, read_start
 from dfslib.namenode.api.http.files.changes import ChangeRoutes
 from dfslib.namenode.api.http.files.deferred import DeferredFiles
 from dfslib.namenode.api.http.files.listing import answer_entries, answer_page
 from dfslib.namenode.api.http.files.parsing import open_path
+from dfslib.namenode.api.http.files.redirect import Popularity, Readers, choose_source, read_start
 from dfslib.namenode.api.http.traffic import SENT_BYTES
 from dfslib.namenode.api.page.listing import answer_listing, wants_html
 from dfslib.namenode.cluster.membership.registry import Registry
@@ -75,14 +75,14 @@ class FileRoutes:
         self._trust = trust
         self._popularity = Popularity()
         self._paths = paths
-        self._changes = changes
+        self.changes: Final = changes
 
     def routes(self) -> list[web.RouteDef]:
         path = routes.FS + r"{path:(?:/[\s\S]*)?}"
         return [
             web.head(path, self.head),
             web.get(path, self.get, allow_head=False),
-            *self._changes.routes(path),
+            *self.changes.routes(path),
             web.post(routes.BATCH, self.batch),
             web.get(routes.BROWSE + r"{path:(?:/[\s\S]*)?}", self.browse),
         ]

@@ -8,10 +8,13 @@ from dfslib.errors import DfsError, InvalidArgument
 from dfslib.model import ID_MAX
 from dfslib.namenode.access.admission import principal_of
 from dfslib.namenode.operations.by_path.paths import ClientPath, Paths
+from dfslib.namenode.operations.fingerprints import IdentifiedRequest, digest_head
+from dfslib.namenode.operations.once import check_request_id
 from dfslib.transfer.answers import answer_json
 from dfslib.tree.attrs import AttrChange
 from dfslib.tree.operations.operation import Done
 from dfslib.tree.operations.targets import RequestPath, parse_target
+from dfslib.wire import routes
 from dfslib.wire.attributes import attr_body
 from dfslib.wire.params import Params
 from dfslib.wire.paths import encode_path, parse_query
@@ -40,6 +43,16 @@ def _second_path(query: str) -> RequestPath | None:
         return parse_target(encode_path(to)) if to.startswith(b"/") else None
     except DfsError:  # the handler reports that
         return None
+
+
+def identity_of(
+    request: web.Request, method: str, path: bytes, params: Params, conditions: tuple[str, ...] = ()
+) -> IdentifiedRequest | None:
+    """Return the request's id with a digest of the other arguments, or None if it has no id. Raises InvalidArgument."""
+    request_id = check_request_id(request.headers.get(routes.HEADER_REQUEST_ID))
+    if request_id is None:
+        return None
+    return IdentifiedRequest(request_id, digest_head(method, path, params.values, conditions))
 
 
 def to_of(params: Params, name: str = "to") -> RequestPath:

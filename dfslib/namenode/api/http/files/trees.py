@@ -12,20 +12,15 @@ from aiohttp import web
 from msgspec.structs import replace
 
 from dfslib.errors import InvalidArgument, NotSupported
-from dfslib.model import FILE_SIZE_MAX, SNAPSHOTS, Attr, BlockRef, FileType, InodeId, Origin, User
+from dfslib.model import FILE_SIZE_MAX, SNAPSHOTS, BlockRef, FileType, InodeId, Origin, User
 from dfslib.namenode.access.admission import payer_of
 from dfslib.namenode.access.limits import Limits
-from dfslib.namenode.access.permissions import READ, require
-from dfslib.namenode.api.http.files.parsing import open_path, to_of
+from dfslib.namenode.api.http.files.parsing import identity_of, open_path, to_of
 from dfslib.namenode.blocks.lost_files import LostFiles
 from dfslib.namenode.blocks.pack import Packer
 from dfslib.namenode.blocks.write import BlockWriter
 from dfslib.namenode.operations.by_path.paths import Paths
-from dfslib.namenode.operations.context import Context
-from dfslib.namenode.operations.fingerprints import IdentifiedRequest, digest_head
-from dfslib.namenode.operations.once import check_request_id
-from dfslib.namenode.operations.service import Service
-from dfslib.namenode.operations.trees import (
+from dfslib.namenode.operations.by_path.trees import (
     ApplyBatch,
     FindData,
     FindEntries,
@@ -33,6 +28,9 @@ from dfslib.namenode.operations.trees import (
     ScanTree,
     check_relative,
 )
+from dfslib.namenode.operations.context import Context
+from dfslib.namenode.operations.fingerprints import IdentifiedRequest
+from dfslib.namenode.operations.service import Service
 from dfslib.transfer.answers import answer_json
 from dfslib.transfer.body import pieces
 from dfslib.tree.operations.places import ByPath, followed
@@ -107,13 +105,8 @@ class TreeRoutes:
         params = Params(query, allowed("POST", routes.TREE))
         top = ByPath(target, followed)
         source = None if params.raw("source") is None else ByPath(to_of(params, "source"), followed)
-        request_id = check_request_id(request.headers.get(routes.HEADER_REQUEST_ID))
-        head = digest_head(f"POST {routes.TREE}", target.raw, params.values, ())
-        identity = None if request_id is None else IdentifiedRequest(request_id, head)
+        identity = identity_of(request, f"POST {routes.TREE}", target.raw, params)
         context = Context(who=opened.who, identity=identity, address=request.remote or "")
-
-        def require_readable(attr: Attr) -> None:
-            require(context.who.user, attr, READ)
 
         with naming(target.text):
             requested = await self._read_changes(request, identity)
@@ -127,7 +120,7 @@ class TreeRoutes:
                     self._writer.check_space(copies, size)
                     packs.append(await held.enter_async_context(self._packer.holding(list(bodies.values()), copies)))
                     stored.update(zip(bodies, packs[-1].places, strict=True))
-                outcome = await self._service.run(ApplyBatch(top, source, changes, stored, require_readable), context)
+                outcome = await self._service.run(ApplyBatch(top, source, changes, stored), context)
                 for pack in packs:
                     pack.used = not outcome.repeated
         dropped = sum(
@@ -169,7 +162,7 @@ class TreeRoutes:
         prefix = top.target.raw.rstrip(b"/") + b"/"
         found: dict[int, dict[int, tuple[bytes, Origin]]] = {}
         for (index, change), attr in zip(writes.items(), self._service.look(find, context), strict=True):
-            origin = Origin(prefix + change.path, InodeId(0) if attr.is_dir else attr.ino, 0, 0)
+            origin = Origin(prefix + change.path, InodeId(0), 0, 0)
             found.setdefault(self._writer.copies(attr.replication), {})[index] = change.data, origin
         return found
 

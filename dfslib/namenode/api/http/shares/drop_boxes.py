@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import os
 import unicodedata
-from collections.abc import AsyncIterator, Callable, Iterator
+from collections.abc import AsyncIterator, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
 from typing import Final
@@ -18,16 +18,11 @@ from aiohttp import web
 from msgspec.structs import replace
 
 from dfslib.errors import FileTooLarge, InvalidArgument
-from dfslib.model import NAME_MAX, InodeId, Origin
+from dfslib.model import NAME_MAX
 from dfslib.namenode.access.admission import principal_of
-from dfslib.namenode.api.bodies.storing import BodyStore
-from dfslib.namenode.blocks.receive import ReceivedBody
-from dfslib.namenode.blocks.write import BlockWriter
-from dfslib.namenode.operations.by_path.paths import Paths
+from dfslib.namenode.files.service import FileService
+from dfslib.namenode.operations.by_path.changes import Put
 from dfslib.namenode.operations.context import Context
-from dfslib.namenode.operations.queries import FindWritable
-from dfslib.namenode.quotas.room import Room
-from dfslib.tree.operations.contents import Put
 from dfslib.tree.operations.places import UnusedName, name_itself
 from dfslib.tree.operations.targets import RequestPath, parse_target
 from dfslib.tree.shares import ShareRecord, find_share, put_share
@@ -37,6 +32,7 @@ from dfslib.wire.paths import encode_path
 _FILES_MAX: Final = 10_000
 """Empty files count towards no size limit."""
 _EXTENSION_MAX: Final = 16
+_SUFFIX_DIGITS: Final = 8
 _DIRECTION_CONTROLS: Final = frozenset({"LRE", "RLE", "LRO", "RLO", "PDF", "LRI", "RLI", "FSI", "PDI"})
 
 
@@ -81,42 +77,20 @@ class _Upload:
 
 
 class DropBoxes:
-    def __init__(
-        self,
-        paths: Paths,
-        storing: BodyStore,
-        writer: BlockWriter,
-        room: Room,
-        body_of: Callable[[web.Request], AsyncIterator[bytes]],
-        new_suffix: Callable[[], str],
-    ) -> None:
-        """`body_of` returns a request's body, throttled to its client's limit. `new_suffix` returns random text."""
-        self._paths = paths
-        self._storing = storing
-        self._writer = writer
-        self._room = room
-        self._body_of = body_of
-        self._new_suffix = new_suffix
+    def __init__(self, files: FileService) -> None:
+        self._files = files
         self._boxes: dict[str, _Box] = {}
 
-    async def receive(self, request: web.Request, share: ShareRecord, name: bytes) -> int:
+    async def receive(self, request: web.Request, share: ShareRecord, name: bytes, body: AsyncIterator[bytes]) -> int:
         """Store the request's body as a new file, and return its size. Raises FileTooLarge if it exceeds the limit."""
         _check_name(name)
-        place = UnusedName(_below(share, name), name_itself, _below(share, _with_suffix(name, self._new_suffix())))
-        size = request.content_length
-
-        def put(new: ReceivedBody) -> Put:
-            return Put(place, new.size, new.pieces, new.blocks, deferred=new.deferred)
-
+        other = _with_suffix(name, self._files.uploads.new_secret()[:_SUFFIX_DIGITS])
+        place, size = UnusedName(_below(share, name), name_itself, _below(share, other)), request.content_length
         with self._uploading(share) as upload:
             upload.reserve(size or 0)
-            path = await self._paths.open(principal_of(request), place.target, is_deep=True)
-            found = path.look(FindWritable(place))
-            body = await self._room.admit(upload.limited(self._body_of(request)), size, found.project, 0, is_new=True)
+            path = await self._files.paths.open(principal_of(request), place.target, is_deep=True)
             context = Context(who=path.who, address=request.remote or "", prepare=upload.charge)
-            origin = Origin(place.target.raw, InodeId(0), 0, 0)
-            await self._storing.store(body, size, origin, self._writer.copies(found.replication), context, put)
-            return upload.size_bytes
+            return (await self._files.store(Put(place), upload.limited(body), size, context)).size
 
     @contextmanager
     def _uploading(self, share: ShareRecord) -> Iterator[_Upload]:

@@ -117,7 +117,9 @@ class LinkRoutes:
             with _as_seen_by_recipient(below):
                 if len(below.names) != 1 or below.must_be_dir:
                     raise InvalidArgument("a drop box takes no directories: add only a file name to the link")
-                size = await self._drop_boxes.receive(request, share, below.names[0])
+                size = await self._drop_boxes.receive(
+                    request, share, below.names[0], self._files.changes.body_of(request)
+                )
         except FileTooLarge as error:
             return error_response(error, status=413)
         return answer_json(ReceivedFileBody(size), 201)

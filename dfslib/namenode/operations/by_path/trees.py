@@ -6,27 +6,37 @@ without following symbolic links, so a token that may use the top directory cann
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from typing import Final
 
 from msgspec.structs import replace
 
-from dfslib.errors import AccessDenied, Exists, Exported, InvalidArgument, NameTooLong, NotADirectory, NotFound
+from dfslib.errors import (
+    AccessDenied,
+    Exists,
+    Exported,
+    InvalidArgument,
+    NameTooLong,
+    NoAttribute,
+    NotADirectory,
+    NotFound,
+)
 from dfslib.model import CAPABILITY_XATTR, PATH_MAX, Attr, BlockRef, Extent, FileType, InodeId, format_etag
-from dfslib.tree import content, extents, records
+from dfslib.namenode.operations.by_path.contents import EMPTY, Content
+from dfslib.namenode.operations.by_path.replacing import copy_file, remove_name, write_file
+from dfslib.tree import content, records
 from dfslib.tree.acls import limited_mode
 from dfslib.tree.attrs import AttrChange, set_attrs
-from dfslib.tree.copy import copy
-from dfslib.tree.create import DEFAULT_DIRECTORY, DEFAULT_FILE, create
+from dfslib.tree.create import DEFAULT_DIRECTORY, create
 from dfslib.tree.exports import require_entries
 from dfslib.tree.link import link
 from dfslib.tree.lookup import Location
 from dfslib.tree.operations.contents import not_a_file
+from dfslib.tree.operations.names import RemovalKind
 from dfslib.tree.operations.operation import Done, Operation, Query
 from dfslib.tree.operations.places import ByPath, Named
 from dfslib.tree.transactions.engine import ReadTxn, Txn
-from dfslib.tree.unlink import unlink
 from dfslib.tree.xattr import list_xattrs, remove_xattr, set_xattr
 from dfslib.wire.paths import check_name
 from dfslib.wire.trees import Action, Change, DataRanges, Listed, Metadata, Scan
@@ -82,21 +92,19 @@ def check_relative(path: bytes) -> None:
 class ApplyBatch(Operation, frozen=True):
     """Apply changes below the directory `inode`.
 
-    `stored` has the block and offset of each non-empty WRITE, by its index. `require_readable` raises AccessDenied for
-    a file below `source` that the client may not read.
+    `stored` has the block and offset of each non-empty WRITE, by its index.
     """
+
+    replaces_files = True
 
     inode: ByPath
     source: ByPath | None
     changes: Sequence[Change]
     stored: Mapping[int, tuple[BlockRef, int]]
-    require_readable: Callable[[Attr], None]
 
     def run(self, txn: Txn, now_ns: int) -> Done:
         tree = _Tree(txn, self.inode)
         source = None if self.source is None else _Tree(txn, self.source)
-        for ref in {ref.block: ref for ref, _ in self.stored.values()}.values():
-            extents.add_block(txn, ref)
         for index, change in enumerate(self.changes):
             if len(txn.writes) > _WRITES_MAX:
                 raise InvalidArgument("the batch is too large for one transaction: send fewer changes")
@@ -108,42 +116,37 @@ class ApplyBatch(Operation, frozen=True):
                     raise Exists("cannot set attributes: the path was replaced by a file of another type")
             elif change.action is Action.WRITE:
                 place = _vacate(txn, tree.place(change.path), change, now_ns)
-                attr = self._write(txn, place, index, now_ns)
+                attr = write_file(txn, place, self._content(index), now_ns)
                 metadata = replace(metadata, mode=limited_mode(txn, place.parent, metadata.mode, metadata.umask))
             elif change.action is Action.COPY:
                 if source is None:
                     raise InvalidArgument("a copy needs the parameter 'source'")
-                origin = source.place(change.path).entry(txn)
-                if origin.attr is None:
-                    raise NotFound
-                self.require_readable(origin.attr)
-                attr = copy(txn, origin, _vacate(txn, tree.place(change.path), change, now_ns), now_ns)
+                origin = source.place(change.path).attr(txn)
+                attr = copy_file(txn, origin, _vacate(txn, tree.place(change.path), change, now_ns), now_ns)
             else:
                 attr = _make(txn, tree, change, now_ns)
             if attr is not None:
                 _set_metadata(txn, attr, metadata, now_ns)
         return Done(None)
 
-    def _write(self, txn: Txn, place: Location, index: int, now_ns: int) -> Attr:
-        attr = place.attr or create(txn, place.parent, place.name, DEFAULT_FILE, now_ns)
-        size, pieces = len(self.changes[index].data), []
-        if size:
-            ref, offset = self.stored[index]
-            pieces = [Extent(0, size, ref.block, offset)]
-        return content.replace_content(txn, attr.ino, size, pieces, now_ns)
+    def _content(self, index: int) -> Content:
+        if not (size := len(self.changes[index].data)):
+            return EMPTY
+        ref, offset = self.stored[index]
+        return Content(size, [Extent(0, size, ref.block, offset)], [ref])
 
 
 def _vacate(txn: Txn, place: Named, change: Change, now_ns: int) -> Location:
     """Remove the existing entry at `place` to make way for `change`, and return the location.
 
-    A regular file that only gets new content is kept. Raises IsADirectory.
+    A regular file that gets new content is left for `write_file`. Raises IsADirectory.
     """
     found = place.entry(txn)
     is_content = change.action in (Action.WRITE, Action.COPY)
     if found.attr is None or (is_content and found.attr.type is FileType.FILE):
         return found
     txn.end_step()  # events report the removal before the new name
-    unlink(txn, place.parent, place.name, now_ns)
+    remove_name(txn, found, RemovalKind.FILE, now_ns)
     txn.end_step()
     return found._replace(attr=None)
 
@@ -173,7 +176,8 @@ def _make(txn: Txn, tree: _Tree, change: Change, now_ns: int) -> Attr | None:
 def _set_metadata(txn: Txn, attr: Attr, metadata: Metadata, now_ns: int) -> None:
     for name, value in metadata.xattrs_in_order():  # first: the new mode may forbid it
         if value is None:
-            remove_xattr(txn, attr.ino, name, now_ns)
+            with suppress(NoAttribute):  # replacing the file has dropped it
+                remove_xattr(txn, attr.ino, name, now_ns)
         elif name != CAPABILITY_XATTR:
             set_xattr(txn, attr.ino, name, value, now_ns)
     if (metadata.mode, metadata.uid, metadata.gid, metadata.mtime_ns) != (None, None, None, None):

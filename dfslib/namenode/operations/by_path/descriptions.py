@@ -12,20 +12,17 @@ from typing import Final
 
 import msgspec
 
-from dfslib.errors import ConditionFailed, NotFound
 from dfslib.model import Attr, FileType, InodeId
 from dfslib.tree import keys, records
-from dfslib.tree.exports import find_export
 from dfslib.tree.transactions.engine import ReadTxn, Txn
-from dfslib.wire.objects import UNCONDITIONAL, Condition, Description, PartList
+from dfslib.wire.objects import Description, PartList
 from dfslib.wire.undecodable import UNDECODABLE
 
 OBJECT: Final = b"user.dfs.object"
 """The description, as JSON. A directory that has one was created as a key that ends in a slash."""
 PARTS: Final = b"user.dfs.parts"
 IMPLICIT: Final = b"user.dfs.implicit"
-"""Marks a directory that exists only to hold objects, and is removed with the last of them. It holds the
-permissions that the directory had when it was marked."""
+"""Marks a directory that is only a prefix, and so is no object even while it is empty (prefixes.py)."""
 EMPTY_ETAG: Final = md5(usedforsecurity=False).hexdigest()
 _VALUE_MAX: Final = 64 << 10
 
@@ -48,13 +45,14 @@ _decode_parts: Final = msgspec.msgpack.Decoder(PartList).decode
 
 
 def is_object(txn: ReadTxn, attr: Attr) -> bool:
-    """Return whether an inode is an object. A directory is one if a PUT created it by name, or if it is empty.
-
-    An export only looks empty.
+    """Return whether an inode is an object. A directory is one if a PUT created it by name, or if it is empty and no
+    mere prefix.
     """
-    if attr.is_dir:
-        return is_marker(txn, attr.ino) or (records.is_empty(txn, attr.ino) and find_export(txn, attr.ino) is None)
-    return attr.type is FileType.FILE
+    if not attr.is_dir:
+        return attr.type is FileType.FILE
+    return is_marker(txn, attr.ino) or (
+        txn.get(keys.xattr(attr.ino, IMPLICIT)) is None and records.is_empty(txn, attr.ino)
+    )
 
 
 def is_marker(txn: ReadTxn, directory: InodeId) -> bool:
@@ -97,23 +95,9 @@ def find_parts(txn: ReadTxn, attr: Attr, description: Description) -> PartList |
     return parts if is_valid else None
 
 
-def put_parts(txn: Txn, ino: InodeId, parts: PartList | None) -> None:
-    key = keys.xattr(ino, PARTS)
+def put_description(txn: Txn, attr: Attr, description: Description, parts: PartList | None) -> None:
+    """Describe a file that has just been written."""
+    txn.put(keys.xattr(attr.ino, OBJECT), encode_description(attr, description))
     if parts is not None:
         data = records.encode(parts)
-        txn.put(key, data if len(data) <= _VALUE_MAX else records.encode(PartList(parts.sizes)))
-    elif txn.get(key) is not None:
-        txn.delete(key)
-
-
-def require_condition(txn: ReadTxn, present: Attr | None, condition: Condition) -> None:
-    """Check a condition against the present object. Raises ConditionFailed, or NotFound if it needs an object."""
-    if condition == UNCONDITIONAL:
-        return
-    if present is None:
-        if condition.if_match:
-            raise NotFound
-        return
-    matching = {"*", describe(txn, present).etag}
-    if (condition.if_match and matching.isdisjoint(condition.if_match)) or matching & set(condition.if_none_match):
-        raise ConditionFailed("a precondition of the request does not hold")
+        txn.put(keys.xattr(attr.ino, PARTS), data if len(data) <= _VALUE_MAX else records.encode(PartList(parts.sizes)))

@@ -11,15 +11,19 @@ from collections.abc import AsyncIterator, Callable
 from contextlib import suppress
 from typing import Final, NamedTuple
 
+from msgspec.structs import replace
+
 from dfslib.errors import DfsError, NotEnoughDatanodes
-from dfslib.model import Extent, NodeId, Origin
+from dfslib.model import Extent, InodeId, Origin
 from dfslib.namenode.blocks.deferral import TOTAL_MAX, Deferral
-from dfslib.namenode.blocks.receive import ReceivedBody, Receiver, chain
+from dfslib.namenode.blocks.receive import Receiver, chain
 from dfslib.namenode.blocks.write import BlockWriter
+from dfslib.namenode.operations.by_path.changes import Append, Store, Writable
+from dfslib.namenode.operations.by_path.contents import Content
 from dfslib.namenode.operations.context import Context
 from dfslib.namenode.operations.service import Service
 from dfslib.tree.operations.contents import Deferred, NotDeferred
-from dfslib.tree.operations.operation import Done, Operation
+from dfslib.tree.operations.operation import Done
 from dfslib.wire.session import DEFERRED_MAX
 
 _DISKS: Final = 2
@@ -29,10 +33,11 @@ this goes to datanodes first.
 
 
 class Stored(NamedTuple):
-    """The result of a write. `replicas` is the number of datanodes that hold the bytes, or soon will if deferred."""
+    """The result of a write of `size` bytes. `replicas` is the number of datanodes that hold them, or soon will."""
 
     done: Done
     replicas: int | None
+    size: int
 
 
 class BodyStore:
@@ -56,19 +61,15 @@ class BodyStore:
         self._is_log_enough = is_log_enough
 
     async def store(
-        self,
-        body: AsyncIterator[bytes],
-        size: int | None,
-        origin: Origin,
-        copies: int,
-        context: Context,
-        operation: Callable[[ReceivedBody], Operation],
+        self, operation: Store, target: Writable, body: AsyncIterator[bytes], size: int | None, context: Context
     ) -> Stored:
-        """Store a body, and run the operation that commits it to a file. `size` is its announced length, if any.
+        """Store a body, and run the operation with it. `size` is its announced length, if any.
 
-        `operation` builds that operation, and may be called twice. Raises the errors of Receiver.receive and
-        Service.run.
+        Raises the errors of Receiver.receive and Service.run.
         """
+        copies = self._writer.copies(target.replication)
+        ino = target.present.ino if isinstance(operation, Append) and target.present is not None else InodeId(0)
+        origin = Origin(target.path, ino, target.offset, 0)
         await self._writer.wait_for_datanodes(copies, size or 0)
         if (size is None or size <= DEFERRED_MAX) and self._may_defer(copies):
             replicas = None if self._deferral.is_metadata_only else self._writer.expected(copies)
@@ -78,34 +79,20 @@ class BodyStore:
             data = bytes(head)
             # checked again: receiving the body may have taken long
             if len(data) <= DEFERRED_MAX and self._may_defer(copies):
-                done = await self._defer(data, origin, context, operation)
+                done = await self._defer(operation, data, origin, context)
                 if done is not None:
-                    return Stored(done, replicas if data else None)
+                    return Stored(done, replicas if data else None, len(data))
             body = chain(data, body) if data else body
-        return await self.store_on_datanodes(body, size, origin, copies, context, operation)
-
-    async def store_on_datanodes(
-        self,
-        body: AsyncIterator[bytes],
-        size: int | None,
-        origin: Origin,
-        copies: int,
-        context: Context,
-        operation: Callable[[ReceivedBody], Operation],
-        home: NodeId | None = None,
-    ) -> Stored:
-        """Store a body on datanodes, however small it is, and run the operation that commits it to a file.
-
-        The arguments are those of `store`. The caller must have awaited `BlockWriter.wait_for_datanodes`.
-        """
         self._require_datanodes()
-        async with self._receiver.receive(body, size, origin, copies, home) as content:
-            outcome = await self._service.run(operation(content), context)
-            content.used = not outcome.repeated
-        return Stored(outcome.done, min((len(block.nodes) for block in content.blocks), default=None))
+        async with self._receiver.receive(body, size, origin, copies, target.home) as new:
+            content = Content(new.size, new.pieces, new.blocks)
+            outcome = await self._service.run(replace(operation, content=content), context)
+            new.used = not outcome.repeated
+        return Stored(outcome.done, min((len(block.nodes) for block in new.blocks), default=None), new.size)
 
-    async def check_space(self, copies: int, size: int) -> None:
+    async def check_space(self, replication: int, size: int) -> None:
         """Raise NotEnoughDatanodes or NoSpace if `size` bytes cannot be stored on datanodes now."""
+        copies = self._writer.copies(replication)
         await self._writer.wait_for_datanodes(copies, size)
         self._require_datanodes()
         self._writer.check_space(copies, size)
@@ -120,21 +107,18 @@ class BodyStore:
     def _may_defer(self, copies: int) -> bool:
         return self._is_log_enough() and self._writer.required(copies) <= _DISKS
 
-    async def _defer(
-        self, data: bytes, origin: Origin, context: Context, operation: Callable[[ReceivedBody], Operation]
-    ) -> Done | None:
+    async def _defer(self, operation: Store, data: bytes, origin: Origin, context: Context) -> Done | None:
         """Commit a small body with the metadata. Return None, having done nothing, if it must go to datanodes first."""
         if not data:
-            return (await self._service.run(operation(ReceivedBody(0, [], [])), context)).done
+            return (await self._service.run(operation, context)).done
         admission = self._deferral.admit(origin.ino, len(data), None, origin.path)
         if admission is None:
             return None
         block = self._deferral.new_id()
-        pieces = [Extent(0, len(data), block)]
-        content = ReceivedBody(len(data), pieces, [], deferred=Deferred(block, data, admission.may_stay))
+        content = Content(len(data), [Extent(0, len(data), block)], (), Deferred(block, data, admission.may_stay))
         with admission:
             try:
-                done = (await self._service.run(operation(content), context)).done
+                done = (await self._service.run(replace(operation, content=content), context)).done
             except NotDeferred:
                 return None
         if done.attr is not None and not self._is_log_enough():

@@ -1,4 +1,4 @@
-"""The stored form of multipart uploads.
+"""The stored form of S3's multipart uploads.
 
 Each is an unfinished upload (tree/uploads.py): a file without a name, in which every part number has a slot of its
 own. Its extended attributes hold its key and settings and one record for each part, so they are freed with it.
@@ -13,12 +13,15 @@ import msgspec
 
 from dfslib.errors import NoSuchUpload, Stale
 from dfslib.model import Attr, InodeId
-from dfslib.namenode.operations.objects.places import Place
+from dfslib.namenode.operations.by_path.literal import get_bucket
+from dfslib.security.modes import WRITE, require
 from dfslib.tree import keys, records
 from dfslib.tree.lookup import is_in_tree
+from dfslib.tree.operations.operation import user_of
+from dfslib.tree.operations.places import ByPath
 from dfslib.tree.transactions.engine import ReadTxn, Txn, prefix_end
 from dfslib.tree.uploads import Upload, get_upload, scan_uploads
-from dfslib.wire.objects import Multipart, Name, Part, UploadId
+from dfslib.wire.objects import Multipart, Part
 
 SLOT_BYTES: Final = 8 << 30
 """More than the largest part, and a multiple of the chunk size."""
@@ -41,8 +44,8 @@ _decode_settings: Final = msgspec.msgpack.Decoder(Multipart).decode
 _decode_part: Final = msgspec.msgpack.Decoder(Part).decode
 
 
-def put_multipart(txn: Txn, ino: InodeId, target: Target, settings: Multipart) -> None:
-    txn.put(keys.xattr(ino, _TARGET), records.encode(target))
+def put_multipart(txn: Txn, ino: InodeId, place: ByPath, nonce: bytes, settings: Multipart) -> None:
+    txn.put(keys.xattr(ino, _TARGET), records.encode(_target_at(txn, place, nonce)))
     txn.put(keys.xattr(ino, _SETTINGS), records.encode(settings))
 
 
@@ -56,15 +59,28 @@ def get_settings(txn: ReadTxn, ino: InodeId) -> Multipart:
     return _decode_settings(txn.get(keys.xattr(ino, _SETTINGS)) or b"")
 
 
-def get_multipart(txn: ReadTxn, place: Place, name: Name, upload: UploadId) -> Attr:
-    """Return the file that holds the parts of a multipart upload to this key. Raises NoSuchUpload."""
+def find_upload(txn: ReadTxn, place: ByPath, upload: Upload) -> Attr:
+    """Return the file that holds the parts of an upload to `place`, of any protocol.
+
+    Raises AccessDenied if another user began it. If there is none, raises NoSuchUpload for S3, and otherwise Stale.
+    """
+    target = _target_at(txn, place, upload.digest) if upload.is_multipart else None
     try:
-        attr = get_upload(txn, Upload(upload.ino, upload.nonce))
+        if find_target(txn, upload.ino) != target:
+            raise Stale("no such upload for this path: start the upload again")
+        attr = get_upload(txn, upload)
     except Stale:
-        attr = None
-    if attr is None or find_target(txn, upload.ino) != Target(place.bucket.attr.ino, name.key, upload.nonce):
-        raise NoSuchUpload("no such upload for this key: it has been completed or aborted, or has expired")
+        if target is None:
+            raise
+        raise NoSuchUpload("no such upload for this key: it has been completed or aborted, or has expired") from None
+    require(user_of(txn), attr, WRITE)
     return attr
+
+
+def _target_at(txn: ReadTxn, place: ByPath, nonce: bytes) -> Target:
+    path = place.target.path
+    key = b"/".join(path.names) + b"/" * path.must_be_dir
+    return Target(get_bucket(txn, place.target.bucket).attr.ino, key, nonce)
 
 
 def slot_of(number: int) -> int:
@@ -75,9 +91,10 @@ def put_part(txn: Txn, ino: InodeId, part: Part) -> None:
     txn.put(_part_key(ino, part.number), records.encode(part))
 
 
-def find_part(txn: ReadTxn, ino: InodeId, number: int) -> Part | None:
+def size_of_part(txn: ReadTxn, ino: InodeId, number: int) -> int:
+    """Return the size of a part, or 0 if it has not been uploaded."""
     data = txn.get(_part_key(ino, number))
-    return None if data is None else _decode_part(data)
+    return 0 if data is None else _decode_part(data).size
 
 
 def scan_parts(txn: ReadTxn, ino: InodeId, after: int) -> Iterator[Part]:

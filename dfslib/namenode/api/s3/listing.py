@@ -10,16 +10,18 @@ from collections.abc import Iterator
 from contextlib import suppress
 from typing import Final
 
-from dfslib.errors import AccessDenied, InvalidArgument, NameTooLong
-from dfslib.model import NAME_MAX, PATH_MAX, FileType, InodeId, User
-from dfslib.namenode.operations.objects.descriptions import derived_etag, describe, is_object
-from dfslib.namenode.operations.objects.places import directory_of, locate
+from dfslib.errors import AccessDenied, InvalidArgument, NameTooLong, NoSuchBucket, NotADirectory, NotFound
+from dfslib.model import NAME_MAX, PATH_MAX, Attr, FileType, InodeId, User
+from dfslib.namenode.operations.by_path.descriptions import derived_etag, describe, is_object
 from dfslib.security.modes import LIST, READ, may, require
 from dfslib.tree import keys, records
 from dfslib.tree.exports import require_entries
+from dfslib.tree.operations.operation import Query, user_of
+from dfslib.tree.operations.places import ByPath
 from dfslib.tree.records import Dentry
 from dfslib.tree.transactions.engine import ReadTxn, prefix_end
-from dfslib.wire.objects import Listed, Listing, ListKeys, key_after_prefix
+from dfslib.wire import objects as wire
+from dfslib.wire.objects import Listed, Listing, key_after_prefix
 
 _EXAMINED_MAX: Final = 256
 """Entries per call: about 3 ms of the event loop, and at most 1 MiB of keys."""
@@ -30,18 +32,28 @@ _SLASH: Final = ord("/")
 _Entries = Iterator[tuple[bytes, Dentry]]
 
 
-def list_keys(txn: ReadTxn, call: ListKeys, user: User | None) -> Listing:
-    """Return a page of keys and common prefixes. Raises NoSuchBucket, AccessDenied, Exported.
+class ListKeys(Query[Listing], frozen=True):
+    """Return a page of keys and common prefixes. `place` is the deepest directory that holds them all.
 
-    Symbolic links, special files and the contents of directories that the user may not list are left out.
+    Symbolic links, special files and the contents of directories that the user may not list are left out. Raises
+    NoSuchBucket, AccessDenied, Exported.
     """
-    prefix, delimiter, directory = call.name.key, call.delimiter, directory_of(call.name)
-    try:
-        top = locate(txn, directory).attr
-    except (InvalidArgument, NameTooLong):  # no key has such a prefix
-        return Listing([], None)
-    if top is None or not top.is_dir:
-        return Listing([], None)
+
+    place: ByPath
+    call: wire.ListKeys
+
+    def read(self, txn: ReadTxn) -> Listing:
+        try:
+            top = self.place.attr(txn)
+        except NoSuchBucket:
+            raise
+        except (InvalidArgument, NameTooLong, NotFound, NotADirectory):  # no key has such a prefix
+            return Listing([], None)
+        return _list(txn, top, self.call) if top.is_dir else Listing([], None)
+
+
+def _list(txn: ReadTxn, top: Attr, call: wire.ListKeys) -> Listing:
+    prefix, delimiter, directory, user = call.name.key, call.delimiter, call.name.directory, user_of(txn)
     require(user, top, LIST)
     require_entries(txn, top.ino)
     found: list[Listed] = []
@@ -55,7 +67,9 @@ def list_keys(txn: ReadTxn, call: ListKeys, user: User | None) -> Listing:
             budget -= 1
             cut = key.find(delimiter, len(prefix)) if delimiter else -1
             if cut >= 0 and delimiter == b"/":  # a directory, which the walk does not enter
-                found.append(Listed(key))
+                has_keys, cost = _has_keys(txn, dentry.ino)
+                found += [Listed(key)] if has_keys else []
+                budget -= cost
             elif (listed := _listed(txn, key, dentry, user)) is None:
                 continue
             elif cut < 0:
@@ -67,6 +81,26 @@ def list_keys(txn: ReadTxn, call: ListKeys, user: User | None) -> Listing:
         else:
             break
     return Listing(found, None)
+
+
+def _has_keys(txn: ReadTxn, top: InodeId) -> tuple[bool, int]:
+    """Return whether a directory is or holds anything but empty prefixes, and how many of those were examined.
+
+    If the user may not look, or if there are too many, it counts as holding keys.
+    """
+    levels, examined = [iter([Dentry(top, FileType.DIRECTORY)])], 0
+    with suppress(AccessDenied):
+        while levels and examined < _EXAMINED_MAX:
+            if (dentry := next(levels[-1], None)) is None:
+                levels.pop()
+                continue
+            if dentry.type is not FileType.DIRECTORY or txn.get(keys.export(dentry.ino)) is not None:
+                break
+            if is_object(txn, records.named_attr(txn, dentry.ino)):
+                break
+            levels.append(entry for _, entry in records.scan_dentries(txn, dentry.ino))
+            examined += 1
+    return bool(levels), examined
 
 
 def _listed(txn: ReadTxn, key: bytes, dentry: Dentry, user: User | None) -> Listed | None:

@@ -13,7 +13,7 @@ from typing import Final
 
 from dfslib.errors import InvalidArgument
 from dfslib.model import InodeId
-from dfslib.namenode.operations.objects.multipart import find_expired, find_target
+from dfslib.namenode.operations.by_path.multipart import find_expired, find_target
 from dfslib.runtime.clocks import Clock
 from dfslib.runtime.logs import event
 from dfslib.tree.operations.targets import RequestPath

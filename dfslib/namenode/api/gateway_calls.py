@@ -1,0 +1,257 @@
+"""Answers the calls that S3 and WebDAV gateways make for their clients, each with that client's rights.
+
+A gateway caches no metadata and holds no leases. Like any request by path, a call waits for the mounts that have
+unflushed changes along its paths. If too many of a gateway's calls are waiting already, it gets Unavailable instead.
+"""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Iterator
+from contextlib import nullcontext, suppress
+from functools import partial
+from typing import Final, cast
+
+from msgspec.structs import replace
+
+from dfslib.errors import BlockGone, DfsError, FileTooLarge, NotFound
+from dfslib.model import Extent
+from dfslib.namenode.access.bounds import is_inside
+from dfslib.namenode.access.clients import require_writing
+from dfslib.namenode.access.conditions import Preconditions
+from dfslib.namenode.access.limits import Limits
+from dfslib.namenode.api.s3 import calls as s3
+from dfslib.namenode.api.s3.callers import Callers
+from dfslib.namenode.api.s3.queries import Find
+from dfslib.namenode.api.webdav.calls import WebDavCalls
+from dfslib.namenode.files.service import FileService
+from dfslib.namenode.operations.by_path import literal
+from dfslib.namenode.operations.by_path.changes import Put, Store
+from dfslib.namenode.operations.by_path.contents import Content, Copied, Joined, Source, Uploaded
+from dfslib.namenode.operations.by_path.literal import place_of
+from dfslib.namenode.operations.by_path.locks import LockedOnMount, Locks
+from dfslib.namenode.operations.by_path.multipart import slot_of
+from dfslib.namenode.operations.by_path.uploads import AbortUpload, BeginUpload, WritePart
+from dfslib.namenode.operations.context import Context
+from dfslib.namenode.operations.fingerprints import Identity
+from dfslib.namenode.operations.principal import Principal
+from dfslib.namenode.sessions.contexts import request_id
+from dfslib.namenode.sessions.session import Session
+from dfslib.namenode.sessions.writing import Writing
+from dfslib.tree.buckets import BUCKETS
+from dfslib.tree.lookup import TreePath
+from dfslib.tree.operations.operation import Done
+from dfslib.tree.operations.places import ByPath
+from dfslib.tree.transactions.engine import MetadataEngine, ReadTxn, Txn
+from dfslib.tree.uploads import Upload
+from dfslib.wire import objects as wire
+from dfslib.wire import webdav
+from dfslib.wire.session import INLINE_MAX, NOTHING, Commit, ForClient, Result, encode
+
+_FOUND_BYTES: Final = 2 << 20
+"""The limit on a `FoundMany`, well below that of a frame."""
+
+_Call = wire.Read | wire.Change | webdav.DavCall
+_GUARDED: Final = (wire.Put, wire.Prepare, wire.Delete, webdav.DavCall)
+
+
+class GatewayCalls:
+    def __init__(
+        self,
+        engine: MetadataEngine,
+        files: FileService,
+        writing: Writing,
+        callers: Callers,
+        limits: Limits,
+        dav: WebDavCalls,
+    ) -> None:
+        self._engine = engine
+        self._files = files
+        self._service = files.service
+        self._paths = files.paths
+        self._writing = writing
+        self._callers = callers
+        self._limits = limits
+        self._dav = dav
+
+    def look(self, session: Session, request: ForClient) -> Result | None:
+        """Answer a call that needs no waiting, and return None for any other. Each call passes here first."""
+        caller, call = request.caller, request.call
+        if isinstance(call, wire.Check):
+            return self._callers.check(caller, call)
+        if isinstance(call, wire.FindMany):
+            return self._find_many(session, caller, call)
+        if isinstance(call, wire.Pin):
+            session.pin(call.download, call.blocks)
+            return wire.Written()
+        self._limits.ask(self._callers.payer(caller) or session.name)
+        if isinstance(call, wire.Change | wire.Prepare | webdav.Change) or self._paths.has_exclusive_leases:
+            return None
+        return self._read(call, self._callers.principal(caller, call))
+
+    async def change(self, session: Session, seq: int, request: ForClient) -> Result:
+        """Answer a call that `look` has not. A change is applied once, however often it is sent."""
+        call = request.call
+        assert not isinstance(call, wire.Check | wire.FindMany | wire.Pin)
+        who = self._callers.principal(request.caller, call)
+        if isinstance(call, wire.Change | wire.Prepare | webdav.Change):
+            require_writing(who)
+        if self._paths.has_exclusive_leases:
+            with session.recalling() as may_wait:
+                await self._recall(call, who, may_wait)
+            who = self._callers.principal(request.caller, call)  # the name may now lead to a bucket that is private
+        if not isinstance(call, wire.Change | wire.Prepare | webdav.Change):
+            return self._read(call, who)
+        try:
+            return await self._change(session, seq, call, who)
+        except LockedOnMount as error:
+            await self._dav.locker.probe(error.ino)
+            return await self._change(session, seq, call, who)
+
+    def _read(self, call: _Call, who: Principal) -> Result:
+        if isinstance(call, webdav.Describe):
+            return self._dav.describe(call, *self._guarded(call, Context(who=who)))
+        return cast(Result, self._service.look(s3.query_of(call, who), Context(who=who)))
+
+    def _find_many(self, session: Session, caller: wire.Caller, many: wire.FindMany) -> wire.FoundMany:
+        """Answer calls until one has to wait or is refused. The gateway repeats that one alone, and gets its error."""
+        results: list[wire.Found | None] = []
+        size_bytes, context = 0, None
+        with suppress(DfsError):
+            for call in () if self._paths.has_exclusive_leases else many.calls:
+                self._limits.ask(self._callers.payer(caller) or session.name)
+                if context is None or not caller.key:  # anonymous access depends on the bucket
+                    context = Context(who=self._callers.principal(caller, call))
+                try:
+                    found = self._service.look(Find(place_of(call.name, literal.existing_object), call), context)
+                except NotFound as error:
+                    if type(error) is not NotFound:
+                        raise
+                    found = None
+                if (size_bytes := size_bytes + len(encode(found))) > _FOUND_BYTES:
+                    break
+                results.append(found)
+        return wire.FoundMany(results)
+
+    async def _change(
+        self, session: Session, seq: int, call: wire.Change | wire.Prepare | webdav.Change, who: Principal
+    ) -> Result:
+        # The context names no session, because the gateway is granted nothing by the change.
+        context = Context(
+            who=who, identity=Identity(request_id(session, seq)), address=session.address, mount=session.name
+        )
+        context, locks = self._guarded(call, context)
+        if s3.is_for_directory(call):
+            if isinstance(call, wire.Prepare):  # of a body whose length is unknown
+                return wire.Prepared(0)
+            done = await self._files.run(s3.operation_of(call, who), context)
+        elif isinstance(call, wire.Prepare):
+            found = await self._files.admit(_store_of(call, locks), call.size, context, is_staged=call.is_staged)
+            return wire.Prepared(found.replication)
+        elif isinstance(call, wire.Put | wire.PutPart | wire.Stage):
+            with self._files.uploads.using(call.upload.ino) if isinstance(call, wire.Stage) else nullcontext():
+                done = await self._store(session, _store_of(call, locks), call.source, context)
+        elif isinstance(call, wire.BeginStaging | wire.BeginMultipart):
+            settings = call.settings if isinstance(call, wire.BeginMultipart) else None
+            begin = BeginUpload(_file_at(call.name), call.nonce, None, not call.name.is_from_root, settings)
+            done = await self._files.run(begin, context)
+        elif isinstance(call, wire.Abort):
+            upload = Upload(call.upload.ino, call.upload.nonce, is_multipart=not call.is_staging)
+            done = await self._files.run(AbortUpload(_file_at(call.name), upload), context)
+        elif locks is not None and isinstance(call, wire.Delete | webdav.Change):
+            done = await self._dav.change(call, context, locks)
+        else:
+            done = await s3.change(self._files, call, context)
+        attr = done.attr
+        return wire.Written() if attr is None else wire.Written(attr.ino, attr.mtime_ns, done.created, attr.version)
+
+    def _guarded(self, call: _Call, context: Context) -> tuple[Context, Locks | None]:
+        """Add a call's preconditions to its context, and return that with the locks, which only WebDAV obeys."""
+        if not isinstance(call, _GUARDED):
+            return context, None
+        guard, who = call.guard, context.who
+        is_dav = call.name.is_from_root or isinstance(call, webdav.DavCall)
+        locks = Locks(self._dav.locker, who.token, guard.tokens) if is_dav else None
+        if guard.clauses or any(value is not None for value in guard.conditions):
+            target = place_of(call.name, literal.any_entry).target
+            context = replace(
+                context, holding=Preconditions(target, guard.conditions, who, guard.clauses, locks).holding
+            )
+        return context, locks
+
+    async def _store(self, session: Session, operation: Store, source: wire.Source, context: Context) -> Done:
+        """Run a change that brings content, after storing that in the way that its source needs."""
+        if isinstance(source, wire.Inline):
+            if len(source.data) > INLINE_MAX:
+                raise FileTooLarge(f"an inline body must be at most {INLINE_MAX} bytes")
+            return (await self._files.store(operation, _once(source.data), len(source.data), context)).done
+        if not isinstance(source, wire.Uploaded):
+            return await self._files.run(replace(operation, content=_source_of(source)), context)
+        ref = source.block
+        pieces = [Extent(0, ref.size, ref.block)]
+
+        def require_granted(_: Txn) -> None:
+            if ref.block not in session.blocks:
+                raise BlockGone
+
+        operation = replace(operation, content=Content(ref.size, pieces, [ref]))
+        context = replace(context, prepare=require_granted)
+        return await self._writing.run_commits(session, operation, context, [Commit(NOTHING, pieces, [ref])])
+
+    async def _recall(self, call: _Call, who: Principal, may_wait: bool) -> None:
+        is_deep = (
+            isinstance(call, wire.DeleteBucket | webdav.Copy | webdav.Move | webdav.Lock)
+            or (isinstance(call, wire.Delete) and call.name.is_from_root)
+            or (isinstance(call, wire.ListKeys) and call.delimiter != b"/")
+        )
+        await self._paths.recall(self._engine.read(partial(_paths_of, call, who)), is_deep=is_deep, may_wait=may_wait)
+
+
+def _paths_of(call: _Call, who: Principal, txn: ReadTxn) -> list[TreePath]:
+    """Return the paths on which a call depends, without those that its client may not use."""
+    if isinstance(call, wire.ListBuckets):
+        return [TreePath([BUCKETS])]
+    paths = (literal.absolute(txn, place_of(name, literal.any_entry).target) for name in _names_of(call))
+    return [TreePath(path) for path in paths if is_inside(path, who.path) or is_inside(who.path, path)]
+
+
+def _names_of(call: _Call) -> Iterator[wire.Name]:
+    assert not isinstance(call, wire.ListBuckets)
+    yield call.name.directory if isinstance(call, wire.ListKeys) else call.name
+    if isinstance(call, wire.Put | wire.PutPart) and isinstance(call.source, wire.Copied):
+        yield call.source.source
+    if isinstance(call, webdav.Copy | webdav.Move):
+        yield call.target
+    if isinstance(call, _GUARDED):
+        yield from (clause.name for clause in call.guard.clauses if clause.name is not None)
+
+
+def _file_at(name: wire.Name) -> ByPath:
+    return place_of(name, literal.file_resource_or_new if name.is_from_root else literal.object_or_new)
+
+
+def _store_of(call: wire.Prepare | wire.Put | wire.PutPart | wire.Stage, locks: Locks | None) -> Store:
+    """Return the operation, without its content, that a call makes or prepares."""
+    place = _file_at(call.name)
+    if isinstance(call, wire.Stage):
+        return WritePart(place, upload=Upload(call.upload.ino, call.upload.nonce), offset=call.offset)
+    if not isinstance(call, wire.Put) and call.upload is not None:
+        part = call.part if isinstance(call, wire.PutPart) else wire.Part(call.number, call.size, "")
+        upload = Upload(call.upload.ino, call.upload.nonce, is_multipart=True)
+        return WritePart(place, upload=upload, offset=slot_of(part.number), part=part)
+    description = call.description if isinstance(call, wire.Put) else None
+    return Put(place, parents=not call.name.is_from_root, description=description, locks=locks)
+
+
+def _source_of(source: wire.Staged | wire.Copied | wire.Joined) -> Source:
+    if isinstance(source, wire.Staged):
+        return Uploaded(Upload(source.staging.ino, source.staging.nonce), source.size)
+    if isinstance(source, wire.Copied):
+        place = place_of(source.source, literal.existing_object)
+        return Copied(place, source.ino, source.version, range(source.start, source.end))
+    upload = Upload(source.upload.ino, source.upload.nonce, is_multipart=True)
+    return Joined(upload, source.version, source.numbers, source.parts)
+
+
+async def _once(data: bytes) -> AsyncIterator[bytes]:
+    if data:
+        yield data

@@ -1,0 +1,125 @@
+"""The changes that only S3 has: of buckets, tags, and keys that end in a slash."""
+
+from __future__ import annotations
+
+from itertools import islice
+from typing import Final
+
+from msgspec.structs import replace
+
+from dfslib.errors import AccessDenied, Exists, InvalidArgument, NotEmpty, NotPermitted
+from dfslib.model import ROOT, FileType, InodeId
+from dfslib.namenode.operations.by_path.changes import PathOperation, find_target
+from dfslib.namenode.operations.by_path.descriptions import OBJECT, describe, encode_description, is_marker
+from dfslib.namenode.operations.by_path.literal import get_bucket
+from dfslib.namenode.operations.by_path.prefixes import mark_prefixes
+from dfslib.namenode.operations.by_path.replacing import remove_name
+from dfslib.security.modes import READ, WRITE, require
+from dfslib.tree import buckets, records
+from dfslib.tree.create import DEFAULT_DIRECTORY, create
+from dfslib.tree.exports import require_entries
+from dfslib.tree.lookup import Location
+from dfslib.tree.operations.names import RemovalKind
+from dfslib.tree.operations.operation import Done, user_of
+from dfslib.tree.operations.places import Named
+from dfslib.tree.transactions.engine import ReadTxn, Txn
+from dfslib.tree.xattr import set_xattr
+from dfslib.wire.buckets import is_bucket_name
+from dfslib.wire.objects import Description
+
+_EMPTY_DIRECTORIES_MAX: Final = 10_000
+
+
+class CreateBucket(PathOperation, frozen=True):
+    """Create a bucket unless it exists. Raises Exists if a file has its name, or if it should be public and is not."""
+
+    action = "create-bucket"
+
+    is_public: bool
+
+    def run(self, txn: Txn, now_ns: int) -> Done:
+        if not is_bucket_name(name := self.place.target.bucket or ""):
+            raise InvalidArgument("not a valid bucket name")
+        if (bucket := buckets.find_bucket(txn, name)) is not None:
+            if self.is_public and not buckets.get_settings(txn, bucket.attr.ino).is_public:
+                raise Exists("the bucket exists, and only an administrator can make it public")
+            return Done(bucket.attr)
+        top = Named(ROOT, buckets.BUCKETS).entry(txn).attr or create(
+            txn, ROOT, buckets.BUCKETS, DEFAULT_DIRECTORY, now_ns
+        )
+        if not top.is_dir:
+            raise Exists("/buckets is not a directory")
+        made = create(txn, top.ino, name.encode(), DEFAULT_DIRECTORY, now_ns)
+        if self.is_public:
+            buckets.put_settings(txn, made.ino, buckets.BucketSettings(is_public=True))
+        return Done(made, created=True)
+
+
+class DeleteBucket(PathOperation, frozen=True):
+    """Remove a bucket that has nothing but directories. `scope` may lose a bucket, but not its own directory."""
+
+    action = "delete-bucket"
+
+    scope: tuple[bytes, ...]
+
+    def run(self, txn: Txn, now_ns: int) -> Done:
+        bucket = get_bucket(txn, self.place.target.bucket)
+        if bucket.is_linked:
+            raise NotPermitted("this bucket is a link to a directory: remove it with `dfs s3 bucket unlink`")
+        if bucket.path == self.scope:
+            raise AccessDenied("a key cannot remove the directory that it is limited to")
+        _require_no_objects(txn, bucket.attr.ino)
+        buckets.put_settings(txn, bucket.attr.ino, buckets.BucketSettings())
+        remove_name(txn, Location(bucket.attr.parent, bucket.path[-1], bucket.attr), RemovalKind.TREE, now_ns)
+        return Done(None)
+
+
+def _require_no_objects(txn: ReadTxn, top: InodeId) -> None:
+    """Raise NotEmpty unless a tree has only directories, which outlive their objects, and none of them is a marker."""
+    directories = [top]
+    for directory in directories:
+        require_entries(txn, directory)
+        for _, dentry in islice(records.scan_dentries(txn, directory), _EMPTY_DIRECTORIES_MAX):
+            directories.append(dentry.ino)
+            is_plain = dentry.type is FileType.DIRECTORY and not is_marker(txn, dentry.ino)
+            if not is_plain or len(directories) >= _EMPTY_DIRECTORIES_MAX:
+                raise NotEmpty("the bucket is not empty")
+
+
+class SetCors(PathOperation, frozen=True):
+    action = "set-cors"
+
+    rules: bytes
+
+    def run(self, txn: Txn, now_ns: int) -> Done:
+        top = self.place.attr(txn)
+        require(user_of(txn), top, WRITE)
+        buckets.put_settings(txn, top.ino, replace(buckets.get_settings(txn, top.ino), cors=self.rules))
+        return Done(None)
+
+
+class PutMarker(PathOperation, frozen=True):
+    """Make a directory an object, and create it and its parents if they are missing."""
+
+    action = "put"
+
+    description: Description
+
+    def run(self, txn: Txn, now_ns: int) -> Done:
+        parent, name, attr = find_target(txn, self.place, now_ns)
+        if attr is None:
+            attr = create(txn, parent, name, DEFAULT_DIRECTORY, now_ns)
+            mark_prefixes(txn, attr.ino, InodeId(attr.ino - 1))
+        return Done(set_xattr(txn, attr.ino, OBJECT, encode_description(attr, self.description), now_ns))
+
+
+class SetTags(PathOperation, frozen=True):
+    action = "set-tags"
+
+    tags: dict[str, str]
+
+    def run(self, txn: Txn, now_ns: int) -> Done:
+        attr = self.place.attr(txn)
+        require(user_of(txn), attr, READ)
+        value = encode_description(attr, replace(describe(txn, attr), tags=self.tags))
+        return Done(set_xattr(txn, attr.ino, OBJECT, value, now_ns))

@@ -1,0 +1,122 @@
+"""Queries about buckets, objects and multipart uploads. Each has the `place` that is checked against the scope."""
+
+from __future__ import annotations
+
+from heapq import nsmallest
+from itertools import islice
+from typing import Final
+
+from dfslib.namenode.access.bounds import is_inside
+from dfslib.namenode.operations.by_path import multipart
+from dfslib.namenode.operations.by_path.descriptions import describe, find_parts
+from dfslib.namenode.operations.by_path.literal import get_bucket
+from dfslib.namenode.operations.queries import locate_blocks
+from dfslib.security.modes import LIST, READ, may, require
+from dfslib.tree import buckets, records
+from dfslib.tree.content import read_some
+from dfslib.tree.operations.operation import Query, user_of
+from dfslib.tree.operations.places import ByPath
+from dfslib.tree.transactions.engine import ReadTxn
+from dfslib.tree.uploads import Upload
+from dfslib.wire import objects as wire
+
+_BUCKETS_EXAMINED_MAX: Final = 500
+_UPLOADS_MAX: Final = 1000
+_EXTENTS_MAX: Final = 512
+"""Extents per layout. With 64 holders for each of their blocks, they take half of a frame."""
+_DEFERRED_BYTES_MAX: Final = 1 << 20
+"""The size of the largest deferred block, so that every layout has at least one extent."""
+
+
+def _created_ns(bucket: buckets.Bucket) -> int:
+    return bucket.attr.btime_ns or bucket.attr.mtime_ns
+
+
+class ListBuckets(Query[wire.Buckets], frozen=True):
+    """Lists the buckets that overlap `scope`."""
+
+    shows_ancestors = True
+
+    place: ByPath
+    call: wire.ListBuckets
+    scope: tuple[bytes, ...]
+
+    def read(self, txn: ReadTxn) -> wire.Buckets:
+        call, found = self.call, []
+        for count, bucket in enumerate(buckets.scan_buckets(txn, call.after), 1):
+            overlaps = is_inside(bucket.path, self.scope) or is_inside(self.scope, bucket.path)
+            if overlaps and bucket.name.startswith(call.prefix):
+                found.append(wire.FoundBucket(bucket.name, _created_ns(bucket)))
+            if len(found) == call.limit or count == _BUCKETS_EXAMINED_MAX:
+                return wire.Buckets(found, bucket.name)
+        return wire.Buckets(found, None)
+
+
+class FindBucket(Query[wire.FoundBucket], frozen=True):
+    """Describes a bucket. Clients check one before they use any part of it."""
+
+    shows_ancestors = True
+
+    place: ByPath
+
+    def read(self, txn: ReadTxn) -> wire.FoundBucket:
+        bucket = get_bucket(txn, self.place.target.bucket)
+        settings = buckets.get_settings(txn, bucket.attr.ino)
+        return wire.FoundBucket(bucket.name, _created_ns(bucket), settings.is_public, settings.cors)
+
+
+class Find(Query[wire.Found], frozen=True):
+    """Describes a file, with a range of its layout. WebDAV's downloads use it too."""
+
+    place: ByPath
+    call: wire.Find
+
+    def read(self, txn: ReadTxn) -> wire.Found:
+        call, attr = self.call, self.place.attr(txn)
+        require(user_of(txn), attr, READ)
+        description = describe(txn, attr)
+        parts = find_parts(txn, attr, description) if call.with_parts else None
+        end = 0 if attr.is_dir else min(call.end, attr.size)
+        if call.start >= end:
+            return wire.Found(attr, description, parts=parts)
+        extents, rest = read_some(txn, attr.ino, call.start, end, _EXTENTS_MAX)
+        holders, deferred = locate_blocks(txn, extents, _DEFERRED_BYTES_MAX)
+        for index, extent in enumerate(extents) if deferred else ():
+            if deferred.get(extent.block) == b"":  # its data did not fit
+                extents, rest = extents[:index], extent.offset
+                break
+        return wire.Found(attr, description, end if rest is None else rest, extents, holders, deferred, parts)
+
+
+class ListParts(Query[wire.Parts], frozen=True):
+    place: ByPath
+    call: wire.ListParts
+
+    def read(self, txn: ReadTxn) -> wire.Parts:
+        call = self.call
+        file = multipart.find_upload(txn, self.place, Upload(call.upload.ino, call.upload.nonce, is_multipart=True))
+        parts = list(islice(multipart.scan_parts(txn, file.ino, call.after), call.limit + 1))
+        settings = multipart.get_settings(txn, file.ino)
+        return wire.Parts(settings, parts[: call.limit], len(parts) > call.limit, file.version)
+
+
+class ListUploads(Query[wire.Uploads], frozen=True):
+    place: ByPath
+    call: wire.ListUploads
+
+    def read(self, txn: ReadTxn) -> wire.Uploads:
+        call, bucket, user = self.call, get_bucket(txn, self.place.target.bucket).attr, user_of(txn)
+        require(user, bucket, LIST)
+        matching = (
+            (target.key, ino, target.nonce)
+            for ino, target in multipart.scan_multipart(txn)
+            if target.bucket == bucket.ino
+            and target.key.startswith(call.name.key)
+            and (target.key, ino) > (call.after, call.after_ino)
+            and (user is None or may(user, records.get_attr(txn, ino), READ))
+        )
+        found = [
+            wire.ListedUpload(key, wire.UploadId(ino, nonce), records.get_attr(txn, ino).btime_ns)
+            for key, ino, nonce in nsmallest(_UPLOADS_MAX + 1, matching)
+        ]
+        return wire.Uploads(found[:_UPLOADS_MAX], len(found) > _UPLOADS_MAX)

@@ -1,0 +1,147 @@
+"""The entry point of every protocol for a change by path (operations/by_path/changes.py).
+
+It adds what cannot happen inside the operation's transaction: the checks before a body is received, storing that body,
+and the steps that prepare a large copy or move.
+"""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator
+from contextlib import suppress
+from functools import partial
+from typing import Final
+
+from msgspec.structs import replace
+
+from dfslib.errors import Exported, InvalidArgument, IsADirectory, NotADirectory, NotFound, Stale, Unavailable
+from dfslib.model import InodeId
+from dfslib.namenode.files.bodies import BodyStore, Stored
+from dfslib.namenode.files.uploads import Uploads
+from dfslib.namenode.history.schedules.undo import Undo
+from dfslib.namenode.operations.by_path.changes import Copy, Delete, FindWritable, Move, Overwrite, Put, Store, Writable
+from dfslib.namenode.operations.by_path.contents import Assemble, Assembled, TooLong
+from dfslib.namenode.operations.by_path.crossing import Discard, Stage, Staged, TooLarge
+from dfslib.namenode.operations.by_path.paths import Paths
+from dfslib.namenode.operations.by_path.uploads import AbortUpload
+from dfslib.namenode.operations.context import Context
+from dfslib.namenode.operations.fingerprints import IdentifiedRequest
+from dfslib.namenode.operations.once import Remembered
+from dfslib.namenode.operations.principal import THE_CLUSTER
+from dfslib.namenode.operations.service import Service
+from dfslib.namenode.quotas.room import Room
+from dfslib.tree.operations.names import RemovalKind
+from dfslib.tree.operations.operation import Done, Operation
+from dfslib.tree.operations.places import ByPath, Named
+from dfslib.tree.uploads import Upload
+
+_INTERNAL: Final = Context(who=THE_CLUSTER)
+"""The steps of a request whose own transaction checks its client's rights, before and after them."""
+
+
+class FileService:
+    def __init__(
+        self, service: Service, paths: Paths, bodies: BodyStore, uploads: Uploads, room: Room, undo: Undo
+    ) -> None:
+        self.service: Final = service
+        self.paths: Final = paths
+        self.uploads: Final = uploads
+        self._bodies = bodies
+        self._room = room
+        self._undo = undo
+
+    async def run(self, operation: Operation, context: Context) -> Done:
+        """Apply a change that has no body. A tree that it removes goes into an automatic snapshot first."""
+        if (tree := _removed_tree(operation)) is not None:
+            context = replace(context, prepare=partial(self._undo.before_delete, context, tree))
+        try:
+            return (await self.service.run(operation, context)).done
+        except TooLong as long:
+            assert isinstance(operation, Put | Copy)
+            return await self._assemble(operation, long, context)
+        except TooLarge as large:
+            assert isinstance(operation, Move)
+            return await self._stage(operation, large, context)
+
+    async def admit(self, operation: Store, size: int, context: Context, *, is_staged: bool) -> Writable:
+        """Raise the errors that are certain for a body of `size` bytes (0 if unknown) that arrives in other requests.
+
+        One that `is_staged` in an upload needs quota in addition to what it replaces.
+        """
+        with operation.place.naming():
+            found = self.service.look(FindWritable(operation.place, operation), context)
+            if found.project:
+                more = size if is_staged else size - found.replaced_bytes
+                await self._room.require(found.project, more, is_new=found.present is None)
+            if size or is_staged:
+                await self._bodies.check_space(found.replication, size)
+        return found
+
+    async def store(self, operation: Store, body: AsyncIterator[bytes], size: int | None, context: Context) -> Stored:
+        """Store a body, and apply the operation with it as its content. `size` is the announced length, if any.
+
+        The body is not read if the change is certain to fail, and Exported is raised only before it is read.
+        """
+        check = partial(self.service.look, FindWritable(operation.place, operation), context)
+        found = self.service.unless_done(context, check)
+        if isinstance(found, Remembered):
+            with suppress(NotFound, IsADirectory, NotADirectory, InvalidArgument):  # the target has changed since
+                self.service.look(FindWritable(operation.place, operation), Context(who=context.who))
+            await self._require_same(body, size, found, context)
+            return Stored(found.done, None, 0)
+        if found.project:
+            body = await self._room.admit(body, size, found.project, found.replaced_bytes, is_new=found.present is None)
+        try:
+            return await self._bodies.store(operation, found, body, size, context)
+        except Exported:
+            raise Unavailable("the path became part of an export during the upload: retry") from None
+
+    async def _require_same(
+        self, body: AsyncIterator[bytes], size: int | None, before: Remembered, context: Context
+    ) -> None:
+        """Read the body of a retry, only to verify that it is the same. Raises RequestIdReused."""
+        if isinstance(identity := context.identity, IdentifiedRequest) and before.fingerprint is not None:
+            identity.check_head(before.fingerprint, size)
+            async for _ in body:
+                pass
+            identity.check(before.fingerprint)
+        await self.service.until_replicated()
+
+    async def _assemble(self, operation: Put | Copy, long: TooLong, context: Context) -> Done:
+        """Join a long source in an upload, and apply the operation with that."""
+        source, size = long.source, sum(map(len, long.spans))
+        step = Assemble(Upload(InodeId(0), self.uploads.new_secret().encode()), source, long.spans)
+        file = (await self.service.run(step, _INTERNAL)).done.attr
+        assert file is not None
+        step = replace(step, upload=step.upload._replace(ino=file.ino))
+        try:
+            with self.uploads.using(step.upload.ino):
+                while file is not None and file.size < size:
+                    file = (await self.service.run(step, _INTERNAL)).done.attr
+            assembled = Assembled(step.upload, source.ino, source.version)
+            return (await self.service.run(replace(operation, assembled=assembled), context)).done
+        finally:
+            with suppress(Stale):  # it has become the file
+                place = operation.place if isinstance(operation, Put) else operation.target
+                await self.service.run(AbortUpload(place, step.upload), _INTERNAL)
+
+    async def _stage(self, move: Move, large: TooLarge, context: Context) -> Done:
+        """Copy a large entry beside the target of its move, and apply the move with that copy."""
+        name = b".dfs-move-" + self.uploads.new_secret().encode()
+        staged = Staged(large.source, Named(large.target_parent, name))
+        try:
+            with self.service.observed_by(staged.watch):
+                while not staged.is_complete:
+                    await self.service.run(Stage(staged), _INTERNAL)
+                    staged.advance()
+                await self.paths.recall([move.source.target.path, move.target.target.path], is_deep=True)
+                return (await self.service.run(replace(move, staged=staged), context)).done
+        finally:
+            await self.service.run(Discard(staged), _INTERNAL)
+
+
+def _removed_tree(operation: Operation) -> ByPath | None:
+    if isinstance(operation, Delete):
+        return operation.place if operation.what is RemovalKind.TREE else None
+    if isinstance(operation, Move | Copy) and operation.overwrite is Overwrite.ANYTHING:
+        return operation.target
+    return None
