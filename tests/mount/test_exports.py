@@ -335,3 +335,16 @@ def test_a_new_export_is_seen_by_the_mount_that_has_made_its_place(cluster: Clus
         assert run(f"ls {top}/theirs; cat {top}/theirs/f", mount.path) == "f\nthere"
     finally:
         owner.stop()
+
+
+@pytest.mark.parametrize("below", ["", "/subdir_mount/inner"])
+def test_an_export_or_a_directory_in_it_can_be_mounted_alone(cluster, exporter, make_mount, below):
+    folder = Path(f"{exporter.root}{below}")
+    folder.mkdir(parents=True, exist_ok=True)
+    (folder / "alone").write_text("old")
+    path = make_mount(cluster.url, "--subdir", f"/machines/alice/photos{below}").path
+    assert run("cat alone; echo new > made; mv made moved", path) == "old"
+    assert (folder / "moved").read_text() == "new\n"
+    (folder / "alone").unlink()
+    wait_until(lambda: "alone" not in run("ls", path).split(), "the removal is seen")
+    run("rm moved", path)

@@ -208,6 +208,24 @@ def test_tenants_in_one_process_read_their_own_data(guarded, make_host):
         assert {name: (path / "f").read_bytes() for name, path in paths.items()} == contents
 
 
+@pytest.mark.parametrize(("scope", "stored"), [("/tenant", ["db", "lost+found"]), ("/tenant/db", ["db"])])
+def test_a_tenants_lost_and_found_is_never_inside_its_volume(guarded, make_host, scope, stored):
+    host = make_host(guarded.url)
+    with administering(guarded) as dfs:
+        dfs.create_volume("db", subdir="/tenant/db", create=True)
+        holder = Holder(host.mount("db", token=dfs.create_token(scope).token))
+        for datanode in guarded.datanodes:
+            datanode.pause()
+        holder.write()
+        dfs.take_over_volume("db")
+        for datanode in guarded.datanodes:
+            datanode.resume()
+        assert not host.ask("ended", "db")
+        assert holder.outcomes() == {"fails"}
+        assert [entry.name for entry in dfs.ls("/tenant")] == stored
+        assert [entry.name for entry in dfs.ls("/tenant/db")] == ["table"]
+
+
 def resident_bytes(pid):
     """The memory of a process and its descendants. Shared pages are counted in full."""
     status = Path(f"/proc/{pid}/status").read_text()

@@ -148,6 +148,22 @@ def test_harmless_signals_fail_no_call_that_waits(make_cluster, make_host):
     assert (path / "f").stat().st_size == 40 << 20
 
 
+def test_a_call_of_a_lost_session_is_repeated(make_cluster, make_host):
+    cluster = make_cluster(1, DFS_SESSION_GRACE="2")
+    host, path = volume_of(cluster, make_host)
+    run("touch f; sync .", path)
+    cluster.namenode.pause()
+    program = subprocess.Popen(["stat", "-f", "."], cwd=path, stdout=subprocess.DEVNULL)
+    wait_until(lambda: "connection ended" in host.log.read_text(), "the mount has sent the request, and given up")
+    host.send(signal.SIGSTOP)
+    cluster.namenode.kill()
+    cluster.namenode.start()
+    wait_until(lambda: not users(cluster), "the session expires")
+    host.send(signal.SIGCONT)
+    assert program.wait(DEADLINE_S) == 0
+    assert "call delayed" in host.log.read_text()
+
+
 @pytest.mark.parametrize("kind", ["postgres", "sqlite-wal"])
 def test_a_database_waits_out_every_outage(kind, make_cluster, make_host):
     cluster = make_cluster(2, DFS_SESSION_GRACE="3")
