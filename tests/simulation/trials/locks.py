@@ -14,7 +14,7 @@ from dataclasses import dataclass, field
 from random import Random
 from typing import Final
 
-from dfslib.errors import Deadlock, LockLost, SessionLost, Stale, Unavailable, WouldBlock
+from dfslib.errors import Deadlock, InputOutput, LockLost, SessionLost, Stale, Unavailable, WouldBlock
 from dfslib.model import ROOT
 from dfslib.vfs.filesystem import Handle, Lock, LockKind, LockOwner
 from dfslib.wire.session import LOCK_END
@@ -98,7 +98,9 @@ class Program:
             self._tell("closes")
             for counter in self._contest.counters:
                 counter.holders.pop(self, None)
-            with suppress(Unavailable, LockLost, SessionLost):
+            # After an eviction, writes may go to lost+found a moment before the mount learns that its lock is lost.
+            salvaged = [InputOutput] if self._contest.sessions_end else []
+            with suppress(Unavailable, LockLost, SessionLost, *salvaged):
                 await self.mount.vfs.flush(handle, self._owner)
             await self.mount.vfs.release(handle)
 
