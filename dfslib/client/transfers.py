@@ -48,6 +48,8 @@ class TransferOptions(NamedTuple):
     """Within DFS: also copy extended attributes, and compare each copy with its source before setting its time."""
     archive: bool = False
     """Keep owners, modes, times, hard links, extended attributes and special files."""
+    syncs_files: bool = False
+    """Sync each download before it gets its name."""
     keep_times: bool = True
     """Preserve times. Otherwise, within DFS, copies get the current time and replaced files keep their modes, as with
     cp(1).

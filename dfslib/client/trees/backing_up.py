@@ -19,7 +19,7 @@ import posixpath
 import secrets
 import stat
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from typing import Final, Literal, NamedTuple
 
 from msgspec.structs import replace
@@ -195,7 +195,10 @@ class _Run:
             if is_fresh and not isinstance(error, ConnectionError):
                 self._source.discard(new.name)
             raise
-        summary = self._copy(new.tree, plan)
+        is_local = self._destination is None and os.name == "posix"
+        with _durably(self._b.top) if is_local else contextlib.nullcontext(False) as syncs_files:
+            self._options = self._options._replace(syncs_files=syncs_files)
+            summary = self._copy(new.tree, plan)
         self._require_undisturbed(running)
         name = new.name.rpartition("@")[0]
         if summary.failed:
@@ -357,7 +360,6 @@ class _Run:
     def _complete(self, running: State, new: _View) -> None:
         done = replace(running, held=(new.held,), is_known=True, is_complete=True)
         if self._destination is None:
-            _flush_disk(self._b.top)
             self._store.write(replace(done, top=self._top_identity()))
         else:
             _, saved = self._destination.create(self._name, self._backup.keep_s)
@@ -391,14 +393,17 @@ def _digest(value: object) -> str:
     return hashlib.sha256(ascii(value).encode()).hexdigest()[:16]
 
 
-def _flush_disk(top: str) -> None:
-    """Wait until the copies are durable. No later run would notice that a power cut had emptied them."""
-    if os.name != "posix":
-        return
+@contextlib.contextmanager
+def _durably(top: str) -> Iterator[bool]:
+    """Make the block's writes to a local directory durable. No later run would notice that a crash had emptied them.
+
+    Yields whether the block must sync each file itself, because syncfs(2) would hide a write error on this disk.
+    """
     from dfslib.runtime.system import DISK  # imported on demand: it needs POSIX
 
-    descriptor = os.open(top, os.O_RDONLY)
+    descriptor = os.open(top, os.O_RDONLY)  # first: syncfs(2) reports only the errors since then
     try:
+        yield not DISK.reports_filesystem_errors(descriptor)
         DISK.sync_filesystem(descriptor)
     finally:
         os.close(descriptor)

@@ -372,6 +372,8 @@ class Carrier:
         def set_metadata(descriptor: int, info: FileInfo) -> None:
             if not set_local_metadata(descriptor, replace(step.metadata, mtime_ns=info.mtime_ns)):
                 self._run.count(owners_dropped=1)
+            if self._run.options.syncs_files:
+                os.fsync(descriptor)
 
         if step.path:
             self._run.downloader.get(*arguments, set_metadata, data, is_part_taken=step.is_part_taken)

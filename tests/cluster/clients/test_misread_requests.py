@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import datetime
+import errno
 import io
 import os
 import shutil
@@ -19,6 +20,7 @@ from dfslib.client.async_namenode import AsyncNameNode
 from dfslib.client.filesystem_spec import DfsFileSystem
 from dfslib.client.namenode import HttpNameNode
 from dfslib.client.path import DfsPath
+from dfslib.runtime.system import DISK
 from tests.cluster.harness.real_cluster import wait_until
 from tests.deadline import DEADLINE_S
 
@@ -212,3 +214,18 @@ def test_a_backup_replaces_files_that_its_destination_has_lost(cluster, dfs, mak
         offsite.datanodes[0].start()
         wait_until(lambda: [one.state for one in copy.status().nodes] == ["alive"], "the new datanode")
         assert (main(words), copy.cat("/team/file")) == (0, content)
+
+
+def test_a_backup_fails_after_a_write_error_that_syncfs_hides(cluster, dfs, tmp_path, monkeypatch):
+    dfs.tee("/backed-up/file", b"content", parents=True)
+    fsync = os.fsync
+
+    def fail_for_files(descriptor):
+        if os.fstat(descriptor).st_size == len(b"content"):
+            raise OSError(errno.EIO, os.strerror(errno.EIO))
+        fsync(descriptor)
+
+    monkeypatch.setattr(type(DISK), "reports_filesystem_errors", lambda *_: False)
+    monkeypatch.setattr(os, "fsync", fail_for_files)
+    assert main(["--url", cluster.url, "sync", "--snapshot", "dfs:/backed-up", str(tmp_path)]) == 1
+    assert not (tmp_path / "file").exists()
