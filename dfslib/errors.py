@@ -402,3 +402,8 @@ def from_code(code: str, message: str, path: str = "") -> DfsError:
 
 
 _BY_CODE = error_classes()
+
+
+def is_fatal(error: BaseException) -> bool:
+    """Whether a client's next requests would fail too, because the cluster is unreachable or refuses its token."""
+    return isinstance(error, ConnectionError) or isinstance(error.__cause__, NoToken)

@@ -12,7 +12,7 @@ from dfslib.cli.command import Command, add_json
 from dfslib.cli.invocation import Invocation
 from dfslib.cli.paths import expand_for_read, remote_path
 from dfslib.cli.progress_bar import progress_bar
-from dfslib.cli.sizes import human
+from dfslib.cli.sizes import counted, human
 from dfslib.client.parallel import Tally, run_all
 from dfslib.client.transfers import JOBS
 
@@ -67,7 +67,7 @@ def _print_results(invocation: Invocation, files: list[tuple[str, Copies]], *, a
     for path, copies in bad:
         for problem in copies.problems:
             invocation.line(f"{invocation.name(path)}: {problem}")
-    count = "1 file" if len(files) == 1 else f"{len(files)} files"
+    count = counted(len(files), "file")
     verdict = f"{len(bad)} with problems" if bad else "all replicas are intact"
     invocation.line(f"{count}, {human(sum(copies.bytes for _, copies in files))}B read: {verdict}")
 

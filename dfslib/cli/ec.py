@@ -13,7 +13,7 @@ from dfslib.cli.invocation import Invocation, UsageError
 from dfslib.cli.moments import age_s
 from dfslib.cli.paths import remote_path
 from dfslib.cli.quoting import on_one_line
-from dfslib.cli.sizes import human
+from dfslib.cli.sizes import counted, human
 from dfslib.cli.tables import align
 
 if TYPE_CHECKING:
@@ -114,10 +114,6 @@ def _period(seconds: int) -> str:
     return "0"
 
 
-def _count(number: int, noun: str) -> str:
-    return f"{number} {noun}" + ("" if number == 1 else "s")
-
-
 def describe_policy(policy: ErasurePolicy) -> str:
     """Format when and how a policy encodes, such as `4+2 once unchanged for 7d`."""
     return policy.scheme + (f" once unchanged for {_period(policy.after_s)}" if policy.after_s else " without delay")
@@ -133,7 +129,7 @@ def _enabled(policy: ErasurePolicy) -> list[str]:
     return [
         f"{policy.path}: data is encoded as {describe_policy(policy)}",
         f"It then takes {(data + parity) / data:.3g} times its size, and survives the loss of "
-        f"{_count(policy.survives, 'failure domain')}.",
+        f"{counted(policy.survives, 'failure domain')}.",
         f"Encoding is paused: {policy.problem}" if policy.problem else "To see the progress: dfs ec status",
     ]
 
@@ -160,7 +156,7 @@ def _table(status: ErasureStatus) -> list[str]:
 def _totals(status: ErasureStatus) -> list[str]:
     """Describe the whole cluster, leaving out the figures that are zero."""
     saved = f"{human(abs(status.saved_bytes))} {'less' if status.saved_bytes >= 0 else 'more'} than replicas"
-    degraded, unreadable = (_count(one, "stripe") for one in (status.degraded_stripes, status.unreadable_stripes))
+    degraded, unreadable = (counted(one, "stripe") for one in (status.degraded_stripes, status.unreadable_stripes))
     facts = (
         (status.encoded_bytes, f"encoded: {human(status.encoded_bytes)} in {human(status.stored_bytes)}, {saved}"),
         (status.waiting_bytes, f"waiting: {human(status.waiting_bytes)}, at up to {human(status.rate)}/s"),

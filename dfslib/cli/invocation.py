@@ -15,10 +15,11 @@ from typing import TYPE_CHECKING, Any, Final
 
 from dfslib.cli.quoting import is_printable, quote
 from dfslib.client.special_files import write_all
-from dfslib.client.walking import ANY_DEPTH, Walker, is_fatal
+from dfslib.errors import is_fatal
 
 if TYPE_CHECKING:
     from dfslib.client.namenode import HttpNameNode
+    from dfslib.client.walking import Walker
     from dfslib.runtime.shown_token import TokenSource
 
 _CONNECT_TIMEOUT_S: Final = 5.0
@@ -101,6 +102,8 @@ class Invocation:
 
     def walker(self, max_depth: int | None = None) -> Walker:
         """Return a tree walker that reports unreadable directories and goes on."""
+        from dfslib.client.walking import ANY_DEPTH, Walker
+
         return Walker(self.namenode.operations, self.report, ANY_DEPTH if max_depth is None else max_depth)
 
     @property

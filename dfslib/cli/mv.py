@@ -57,8 +57,8 @@ COMMAND = Command(
   dfs mv photos dfs:/                     from a local disk
   dfs mv dfs:/photos /mnt/disk            to a local disk
 
-Within DFS, each source is renamed atomically. To or from a local disk, an export or a project, it is copied as with
-cp -a. The source is removed only after both sides are read back and compared, so an interruption loses nothing.""",
+Within DFS, each source is renamed atomically. To or from a local disk or an export, it is copied as with cp -a.
+The source is removed only after both sides are read back and compared, so an interruption loses nothing.""",
     configure=_configure,
     run=_run,
 )

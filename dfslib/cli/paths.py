@@ -24,7 +24,7 @@ SCHEME: Final = "dfs:"
 CLUSTER_SCHEME: Final = f"{SCHEME}//"
 """The prefix of a path in another cluster."""
 _URL: Final = r"[A-Za-z][A-Za-z0-9+.-]+://"
-_HOST: Final = r"[^/:\s]{2,}:(?!\s|[0-5]\d(?!\d))"
+_HOST: Final = r"\s*[^/:\s]{2,}:(?!\s|[0-5]\d(?!\d))"
 """Matches `s3://`, `user@host:` and `remote:` as in rsync and rclone, but no drive letter or time of day."""
 _ALL_BELOW: Final = re.compile(r"(^|/)\*\*(/*)$")
 """Matches a trailing `**`, which must not match the directory itself: `rm -r '/a/**'` keeps /a."""
@@ -34,7 +34,7 @@ def remote_path(word: str) -> str:
     """Parse a DFS path argument, removing an optional `dfs:` prefix."""
     if word.startswith(CLUSTER_SCHEME):  # do not echo it: it may contain a token
         raise argparse.ArgumentTypeError("only sync and diff take dfs://HOST/PATH: write --url HOST and dfs:/PATH")
-    if re.match(_URL, word) or word[:5].lower() == f"{SCHEME}/" != word[:5]:
+    if ("://" in word and re.match(_URL, word)) or word[:5].lower() == f"{SCHEME}/" != word[:5]:
         raise _elsewhere(word)
     return nonempty(nonempty(word).removeprefix(SCHEME))
 
@@ -52,7 +52,7 @@ def any_cluster_path(word: str) -> str:
 
 def local_destination(word: str) -> str:
     """Validate a local path that is written to. One that other programs take for a remote place is refused."""
-    if re.match(_HOST, word):
+    if ":" in word and re.match(_HOST, word):
         raise _elsewhere(word)
     return nonempty(word)
 

@@ -112,8 +112,8 @@ COMMAND = Command(
   dfs project ls
   dfs project rm /team            make it a plain directory again; the files stay
 
-A project is a directory with usage counters and an optional quota (dfs quota). Projects do not nest. Renames and hard
-links cannot cross their borders, so mv copies. Creating and removing one needs an admin token.""",
+A project is a directory with usage counters and an optional quota (dfs quota). Projects do not nest. Hard links and
+renames on a mount cannot cross their borders. Creating and removing one needs an admin token.""",
     configure=_configure,
     run=_run,
 )

@@ -13,6 +13,7 @@ from dfslib.cli.destinations import copy, copy_pairs
 from dfslib.cli.invocation import Invocation, UsageError
 from dfslib.cli.paths import SidedPath, remote_path
 from dfslib.cli.quoting import quote
+from dfslib.cli.sizes import counted
 from dfslib.cli.transferring import Transfer, add_archive_argument, add_transfer_arguments, counting, transferring
 from dfslib.client.owners import own_user
 from dfslib.client.parallel import Tally
@@ -34,7 +35,7 @@ def add_tree_arguments(parser: argparse.ArgumentParser) -> None:
 def report_skipped(invocation: Invocation, transfer: Transfer) -> None:
     """Report how many unchanged files a recursive transfer skipped, and how to copy them anyway."""
     if transfer.skipped and not transfer.as_json:
-        files = "1 file" if transfer.skipped == 1 else f"{transfer.skipped} files"
+        files = counted(transfer.skipped, "file")
         invocation.line(f"skipped {files} of the same size and time; -f transfers them too")
 
 

@@ -1,4 +1,4 @@
-"""Format sizes, rounded up as df, du and ls do."""
+"""Format counts, and sizes rounded up as df, du and ls do."""
 
 from __future__ import annotations
 
@@ -30,3 +30,8 @@ def percent(used: int, available: int) -> str:
     """Format the used share as a percentage, rounded up as df does, or `-` if the total is zero."""
     total = used + available
     return f"{-(-100 * used // total)}%" if total else "-"
+
+
+def counted(count: int, noun: str, plural: str = "") -> str:
+    """Format a count with its noun: `1 file`, `2 files`. `plural` is for nouns that do not just add an s."""
+    return f"{count} {noun if count == 1 else plural or noun + 's'}"

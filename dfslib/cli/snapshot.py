@@ -14,7 +14,7 @@ from dfslib.cli.command import Command, add_json
 from dfslib.cli.invocation import Invocation, UsageError
 from dfslib.cli.paths import SCHEME, remote_path
 from dfslib.cli.quoting import on_one_line
-from dfslib.cli.sizes import human
+from dfslib.cli.sizes import counted, human
 from dfslib.cli.status import format_time
 from dfslib.cli.tables import align
 
@@ -36,7 +36,7 @@ def snapshot_name(text: str) -> str:
 
 
 def entries(count: int) -> str:
-    return "1 entry" if count == 1 else f"{count} entries"
+    return counted(count, "entry", "entries")
 
 
 def _configure(parser: argparse.ArgumentParser) -> None:
@@ -152,7 +152,7 @@ def _purge(args: argparse.Namespace, invocation: Invocation) -> None:
     if args.json:
         invocation.json({"files": files})
     elif not invocation.quiet:
-        invocation.line(f"purged {files} file{'s' * (files != 1)} from all snapshots")
+        invocation.line(f"purged {counted(files, 'file')} from all snapshots")
     if is_live:
         invocation.write_error(f"dfs: {path} still exists, and new snapshots will include it")
 

@@ -14,7 +14,7 @@ from dfslib.cli.arguments import rate, whole_number
 from dfslib.cli.command import add_json
 from dfslib.cli.invocation import Invocation
 from dfslib.cli.progress_bar import progress_bar
-from dfslib.cli.sizes import human
+from dfslib.cli.sizes import counted, human
 from dfslib.client.owners import own_user
 from dfslib.client.transfers import JOBS, TransferOptions
 
@@ -99,7 +99,7 @@ class Transfer:
 
     def _not_kept(self) -> list[str]:
         counts = zip(self._dropped.values(), ("owner", "hard link"), strict=True)
-        lost = " and ".join(f"{count} {what}{'s' * (count > 1)}" for count, what in counts if count)
+        lost = " and ".join(counted(count, what) for count, what in counts if count)
         advice = "only root can set owners" if self.options.archive else "use -a to keep them"
         if self._dropped["owners_dropped"] and not self.options.archive and own_user().is_given:
             advice = "use -a as root to keep them"
@@ -113,11 +113,11 @@ class Transfer:
         """
         took_s = time.monotonic() - self._started_s
         if self.as_json:
-            counted = {"files": self.files, "bytes": self.bytes, "seconds": round(took_s, 3)}
+            totals = {"files": self.files, "bytes": self.bytes, "seconds": round(took_s, 3)}
             dropped = {name: count for name, count in self._dropped.items() if count}
-            self._invocation.json({**counted, "skipped": self.skipped, "failed": self.failed, **dropped, **self.more})
+            self._invocation.json({**totals, "skipped": self.skipped, "failed": self.failed, **dropped, **self.more})
         elif self.shows_summary:
-            files = "1 file" if self.files == 1 else f"{self.files} files"
+            files = counted(self.files, "file")
             parts = [f"{files}, {human(self.bytes)}B in {took_s:.1f} s, {human(round(self.bytes / took_s))}B/s"]
             parts += [f"{name} {count}" for name, count in self.more.items() if isinstance(count, int) and count]
             parts += [f"skipped {self.skipped}"] * bool(self.skipped) + [f"failed {self.failed}"] * bool(self.failed)

@@ -13,6 +13,7 @@ from dfslib.cli.command import Command, add_json
 from dfslib.cli.invocation import Invocation
 from dfslib.cli.listing import as_json
 from dfslib.cli.paths import expand_for_read, remote_path
+from dfslib.cli.sizes import counted
 from dfslib.client.walking import Found, depth_first
 
 
@@ -72,13 +73,7 @@ def _run(args: argparse.Namespace, invocation: Invocation) -> None:
     if args.json:
         invocation.json(found)
     else:
-        invocation.line(
-            f"\n{_plural(tree.directories, 'directory', 'directories')}, {_plural(tree.files, 'file', 'files')}"
-        )
-
-
-def _plural(count: int, one: str, many: str) -> str:
-    return f"{count} {one if count == 1 else many}"
+        invocation.line(f"\n{counted(tree.directories, 'directory', 'directories')}, {counted(tree.files, 'file')}")
 
 
 COMMAND = Command(

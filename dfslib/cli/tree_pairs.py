@@ -1,4 +1,7 @@
-"""Resolve and validate the two trees that `sync` and `diff` compare."""
+"""Resolve and validate the two trees that `sync` and `diff` compare.
+
+A tree in another cluster is `dfs://HOST/PATH`, where HOST is a profile, a host or HOST:PORT.
+"""
 
 from __future__ import annotations
 
@@ -9,10 +12,9 @@ import stat
 from typing import TYPE_CHECKING, Any
 
 from dfslib.cli.arguments import nonempty
-from dfslib.cli.clusters import split_cluster
 from dfslib.cli.destinations import side_of
 from dfslib.cli.invocation import Invocation, UsageError
-from dfslib.cli.paths import SCHEME, classify_paths
+from dfslib.cli.paths import CLUSTER_SCHEME, SCHEME, classify_paths
 
 if TYPE_CHECKING:
     from dfslib.client.namenode import HttpNameNode
@@ -49,7 +51,7 @@ def two_trees(
     Raises UsageError if it is unclear which path is in DFS. Raises OSError if the first is missing, the second is
     missing without `may_be_new`, only one is a directory, or they overlap.
     """
-    (of_a, word_a), (of_b, word_b) = (split_cluster(invocation, word) for word in (first, second))
+    (of_a, word_a), (of_b, word_b) = (_split_cluster(invocation, word) for word in (first, second))
     if of_a.url == of_b.url:
         of_b = of_a
     places = classify_paths([word_a, word_b])
@@ -112,3 +114,45 @@ def _inodes(namenode: HttpNameNode, path: str) -> list[int | None]:
             return found
         found.append(None if info is None else info.ino)
         place = f"{place}/.." if info is not None and info.is_dir else os.fsdecode(remote_paths.parent(place))
+
+
+def _split_cluster(invocation: Invocation, word: str) -> tuple[Invocation, str]:
+    """Return the context of the cluster that a path argument names, and the argument without its host.
+
+    Another cluster gets only the token stored for it, never DFS_TOKEN. Raises UsageError for an invalid host.
+    """
+    if not word.startswith(CLUSTER_SCHEME):
+        return invocation, word
+    from dfslib.config import ConfigError  # imported late to keep --help fast
+    from dfslib.runtime.shown_token import stored_token
+    from dfslib.server_urls import full_urls
+
+    host, slash, path = word.removeprefix(CLUSTER_SCHEME).partition("/")
+    path = path.lstrip("/")
+    try:
+        if not host or not slash:
+            raise ValueError("it needs a host and a path")
+        urls = _urls_of(host)
+    except (ValueError, ConfigError) as error:
+        raise UsageError(f"invalid dfs://HOST/PATH: {error}") from None  # do not echo it: it may contain a token
+    if set(urls) == set(full_urls(invocation.url)):
+        return invocation, f"{SCHEME}/{path}"
+    return invocation.at(",".join(urls), stored_token(urls)), f"{SCHEME}/{path}"
+
+
+def _urls_of(host: str) -> tuple[str, ...]:
+    """Return a profile's URLs or a host's. A host is reached over HTTPS if a login is stored for that."""
+    from dfslib.cli import profiles
+    from dfslib.runtime import logins
+    from dfslib.server_urls import check_url, full_urls, with_scheme
+
+    if (url := profiles.read(profiles.profiles_path(os.environ)).urls.get(host)) is not None:
+        return full_urls(url)
+    plain = full_urls(host)
+    for url in plain:
+        check_url(url)
+    secure = tuple(with_scheme(url, "https") for url in plain)
+    for urls in (secure, tuple(f"https://{part}/" for part in host.split(","))):
+        if all(logins.find(url) for url in urls):
+            return urls
+    return plain

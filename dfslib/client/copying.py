@@ -1,16 +1,19 @@
-"""Copies and renames of single files. Within one cluster no data moves, except from and to exports."""
+"""Uploads, copies and renames of single files. Within one cluster no data moves, except from and to exports."""
 
 from __future__ import annotations
 
 import errno
 import os
+import stat
 from contextlib import suppress
 from typing import BinaryIO, cast
 
-from dfslib.client import remote_paths
+from msgspec import structs
+
+from dfslib.client import remote_paths, special_files
 from dfslib.client.bodies import PIECE_BYTES, Body, Sent
 from dfslib.client.file_objects import BinaryReader, open_file
-from dfslib.client.holes import data_ranges
+from dfslib.client.holes import data_ranges, local_data_ranges, may_be_sparse
 from dfslib.client.operations import AttributeChange, Operations, WriteOptions
 from dfslib.client.parallel import Tally
 from dfslib.client.remote_paths import RemotePath
@@ -103,3 +106,36 @@ def check_not_inside(source: bytes, destination: bytes) -> None:
 
 def into_itself(source: str, destination: str) -> OSError:
     return OSError(errno.EINVAL, "cannot copy a file or directory into or onto itself", source, None, destination)
+
+
+def put_file(operations: Operations, local: str, remote: str, options: WriteOptions, tally: Tally) -> int:
+    """Upload a local file, or the data read from a pipe or device, and return its size.
+
+    Raises OSError, or Stopped if the transfer is cancelled.
+    """
+    with special_files.open_special(local, "rb") as source:
+        found = os.fstat(source.fileno())
+        is_regular = stat.S_ISREG(found.st_mode)
+        # A pipe's mode and time say nothing about its content.
+        options = (
+            structs.replace(options, mtime_ns=found.st_mtime_ns) if is_regular else structs.replace(options, mode=None)
+        )
+        sent_bytes = 0
+
+        def sent(count: int) -> None:
+            nonlocal sent_bytes
+            sent_bytes += count
+            tally.add(count, local)
+
+        if is_regular and not found.st_size:  # empty, or in /proc
+            body = Body(source.read(), sent)
+        elif is_regular and may_be_sparse(found) and not source.tell():
+            ranges = list(local_data_ranges(source.fileno(), found.st_size))
+            source.seek(0)
+            body = Body(source, sent, found.st_size, ranges)
+        else:
+            body = Body(source, sent)
+        operations.write(remote, body, options)
+    if sent_bytes < found.st_size or not found.st_size:
+        tally.skip(max(0, found.st_size - sent_bytes), local)
+    return found.st_size

@@ -5,6 +5,7 @@ Passing an entry to a client method always addresses that file, never another fi
 
 from __future__ import annotations
 
+import functools
 import os
 from collections.abc import Iterator
 from typing import Self
@@ -27,6 +28,7 @@ class Flag(int):
         return repr(bool(self))
 
 
+@functools.total_ordering
 class Entry(msgspec.Struct, ClusterPath, frozen=True, eq=False):
     """A directory entry, with the interface of `os.DirEntry`, except that it never follows symbolic links.
 
@@ -58,15 +60,6 @@ class Entry(msgspec.Struct, ClusterPath, frozen=True, eq=False):
 
     def __lt__(self, other: object) -> bool:
         return _components(self) < _components(other) if isinstance(other, Entry) else NotImplemented
-
-    def __le__(self, other: object) -> bool:
-        return _components(self) <= _components(other) if isinstance(other, Entry) else NotImplemented
-
-    def __gt__(self, other: object) -> bool:
-        return _components(self) > _components(other) if isinstance(other, Entry) else NotImplemented
-
-    def __ge__(self, other: object) -> bool:
-        return _components(self) >= _components(other) if isinstance(other, Entry) else NotImplemented
 
     def __hash__(self) -> int:
         return hash(self.path)

@@ -27,19 +27,16 @@ from dfslib.client.snapshots import Snapshots
 from dfslib.client.special_files import Sink, write_all
 from dfslib.client.transfers import JOBS, TransferOptions, ignore_file, raise_error
 from dfslib.client.transport import Transport
-from dfslib.client.trees.carrying import Summary
-from dfslib.client.trees.copier import copy_trees
-from dfslib.client.trees.local_side import LocalSide
-from dfslib.client.trees.remote_side import RemoteSide
 from dfslib.client.volumes import Volumes
 from dfslib.client.walking import OnError, Walker
-from dfslib.client.watching import Watch
 from dfslib.runtime.shown_token import TokenSource
 
 if TYPE_CHECKING:
     import requests
 
     from dfslib.client.checking import Checker
+    from dfslib.client.trees.carrying import Summary
+    from dfslib.client.watching import Watch
 
 LocalPath = str | os.PathLike[str]
 BinaryMode = Literal[
@@ -519,20 +516,34 @@ class HttpNameNode(Administration, Snapshots, Volumes):
 
     def upload(self, pairs: builtins.list[tuple[str, bytes]], options: TransferOptions) -> Summary:
         """Upload files or trees. Each pair is a local source and the full DFS path of its copy."""
-        sides = [(LocalSide(local), self._side(remote, options)) for local, remote in pairs]
-        return copy_trees(sides, options)
+        return self._copy_trees(
+            [(os.fsdecode(local), remote_paths.to_bytes(remote)) for local, remote in pairs], options
+        )
 
     def download(self, pairs: builtins.list[tuple[bytes, str]], options: TransferOptions) -> Summary:
         """Download files or trees. Each pair is a DFS source and the full local path of its copy."""
-        return copy_trees([(self._side(remote, options), LocalSide(local)) for remote, local in pairs], options)
+        return self._copy_trees(
+            [(remote_paths.to_bytes(remote), os.fsdecode(local)) for remote, local in pairs], options
+        )
 
     def copy_within(self, src: RemotePath, dst: RemotePath, options: TransferOptions) -> Summary:
         """Copy a file or tree within DFS to the full path `dst`. Raises OSError(EINVAL) if that is inside `src`."""
-        check_not_inside(remote_paths.to_bytes(src), remote_paths.to_bytes(dst))
-        return copy_trees([(self._side(src, options), self._side(dst, options))], options)
+        pair = remote_paths.to_bytes(src), remote_paths.to_bytes(dst)
+        check_not_inside(*pair)
+        return self._copy_trees([pair], options)
 
-    def _side(self, path: RemotePath, options: TransferOptions) -> RemoteSide:
-        return RemoteSide(self.transport, os.fsdecode(remote_paths.to_bytes(path)), lists_xattrs=options.archive)
+    def _copy_trees(self, pairs: Iterable[tuple[str | bytes, str | bytes]], options: TransferOptions) -> Summary:
+        """Copy each source to its destination. A string is a local path, and bytes are a path in DFS."""
+        from dfslib.client.trees.copier import copy_trees  # imported on demand, for a fast start
+        from dfslib.client.trees.local_side import LocalSide
+        from dfslib.client.trees.remote_side import RemoteSide
+
+        def side(path: str | bytes) -> LocalSide | RemoteSide:
+            if isinstance(path, str):
+                return LocalSide(path)
+            return RemoteSide(self.transport, os.fsdecode(path), lists_xattrs=options.archive)
+
+        return copy_trees([(side(source), side(destination)) for source, destination in pairs], options)
 
     def rename(self, src: RemotePath, dst: RemotePath, replace: bool = True) -> FileInfo:
         """Atomically rename `src` to exactly `dst`, like `os.rename`. Use `mv` to move into a directory."""
@@ -573,6 +584,8 @@ class HttpNameNode(Administration, Snapshots, Volumes):
 
         `path` need not exist yet. If the connection is lost, the watch reconnects and resumes where it stopped.
         """
+        from dfslib.client.watching import Watch  # imported on demand, for a fast start
+
         return Watch(self.transport, path, after).begin()
 
     # Searching

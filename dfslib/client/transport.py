@@ -29,7 +29,7 @@ from dfslib.client.connections import QUIET_S, Response
 from dfslib.client.results import result_of
 from dfslib.client.retrying import Retries, Timing
 from dfslib.client.sessions import NETWORK_ERRORS, Sender
-from dfslib.errors import AccessDenied, DfsError, NoToken, NotPermitted
+from dfslib.errors import AccessDenied, CrossesProjects, DfsError, NoToken, NotPermitted
 from dfslib.runtime.shown_token import ShownToken, TokenSource, authorization
 from dfslib.runtime.tls import ClientTls, why_no_tls
 from dfslib.server_urls import full_urls
@@ -123,7 +123,7 @@ def os_error(
     server_message: bool = False,
 ) -> OSError:
     """Convert a DfsError to the OSError that a local file would raise. `server_message` keeps the server's message."""
-    use_message = server_message or error.errno in _VAGUE_ERRNOS or isinstance(error, NoToken)
+    use_message = server_message or error.errno in _VAGUE_ERRNOS or isinstance(error, NoToken | CrossesProjects)
     text = error.message if use_message else os.strerror(error.errno)
     if isinstance(error, AccessDenied | NotPermitted) and text != error.message:
         text = f"{text}: {error.message}"  # the cause may be the token, which the file's mode does not show

@@ -6,7 +6,7 @@ import posixpath
 from collections.abc import Callable, Iterable, Iterator
 from typing import TYPE_CHECKING, Final, NamedTuple, TypeVar
 
-from dfslib.errors import NOTHING_THERE, NoToken
+from dfslib.errors import NOTHING_THERE, is_fatal
 
 if TYPE_CHECKING:
     from dfslib.client.operations import Operations
@@ -144,8 +144,3 @@ class Walker(NamedTuple):
         for entry in self.operations.entries(path or "/"):
             if self.hidden or not entry.name.startswith("."):
                 yield Found(prefix + entry.name, entry.info, depth, directory)
-
-
-def is_fatal(error: BaseException) -> bool:
-    """Whether every further request would fail too, because the cluster is unreachable or refuses the token."""
-    return isinstance(error, ConnectionError) or isinstance(error.__cause__, NoToken)

@@ -22,12 +22,11 @@ import msgspec
 from msgspec.structs import replace
 
 from dfslib.client import special_files
-from dfslib.client.copying import copy_between, copy_file
+from dfslib.client.copying import copy_between, copy_file, put_file
 from dfslib.client.getting import Downloader
 from dfslib.client.holes import may_be_sparse
 from dfslib.client.operations import WriteOptions
 from dfslib.client.parallel import Stopped, Tally, Workers
-from dfslib.client.putting import put_file
 from dfslib.client.results import FileInfo
 from dfslib.client.transfers import TransferOptions
 from dfslib.client.trees.comparing import same_content
@@ -213,8 +212,6 @@ class Carrier:
             return step.action is Action.WRITE and isinstance(source, FileInfo) and _is_small_and_dense(source)
         if step.action not in (Action.WRITE, Action.COPY):
             return True
-        if _has_other_names(step.present):
-            return False
         if isinstance(source, FileInfo) and step.action is Action.WRITE:
             return not source.size or _is_small_and_dense(source)
         if isinstance(source, FileInfo):
@@ -387,8 +384,6 @@ class Carrier:
         assert isinstance(b, RemoteSide)
         if path and present is not None and not stat.S_ISREG(present.st_mode):  # a write would follow a link
             b.remove(path, present)
-        elif path and present is not None and _has_other_names(present):
-            b.set_apart(path, present)
         source = self._a.place(path)
         if isinstance(self._a, RemoteSide) and not self._is_within:
             size = copy_between(self._a.operations, source, b.operations, b.place(path), self._tally)
@@ -429,7 +424,3 @@ def _setup_of(directory: Directory) -> Change:
 
 def _is_small_and_dense(file: FileInfo) -> bool:
     return file.ino < FIRST_EXPORT_INODE and 0 < file.size <= min(file.allocated, FILE_BYTES_MAX)
-
-
-def _has_other_names(found: Status | None) -> bool:
-    return found is not None and stat.S_ISREG(found.st_mode) and found.st_nlink > 1

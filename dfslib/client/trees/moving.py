@@ -16,6 +16,7 @@ from dfslib.client.trees.comparing import Kind, Options, Reading, compare
 from dfslib.client.trees.copier import copy_trees
 from dfslib.client.trees.remote_side import RemoteSide, in_one_cluster
 from dfslib.client.trees.sides import Side, Status, is_directory
+from dfslib.errors import CrossesProjects
 
 
 def move(a: Side, b: Side, options: TransferOptions, *, replace: bool = True) -> Summary:
@@ -28,7 +29,7 @@ def move(a: Side, b: Side, options: TransferOptions, *, replace: bool = True) ->
             options.on_file(a.top, rename(a.operations, a.top, b.top, replace=replace).size)
             return Summary()
         except OSError as error:
-            if error.errno != errno.EXDEV:
+            if error.errno != errno.EXDEV or isinstance(error.__cause__, CrossesProjects):  # the namenode has tried
                 raise
         check_not_inside(os.fsencode(a.top), os.fsencode(b.top))
     if not replace and b.status("") is not None:

@@ -2,12 +2,10 @@
 
 from __future__ import annotations
 
-import contextlib
 import errno
 import hashlib
 import os
 import posixpath
-import secrets
 import stat
 from collections import OrderedDict
 from collections.abc import Callable, Collection, Mapping, Sequence
@@ -18,13 +16,12 @@ import msgspec
 from dfslib.client import remote_paths
 from dfslib.client.bodies import Body, Sent
 from dfslib.client.content import RemoteContent
-from dfslib.client.copying import copy_file
 from dfslib.client.operations import AttributeChange, Operations, file_request, name_before, query
 from dfslib.client.results import FileInfo, info_of_attr
 from dfslib.client.transport import Transport
 from dfslib.client.trees.sides import Side, Status, Xattrs, changed, is_portable
 from dfslib.model import CAPABILITY_XATTR, FIRST_EXPORT_INODE, SNAPSHOTS, TYPE_BITS, FileType
-from dfslib.security.acl import ACCESS_XATTR, ACL_XATTRS
+from dfslib.security.acl import ACL_XATTRS
 from dfslib.wire import routes
 from dfslib.wire.trees import CONTENT_TYPE, PATH_SEPARATOR, Action, Batch, Change, DataRanges, Listed, Metadata, Scan
 from dfslib.wire.undecodable import UNDECODABLE
@@ -290,20 +287,6 @@ class RemoteSide:
 
     def make_durable(self, path: str, found: Status) -> None:
         """Do nothing: in DFS, every acknowledged change is already durable."""
-
-    def set_apart(self, path: str, found: Status) -> None:
-        """Break a hard link: replace `path` with a copy of the file, so that writing to it leaves the other links
-        unchanged.
-        """
-        copy = posixpath.join(posixpath.dirname(path), f".{secrets.token_hex(8)}.dfs-part")
-        copy_file(self.operations, self.place(path), self.place(copy))
-        try:
-            self.set_metadata(copy, Metadata(xattrs={ACCESS_XATTR: None, **self.xattrs(path, found)}))
-            self.rename(copy, path)
-        except BaseException:
-            with contextlib.suppress(FileNotFoundError):  # the rename succeeded after all
-                self.operations.delete(self.place(copy))
-            raise
 
 
 def in_one_cluster(a: Side, b: Side) -> bool:

@@ -229,3 +229,12 @@ def test_a_backup_fails_after_a_write_error_that_syncfs_hides(cluster, dfs, tmp_
     monkeypatch.setattr(os, "fsync", fail_for_files)
     assert main(["--url", cluster.url, "sync", "--snapshot", "dfs:/backed-up", str(tmp_path)]) == 1
     assert not (tmp_path / "file").exists()
+
+
+def test_a_move_into_a_project_drops_no_settings(cluster, dfs, capfd):
+    dfs.tee("/outer/inner/file", b"content", parents=True)
+    dfs.set_quota("/outer/inner", 1 << 20)
+    dfs.set_quota("/project", 1 << 20, parents=True)
+    assert main(["--url", cluster.url, "mv", "/outer", "/project"]) == 1
+    assert "nothing was moved" in capfd.readouterr().err
+    assert (dfs.ls("/project"), dfs.project_of("/outer/inner").max_bytes) == ([], 1 << 20)

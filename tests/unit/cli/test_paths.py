@@ -134,7 +134,7 @@ def test_a_name_with_brackets_can_be_created_and_removed_twice(run, cluster):
     assert run("ls", "/d").out == ".c.csv\n[a].csv\nsub\n"
 
 
-@pytest.mark.parametrize("place", ["s3://bucket/x", "S3://bucket", "me:secret@nas:/x", "nas:backup", "nas:", "DFS:/x"])
+@pytest.mark.parametrize("place", ["s3://bucket/x", " S3://bucket", "me:secret@nas:/x", "nas:backup", "nas:", "DFS:/x"])
 @pytest.mark.parametrize("words", ["sync dfs:/d", "cp -r dfs:/d", "cp -r /d", "mv dfs:/d", "get -r /d", "backup"])
 def test_a_remote_place_is_no_destination(run, cluster, tmp_path, monkeypatch, words, place):
     monkeypatch.chdir(tmp_path)
