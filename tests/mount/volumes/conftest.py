@@ -19,7 +19,7 @@ def make_plugin(tmp_path_factory, definitions):
         pytest.skip("the volume plugin needs root")
     made = []
 
-    def make(url, *options, start=True):
+    def make(url, *options, start=True, definitions=definitions):
         made.append(Plugin(url, tmp_path_factory.mktemp("host"), "--definitions", definitions, *options))
         if start:
             made[-1].start()

@@ -92,6 +92,7 @@ class Plugin:
         wait_until(self.answers, "the plugin answers")
 
     def answers(self):
+        assert self.process.poll() is None, (self.folder / "log").read_text()
         try:
             return self("Plugin.Activate")["Implements"] == ["VolumeDriver"]
         except OSError:

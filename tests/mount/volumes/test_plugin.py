@@ -145,7 +145,7 @@ def test_tenants_have_volumes_that_none_of_the_others_reaches(
     with administering(cluster) as keeper:
         for name in ("one", "two", "plugin"):
             (tmp_path / name).write_text(keeper.create_token(f"/{name}").token)
-    plugin, places = make_plugin(cluster.url, "-o", f"token_file={tmp_path}/plugin", "--definitions", "/plugin"), {}
+    plugin, places = make_plugin(cluster.url, "-o", f"token_file={tmp_path}/plugin", definitions="/plugin"), {}
     for name in ("one", "two"):
         options = {"token_file": str(tmp_path / name), "subdir": f"/{name}/web", "create": "true"}
         plugin.driver("Create", Name=name, Opts=options)
