@@ -56,9 +56,10 @@ def test_webdav_locks_exclude_a_mount(dav: Dav, mount: Mount, lock: Locker, lock
     dav.unlock(locked, token)
     token = dav.lock(locked, "shared")
     assert (can_lock(path, lock, fcntl.LOCK_SH), can_lock(path, lock, fcntl.LOCK_EX)) == (True, False)
+    dav.put("file", b"new", If=f"({token})")
+    assert not can_lock(path, lock, fcntl.LOCK_EX)  # the lock covers the new inode too
     with path.open("r+b") as file, ThreadPoolExecutor(1) as pool:
         waiting = pool.submit(lock, file, fcntl.LOCK_EX)
-        dav.put("file", b"new", If=f"({token})")
         assert dav.status("LOCK", locked, If=f"({token})", Timeout="Second-1") == 200
         waiting.result(DEADLINE_S)
         assert file.read() == b"new"

@@ -6,9 +6,10 @@ import hashlib
 import logging
 import re
 from collections import Counter
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import contextmanager
 from functools import partial
+from random import Random
 from typing import Final
 
 from dfslib.errors import InvalidArgument
@@ -51,13 +52,16 @@ class Uploads:
     The times of last use are monotonic and kept in memory, so a new leader gives every upload the full timeout.
     """
 
-    def __init__(self, engine: MetadataEngine, clock: Clock, new_secret: Callable[[], str]) -> None:
-        """Set up the expiry of uploads. `new_secret` returns 32 random hexadecimal digits."""
+    def __init__(self, engine: MetadataEngine, clock: Clock, chance: Random) -> None:
         self._engine = engine
         self._wall_ns, self._monotonic_s = clock
-        self.new_secret: Final = new_secret
+        self._chance = chance
         self._used_s: dict[InodeId, float] = {}
         self._receiving: Counter[InodeId] = Counter()
+
+    def new_secret(self) -> str:
+        """Return 32 random hexadecimal digits."""
+        return self._chance.randbytes(16).hex()
 
     @contextmanager
     def using(self, ino: InodeId) -> Iterator[None]:

@@ -13,7 +13,7 @@ from dfslib.namenode.api.http.buckets import BucketRoutes
 from dfslib.namenode.api.http.erasure import ErasureRoutes
 from dfslib.namenode.api.http.files.app import FileRoutes
 from dfslib.namenode.api.http.files.changes import ChangeRoutes
-from dfslib.namenode.api.http.files.deferred import DeferredFiles
+from dfslib.namenode.api.http.files.downloads import Downloads
 from dfslib.namenode.api.http.files.locations import LocationRoutes
 from dfslib.namenode.api.http.files.redirect import Readers
 from dfslib.namenode.api.http.files.trees import TreeRoutes
@@ -102,8 +102,9 @@ class Files:
         )  # before any change: mounts may still hold earlier leases
         self.traffic: Final = Traffic(engine, self.sessions, lambda: cluster.state is State.OPEN, monotonic_s)
         reclaiming = ReclaimPolicy(blocks.context, cluster, settings["DFS_GARBAGE_DELAY"], self.sessions)
-        readers = Readers(self.sessions, reclaiming.arrival_s, monotonic_s)
-        collector = GarbageCollector(blocks.context._replace(engine=engine), context.stamps, reclaiming, readers)
+        readers = Readers(self.sessions, reclaiming, context.ports.clock)
+        tree_blocks = blocks.context._replace(engine=engine)
+        collector = GarbageCollector(tree_blocks, context.stamps, reclaiming, readers)
         meter = Meter(store.engine, monotonic_s)
         audit = ChangeAudit() if settings["DFS_AUDIT"] == "changes" else None
         room = Room(engine, self.sessions, wall_ns)
@@ -126,7 +127,7 @@ class Files:
             Entries(engine, Steps(engine)),
         )
         writing = Writing(service, contexts, self.sessions, writer, packer, deferral, blocks.unsynced, trust.sending)
-        uploads = Uploads(engine, context.ports.clock, lambda: chance.randbytes(16).hex())
+        uploads = Uploads(engine, context.ports.clock, chance)
 
         def is_log_enough() -> bool:
             is_one_disk_enough = context.relies_on_own_disk and context.settings["DFS_MIN_REPLICAS"] is None
@@ -137,9 +138,9 @@ class Files:
         followers = context.leadership and FollowerDisks(context.leadership.members, peers.tls, monotonic_s).steps_left
         own_disk = OwnDisk(store.engine, partial(context.ports.disk.space, context.folder), followers)
         undo = Undo(store.engine, context.ports.clock, own_disk, default=settings["DFS_AUTO_SNAPSHOTS"])
-        callers, locker = Callers(engine, clients, wall_ns), Locker(engine, service, self.sessions)
+        callers, locker = Callers(engine, clients, context.ports.clock), Locker(engine, service, self.sessions)
         files = FileService(service, paths, bodies, uploads, room, undo)
-        webdav = WebDavCalls(engine, files, locker, blocks.df)
+        webdav = WebDavCalls(engine, files, locker, blocks)
         volumes = Volumes(engine, service, self.sessions, stamp, monotonic_s)
         session_routes = SessionRoutes(
             self.sessions,
@@ -164,18 +165,15 @@ class Files:
         )
         self.scheduler: Final = Scheduler(store.engine, paths, context.tasks, context.ports.clock)
         changes = ChangeRoutes(files, exported, limits, settings["DFS_BODY_TIMEOUT"])
-        deferred = DeferredFiles(engine, deferral, lambda: chance.randbytes(16).hex())
-        file_routes = FileRoutes(
-            engine, paths, changes, deferred, registry, monotonic_s, chance, readers, trust, limits, exported
-        )
-        drop_boxes = DropBoxes(files)
-        locations = LocationRoutes(engine, paths, clients, trust, registry, deferral, monotonic_s)
+        downloads = Downloads(tree_blocks, deferral, readers, trust, limits, exported)
+        drop_boxes = DropBoxes(files, limits, settings["DFS_BODY_TIMEOUT"])
+        locations = LocationRoutes(engine, paths, clients, trust, registry, deferral, context.ports.clock)
         marker = Marker(engine, service, self.sessions.quotas_changed)
         snapshots = SnapshotRoutes(engine, paths, service, meter.sizes)
         history = HistoryChangeRoutes(engine, paths, service, undo, monotonic_s)
         lost = LostFiles(engine, registry, context.ports.clock)
         self.routes: Final = [
-            *file_routes.routes(),
+            *FileRoutes(paths, downloads, changes).routes(),
             *TreeRoutes(paths, service, writer, packer, limits, lost, settings["DFS_BODY_TIMEOUT"]).routes(),
             *snapshots.routes(),
             *ScheduleRoutes(engine, paths, service, self.scheduler, undo).routes(),
@@ -184,7 +182,7 @@ class Files:
             *history.routes(),
             *VolumeRoutes(engine, service, paths, volumes, undo, snapshots, history).routes(),
             *ShareRoutes(engine, paths, clients, wall_ns, chance).routes(),
-            *LinkRoutes(engine, paths, clients, file_routes, drop_boxes).routes(),
+            *LinkRoutes(engine, paths, clients, downloads, drop_boxes).routes(),
             *BucketRoutes(store.engine, paths).routes(),
             *ProjectRoutes(
                 engine, service, paths, self.sessions.leases, marker, room, self.sessions.quotas_changed

@@ -70,21 +70,21 @@ class RemovalKind(enum.Enum):
 
 
 class Remove(Operation, frozen=True):
-    """Remove an entry for a mount. Raises NotFound, IsADirectory, NotADirectory, NotEmpty, InvalidArgument."""
+    """Remove a FILE or an EMPTY_DIRECTORY for a mount. Raises NotFound, IsADirectory, NotADirectory, NotEmpty."""
 
     place: Named
     what: RemovalKind
 
     def run(self, txn: Txn, now_ns: int) -> Done:
-        if self.what is RemovalKind.FILE:  # needs no lookup of its own
-            unlink(txn, self.place.parent, self.place.name, now_ns)
-        else:
-            remove(txn, self.place.entry(txn), self.what, now_ns)
+        (unlink if self.what is RemovalKind.FILE else rmdir)(txn, self.place.parent, self.place.name, now_ns)
         return Done(None)
 
 
-def remove(txn: Txn, location: Location, what: RemovalKind, now_ns: int) -> None:
-    """Remove an entry of the given kind. Raises as `Remove`."""
+def remove_name(txn: Txn, location: Location, what: RemovalKind, now_ns: int) -> None:
+    """Remove an entry because a request by path deletes it or puts another in its place. No other code does that.
+
+    Raises the errors of `Remove`, and InvalidArgument for the root.
+    """
     parent, name, attr = location
     if what is RemovalKind.TREE:
         detach(txn, parent, name, now_ns)

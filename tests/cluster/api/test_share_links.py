@@ -164,7 +164,8 @@ def test_datanode_urls_hide_the_path_and_end_with_the_link(dfs, top):
     for url in urls:
         found_at = base64.urlsafe_b64decode(dict(parse_qsl(urlsplit(url).query)).get(routes.FOUND_AT, "") + "==")
         assert top[1:] not in url + found_at.decode()
-    dfs.tee(large, LARGE[::-1])  # between the redirect and the download
+    dfs.truncate(large, 0)  # in place, between the redirect and the download
+    dfs.append(large, LARGE[::-1])
     assert curl(urls[0]) == curl(urls[1]) == LARGE[::-1]
     with tarfile.open(fileobj=io.BytesIO(curl(urls[3]))) as archive:
         assert archive.extractfile("sub/large").read() == LARGE[::-1]

@@ -142,6 +142,9 @@ def test_fsck_names_each_file_and_block(lost: tuple[Cluster, dict[str, Lost]]) -
             }
 
         wait_until(told, "the namenode knows of all copies")
+        dfs.write_bytes("/good", b"good")
+        assert call(cluster.url, "POST", "/fs/middle?op=copy&to=/good").error == "EIO"
+        assert dfs.read_bytes("/good") == b"good"
     result = command(cluster, "fsck")
     assert result.returncode == 1
     for path, _, block in files.values():

@@ -235,7 +235,7 @@ def test_fsck_names_an_old_version_that_is_lost(make_cluster):
         return [one["path"] for one in client.ok("GET", "/cluster/fsck").json()["problems"] if one["kind"] == "lost"]
 
     wait_until(lost, "the datanode is missed")
-    assert lost() == ["/d/f (in snapshot s)"]
+    wait_until(lambda: lost() == ["/d/f (in snapshot s)"], "the replaced inode is freed")
 
 
 def test_only_an_admin_destroys_history(admin):

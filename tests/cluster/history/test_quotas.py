@@ -114,12 +114,17 @@ def test_borders_and_nesting(cluster: Cluster, client: HttpNameNode, dfs: Dfs) -
     for refused in ("/", "/border", "/border/one/tree"):
         with fails(errno.EINVAL, "root|nest"):
             client.create_project(refused)
-    for source, target in (("one/tree", "out"), ("one/tree", "two/tree"), ("two", "one/two")):
-        with fails(errno.EXDEV):
-            client.rename(f"/border/{source}", f"/border/{target}")
+    with fails(errno.EXDEV, "has a project"):
+        client.rename("/border/two", "/border/one/two")
+    for source, target in (("one/tree", "out"), ("out", "two/tree"), ("two/tree", "one/tree")):
+        client.rename(f"/border/{source}", f"/border/{target}")
     assert call(cluster.url, "POST", "/fs/border/one/tree/sub/f?op=link&to=/border/f").error == "EXPROJECT"
     assert dfs("mv", "/border/one/tree", "/border/two/").returncode == 0
-    assert [(one.bytes - one.unnamed_bytes, one.files) for one in client.projects("/border")] == [(0, 1), (4, 4)]
+
+    def usage():
+        return [(one.bytes - one.unnamed_bytes, one.files) for one in client.projects("/border")]
+
+    wait_until(lambda: usage() == [(0, 1), (4, 4)], "the sources are freed, as after a recursive delete")
     DfsFileSystem("127.0.0.1", cluster.namenode.port).mv("/border/two/tree", "/border/out", recursive=True)
     assert (client.cat("/border/out/sub/f"), client.ls("/border/two")) == (b"data", [])
     client.rename("/border/two", "/border/out/three")

@@ -19,7 +19,7 @@ def test_only_idle_uploads_expire():
         await parts.begin()
         engine = parts.engine
         problems = engine.read(lambda txn: list(check(txn)))
-        uploads = Uploads(engine, Clock(parts.now_ns, lambda: now_s), str)
+        uploads = Uploads(engine, Clock(parts.now_ns, lambda: now_s), Random(0))
         inodes = [(await engine.transact(lambda txn: begin_upload(txn, b"digest", 0, 1))).ino for _ in range(3)]
         _, used, receiving = inodes
 

@@ -6,7 +6,6 @@ A secret key never leaves the namenode. A gateway gets only the keys that are de
 from __future__ import annotations
 
 import hmac
-from collections.abc import Callable
 from datetime import UTC, datetime
 from typing import Final
 
@@ -14,6 +13,7 @@ from dfslib.errors import AccessDenied, NoToken, UnknownKey
 from dfslib.model import Rights, User
 from dfslib.namenode.access.clients import Clients
 from dfslib.namenode.operations.principal import Principal
+from dfslib.runtime.clocks import Clock
 from dfslib.security.s3_keys import signature_v2, signing_key
 from dfslib.tree import buckets
 from dfslib.tree.tokens import TokenRecord, find_token
@@ -31,10 +31,10 @@ _KEY_ID_MAX: Final = 64
 
 
 class Callers:
-    def __init__(self, engine: MetadataEngine, clients: Clients, wall_ns: Callable[[], int]) -> None:
+    def __init__(self, engine: MetadataEngine, clients: Clients, clock: Clock) -> None:
         self._clients = clients
         self._engine = engine
-        self._wall_ns = wall_ns
+        self._wall_ns = clock.wall_ns
 
     def payer(self, caller: wire.Caller) -> str:
         """Return the id of the valid token or the key whose limits a call counts against, or nothing."""

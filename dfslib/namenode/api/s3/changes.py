@@ -13,13 +13,12 @@ from dfslib.namenode.operations.by_path.changes import PathOperation, find_targe
 from dfslib.namenode.operations.by_path.descriptions import OBJECT, describe, encode_description, is_marker
 from dfslib.namenode.operations.by_path.literal import get_bucket
 from dfslib.namenode.operations.by_path.prefixes import mark_prefixes
-from dfslib.namenode.operations.by_path.replacing import remove_name
 from dfslib.security.modes import READ, WRITE, require
 from dfslib.tree import buckets, records
 from dfslib.tree.create import DEFAULT_DIRECTORY, create
 from dfslib.tree.exports import require_entries
 from dfslib.tree.lookup import Location
-from dfslib.tree.operations.names import RemovalKind
+from dfslib.tree.operations.names import RemovalKind, remove_name
 from dfslib.tree.operations.operation import Done, user_of
 from dfslib.tree.operations.places import Named
 from dfslib.tree.transactions.engine import ReadTxn, Txn

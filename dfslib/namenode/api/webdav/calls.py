@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from functools import partial
 from typing import Final
 
@@ -14,6 +13,7 @@ from dfslib.namenode.access.bounds import is_inside
 from dfslib.namenode.api.webdav import changes
 from dfslib.namenode.api.webdav.locks import Locker, Refresh, Unlock
 from dfslib.namenode.api.webdav.queries import Describe
+from dfslib.namenode.blocks.layer import BlockLayer
 from dfslib.namenode.files.service import FileService
 from dfslib.namenode.operations.by_path.changes import Delete, Move, Overwrite
 from dfslib.namenode.operations.by_path.literal import (
@@ -32,15 +32,14 @@ from dfslib.tree.projects import find_project
 from dfslib.tree.transactions.engine import MetadataEngine
 from dfslib.wire import objects
 from dfslib.wire import webdav as wire
-from dfslib.wire.messages import DfBody
 
 
 class WebDavCalls:
-    def __init__(self, engine: MetadataEngine, files: FileService, locker: Locker, df: Callable[[], DfBody]) -> None:
+    def __init__(self, engine: MetadataEngine, files: FileService, locker: Locker, blocks: BlockLayer) -> None:
         self._engine = engine
         self._files = files
         self.locker: Final = locker
-        self._df = df
+        self._blocks = blocks
 
     def describe(self, call: wire.Describe, context: Context, locks: Locks | None) -> wire.Described:
         assert locks is not None
@@ -65,7 +64,7 @@ class WebDavCalls:
 
     def _space_of(self, projects: set[InodeId]) -> dict[InodeId, wire.Space]:
         """Return the used and available bytes of each project, within what the cluster has."""
-        cluster, found = self._df(), {}
+        cluster, found = self._blocks.df(), {}
         for project in projects:
             record = self._engine.read(partial(find_project, project=project))
             used, available = cluster.bytes if record is None else record.usage.bytes, cluster.available

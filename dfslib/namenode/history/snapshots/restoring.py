@@ -26,9 +26,9 @@ from dfslib.tree.create import NewInode, create
 from dfslib.tree.exports import require_entries, scan_exports
 from dfslib.tree.link import link
 from dfslib.tree.lookup import Location, is_below, is_in_tree
+from dfslib.tree.operations.names import RemovalKind, remove_name
 from dfslib.tree.rename import Name, rename
 from dfslib.tree.transactions.engine import Txn
-from dfslib.tree.unlink import detach
 from dfslib.tree.xattr import IMMUTABLE, list_xattrs, remove_xattr, set_xattr
 from dfslib.wire.snapshots import RestoreMode
 
@@ -244,7 +244,7 @@ class Restore:
             self.removed += 1
 
     def _remove(self, parent: InodeId, name: bytes) -> None:
-        detach(self._txn, parent, name, self._now_ns)
+        remove_name(self._txn, self._place(parent, name), RemovalKind.TREE, self._now_ns)
         self._txn.end_step()
         if self._stage is Stage.TIGHT:
             self._left = 0

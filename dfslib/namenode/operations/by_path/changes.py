@@ -27,7 +27,7 @@ from dfslib.namenode.operations.by_path.descriptions import put_description
 from dfslib.namenode.operations.by_path.literal import absolute
 from dfslib.namenode.operations.by_path.locks import Locks
 from dfslib.namenode.operations.by_path.prefixes import delete_object, mark_prefixes
-from dfslib.namenode.operations.by_path.replacing import copy_file, remove_name, write_file
+from dfslib.namenode.operations.by_path.replacing import copy_file, write_file
 from dfslib.security.modes import SEARCH, WRITE, require
 from dfslib.tree import records
 from dfslib.tree.acls import limited_mode
@@ -37,7 +37,7 @@ from dfslib.tree.exports import require_entries
 from dfslib.tree.immutable import require_mutable
 from dfslib.tree.lookup import Location, is_within, nearest
 from dfslib.tree.operations.contents import Write, not_a_file
-from dfslib.tree.operations.names import RemovalKind
+from dfslib.tree.operations.names import RemovalKind, remove_name
 from dfslib.tree.operations.operation import Done, Operation, Query, unrestricted, user_of
 from dfslib.tree.operations.places import ByPath, check_new_file
 from dfslib.tree.projects import inherited

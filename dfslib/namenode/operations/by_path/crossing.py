@@ -18,13 +18,13 @@ from dfslib.model import Attr, FileType, InodeId
 from dfslib.namenode.history.snapshots.saving import is_modified
 from dfslib.namenode.operations.by_path.contents import EXTENTS_MAX
 from dfslib.namenode.operations.by_path.references import DirectoryRecords
-from dfslib.namenode.operations.by_path.replacing import copy_xattrs, remove_name
+from dfslib.namenode.operations.by_path.replacing import copy_xattrs
 from dfslib.security.modes import SEARCH, WRITE, require
 from dfslib.tree import content, keys, records
 from dfslib.tree.create import NewInode, create
 from dfslib.tree.link import link
 from dfslib.tree.lookup import Location
-from dfslib.tree.operations.names import RemovalKind
+from dfslib.tree.operations.names import RemovalKind, remove_name
 from dfslib.tree.operations.operation import Done, Operation, unrestricted, user_of
 from dfslib.tree.operations.places import Named
 from dfslib.tree.rename import Name, rename

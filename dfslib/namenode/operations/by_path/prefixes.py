@@ -14,11 +14,10 @@ from dfslib.errors import AccessDenied, NotPermitted
 from dfslib.model import Attr, InodeId
 from dfslib.namenode.operations.by_path.descriptions import IMPLICIT, OBJECT, is_marker
 from dfslib.namenode.operations.by_path.references import DirectoryRecords
-from dfslib.namenode.operations.by_path.replacing import remove_name
 from dfslib.security.modes import SEARCH, WRITE, require
 from dfslib.tree import keys, records
 from dfslib.tree.lookup import Location
-from dfslib.tree.operations.names import RemovalKind
+from dfslib.tree.operations.names import RemovalKind, remove_name
 from dfslib.tree.operations.operation import unrestricted, user_of
 from dfslib.tree.transactions.engine import ReadTxn, Txn, prefix_end
 from dfslib.tree.xattr import remove_xattr

@@ -1,4 +1,4 @@
-"""The one place where a request by path removes a name, and the one where it replaces a file.
+"""The one place where a request by path replaces a file.
 
 A replaced file is a new inode, so open readers and other hard links keep the old content. It takes over the old file's
 owner, mode, ACL, replication, birth time, extended attributes, WebDAV locks and share links, but not what described
@@ -22,15 +22,10 @@ from dfslib.tree import content, keys, records
 from dfslib.tree.create import DEFAULT_FILE, NewInode, create
 from dfslib.tree.lookup import Location
 from dfslib.tree.operations.contents import not_a_file
-from dfslib.tree.operations.names import RemovalKind, remove
+from dfslib.tree.operations.names import RemovalKind, remove_name
 from dfslib.tree.operations.operation import unrestricted, user_of
 from dfslib.tree.transactions.engine import Txn, prefix_end
 from dfslib.tree.uploads import end_upload, take_upload
-
-
-def remove_name(txn: Txn, location: Location, what: RemovalKind, now_ns: int) -> None:
-    """Remove an entry because a request by path deletes it or puts another in its place. Raises as `Remove`."""
-    remove(txn, location, what, now_ns)
 
 
 def write_file(

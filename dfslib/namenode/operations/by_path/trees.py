@@ -24,7 +24,7 @@ from dfslib.errors import (
 )
 from dfslib.model import CAPABILITY_XATTR, PATH_MAX, Attr, BlockRef, Extent, FileType, InodeId, format_etag
 from dfslib.namenode.operations.by_path.contents import EMPTY, Content
-from dfslib.namenode.operations.by_path.replacing import copy_file, remove_name, write_file
+from dfslib.namenode.operations.by_path.replacing import copy_file, write_file
 from dfslib.tree import content, records
 from dfslib.tree.acls import limited_mode
 from dfslib.tree.attrs import AttrChange, set_attrs
@@ -33,7 +33,7 @@ from dfslib.tree.exports import require_entries
 from dfslib.tree.link import link
 from dfslib.tree.lookup import Location
 from dfslib.tree.operations.contents import not_a_file
-from dfslib.tree.operations.names import RemovalKind
+from dfslib.tree.operations.names import RemovalKind, remove_name
 from dfslib.tree.operations.operation import Done, Operation, Query
 from dfslib.tree.operations.places import ByPath, Named
 from dfslib.tree.transactions.engine import ReadTxn, Txn

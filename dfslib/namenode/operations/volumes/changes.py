@@ -21,7 +21,7 @@ from dfslib.tree.attrs import AttrChange, set_attrs
 from dfslib.tree.create import make_directories
 from dfslib.tree.exports import find_export
 from dfslib.tree.lookup import TreePath
-from dfslib.tree.operations.names import RemovalKind, Remove
+from dfslib.tree.operations.names import RemovalKind, remove_name
 from dfslib.tree.operations.operation import Done, Operation
 from dfslib.tree.operations.places import ByPath, name_itself
 from dfslib.tree.operations.targets import RequestPath
@@ -157,7 +157,7 @@ class RemoveVolume(VolumeOperation, frozen=True):
         _end_cloning(txn, volume)
         volumes.put_volume(txn, replace(volume, removed_ns=volume.removed_ns or now_ns, rollbacks=(), cloning=None))
         if self.data and not volumes.locate(txn, volume.subdir).rest:
-            Remove(place_of(volume.subdir), RemovalKind.TREE).run(txn, now_ns)
+            remove_name(txn, place_of(volume.subdir).entry(txn), RemovalKind.TREE, now_ns)
         return Done(None)
 
     def check(self, txn: ReadTxn) -> Volume:

@@ -89,7 +89,7 @@ class ChangeRoutes:
             raise InvalidArgument(f"unknown op {name!r}; known: {', '.join(sorted(self._posts))}", path.target.text)
         return await post(_parse(http, path, Params(query, allowed("POST", routes.FS, name) | {"op"})))
 
-    def body_of(self, http: web.Request) -> AsyncIterator[bytes]:
+    def _body_of(self, http: web.Request) -> AsyncIterator[bytes]:
         """Return the request's body, throttled to its client's limit."""
         return self._limits.receive(payer_of(http), pieces(http, self._body_timeout_s))
 
@@ -110,7 +110,7 @@ class ChangeRoutes:
     async def _store(self, request: _Request, operation: Put | Append) -> web.Response:
         """Apply a change with a body, which goes to datanodes or to the exporter."""
         http, path, _, conditions, context = request
-        body, size = self.body_of(http), http.content_length
+        body, size = self._body_of(http), http.content_length
 
         async def in_tree() -> web.Response:
             done, replicas, _ = await self._files.store(operation, _fingerprinted(body, context), size, context)
@@ -135,7 +135,7 @@ class ChangeRoutes:
         async def in_tree() -> Done:
             service.unless_done(context, partial(service.look, GetAttr(place), context))
             value = bytearray()
-            async for chunk in _fingerprinted(self.body_of(http), context):
+            async for chunk in _fingerprinted(self._body_of(http), context):
                 value += chunk
                 if len(value) > _XATTR_BODY_MAX:
                     break
@@ -193,7 +193,7 @@ class ChangeRoutes:
         upload = parse_id(params.required("upload"), target)
         write = WritePart(ByPath(target, file_or_new), upload=upload, offset=_byte_count(params, "offset", target))
         with self._files.uploads.using(upload.ino):
-            stored = await self._files.store(write, self.body_of(http), http.content_length, Context(who=path.who))
+            stored = await self._files.store(write, self._body_of(http), http.content_length, Context(who=path.who))
         return answer_json(PartBody(stored.size, stored.replicas or 0))
 
 

@@ -28,6 +28,7 @@ from dfslib.namenode.operations.by_path.paths import Paths
 from dfslib.namenode.operations.principal import Principal
 from dfslib.namenode.operations.queries import GetAttr
 from dfslib.namenode.operations.steps import LIMITS, Steps
+from dfslib.runtime.clocks import Clock
 from dfslib.transfer.answers import answer_json
 from dfslib.transfer.http_errors import Handler
 from dfslib.tree import records, stripes
@@ -85,7 +86,7 @@ class LocationRoutes:
         trust: Trust,
         registry: Registry,
         deferral: Deferral,
-        monotonic: Callable[[], float],
+        clock: Clock,
     ) -> None:
         self._engine = engine
         self._paths = paths
@@ -94,7 +95,7 @@ class LocationRoutes:
         self._trust = trust
         self._registry = registry
         self._deferral = deferral
-        self._monotonic = monotonic
+        self._monotonic = clock.monotonic_s
 
     def routes(self) -> list[web.RouteDef]:
         return [

@@ -3,14 +3,16 @@
 from __future__ import annotations
 
 from collections import OrderedDict
-from collections.abc import Callable, Container, Iterable, Sequence
+from collections.abc import Container, Iterable, Sequence
 from itertools import islice
 from random import Random
 from typing import Final, NamedTuple
 
 from dfslib.errors import NotEnoughDatanodes
 from dfslib.model import Attr, Extent, InodeId, NodeId
+from dfslib.namenode.blocks.reclaiming import ReclaimPolicy
 from dfslib.namenode.cluster.membership.registry import Datanode
+from dfslib.runtime.clocks import Clock
 from dfslib.tree import records
 from dfslib.tree.content import read_some
 from dfslib.tree.transactions.engine import ReadTxn
@@ -50,17 +52,11 @@ class Readers:
     get "not found" for a path that has always existed.
     """
 
-    def __init__(
-        self, is_open: Container[InodeId], keep_s: Callable[[], float], monotonic: Callable[[], float]
-    ) -> None:
-        """Set up the tracking of files in use.
-
-        `is_open` contains the files that mounts have open. `keep_s` returns how long a redirected client may take to
-        reach the datanode.
-        """
+    def __init__(self, is_open: Container[InodeId], policy: ReclaimPolicy, clock: Clock) -> None:
+        """Set up the tracking of files in use. `is_open` contains the files that mounts have open."""
         self._is_open = is_open
-        self._keep_s = keep_s
-        self._monotonic = monotonic
+        self._keep_s = policy.arrival_s
+        self._monotonic = clock.monotonic_s
         self._sent: OrderedDict[InodeId, float] = OrderedDict()
 
     def sent(self, ino: InodeId) -> None:

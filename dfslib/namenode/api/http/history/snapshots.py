@@ -11,15 +11,13 @@ from aiohttp import web
 
 from dfslib.errors import AccessDenied, NotADirectory, NotFound
 from dfslib.model import Attr, InodeId
-from dfslib.namenode.api.http.files.parsing import open_path
+from dfslib.namenode.api.http.files.parsing import identity_of, open_path
 from dfslib.namenode.api.http.history.versions import Versions, by_names
 from dfslib.namenode.history.snapshots import table
 from dfslib.namenode.history.snapshots.shown import Shown
 from dfslib.namenode.history.snapshots.table import Snapshot
 from dfslib.namenode.operations.by_path.paths import ClientPath, Paths
 from dfslib.namenode.operations.context import Context
-from dfslib.namenode.operations.fingerprints import IdentifiedRequest, digest_head
-from dfslib.namenode.operations.once import check_request_id
 from dfslib.namenode.operations.queries import FindUsable
 from dfslib.namenode.operations.service import Service
 from dfslib.namenode.operations.snapshots import DeleteSnapshot, TakeSnapshot, check_snapshot_name
@@ -53,9 +51,7 @@ async def _no_sizes() -> Mapping[int, int]:
 
 def context_of(request: web.Request, path: ClientPath, params: Params) -> Context:
     """Return the context in which a request without a body is applied once."""
-    request_id = check_request_id(request.headers.get(routes.HEADER_REQUEST_ID))
-    head = digest_head(f"{request.method} {request.path.split('/')[1]}", path.target.raw, params.values, ())
-    identity = None if request_id is None else IdentifiedRequest(request_id, head)
+    identity = identity_of(request, f"{request.method} {request.path.split('/')[1]}", path.target.raw, params)
     return Context(who=path.who, identity=identity, address=request.remote or "")
 
 

@@ -19,10 +19,12 @@ from msgspec.structs import replace
 
 from dfslib.errors import FileTooLarge, InvalidArgument
 from dfslib.model import NAME_MAX
-from dfslib.namenode.access.admission import principal_of
+from dfslib.namenode.access.admission import payer_of, principal_of
+from dfslib.namenode.access.limits import Limits
 from dfslib.namenode.files.service import FileService
 from dfslib.namenode.operations.by_path.changes import Put
 from dfslib.namenode.operations.context import Context
+from dfslib.transfer.body import pieces
 from dfslib.tree.operations.places import UnusedName, name_itself
 from dfslib.tree.operations.targets import RequestPath, parse_target
 from dfslib.tree.shares import ShareRecord, find_share, put_share
@@ -77,11 +79,13 @@ class _Upload:
 
 
 class DropBoxes:
-    def __init__(self, files: FileService) -> None:
+    def __init__(self, files: FileService, limits: Limits, body_timeout_s: float) -> None:
+        self._limits = limits
+        self._body_timeout_s = body_timeout_s
         self._files = files
         self._boxes: dict[str, _Box] = {}
 
-    async def receive(self, request: web.Request, share: ShareRecord, name: bytes, body: AsyncIterator[bytes]) -> int:
+    async def receive(self, request: web.Request, share: ShareRecord, name: bytes) -> int:
         """Store the request's body as a new file, and return its size. Raises FileTooLarge if it exceeds the limit."""
         _check_name(name)
         other = _with_suffix(name, self._files.uploads.new_secret()[:_SUFFIX_DIGITS])
@@ -90,6 +94,7 @@ class DropBoxes:
             upload.reserve(size or 0)
             path = await self._files.paths.open(principal_of(request), place.target, is_deep=True)
             context = Context(who=path.who, address=request.remote or "", prepare=upload.charge)
+            body = self._limits.receive(payer_of(request), pieces(request, self._body_timeout_s))
             return (await self._files.store(Put(place), upload.limited(body), size, context)).size
 
     @contextmanager

@@ -28,7 +28,7 @@ from dfslib.namenode.access.admission import principal_of
 from dfslib.namenode.access.bounds import Bounds
 from dfslib.namenode.access.clients import Clients
 from dfslib.namenode.access.permissions import LIST, READ, require
-from dfslib.namenode.api.http.files.app import FileRoutes, not_modified
+from dfslib.namenode.api.http.files.downloads import Downloads, not_modified
 from dfslib.namenode.api.http.files.listing import answer_entries
 from dfslib.namenode.api.http.files.parsing import split_url
 from dfslib.namenode.api.http.shares.drop_boxes import DropBoxes
@@ -59,12 +59,12 @@ _HOW_TO_UPLOAD: Final = "This link is a drop box. Open it in a browser, or send 
 
 class LinkRoutes:
     def __init__(
-        self, engine: MetadataEngine, paths: Paths, clients: Clients, files: FileRoutes, drop_boxes: DropBoxes
+        self, engine: MetadataEngine, paths: Paths, clients: Clients, downloads: Downloads, drop_boxes: DropBoxes
     ) -> None:
         self._engine = engine
         self._paths = paths
         self._clients = clients
-        self._files = files
+        self._downloads = downloads
         self._drop_boxes = drop_boxes
 
     def routes(self) -> list[web.RouteDef]:
@@ -92,14 +92,14 @@ class LinkRoutes:
                 return known
             if request.method == "HEAD":
                 return _head(target, attr)
-            return await self._files.send_file(request, target, attr, None, params, share)
+            return await self._downloads.send_file(request, target, attr, None, params, share)
 
     async def _send_directory(
         self, request: web.Request, share: ShareRecord, path: ClientPath, attr: Attr, params: Params
     ) -> web.StreamResponse:
         require(path.who.user, attr, LIST)
         if "archive" in params.values:  # the datanode walks the tree with a scope of only the shared directory
-            return self._files.send_archive(request, path.target, None, params, share)
+            return self._downloads.send_archive(request, path.target, None, params, share)
         pages = self._while_valid(path, path.entries(attr, None))
         if not wants_html(request):
             return await answer_entries(request, pages)
@@ -117,9 +117,7 @@ class LinkRoutes:
             with _as_seen_by_recipient(below):
                 if len(below.names) != 1 or below.must_be_dir:
                     raise InvalidArgument("a drop box takes no directories: add only a file name to the link")
-                size = await self._drop_boxes.receive(
-                    request, share, below.names[0], self._files.changes.body_of(request)
-                )
+                size = await self._drop_boxes.receive(request, share, below.names[0])
         except FileTooLarge as error:
             return error_response(error, status=413)
         return answer_json(ReceivedFileBody(size), 201)
