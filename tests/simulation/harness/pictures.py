@@ -189,4 +189,7 @@ def _has_happened(kind: str, event: EventBody, before: Tree, after: Tree) -> boo
         return was is not None and was.ino == event.ino and (now is None or now.ino != event.ino)
     if event.old_path and (event.old_path not in before or before[event.old_path].ino != event.ino):
         return False
-    return now == entry_of(event) and (was is not None and was.ino == event.ino) == (kind == "changed")
+    is_new = all(one.ino != event.ino for one in before.values())
+    is_replaced = was is not None and was.content is not None and is_new
+    is_changed = is_replaced or (was is not None and was.ino == event.ino)
+    return now == entry_of(event) and is_changed == (kind == "changed")
