@@ -25,6 +25,8 @@ _WRITES_MAX: Final = 20_000
 """A transaction that has written this many keys frees no further file. A thousand one-block files need fewer."""
 _EXTENTS_MAX: Final = 1000
 """Extents of one file freed per transaction: about 30 ms of the writer thread if each has its own block."""
+_XATTRS_MAX: Final = 2000
+"""Extended attributes of one file freed per transaction. A multipart upload has one for each of up to 10,000 parts."""
 
 
 def unlink(txn: Txn, parent: InodeId, name: bytes, now_ns: int) -> None:
@@ -105,7 +107,8 @@ def drop_link(txn: Txn, attr: Attr, now_ns: int) -> None:
         else:
             records.put_state(txn, keys.orphan(attr.ino))
         return
-    _delete_file(txn, attr.ino)
+    _delete_inode(txn, attr.ino)
+    records.add_totals(txn, files=-1)
 
 
 def closed_orphans(txn: ReadTxn, limit: int, is_open: Container[InodeId]) -> list[InodeId]:
@@ -133,16 +136,16 @@ def free_orphans(txn: Txn, limit: int, is_open: Container[InodeId], among: Conta
 
 def free_orphan(txn: Txn, ino: InodeId) -> bool:
     """Free a file that has no name. False if it is so large that a part is left for another transaction."""
+    for count, (key, _) in enumerate(txn.scan(keys.xattrs(ino), prefix_end(keys.xattrs(ino)))):
+        if count == _XATTRS_MAX:
+            return False
+        txn.delete(key)
     if not release_content(txn, ino, _EXTENTS_MAX):
         return False
-    _delete_file(txn, ino)
+    records.delete_attr(txn, ino)
+    records.add_totals(txn, files=-1)
     txn.delete(keys.orphan(ino))
     return True
-
-
-def _delete_file(txn: Txn, ino: InodeId) -> None:
-    _delete_inode(txn, ino)
-    records.add_totals(txn, files=-1)
 
 
 def _delete_directory(txn: Txn, attr: Attr) -> None:
