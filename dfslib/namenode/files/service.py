@@ -6,15 +6,26 @@ and the steps that prepare a large copy or move.
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Iterator
 from contextlib import suppress
 from functools import partial
 from typing import Final
 
 from msgspec.structs import replace
 
-from dfslib.errors import Exported, InvalidArgument, IsADirectory, NotADirectory, NotFound, Stale, Unavailable
-from dfslib.model import InodeId
+from dfslib.errors import (
+    DfsError,
+    Exported,
+    InputOutput,
+    InvalidArgument,
+    IsADirectory,
+    NotADirectory,
+    NotFound,
+    Stale,
+    Unavailable,
+)
+from dfslib.model import Attr, InodeId
+from dfslib.namenode.blocks.lost_files import LostFiles
 from dfslib.namenode.files.bodies import BodyStore, Stored
 from dfslib.namenode.files.uploads import Uploads
 from dfslib.namenode.history.schedules.undo import Undo
@@ -27,6 +38,7 @@ from dfslib.namenode.operations.context import Context
 from dfslib.namenode.operations.fingerprints import IdentifiedRequest
 from dfslib.namenode.operations.once import Remembered
 from dfslib.namenode.operations.principal import THE_CLUSTER
+from dfslib.namenode.operations.queries import GetAttr
 from dfslib.namenode.operations.service import Service
 from dfslib.namenode.quotas.room import Room
 from dfslib.tree.operations.names import RemovalKind
@@ -40,7 +52,14 @@ _INTERNAL: Final = Context(who=THE_CLUSTER)
 
 class FileService:
     def __init__(
-        self, service: Service, paths: Paths, bodies: BodyStore, uploads: Uploads, room: Room, undo: Undo
+        self,
+        service: Service,
+        paths: Paths,
+        bodies: BodyStore,
+        uploads: Uploads,
+        room: Room,
+        undo: Undo,
+        lost: LostFiles,
     ) -> None:
         self.service: Final = service
         self.paths: Final = paths
@@ -48,11 +67,14 @@ class FileService:
         self._bodies = bodies
         self._room = room
         self._undo = undo
+        self._lost = lost
 
     async def run(self, operation: Operation, context: Context) -> Done:
         """Apply a change that has no body. A tree that it removes goes into an automatic snapshot first."""
         if (tree := _removed_tree(operation)) is not None:
             context = replace(context, prepare=partial(self._undo.before_delete, context, tree))
+        if isinstance(operation, Copy) and await self._lost.among(self._source_of(operation, context)):
+            raise InputOutput("cannot copy the file: its data is on no reachable datanode; see dfs status")
         try:
             return (await self.service.run(operation, context)).done
         except TooLong as long:
@@ -61,6 +83,11 @@ class FileService:
         except TooLarge as large:
             assert isinstance(operation, Move)
             return await self._stage(operation, large, context)
+
+    def _source_of(self, copy: Copy, context: Context) -> Iterator[Attr]:
+        """Yield the source of a copy, if it can be found. Otherwise the copy itself reports why not."""
+        with suppress(DfsError):
+            yield self.service.look(GetAttr(copy.source), context)
 
     async def admit(self, operation: Store, size: int, context: Context, *, is_staged: bool) -> Writable:
         """Raise the errors that are certain for a body of `size` bytes (0 if unknown) that arrives in other requests.

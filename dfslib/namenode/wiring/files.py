@@ -139,7 +139,8 @@ class Files:
         own_disk = OwnDisk(store.engine, partial(context.ports.disk.space, context.folder), followers)
         undo = Undo(store.engine, context.ports.clock, own_disk, default=settings["DFS_AUTO_SNAPSHOTS"])
         callers, locker = Callers(engine, clients, context.ports.clock), Locker(engine, service, self.sessions)
-        files = FileService(service, paths, bodies, uploads, room, undo)
+        lost = LostFiles(engine, registry, context.ports.clock)
+        files = FileService(service, paths, bodies, uploads, room, undo, lost)
         webdav = WebDavCalls(engine, files, locker, blocks)
         volumes = Volumes(engine, service, self.sessions, stamp, monotonic_s)
         session_routes = SessionRoutes(
@@ -171,7 +172,6 @@ class Files:
         marker = Marker(engine, service, self.sessions.quotas_changed)
         snapshots = SnapshotRoutes(engine, paths, service, meter.sizes)
         history = HistoryChangeRoutes(engine, paths, service, undo, monotonic_s)
-        lost = LostFiles(engine, registry, context.ports.clock)
         self.routes: Final = [
             *FileRoutes(paths, downloads, changes).routes(),
             *TreeRoutes(paths, service, writer, packer, limits, lost, settings["DFS_BODY_TIMEOUT"]).routes(),

@@ -193,6 +193,7 @@ def test_lost_files_do_not_count_as_copies(make_cluster, tmp_path, capfd):
             ("sync", "dfs:/stays", "dfs:/new"),
         ):
             assert (run(*words), capfd.readouterr().err.count("its data is on no reachable datanode")) == (1, 2)
+        assert (run("--timeout", "2", "cp", "/stays/large", "/stays/empty"), dfs.stat("/stays/empty").size) == (1, 0)
         assert run("sync", "dfs:/stays", source) == 0, "the good copy stays"
         assert run("sync", "-a", source, "dfs:/sync") == run("put", "-r", f"{source}/.", "/put") == 0
         assert run("sync", source / "large", "dfs:/file/large") == 0

@@ -473,7 +473,7 @@ def test_a_dry_run_changes_nothing(disk, dfs):
     assert not disk.folder.exists()
     disk.updated()
     before, snapshots = describe(disk.folder), own_snapshots(dfs)
-    write(dfs, "/team/a", b"changed")
+    dfs.append("/team/a", b"changed")
     assert disk.sync("-n").json["changes"] == [{"change": "copy", "path": "a"}]
     assert (describe(disk.folder), own_snapshots(dfs)) == (before, snapshots)
 
