@@ -260,7 +260,6 @@ def test_volumes_keep_their_options_after_the_migration(name, ending, tmp_path):
         for host in ("host", "new-host"):
             with cluster.volume_plugin(tmp_path / host) as request:
                 found = {one["Name"]: one["Status"]["subdir"] for one in request("List")["Volumes"]}
-                found.pop("reserved", None)
                 assert found == {
                     "plain": "/volumes/plain",
                     "never-mounted": "/volumes/never-mounted",
@@ -278,6 +277,8 @@ def test_volumes_keep_their_options_after_the_migration(name, ending, tmp_path):
                     request("Mount", Name="private", ID="new")
         with cluster.client() as dfs:
             assert dfs.project_of("/volumes/sized").max_bytes == 1 << 20
+            assert {volume.access for volume in dfs.volumes()} == {"exclusive"}
+            assert dfs.volume("removed", removed=True).state == "removed"
 
 
 @stored(GROUPS)
