@@ -30,7 +30,7 @@ from dfslib.namenode.files.bodies import BodyStore, Stored
 from dfslib.namenode.files.uploads import Uploads
 from dfslib.namenode.history.schedules.undo import Undo
 from dfslib.namenode.operations.by_path.changes import Copy, Delete, FindWritable, Move, Overwrite, Put, Store, Writable
-from dfslib.namenode.operations.by_path.contents import Assemble, Assembled, TooLong
+from dfslib.namenode.operations.by_path.contents import Assemble, Assembled, Copied, TooLong
 from dfslib.namenode.operations.by_path.crossing import Discard, Stage, Staged, TooLarge
 from dfslib.namenode.operations.by_path.paths import Paths
 from dfslib.namenode.operations.by_path.uploads import AbortUpload
@@ -73,7 +73,7 @@ class FileService:
         """Apply a change that has no body. A tree that it removes goes into an automatic snapshot first."""
         if (tree := _removed_tree(operation)) is not None:
             context = replace(context, prepare=partial(self._undo.before_delete, context, tree))
-        if isinstance(operation, Copy) and await self._lost.among(self._source_of(operation, context)):
+        if (source := _copied(operation)) is not None and await self._lost.among(self._attr_of(source, context)):
             raise InputOutput("cannot copy the file: its data is on no reachable datanode; see dfs status")
         try:
             return (await self.service.run(operation, context)).done
@@ -84,10 +84,10 @@ class FileService:
             assert isinstance(operation, Move)
             return await self._stage(operation, large, context)
 
-    def _source_of(self, copy: Copy, context: Context) -> Iterator[Attr]:
+    def _attr_of(self, source: ByPath, context: Context) -> Iterator[Attr]:
         """Yield the source of a copy, if it can be found. Otherwise the copy itself reports why not."""
         with suppress(DfsError):
-            yield self.service.look(GetAttr(copy.source), context)
+            yield self.service.look(GetAttr(source), context)
 
     async def admit(self, operation: Store, size: int, context: Context, *, is_staged: bool) -> Writable:
         """Raise the errors that are certain for a body of `size` bytes (0 if unknown) that arrives in other requests.
@@ -164,6 +164,12 @@ class FileService:
                 return (await self.service.run(replace(move, staged=staged), context)).done
         finally:
             await self.service.run(Discard(staged), _INTERNAL)
+
+
+def _copied(operation: Operation) -> ByPath | None:
+    if isinstance(operation, Store):
+        return operation.content.place if isinstance(operation.content, Copied) else None
+    return operation.source if isinstance(operation, Copy) else None
 
 
 def _removed_tree(operation: Operation) -> ByPath | None:
