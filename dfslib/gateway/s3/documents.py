@@ -6,11 +6,11 @@ import asyncio
 from collections.abc import Mapping
 from datetime import UTC, datetime, timedelta
 from typing import Final
-from xml.etree.ElementTree import Element, ParseError
+from xml.etree.ElementTree import Element
 
 from aiohttp import web
-from defusedxml.ElementTree import fromstring
 
+from dfslib.gateway.bounded_xml import MalformedXml, parse_xml
 from dfslib.gateway.s3.errors import S3Error
 
 _NAMESPACE: Final = "http://s3.amazonaws.com/doc/2006-03-01/"
@@ -19,8 +19,8 @@ _ESCAPES: Final = {
     **dict.fromkeys(range(0xDC80, 0xDD00), "\ufffd"),  # bytes that are not UTF-8
     **str.maketrans({"&": "&amp;", "<": "&lt;", ">": "&gt;"}),
 }
-_TAGS_MAX: Final = 100_000
-"""Enough for 10,000 parts. It bounds the depth and the memory of a document."""
+_NODES_MAX: Final = 100_000
+"""Elements and attributes: enough for 10,000 parts with every kind of checksum."""
 _IN_THREAD_BYTES: Final = 32 << 10
 _EPOCH: Final = datetime.fromtimestamp(0, UTC)
 
@@ -71,8 +71,6 @@ def document(
 
 async def parse(data: bytes, root: str) -> Element:
     """Parse a document, and remove the namespaces from its tags. Raises S3Error, also for a DTD."""
-    if data.count(b"<") > _TAGS_MAX:
-        raise malformed("it has too many elements")
     top = _parse(data) if len(data) < _IN_THREAD_BYTES else await asyncio.to_thread(_parse, data)
     if top.tag != root:
         raise malformed(f"its root must be {root}")
@@ -81,8 +79,8 @@ async def parse(data: bytes, root: str) -> Element:
 
 def _parse(data: bytes) -> Element:
     try:
-        top = fromstring(data, forbid_dtd=True)
-    except (ParseError, ValueError, LookupError) as error:  # LookupError: an unknown encoding
+        top = parse_xml(data, _NODES_MAX)
+    except MalformedXml as error:
         raise malformed(str(error)) from None
     for one in top.iter():
         one.tag = one.tag.rpartition("}")[2]

@@ -4,13 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from http import HTTPStatus
-from typing import Any, Final
-from xml.etree.ElementTree import Element, ParseError, TreeBuilder, tostring
+from typing import Final
+from xml.etree.ElementTree import Element, tostring
 from xml.sax.saxutils import escape, quoteattr
 
-from defusedxml.ElementTree import DefusedXMLParser
-
 from dfslib.errors import InvalidArgument
+from dfslib.gateway.bounded_xml import MalformedXml, parse_xml
 from dfslib.wire.paths import encode_path
 
 DAV: Final = "{DAV:}"
@@ -19,41 +18,17 @@ HEADERS: Final = {"Content-Type": "application/xml; charset=utf-8"}
 PROLOG: Final = '<?xml version="1.0" encoding="utf-8"?>\n'
 MULTISTATUS_START: Final = f'{PROLOG}<D:multistatus xmlns:D="DAV:">'
 MULTISTATUS_END: Final = "</D:multistatus>"
-_DEPTH_MAX: Final = 64
-_MARKS_MAX: Final = 2000
-"""The most `<` and `=`. The parser repeats a namespace in every name, so their number bounds its memory."""
-_NAMESPACE_MAX: Final = 1024
+_NODES_MAX: Final = 2000
+"""Elements and attributes."""
 _XML: Final = "{http://www.w3.org/XML/1998/namespace}"
 _LANGUAGE: Final = f"{_XML}lang"
 
 
-class _BoundedBuilder(TreeBuilder):
-    _depth = 0
-
-    def start_ns(self, prefix: str, uri: str) -> None:
-        if len(uri) > _NAMESPACE_MAX:
-            raise ValueError(f"a namespace has more than {_NAMESPACE_MAX} characters")
-
-    def start(self, tag: Any, attrs: dict[Any, Any]) -> Element:
-        self._depth += 1
-        if self._depth > _DEPTH_MAX:
-            raise ValueError(f"it has more than {_DEPTH_MAX} levels")
-        return super().start(tag, attrs)
-
-    def end(self, tag: Any) -> Element:
-        self._depth -= 1
-        return super().end(tag)
-
-
 def parse(data: bytes, root: str) -> Element:
     """Parse a document whose root must be `root`, as `{namespace}name`. Raises InvalidArgument, also for a DTD."""
-    if data.count(b"<") + data.count(b"=") > _MARKS_MAX:
-        raise malformed("it has too many elements and attributes")
-    parser = DefusedXMLParser(target=_BoundedBuilder(), forbid_dtd=True)
     try:
-        parser.feed(data)
-        top: Element = parser.close()
-    except (ParseError, ValueError, LookupError) as error:  # LookupError: an unknown encoding
+        top = parse_xml(data, _NODES_MAX)
+    except MalformedXml as error:
         raise malformed(str(error)) from None
     if top.tag != root:
         raise malformed(f"its root must be {root}")
@@ -98,6 +73,11 @@ def href(names: Sequence[bytes], *, is_dir: bool) -> str:
 
 def status(code: int) -> str:
     return f"<D:status>HTTP/1.1 {code} {HTTPStatus(code).phrase}</D:status>"
+
+
+def failure(names: Sequence[bytes], code: int, *, is_dir: bool) -> str:
+    """Return the `response` element that gives a path an error status."""
+    return f"<D:response>{href(names, is_dir=is_dir)}{status(code)}</D:response>"
 
 
 def response(location: str, properties: Mapping[int, str]) -> str:
