@@ -18,6 +18,7 @@ services:
       DFS_GATEWAY_STATE: /data/gateway
       DFS_GATEWAY_INTERNAL: "true"
       DFS_ALLOWED_HOSTS: ${DFS_ALLOWED_HOSTS:-}
+      DFS_CORS_ORIGINS: ${DFS_CORS_ORIGINS:-}
       DFS_LOG_LEVEL: ${DFS_LOG_LEVEL:-INFO}
       DFS_LOG_FORMAT: ${DFS_LOG_FORMAT:-text}
     ports:

@@ -339,8 +339,9 @@ SETTINGS: Final[tuple[Setting, ...]] = (
         "additional host names by which browsers reach the server, such as a proxy's; comma-separated",
     ),
     Setting(
-        "DFS_CORS_ORIGINS", _origins, None, ("namenode", "datanode", "exporter"),
-        "origins whose pages may use the server, such as `https://app.example.org`; comma-separated; `*`: all",
+        "DFS_CORS_ORIGINS", _origins, None, ("namenode", "datanode", "exporter", "gateway"),
+        "origins whose pages may use the server, such as `https://app.example.org`; comma-separated; `*`: all. "
+        "S3 uses each bucket's CORS rules instead",
     ),
     Setting(
         "DFS_SECRET_FILE", _secrets, None, ("namenode", "datanode", "exporter", "gateway"),

@@ -15,6 +15,10 @@ _SHORT_S: Final = 20.0
 """The time limit for a small body, of a few MiB at most."""
 
 
+class StalledBody(IncompleteBody):
+    """The client has stopped sending its body. S3 and WebDAV have an error of their own for that."""
+
+
 def accept_body(request: web.Request) -> None:
     """Validate the body's headers and send `100 Continue` if the client expects it (RFC 9110, 10.1.1).
 
@@ -30,11 +34,16 @@ def accept_body(request: web.Request) -> None:
         )
     if headers.get("Content-Type", "").strip().lower().startswith("multipart/form-data"):
         raise UnsupportedMedia("form uploads are not supported: send the raw bytes, as `curl -T FILE URL` does")
-    if "Content-Range" in headers:
-        raise InvalidArgument("Content-Range is not supported in uploads: append to the file, or send all of it")
-    if headers.get("Transfer-Encoding", "chunked").strip().lower() != "chunked":
-        raise NotSupported("the only supported Transfer-Encoding is chunked")
+    require_whole_body(request)
     send_continue(request)
+
+
+def require_whole_body(request: web.Request) -> None:
+    """Raise InvalidArgument for a body that is a fragment (RFC 9110, 14.5), and NotSupported for a transfer coding."""
+    if "Content-Range" in request.headers:
+        raise InvalidArgument("Content-Range is not supported in uploads: send the whole file")
+    if request.headers.get("Transfer-Encoding", "chunked").strip().lower() != "chunked":
+        raise NotSupported("the only supported Transfer-Encoding is chunked")
 
 
 def send_continue(request: web.Request) -> None:
@@ -47,7 +56,7 @@ def send_continue(request: web.Request) -> None:
 async def next_piece(request: web.Request, timeout_s: float) -> bytes:
     """Return the next chunk of the request body, waiting if necessary, or b"" at its end.
 
-    Raises IncompleteBody if the connection breaks or no data arrives for `timeout_s`.
+    Raises IncompleteBody if the connection breaks, and StalledBody if no data arrives for `timeout_s`.
     """
     content = request.content
     try:
@@ -56,7 +65,7 @@ async def next_piece(request: web.Request, timeout_s: float) -> bytes:
         async with asyncio.timeout(timeout_s):
             return await content.readany()
     except TimeoutError:
-        raise IncompleteBody(f"no byte of the body arrived for {timeout_s:g} s") from None
+        raise StalledBody(f"no byte of the body arrived for {timeout_s:g} s") from None
     except (ClientPayloadError, HttpProcessingError, web.RequestPayloadError, ConnectionError) as error:
         raise IncompleteBody(f"the request body ended early: {error}") from error
 
@@ -75,7 +84,7 @@ async def whole_body(request: web.Request, most: int) -> bytes:
         async with asyncio.timeout(_SHORT_S):
             return b"".join([piece async for piece in pieces(request, _SHORT_S)])
     except TimeoutError:
-        raise IncompleteBody(f"the request body did not arrive within {_SHORT_S:g} s") from None
+        raise StalledBody(f"the request body did not arrive within {_SHORT_S:g} s") from None
 
 
 async def pieces(request: web.Request, timeout_s: float) -> AsyncIterator[bytes]:

@@ -96,6 +96,21 @@ def is_foreign(headers: Mapping[str, str]) -> bool:
     return origin is not None and origin.partition("://")[2].lower() != headers.get("Host", "").lower()
 
 
+def forwarded(request: web.Request, what: str) -> str:
+    """Return the `host` or `proto` that the client used according to the first proxy, or nothing.
+
+    Any client can send these headers, so they may shape only the answer that it gets.
+    """
+    if value := request.headers.get(f"X-Forwarded-{what}"):
+        return value.partition(",")[0].strip()
+    return request.forwarded[0].get(what, "") if request.forwarded else ""
+
+
+def is_https(request: web.Request) -> bool:
+    """Return whether the client used HTTPS, to this server or to a proxy in front of it."""
+    return request.secure or forwarded(request, "proto").lower() == "https"
+
+
 def is_on_loopback(transport: Any) -> bool:
     """Return whether the connection was made to a loopback address."""
     address = transport.get_extra_info("sockname") if transport is not None else None

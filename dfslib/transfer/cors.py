@@ -37,11 +37,21 @@ def _is_signed_read(request: web.Request) -> bool:
 class Origins:
     """A server's CORS policy. `given` lists allowed origins, such as `https://app.example.org`, or `*` for all.
 
-    `allows_signed_reads` lets any origin read a signed URL; datanodes and exporters set it.
+    `allows_signed_reads` lets any origin read a signed URL; datanodes and exporters set it. `methods` and
+    `exposed_headers` are those of the HTTP API by default.
     """
 
-    def __init__(self, given: Collection[str], *, allows_signed_reads: bool = False) -> None:
+    def __init__(
+        self,
+        given: Collection[str],
+        *,
+        allows_signed_reads: bool = False,
+        methods: str = _METHODS,
+        exposed_headers: str = _EXPOSED_HEADERS,
+    ) -> None:
         self._given = given
+        self._methods = methods
+        self._exposed_headers = exposed_headers
         self._honours_passes = allows_signed_reads
 
     def allow(self, request: web.Request) -> bool:
@@ -57,7 +67,7 @@ class Origins:
         """Add CORS headers for an allowed origin. This is an `on_response_prepare` handler."""
         if self.allow(request):
             response.headers["Access-Control-Allow-Origin"] = request.headers["Origin"]
-            response.headers["Access-Control-Expose-Headers"] = _EXPOSED_HEADERS
+            response.headers["Access-Control-Expose-Headers"] = self._exposed_headers
             response.headers.add("Vary", "Origin")
 
     def preflight(self, request: web.Request) -> web.Response | None:
@@ -65,5 +75,5 @@ class Origins:
         if request.method != "OPTIONS" or "Access-Control-Request-Method" not in request.headers:
             return None
         asked = request.headers.get("Access-Control-Request-Headers", "")
-        permission = {"Access-Control-Allow-Methods": _METHODS, "Access-Control-Max-Age": str(_MAX_AGE_S)}
+        permission = {"Access-Control-Allow-Methods": self._methods, "Access-Control-Max-Age": str(_MAX_AGE_S)}
         return web.Response(status=204, headers=permission | ({"Access-Control-Allow-Headers": asked} if asked else {}))

@@ -11,10 +11,13 @@ from collections.abc import Iterator
 from typing import Final, NamedTuple
 
 import msgspec
+from msgspec.structs import replace
 
-from dfslib.errors import InvalidArgument
-from dfslib.model import ROOT, Attr, FileType, InodeId
+from dfslib.errors import Exists, InvalidArgument
+from dfslib.model import ROOT, Attr, FileType, InodeId, User
 from dfslib.tree import keys, records
+from dfslib.tree.attrs import AttrChange, set_attrs
+from dfslib.tree.create import DEFAULT_DIRECTORY, NewInode, create
 from dfslib.tree.lookup import is_in_tree, path_of
 from dfslib.tree.transactions.engine import ReadTxn, Txn, prefix_end
 from dfslib.wire.buckets import is_bucket_name
@@ -35,10 +38,14 @@ class Bucket(NamedTuple):
 
 
 class BucketSettings(msgspec.Struct, frozen=True, array_like=True):
-    """Whether anyone may read the bucket without a key, and its CORS rules as the gateway encoded them."""
+    """Whether anyone may read the bucket without a key, and its CORS rules as the gateway encoded them.
+
+    `opened` holds the permission bits that its directory gained when it was made public.
+    """
 
     is_public: bool = False
     cors: bytes = b""
+    opened: int = 0
 
 
 _DEFAULTS: Final = BucketSettings()
@@ -65,6 +72,46 @@ def scan_buckets(txn: ReadTxn, after: str = "") -> Iterator[Bucket]:
         if bucket.name != last:
             last = bucket.name
             yield bucket
+
+
+def is_in_buckets(txn: ReadTxn, directory: Attr) -> bool:
+    """Return whether a directory is an entry of /buckets."""
+    return directory.parent == _subdirectory(txn, ROOT, BUCKETS)
+
+
+def create_bucket(txn: Txn, name: str, now_ns: int, owner: User | None = None) -> Attr:
+    """Create the directory of a bucket, closed to other users. Raises Exists.
+
+    A user's view of `txn` makes that user its owner. A default ACL of /buckets can open it to users and groups.
+    """
+    dentry = records.get_stored_dentry(txn, ROOT, BUCKETS)
+    top = records.named_attr(txn, dentry.ino) if dentry else create(txn, ROOT, BUCKETS, DEFAULT_DIRECTORY, now_ns)
+    if not top.is_dir:
+        raise Exists("/buckets is not a directory")
+    owner = owner or owner_below(txn, top)
+    new = NewInode(type=FileType.DIRECTORY, mode=0o770, umask=0o077, uid=owner.uid, gid=owner.gid)
+    return create(txn, top.ino, name.encode(), new, now_ns)
+
+
+def owner_below(txn: ReadTxn, directory: Attr) -> User:
+    """Return the owner of what a key without a uid creates in `directory` and closes to others.
+
+    That is the directory's owner or, if that is root, the owner of `/`, which `dfs up` sets to its own user.
+    """
+    attr = directory if directory.uid else records.get_attr(txn, ROOT)
+    return User(attr.uid, attr.gid)
+
+
+def set_public(txn: Txn, bucket: Bucket, now_ns: int, *, is_public: bool) -> Attr:
+    """Make a bucket public and open its directory to all users, or undo both. A linked directory keeps its mode."""
+    attr, settings = bucket.attr, get_settings(txn, bucket.attr.ino)
+    if is_public:
+        wanted = 0 if bucket.is_linked else 0o005 if attr.acl else 0o055  # with an ACL, the group's bits are its mask
+        mode, opened = attr.mode | wanted, settings.opened | (wanted & ~attr.mode)
+    else:
+        mode, opened = attr.mode & ~settings.opened, 0
+    put_settings(txn, attr.ino, replace(settings, is_public=is_public, opened=opened))
+    return attr if mode == attr.mode else set_attrs(txn, attr.ino, AttrChange(mode=mode), now_ns)
 
 
 def put_link(txn: Txn, name: str, directory: InodeId) -> None:

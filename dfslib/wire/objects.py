@@ -13,6 +13,7 @@ A body reaches the namenode in one of these ways:
 
 from __future__ import annotations
 
+import enum
 from collections.abc import Sequence
 from typing import Annotated, Final
 
@@ -73,6 +74,13 @@ class Name(msgspec.Struct, frozen=True, array_like=True, gc=False):
 def tree_name(names: Sequence[bytes], *, is_dir: bool = False) -> Name:
     """Return the name of the path with these components."""
     return Name("", b"/".join((*names, b"") if is_dir else names), True)
+
+
+class Acl(enum.StrEnum):
+    """A canned ACL of an object. It is stored in multipart uploads."""
+
+    PRIVATE = "private"
+    PUBLIC_READ = "public-read"
 
 
 class Description(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -140,6 +148,7 @@ class Multipart(msgspec.Struct, frozen=True, array_like=True):
     tags: dict[str, str]
     algorithm: Algorithm
     is_composite: bool
+    acl: Acl | None = None
 
 
 class Part(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -333,6 +342,8 @@ class Put(msgspec.Struct, frozen=True, array_like=True, tag=23):
     source: Source
     description: Description | None
     guard: Guard = UNGUARDED
+    mtime_ns: int | None = None
+    acl: Acl | None = None
 
 
 class Delete(msgspec.Struct, frozen=True, array_like=True, tag=24):
@@ -347,6 +358,13 @@ class SetTags(msgspec.Struct, frozen=True, array_like=True, tag=25):
 
     name: Name
     tags: dict[str, str]
+
+
+class SetAcl(msgspec.Struct, frozen=True, array_like=True, tag=19):
+    """Returns `Written`."""
+
+    name: Name
+    acl: Acl
 
 
 class BeginMultipart(msgspec.Struct, frozen=True, array_like=True, tag=26):
@@ -394,7 +412,7 @@ Check = GetSigningKey | VerifyV2 | GetCors
 Read = ListBuckets | FindBucket | Find | ListKeys | Prepare | ListParts | ListUploads
 Change = (
     CreateBucket | DeleteBucket | SetCors | Put | Delete | SetTags | BeginMultipart | PutPart | BeginStaging | Stage
-    | Abort
+    | Abort | SetAcl
 )  # fmt: skip
 Call = Check | Read | Change | FindMany | Pin
 

@@ -11,16 +11,16 @@ from aiohttp import web
 
 from dfslib.errors import DfsError
 from dfslib.gateway.node import Cluster
-from dfslib.gateway.s3 import buckets, cors, listing, multipart, reading, writing
+from dfslib.gateway.s3 import acls, buckets, cors, listing, multipart, reading, writing
 from dfslib.gateway.s3.authentication import Authenticator
 from dfslib.gateway.s3.documents import document, fields
 from dfslib.gateway.s3.errors import S3Error, not_implemented, s3_error
 from dfslib.gateway.s3.forms import post_object
 from dfslib.gateway.s3.metadata import require_supported
-from dfslib.gateway.s3.request import Request, check_key
+from dfslib.gateway.s3.request import HEADERS_IN_URL, Request, check_key
 from dfslib.runtime.logs import event, traceback_of
 from dfslib.runtime.ports import Ports
-from dfslib.transfer.body import send_continue
+from dfslib.transfer.body import require_whole_body, send_continue
 from dfslib.transfer.http_errors import close_if_body_is_unread
 from dfslib.wire import routes
 
@@ -38,8 +38,8 @@ _ON_BUCKETS: Final[dict[tuple[str, str], _Operation]] = {
     ("GET", "uploads"): listing.list_uploads,
     ("GET", "location"): buckets.get_location,
     ("GET", "versioning"): buckets.get_versioning,
-    ("GET", "acl"): buckets.get_acl,
-    ("PUT", "acl"): buckets.put_acl,
+    ("GET", "acl"): acls.get_acl,
+    ("PUT", "acl"): acls.put_bucket_acl,
     ("GET", "cors"): cors.get_cors,
     ("PUT", "cors"): cors.put_cors,
     ("DELETE", "cors"): cors.delete_cors,
@@ -54,8 +54,8 @@ _ON_OBJECTS: Final[dict[tuple[str, str], _Operation]] = {
     ("GET", "tagging"): reading.get_tagging,
     ("PUT", "tagging"): writing.put_tagging,
     ("DELETE", "tagging"): writing.delete_tagging,
-    ("GET", "acl"): buckets.get_acl,
-    ("PUT", "acl"): buckets.put_acl,
+    ("GET", "acl"): acls.get_acl,
+    ("PUT", "acl"): acls.put_object_acl,
     ("POST", "uploads"): multipart.create,
     ("PUT", "uploadId"): multipart.put_part,
     ("POST", "uploadId"): multipart.complete,
@@ -70,9 +70,7 @@ _UNSUPPORTED: Final = frozenset({
     "retention", "select", "session", "torrent", "website",
 })  # fmt: skip
 _SUBRESOURCES: Final = _UNSUPPORTED | {name for _, name in (*_ON_BUCKETS, *_ON_OBJECTS) if name}
-_PLAIN_PARAMETERS: Final = frozenset(
-    {"x-id", "versionId", "AWSAccessKeyId", "Expires", "Signature", "content-type", "content-md5"}
-)
+_PLAIN_PARAMETERS: Final = frozenset({"x-id", "versionId", "AWSAccessKeyId", "Expires", "Signature"})
 """A change with any other parameter is refused: it may be an operation that S3 has gained, and not a plain PUT."""
 
 
@@ -111,14 +109,14 @@ class S3App:
             return cors.preflight(request)
         check_key(name.key)
         selector = _selector(request)
+        if method in ("PUT", "POST"):
+            require_whole_body(request.http)
         if (method, selector) == ("POST", "") and name.bucket and not name.key:
             return await post_object(cluster, self._authenticator, request)
         await self._authenticator.authenticate(request)
         if not request.caller.key and method not in routes.SAFE_METHODS:
             raise S3Error("AccessDenied", "the request is not signed: create a key with `dfs s3 key create`")
         require_supported(request.headers)
-        if (method, name.key, selector) != ("PUT", b"", ""):
-            await buckets.require_true_acl(cluster, request, request.headers.get("x-amz-acl", ""))
         writing.require_null_version(request.query.get("versionId"))
         operation: _Operation | None
         if not name.bucket:
@@ -152,7 +150,8 @@ def _selector(request: Request) -> str:
     if request.http.method not in routes.SAFE_METHODS:
         allowed = _PLAIN_PARAMETERS | {selector, "partNumber" if selector == "uploadId" else ""}
         for name in request.query:
-            if name not in allowed and not name.lower().startswith("x-amz-"):
+            is_header = name.lower().startswith("x-amz-") or (request.is_presigned and name.lower() in HEADERS_IN_URL)
+            if name not in allowed and not is_header:
                 raise not_implemented(f"the parameter {name!r:.60} in a {request.http.method} request")
     return selector
 

@@ -11,6 +11,8 @@ from datetime import datetime
 from email.utils import parsedate_to_datetime
 from typing import Final, NamedTuple
 
+from multidict import CIMultiDict, MultiMapping
+
 from dfslib.gateway.namenode import Namenode
 from dfslib.gateway.s3 import signatures
 from dfslib.gateway.s3.errors import S3Error, not_implemented
@@ -124,14 +126,17 @@ class Authenticator:
             raise S3Error("AccessDenied", f"these headers must be signed: {', '.join(sorted(unsigned))}")
         query = [pair for pair in request.pairs if pair[0] != "X-Amz-Signature"]
 
-        def matches(path: str) -> bool:
-            text = signatures.canonical_request(http.method, path, query, http.headers, signed, signature.payload)
+        def matches_at(path: str, headers: MultiMapping[str]) -> bool:
+            text = signatures.canonical_request(http.method, path, query, headers, signed, signature.payload)
             return is_same(signatures.sign_request(key, signature.moment, scope, text), signature.value)
 
-        # Some clients send a path with fewer escapes than they sign.
-        if not (matches(request.raw_path) or matches(signatures.canonical_path(request.raw_path))):
+        def matches(headers: MultiMapping[str]) -> bool:
+            path = request.raw_path  # some clients send it with fewer escapes than they sign
+            return matches_at(path, headers) or matches_at(signatures.canonical_path(path), headers)
+
+        if not matches(request.headers):
             self._keys.pop(signature.credential, None)
-            raise mismatch()
+            raise _diagnosis(request, matches)
         request.caller = caller
         if signature.payload.startswith("STREAMING-AWS4"):
             request.chunk_signer = ChunkSigner(key, signature.moment, scope, signature.value)
@@ -153,7 +158,7 @@ class Authenticator:
             raise S3Error("AccessDenied", "a presigned URL needs the parameters AWSAccessKeyId, Expires and Signature")
         if int(expires) <= self.now_s():
             raise S3Error("AccessDenied", "Request has expired")
-        if any(":" in name or "\n" in name + value for name, value in request.pairs if name[:6].lower() == "x-amz-"):
+        if any(":" in name or "\n" in name + value for name, value in request.headers.items()):
             raise mismatch()  # one parameter could pose as several signed headers, which would then have no effect
         path = f"/{request.hosted_bucket}{request.raw_path}" if request.hosted_bucket else request.raw_path
         paths = [path] if request.name.key else [path.rstrip("/"), path.rstrip("/") + "/"]
@@ -167,6 +172,18 @@ class Authenticator:
         if not (await self._namenode.call(caller, VerifyV2(texts, to_bytes(signature)), Verdict)).is_valid:
             raise mismatch()
         return caller
+
+
+def _diagnosis(request: Request, matches: Callable[[MultiMapping[str]], bool]) -> S3Error:
+    """Return the error for a wrong version 4 signature. `matches` checks it against other headers."""
+    host, original = request.headers.get("Host", ""), CIMultiDict(request.headers)
+    original["Host"] = request.forwarded_host
+    if request.forwarded_host and matches(original):
+        return mismatch(f"a proxy has changed the Host header to {host!r:.300}; make it pass that header on unchanged")
+    return mismatch(
+        f"either the client did not sign the Host {host!r:.300}, as when a proxy changes that header or drops its "
+        "port, or another signed part was changed, or the secret key is wrong"
+    )
 
 
 def _caller(access_key: str) -> Caller:

@@ -1,4 +1,4 @@
-"""Creates, lists, describes and deletes buckets, and reports the only access control list that there is."""
+"""Creates, lists, describes and deletes buckets."""
 
 from __future__ import annotations
 
@@ -10,9 +10,8 @@ from dfslib.errors import Exists
 from dfslib.gateway.node import Cluster
 from dfslib.gateway.s3 import documents
 from dfslib.gateway.s3.bodies import read_bytes
-from dfslib.gateway.s3.documents import OWNER, OWNER_ID, Xml, document, element, fields, timestamp
+from dfslib.gateway.s3.documents import OWNER, document, element, fields, timestamp
 from dfslib.gateway.s3.errors import S3Error, not_implemented
-from dfslib.gateway.s3.metadata import PUBLIC_READ
 from dfslib.gateway.s3.request import Request
 from dfslib.wire import objects as wire
 from dfslib.wire.buckets import is_bucket_name
@@ -24,7 +23,7 @@ _NAME_MAX: Final = 63
 _SHORT_BYTES: Final = 64 << 10
 
 
-async def _find(cluster: Cluster, request: Request) -> wire.FoundBucket:
+async def find_bucket(cluster: Cluster, request: Request) -> wire.FoundBucket:
     return await cluster.namenode.call(request.caller, wire.FindBucket(request.name), wire.FoundBucket)
 
 
@@ -56,7 +55,7 @@ async def create(cluster: Cluster, request: Request) -> web.Response:
         configuration = await documents.parse(data, "CreateBucketConfiguration")
         if other := next((one.tag for one in configuration if one.tag != "LocationConstraint"), None):
             raise not_implemented(f"{other} in the configuration of a bucket")
-    call = wire.CreateBucket(request.name, is_public=request.headers.get("x-amz-acl") == PUBLIC_READ)
+    call = wire.CreateBucket(request.name, is_public=request.headers.get("x-amz-acl") == wire.Acl.PUBLIC_READ)
     try:
         await cluster.namenode.call(request.caller, call, wire.Written)
     except Exists as error:
@@ -70,52 +69,15 @@ async def delete(cluster: Cluster, request: Request) -> web.Response:
 
 
 async def head(cluster: Cluster, request: Request) -> web.Response:
-    await _find(cluster, request)
+    await find_bucket(cluster, request)
     return web.Response(headers={"x-amz-bucket-region": _REGION})
 
 
 async def get_location(cluster: Cluster, request: Request) -> web.Response:
-    await _find(cluster, request)
+    await find_bucket(cluster, request)
     return document("LocationConstraint")
 
 
 async def get_versioning(cluster: Cluster, request: Request) -> web.Response:
-    await _find(cluster, request)
+    await find_bucket(cluster, request)
     return document("VersioningConfiguration")
-
-
-async def require_true_acl(cluster: Cluster, request: Request, acl: str) -> None:
-    """Raise S3Error if a request asks for public access that its bucket does not give."""
-    if acl == PUBLIC_READ and not (await _find(cluster, request)).is_public:
-        raise not_implemented("public objects in a private bucket: `dfs s3 bucket public` makes a whole bucket public")
-
-
-async def _require_target(cluster: Cluster, request: Request) -> wire.FoundBucket:
-    if not request.caller.key:
-        raise S3Error("AccessDenied", "the request is not signed")
-    if request.name.key:
-        await cluster.namenode.call(request.caller, wire.Find(request.name), wire.Found)
-    return await _find(cluster, request)
-
-
-async def get_acl(cluster: Cluster, request: Request) -> web.Response:
-    grants = [_grant("CanonicalUser", OWNER, "FULL_CONTROL")]
-    if (await _require_target(cluster, request)).is_public:
-        grants.append(_grant("Group", fields(URI="http://acs.amazonaws.com/groups/global/AllUsers"), "READ"))
-    return document("AccessControlPolicy", fields(Owner=OWNER), element("AccessControlList", *grants))
-
-
-def _grant(kind: str, grantee: Xml, permission: str) -> Xml:
-    named = Xml(f'<Grantee xmlns:xsi="http://www.w3.org/2001/XMLSchema-instance" xsi:type="{kind}">{grantee}</Grantee>')
-    return element("Grant", named, fields(Permission=permission))
-
-
-async def put_acl(cluster: Cluster, request: Request) -> web.Response:
-    """Accept an access control list only if it changes nothing."""
-    if (await _require_target(cluster, request)).is_public and request.headers.get("x-amz-acl") != PUBLIC_READ:
-        raise not_implemented("access control lists; `dfs s3 bucket public --off` makes a bucket private")
-    if data := await read_bytes(request, _SHORT_BYTES):
-        grants = (await documents.parse(data, "AccessControlPolicy")).findall("AccessControlList/Grant")
-        if [(one.findtext("Grantee/ID"), one.findtext("Permission")) for one in grants] != [(OWNER_ID, "FULL_CONTROL")]:
-            raise not_implemented("access control lists other than private")
-    return web.Response()

@@ -6,6 +6,7 @@ from typing import Final
 
 from dfslib import errors
 from dfslib.errors import DfsError
+from dfslib.transfer.body import StalledBody
 
 _STATUSES: Final = {
     403: "AccessDenied AccessForbidden InvalidAccessKeyId RequestTimeTooSkewed SignatureDoesNotMatch",
@@ -26,6 +27,7 @@ _STATUS_OF: Final = {code: status for status, codes in _STATUSES.items() for cod
 _CODES: Final[dict[type[DfsError], str]] = {
     errors.AccessDenied: "AccessDenied",
     errors.BlockGone: "ServiceUnavailable",
+    errors.ChecksumMismatch: "BadDigest",
     errors.ConditionFailed: "PreconditionFailed",
     errors.Exists: "KeyConflict",
     errors.Exported: "NotImplemented",
@@ -43,6 +45,7 @@ _CODES: Final[dict[type[DfsError], str]] = {
     errors.NotEmpty: "BucketNotEmpty",
     errors.NotFound: "NoSuchKey",
     errors.NotPermitted: "AccessDenied",
+    errors.NotSupported: "NotImplemented",
     errors.QuotaExceeded: "QuotaExceeded",
     errors.RangeNotSatisfiable: "InvalidRange",
     errors.ReadOnly: "AccessDenied",
@@ -50,6 +53,7 @@ _CODES: Final[dict[type[DfsError], str]] = {
     errors.Stale: "ServiceUnavailable",
     errors.Unavailable: "ServiceUnavailable",
     errors.UnknownKey: "InvalidAccessKeyId",
+    StalledBody: "RequestTimeout",
 }
 
 

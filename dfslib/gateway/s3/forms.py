@@ -3,21 +3,24 @@
 from __future__ import annotations
 
 import asyncio
+import re
+import warnings
 from collections.abc import AsyncIterator, Iterator, Mapping
 from contextlib import contextmanager
 from datetime import datetime
 from typing import Final
-from urllib.parse import urlencode
+from urllib.parse import quote, unquote, urlencode
+from xml.sax.saxutils import escape
 
 import msgspec
-from aiohttp import BodyPartReader, web
+from aiohttp import BadContentDispositionHeader, BadContentDispositionParam, BodyPartReader, web
 from aiohttp.http_exceptions import HttpProcessingError
 
 from dfslib.gateway.node import Cluster
 from dfslib.gateway.s3 import checksums, documents, metadata
+from dfslib.gateway.s3.acls import object_acl
 from dfslib.gateway.s3.authentication import Authenticator
 from dfslib.gateway.s3.bodies import OBJECT_BYTES_MAX, Body
-from dfslib.gateway.s3.buckets import require_true_acl
 from dfslib.gateway.s3.documents import document, fields
 from dfslib.gateway.s3.errors import S3Error
 from dfslib.gateway.s3.request import Request, check_key, to_bytes, to_text
@@ -31,6 +34,14 @@ _FIELD_BYTES_MAX: Final = 64 << 10
 """For all fields before the file together."""
 _PIECE_BYTES: Final = 256 << 10
 _NOT_IN_POLICY: Final = frozenset({"policy", "signature", "awsaccesskeyid", "x-amz-signature"})
+_FILE_NAME: Final = "${filename}"
+_URL_FIELDS: Final = ("success_action_redirect", "redirect", "x-amz-tagging")
+_PARAMETER: Final = re.compile(r';\s*([\w*-]+)\s*=\s*(?:"((?:\\"(?!\s*$)|[^"])*)"|([^;]*))', re.ASCII)
+"""Browsers send a backslash as it is, so unlike in other headers it escapes nothing but a quote."""
+
+# aiohttp also parses that header. Python would log, and remember for ever, each value that it warns about.
+warnings.filterwarnings("ignore", category=BadContentDispositionHeader)
+warnings.filterwarnings("ignore", category=BadContentDispositionParam)
 
 
 class _Policy(msgspec.Struct, frozen=True):
@@ -45,20 +56,23 @@ async def post_object(cluster: Cluster, authenticator: Authenticator, request: R
     if form.keys().isdisjoint(_NOT_IN_POLICY):
         raise S3Error("AccessDenied", "the form is not signed")
     request.caller = caller = await authenticator.authenticate_form(form)
-    form["key"] = form["key"].replace("${filename}", (file.filename or "").replace("\\", "/").rpartition("/")[2])
+    form = _with_file_name(form, _file_name(file))
     name = Name(request.name.bucket, to_bytes(form["key"]))
     sizes = _check_policy(form | {"bucket": name.bucket}, authenticator.now_s())
+    if not name.key:
+        raise S3Error("InvalidArgument", "the key is empty: choose a file, or give a key")
     check_key(name.key, is_new=True)
-    metadata.require_supported(form | {"x-amz-acl": form.get("acl", "")})
-    await require_true_acl(cluster, request, form.get("acl", ""))
+    canned = form.get("acl") or form.get("x-amz-acl", "")
+    metadata.require_supported(form | {"x-amz-acl": canned})
+    acl = await object_acl(cluster, request, canned)
     tagging = await documents.parse(to_bytes(form["tagging"]), "Tagging") if form.get("tagging") else None
-    tags = {} if tagging is None else metadata.tags_in_document(tagging)
+    tags = metadata.tags_in_header(form) if tagging is None else metadata.tags_in_document(tagging)
     template = Description("", headers=metadata.stored_headers(form), tags=tags)
     redirect = form.get("success_action_redirect") or form.get("redirect", "")
     if not (redirect.isascii() and redirect.isprintable()):
         raise S3Error("InvalidArgument", "success_action_redirect must be a URL")
     body = Body(_content(file, request), form, sizes)
-    description = await store_object(cluster, caller, name, body, template, UNGUARDED)
+    description = await store_object(cluster, caller, name, body, template, UNGUARDED, acl)
     headers = metadata.written_headers(description) | {"Location": request.location(name)}
     if redirect:
         result = urlencode({"bucket": name.bucket, "key": name.key, "etag": headers["ETag"]})
@@ -93,7 +107,7 @@ async def _read_fields(request: Request) -> tuple[dict[str, str], BodyPartReader
             for _ in range(_FIELDS_MAX):
                 if not isinstance(part := await reader.next(), BodyPartReader):
                     break
-                name, value = (part.name or "").lower(), b""
+                name, value = _disposition(part).get("name", "").lower(), b""
                 if name == "file":
                     return form, part
                 while not part.at_eof() and len(value) <= left:
@@ -102,6 +116,30 @@ async def _read_fields(request: Request) -> tuple[dict[str, str], BodyPartReader
                     raise S3Error("MaxPostPreDataLengthExceededError", "the fields before the file are too long")
                 form[name] = f"{form[name]},{to_text(value)}" if name in form else to_text(value)
     raise S3Error("InvalidArgument", f"the form needs a field 'file' among its first {_FIELDS_MAX}")
+
+
+def _disposition(part: BodyPartReader) -> dict[str, str]:
+    """Return the parameters of a part's Content-Disposition. aiohttp drops backslashes, and fails on semicolons."""
+    found = _PARAMETER.findall(part.headers.get("Content-Disposition", ""))
+    return {name.lower(): quoted.replace('\\"', '"') or bare.strip() for name, quoted, bare in found}
+
+
+def _file_name(file: BodyPartReader) -> str:
+    """Return the name of the uploaded file, without the directories that some clients send."""
+    parameters = _disposition(file)
+    charset, _, encoded = parameters.get("filename*", "").partition("'")
+    name = parameters.get("filename", "")
+    if charset.lower() == "utf-8":
+        name = unquote(encoded.partition("'")[2], errors="surrogateescape")
+    return name.replace("\\", "/").rpartition("/")[2]
+
+
+def _with_file_name(form: Mapping[str, str], name: str) -> dict[str, str]:
+    """Replace `${filename}` in every field. As in S3, the policy applies to the result. Raises S3Error."""
+    if sum(value.count(_FILE_NAME) for value in form.values()) * len(name) > _FIELD_BYTES_MAX:
+        raise S3Error("MaxPostPreDataLengthExceededError", "the fields are too long with the file's name in them")
+    written = dict.fromkeys(_URL_FIELDS, quote(to_bytes(name), "")) | {"tagging": escape(name)}
+    return {field: value.replace(_FILE_NAME, written.get(field, name)) for field, value in form.items()}
 
 
 async def _content(file: BodyPartReader, request: Request) -> AsyncIterator[bytes]:

@@ -52,9 +52,9 @@ class _Query(NamedTuple):
         cut = key.find(delimiter, len(prefix)) if delimiter and key.startswith(prefix) else -1
         return None if cut < 0 else key[: cut + len(delimiter)]
 
-    def described(self, *, is_prefix_encoded: bool = True) -> Xml:
+    def described(self) -> Xml:
         return fields(
-            Prefix=self.shown(self.name.key) if is_prefix_encoded else to_text(self.name.key),
+            Prefix=self.shown(self.name.key),
             Delimiter=self.shown(self.delimiter) or None,
             EncodingType="url" if self.is_encoded else None,
         )
@@ -119,7 +119,7 @@ async def list_objects(cluster: Cluster, request: Request) -> web.Response:
     return document(
         "ListBucketResult",
         fields(Name=query.name.bucket, Marker=query.shown(marker), MaxKeys=query.limit),
-        query.described(is_prefix_encoded=False),  # the SDKs do not decode it in this version
+        query.described(),
         fields(IsTruncated=page.last is not None, NextMarker=None if page.last is None else query.marker(page.last)),
         _objects(query, page, "Contents", fields(Owner=OWNER)),
     )

@@ -3,27 +3,32 @@
 from __future__ import annotations
 
 import re
+import string
+from base64 import b64encode
 from collections.abc import Iterable, Mapping
 from typing import Final
-from urllib.parse import parse_qsl
+from urllib.parse import parse_qsl, quote
 from xml.etree.ElementTree import Element
+
+from multidict import MultiMapping
 
 from dfslib.gateway.s3 import checksums
 from dfslib.gateway.s3.documents import OWNER_ID, malformed
 from dfslib.gateway.s3.errors import S3Error, not_implemented
 from dfslib.gateway.s3.request import is_utf8, to_bytes
 from dfslib.wire.conditions import Conditions, Selected
-from dfslib.wire.objects import UNGUARDED, Description, Found, Guard
+from dfslib.wire.objects import UNGUARDED, Acl, Description, Found, Guard
 
 CONTENT_HEADERS: Final = frozenset(
     {"cache-control", "content-disposition", "content-encoding", "content-language", "content-type", "expires"}
 )
-PUBLIC_READ: Final = "public-read"
 _USER: Final = "x-amz-meta-"
 _USER_BYTES_MAX: Final = 8 << 10
 """For all stored headers together. S3 allows 2 KiB of user metadata in 8 KiB of headers."""
 _NAME: Final = re.compile(r"[!#$%&'*+\-.^_`|~0-9a-z]+")
 _CONTROL: Final = re.compile(r"[\x00-\x08\x0a-\x1f\x7f]")
+_PARAMETER: Final = re.compile(r';\s*([\w-]+)\s*=\s*(?:"((?:\\.|[^"\\])*)"|([^;]*))', re.ASCII)
+_WRITE_CONDITIONS: Final = ("If-Match", "If-None-Match", "If-Unmodified-Since")
 _TAGS_MAX: Final = 10
 _TAG_LENGTHS: Final = (128, 256)
 
@@ -41,12 +46,12 @@ _UNSUPPORTED: Final = {
 """The features that headers with these prefixes ask for."""
 _UNSUPPORTED_PREFIXES: Final = tuple(_UNSUPPORTED)
 _ONLY: Final = {
-    "x-amz-acl": ("private", "bucket-owner-full-control", "bucket-owner-read", PUBLIC_READ),
+    "x-amz-acl": (*Acl, "bucket-owner-full-control", "bucket-owner-read"),
     "x-amz-storage-class": ("STANDARD", "REDUCED_REDUNDANCY"),
     "x-amz-bucket-object-lock-enabled": ("false", "False"),
     "x-amz-object-ownership": ("BucketOwnerEnforced", "BucketOwnerPreferred"),
 }
-"""The values of these headers that describe what DFS does anyway."""
+"""The values of these headers that DFS can honour."""
 
 
 def require_supported(headers: Mapping[str, str]) -> None:
@@ -64,9 +69,31 @@ def require_supported(headers: Mapping[str, str]) -> None:
 
 
 def is_sendable(name: str, value: str) -> bool:
-    """Return whether this is a header that objects have, and can be sent as it is."""
+    """Return whether this is a header that objects have, and has no character that a header cannot carry."""
     is_known = name in CONTENT_HEADERS or (name.startswith(_USER) and _NAME.fullmatch(name) is not None)
     return is_known and _CONTROL.search(value) is None and is_utf8(value)
+
+
+def as_ascii(name: str, value: str) -> str:
+    """Return a header's value in ASCII, which is all that some clients accept.
+
+    User metadata becomes an encoded word (RFC 2047), as in S3, and a file name an extended parameter (RFC 8187).
+    """
+    if value.isascii():
+        return value
+    if name.startswith(_USER):
+        return f"=?UTF-8?B?{b64encode(value.encode()).decode()}?="
+    lower_case = value.lower()
+
+    def extended(found: re.Match[str]) -> str:
+        if found[0].isascii():
+            return found[0]
+        if f"{found[1].lower()}*" in lower_case:  # it is only the fallback for such a parameter
+            return ""
+        text = found[3].strip() if found[2] is None else re.sub(r"\\(.)", r"\1", found[2])
+        return f"; {found[1]}*=UTF-8''{quote(text, '')}"
+
+    return quote(_PARAMETER.sub(extended, value), string.punctuation + " ")
 
 
 def stored_headers(headers: Mapping[str, str]) -> dict[str, str]:
@@ -127,9 +154,9 @@ def parse_etags(text: str | None) -> tuple[str, ...]:
     return tuple(one.strip().strip('"').encode("ascii", "replace").decode() for one in text.split(","))
 
 
-def conditions_of(headers: Mapping[str, str], prefix: str = "") -> Conditions:
+def conditions_of(headers: MultiMapping[str], prefix: str = "") -> Conditions:
     """Return the conditional headers, or those with a prefix, with their entity tags quoted."""
-    match, none_match = headers.get(f"{prefix}if-match"), headers.get(f"{prefix}if-none-match")
+    match, none_match = (",".join(headers.getall(f"{prefix}{name}", ())) for name in ("if-match", "if-none-match"))
     return Conditions(
         quoted(match) if match else None,
         quoted(none_match.replace("W/", "")) if none_match else None,
@@ -143,11 +170,14 @@ def quoted(etags: str) -> str:
     return "*" if "*" in tags else ",".join(f'"{tag}"' for tag in tags)
 
 
-def write_guard(headers: Mapping[str, str]) -> Guard:
-    """Return the conditions of a write. As in S3, dates do not apply."""
-    if "If-Match" not in headers and "If-None-Match" not in headers:
+def write_guard(headers: MultiMapping[str]) -> Guard:
+    """Return the conditions of a write. Raises S3Error for one that cannot be evaluated."""
+    values = [value for name in _WRITE_CONDITIONS for value in headers.getall(name, ())]
+    if not values:
         return UNGUARDED
-    return Guard(Conditions(*conditions_of(headers)[:2]))
+    if not all(value and value.isascii() for value in values) or sum(map(len, values)) > _USER_BYTES_MAX:
+        raise S3Error("InvalidArgument", f"a condition must be ASCII, and have 1 to {_USER_BYTES_MAX} bytes")
+    return Guard(conditions_of(headers)._replace(if_modified_since=None))
 
 
 def validators_of(found: Found) -> Selected:

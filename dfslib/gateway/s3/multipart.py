@@ -14,6 +14,7 @@ from dfslib.errors import NoSuchUpload, NotFound, SourceChanged
 from dfslib.gateway.downloads import retry_if_replaced
 from dfslib.gateway.node import Cluster
 from dfslib.gateway.s3 import checksums, metadata
+from dfslib.gateway.s3.acls import object_acl
 from dfslib.gateway.s3.bodies import Body, read_document
 from dfslib.gateway.s3.documents import OWNER, document, element, fields, malformed, timestamp
 from dfslib.gateway.s3.errors import S3Error
@@ -65,7 +66,10 @@ async def create(cluster: Cluster, request: Request) -> web.Response:
     check_key(name.key, is_new=True)
     algorithm = checksums.parse_algorithm(headers.get("x-amz-checksum-algorithm", ""))
     is_composite = checksums.is_composite(algorithm, headers.get(checksums.TYPE_HEADER, ""))
-    settings = Multipart(metadata.stored_headers(headers), metadata.tags_in_header(headers), algorithm, is_composite)
+    acl = await object_acl(cluster, request)
+    settings = Multipart(
+        metadata.stored_headers(headers), metadata.tags_in_header(headers), algorithm, is_composite, acl
+    )
     written = await cluster.namenode.call(request.caller, wire.BeginMultipart(name, nonce, settings), Written)
     kind = _checksum_type(settings)
     return document(
@@ -168,7 +172,7 @@ async def _join(cluster: Cluster, request: Request, listed: list[Element]) -> De
     joined = wire.Joined(
         upload, version, [part.number for part in parts], PartList([part.size for part in parts], sums)
     )
-    put = wire.Put(request.name, joined, description, metadata.write_guard(request.headers))
+    put = wire.Put(request.name, joined, description, metadata.write_guard(request.headers), acl=settings.acl)
     await cluster.namenode.call(request.caller, put, Written, is_long=True)
     return description
 

@@ -13,7 +13,14 @@ from dfslib.gateway.node import Cluster
 from dfslib.gateway.s3 import checksums
 from dfslib.gateway.s3.documents import document, element, fields, joined
 from dfslib.gateway.s3.errors import S3Error
-from dfslib.gateway.s3.metadata import CONTENT_HEADERS, checksum_headers, conditions_of, is_sendable, validators_of
+from dfslib.gateway.s3.metadata import (
+    CONTENT_HEADERS,
+    as_ascii,
+    checksum_headers,
+    conditions_of,
+    is_sendable,
+    validators_of,
+)
 from dfslib.gateway.s3.request import Request, parse_number
 from dfslib.model import FILE_SIZE_MAX
 from dfslib.wire.conditions import http_date, range_applies
@@ -70,12 +77,12 @@ async def _get(cluster: Cluster, request: Request) -> web.StreamResponse:
 
 def _headers(request: Request, found: Found) -> dict[str, str]:
     description = found.description
-    headers = {name: value for name, value in description.headers.items() if is_sendable(name, value)}
+    headers = {name: as_ascii(name, value) for name, value in description.headers.items() if is_sendable(name, value)}
     for name in CONTENT_HEADERS if request.query else ():
         if (value := request.query.get(f"response-{name}")) is not None:
             if not request.caller.key or not is_sendable(name, value):
                 raise S3Error("InvalidRequest", f"response-{name} needs a signed request and a valid header value")
-            headers[name] = value
+            headers[name] = as_ascii(name, value)
     if "content-type" not in headers:
         is_dir = found.attr.is_dir
         headers["content-type"] = (

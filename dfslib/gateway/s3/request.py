@@ -12,10 +12,16 @@ from multidict import CIMultiDict, MultiMapping
 from dfslib.gateway.s3.errors import S3Error
 from dfslib.gateway.s3.signatures import ChunkSigner
 from dfslib.model import NAME_MAX, PATH_MAX
+from dfslib.transfer.browsers import forwarded, is_https
 from dfslib.wire.objects import ANONYMOUS, Name
 
 _KEY_BYTES_MAX: Final = 1024
 _DIGITS_MAX: Final = 19
+HEADERS_IN_URL: Final = frozenset({
+    "cache-control", "content-disposition", "content-encoding", "content-language", "content-md5", "content-type",
+    "if-match", "if-modified-since", "if-none-match", "if-unmodified-since", "range",
+})  # fmt: skip
+"""The standard headers that SDKs turn into parameters of a presigned URL."""
 
 
 def to_bytes(text: str) -> bytes:
@@ -27,7 +33,7 @@ def to_text(data: bytes) -> str:
 
 
 class Request:
-    """An S3 request. `headers` includes the `x-amz-` parameters of a presigned URL, which stand for headers."""
+    """An S3 request. `headers` includes the parameters of a presigned URL that stand for headers."""
 
     def __init__(self, http: web.Request, domains: Sequence[str], timeout_s: float) -> None:
         self.http: Final = http
@@ -37,9 +43,8 @@ class Request:
         self.raw_path: Final = url.raw_path
         self.pairs: Final = _parse_query(url.raw_query_string)
         self.query: Final = dict(self.pairs)
-        self.headers: MultiMapping[str] = http.headers
-        if hoisted := [pair for pair in self.pairs if pair[0][:6].lower() == "x-amz-" and pair[0] not in http.headers]:
-            self.headers = CIMultiDict([*http.headers.items(), *hoisted])
+        self.is_presigned: Final = "Signature" in self.query or "X-Amz-Signature" in self.query
+        self.headers: Final = self._merged_headers() if self.pairs else http.headers
         path = unquote_to_bytes(to_bytes(self.raw_path))[1:]
         self.hosted_bucket: Final = _bucket_in_host(http.headers.get("Host", ""), domains)
         bucket, _, key = (to_bytes(self.hosted_bucket), b"", path) if self.hosted_bucket else path.partition(b"/")
@@ -51,10 +56,31 @@ class Request:
         self.is_answered = False
         """Whether the response has begun, so that an error can only close the connection."""
 
+    def _merged_headers(self) -> MultiMapping[str]:
+        """Return the headers with the parameters that stand for some.
+
+        A standard header yields to its parameter, which the URL's signer chose. An `x-amz-` header is always signed.
+        """
+        sent, is_presigned = self.http.headers, self.is_presigned
+        hoisted = CIMultiDict(
+            (name, value)
+            for name, value in self.pairs
+            if (name[:6].lower() == "x-amz-" and name not in sent) or (is_presigned and name.lower() in HEADERS_IN_URL)
+        )
+        if not hoisted:
+            return sent
+        return CIMultiDict([*(pair for pair in sent.items() if pair[0] not in hoisted), *hoisted.items()])
+
+    @property
+    def forwarded_host(self) -> str:
+        """The host that the client addressed according to a proxy, or nothing."""
+        return forwarded(self.http, "host")
+
     def location(self, name: Name) -> str:
-        """Return the URL of an object in the request's bucket."""
+        """Return the URL of an object in the request's bucket, as the client reaches it."""
         path = quote(name.key) if self.hosted_bucket else f"{name.bucket}/{quote(name.key)}"
-        return f"{self.http.scheme}://{quote(to_bytes(self.http.host), ':[]')}/{path}"
+        host = quote(to_bytes(self.forwarded_host or self.http.host), ":[]")
+        return f"{'https' if is_https(self.http) else 'http'}://{host}/{path}"
 
     def number(self, parameter: str, default: int) -> int:
         """Return a parameter that must be a whole number. Raises S3Error."""

@@ -33,8 +33,8 @@ def is_same(expected: str, given: str) -> bool:
     return hmac.compare_digest(expected.encode(), _bytes(given))
 
 
-def mismatch() -> S3Error:
-    return S3Error("SignatureDoesNotMatch", "the signature does not match the request: check the secret key")
+def mismatch(advice: str = "check the secret key") -> S3Error:
+    return S3Error("SignatureDoesNotMatch", f"the signature does not match the request: {advice}")
 
 
 def canonical_path(raw_path: str) -> str:
@@ -86,7 +86,7 @@ class ChunkSigner:
 def text_of_v2(method: str, resource: str, query: Pairs, headers: MultiMapping[str], expires: str) -> bytes:
     """Return the text that a version 2 signature covers. `resource` is the encoded path, starting with the bucket."""
     names = sorted({name.lower() for name in headers if name.lower().startswith("x-amz-")})
-    lines = [method, headers.get("Content-MD5", ""), headers.get("Content-Type", ""), expires]
+    lines = [method, *(",".join(headers.getall(name, ())) for name in ("Content-MD5", "Content-Type")), expires]
     lines += [f"{name}:{','.join(value.strip() for value in headers.getall(name))}" for name in names]
     signed = sorted(pair for pair in query if pair[0] in _SIGNED_IN_V2)
     parameters = "&".join(f"{name}={value}" if value else name for name, value in signed)

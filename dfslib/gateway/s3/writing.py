@@ -15,13 +15,14 @@ from aiohttp import web
 from dfslib.errors import ConditionFailed, DfsError, SourceChanged
 from dfslib.gateway.node import Cluster
 from dfslib.gateway.s3 import checksums, metadata
+from dfslib.gateway.s3.acls import object_acl
 from dfslib.gateway.s3.bodies import OBJECT_BYTES_MAX, Body, read_document
 from dfslib.gateway.s3.documents import Xml, document, element, fields, malformed, timestamp
 from dfslib.gateway.s3.errors import S3Error, not_implemented, s3_error
 from dfslib.gateway.s3.request import Request, check_key, to_bytes
 from dfslib.wire import objects as wire
 from dfslib.wire.conditions import Conditions
-from dfslib.wire.objects import Caller, Description, Found, Name, Written
+from dfslib.wire.objects import Acl, Caller, Description, Found, Name, Written
 from dfslib.wire.ranges import ByteRange
 
 COPY_SOURCE: Final = "x-amz-copy-source"
@@ -32,17 +33,20 @@ _COPY_ATTEMPTS: Final = 4
 
 async def put_object(cluster: Cluster, request: Request) -> web.Response:
     check_key(request.name.key, is_new=True)
+    if f"{COPY_SOURCE}-range" in request.headers:
+        raise S3Error("InvalidArgument", f"only a part of a multipart upload can have an {COPY_SOURCE}-range")
     if COPY_SOURCE in request.headers:
         return await with_source(cluster, request, _copy)
     headers = request.headers
     template = Description("", headers=metadata.stored_headers(headers), tags=metadata.tags_in_header(headers))
     body, guard = Body.of(request, OBJECT_BYTES_MAX), metadata.write_guard(headers)
-    description = await store_object(cluster, request.caller, request.name, body, template, guard)
+    acl = await object_acl(cluster, request)
+    description = await store_object(cluster, request.caller, request.name, body, template, guard, acl)
     return web.Response(headers=metadata.written_headers(description))
 
 
 async def store_object(
-    cluster: Cluster, caller: Caller, name: Name, body: Body, template: Description, guard: wire.Guard
+    cluster: Cluster, caller: Caller, name: Name, body: Body, template: Description, guard: wire.Guard, acl: Acl | None
 ) -> Description:
     """Store a body as an object with the headers and tags of `template`, and return its description."""
 
@@ -53,7 +57,7 @@ async def store_object(
         caller,
         wire.Prepare(name, body.size or 0, guard),
         body.pieces(),
-        lambda source: wire.Put(name, source, describe(), guard),
+        lambda source: wire.Put(name, source, describe(), guard, acl=acl),
         is_sized=body.size is not None,
     )
     return describe()
@@ -113,7 +117,9 @@ async def _copy(cluster: Cluster, request: Request, source: Name, found: Found) 
         metadata.tags_in_header(headers) if new_tags else old.tags,
     )
     copied = wire.Copied(source, found.attr.ino, found.attr.version, 0, found.size)
-    put = wire.Put(request.name, copied, description, metadata.write_guard(headers))
+    put = wire.Put(
+        request.name, copied, description, metadata.write_guard(headers), acl=await object_acl(cluster, request)
+    )
     written = await cluster.namenode.call(caller, put, Written, is_long=True)
     return document(
         "CopyObjectResult",

@@ -10,7 +10,7 @@ from aiohttp import web
 
 from dfslib.errors import DfsError
 from dfslib.gateway.node import Cluster
-from dfslib.gateway.webdav import contents, documents, locks, names, properties
+from dfslib.gateway.webdav import contents, locks, names, properties
 from dfslib.gateway.webdav.request import Refusal, Request, status_of
 from dfslib.runtime.logs import event, traceback_of
 from dfslib.server_urls import is_loopback
@@ -35,6 +35,10 @@ _OPERATIONS: Final[dict[str, Callable[[Cluster, Request], Awaitable[web.StreamRe
     "UNLOCK": locks.unlock,
 }
 _ALLOW: Final = {"Allow": ", ".join(("OPTIONS", *_OPERATIONS))}
+_EXPOSED_HEADERS: Final = (
+    "Accept-Ranges, Allow, Content-Disposition, Content-Range, DAV, ETag, Lock-Token, Retry-After, WWW-Authenticate, "
+    "X-OC-Mtime"
+)
 _ERROR_HEADERS: Final = {
     401: {"WWW-Authenticate": 'Basic realm="DFS", charset="UTF-8"'},
     405: _ALLOW,
@@ -43,12 +47,17 @@ _ERROR_HEADERS: Final = {
 }
 
 
+def origins_of(settings: Mapping[str, Any]) -> Origins:
+    """Return the gateway's CORS policy."""
+    return Origins(settings["DFS_CORS_ORIGINS"] or (), methods=_ALLOW["Allow"], exposed_headers=_EXPOSED_HEADERS)
+
+
 class WebDavApp:
     def __init__(self, cluster: Cluster, settings: Mapping[str, Any]) -> None:
         self._cluster = cluster
         self._timeout_s: float = settings["DFS_BODY_TIMEOUT"]
         self._is_exposed = not is_loopback(settings["DFS_HOST"])
-        self._guard = guard(HostNames(settings["DFS_ALLOWED_HOSTS"] or ()), Origins(()))
+        self._guard = guard(HostNames(settings["DFS_ALLOWED_HOSTS"] or ()), origins_of(settings))
 
     async def handle(self, http: web.Request) -> web.StreamResponse:
         try:
@@ -94,8 +103,5 @@ def _failure(http: web.Request, error: Exception) -> web.Response:
     elif status == 403 or (status == 401 and "Authorization" in http.headers):
         log.info(line)
     headers = {"Content-Type": "text/plain; charset=utf-8", "X-Content-Type-Options": "nosniff"}
-    if isinstance(error, Refusal) and error.condition:
-        headers |= documents.HEADERS
-        message = f'{documents.PROLOG}<D:error xmlns:D="DAV:"><D:{error.condition}/></D:error>'
     body = f"{message}\n".encode("utf-8", "replace")
     return web.Response(status=status, headers=headers | _ERROR_HEADERS.get(status, {}), body=body)

@@ -13,7 +13,7 @@ from dfslib.errors import DfsError, Exists, InvalidArgument, NameTooLong
 from dfslib.gateway.node import Cluster
 from dfslib.gateway.webdav import documents
 from dfslib.gateway.webdav.properties import pages
-from dfslib.gateway.webdav.request import INFINITY, Refusal, Request, status_of
+from dfslib.gateway.webdav.request import INFINITY, MTIME_ACCEPTED, Refusal, Request, status_of
 from dfslib.model import PATH_MAX, FileType
 from dfslib.runtime.logs import event
 from dfslib.wire import webdav as wire
@@ -56,7 +56,7 @@ async def copy(cluster: Cluster, request: Request) -> web.Response:
     may_overwrite = _may_overwrite(request)
     has_members = await _is_collection(cluster, request, is_listed=is_deep) and is_deep
     staging = _STAGING + cluster.uploads.new_nonce().hex().encode() if has_members else b""
-    call = wire.Copy(request.name, request.guard, tree_name(target), may_overwrite, staging)
+    call = wire.Copy(request.name, request.guard, tree_name(target), may_overwrite, staging, request.mtime_ns())
     written = await cluster.namenode.call(request.caller, call, Written, is_long=True)
     failures = []
     if has_members and written.created:
@@ -66,7 +66,8 @@ async def copy(cluster: Cluster, request: Request) -> web.Response:
     if failures:
         text = documents.MULTISTATUS_START + "".join(failures) + documents.MULTISTATUS_END
         return web.Response(status=207, headers=documents.HEADERS, body=text.encode())
-    return web.Response(status=201 if written.created else 204)
+    is_time_set = written.mtime_ns == call.mtime_ns
+    return web.Response(status=201 if written.created else 204, headers=MTIME_ACCEPTED if is_time_set else None)
 
 
 async def _replace_tree(
@@ -150,8 +151,7 @@ class _TreeCopy:
         self._failures.append(self._failure(path, status_of(error), is_dir=is_dir))
 
     def _failure(self, path: Sequence[bytes], code: int, *, is_dir: bool) -> str:
-        location = documents.href((*self._destination, *path), is_dir=is_dir)
-        return f"<D:response>{location}{documents.status(code)}</D:response>"
+        return documents.failure((*self._destination, *path), code, is_dir=is_dir)
 
 
 async def _is_collection(cluster: Cluster, request: Request, *, is_listed: bool = False) -> bool:

@@ -12,18 +12,18 @@ from xml.etree.ElementTree import Element
 from aiohttp import web
 from msgspec.structs import replace
 
-from dfslib.errors import NoSpace
+from dfslib.errors import AccessDenied, Exported, NameTooLong, NoSpace, NotFound
 from dfslib.gateway.downloads import stream
 from dfslib.gateway.node import Cluster
 from dfslib.gateway.webdav import documents
 from dfslib.gateway.webdav.documents import DAV
 from dfslib.gateway.webdav.locks import SUPPORTED, active_locks
-from dfslib.gateway.webdav.request import INFINITY, Refusal, Request
+from dfslib.gateway.webdav.request import INFINITY, Refusal, Request, parse_unix_time_ns, status_of
 from dfslib.model import FileType, clamped_time
 from dfslib.wire import webdav as wire
 from dfslib.wire.conditions import http_date
 from dfslib.wire.content_types import content_type
-from dfslib.wire.objects import Caller, Guard, Written
+from dfslib.wire.objects import Caller, Guard, Written, tree_name
 
 VISIBLE: Final = (FileType.FILE, FileType.DIRECTORY)
 _NAMED_MAX: Final = 16 << 10
@@ -35,7 +35,12 @@ _PATCH_BYTES_MAX: Final = 512 << 10
 """The limit on a request's properties as they are stored. Each repeats the namespaces and language that it inherits."""
 _MICROSOFT: Final = "urn:schemas-microsoft-com:"
 _WINDOWS_MTIME: Final = f"{{{_MICROSOFT}}}Win32LastModifiedTime"
+_OWNCLOUD_MTIME: Final = f"{DAV}lastmodified"
+_MTIMES: Final = (_WINDOWS_MTIME, _OWNCLOUD_MTIME)
+"""The properties that set the modification time, and are not stored."""
 _EPOCH: Final = datetime.fromtimestamp(0, UTC)
+_Level = AsyncGenerator[str | tuple[bytes, ...], None]
+"""Yields the `response` elements of one directory, and the paths of the subdirectories to describe in between."""
 
 
 class _Subject(NamedTuple):
@@ -136,21 +141,39 @@ async def pages(cluster: Cluster, caller: Caller, call: wire.Describe) -> AsyncG
 
 
 async def propfind(cluster: Cluster, request: Request) -> web.StreamResponse:
+    """Describe a resource and its members. A request without a Depth covers the whole tree (RFC 4918, 9.1)."""
     depth, wanted = request.depth("0", "1", INFINITY), _Wanted(await request.document())
-    after = b"" if depth == "1" else None
+    after = None if depth == "0" else b""
     call = wire.Describe(request.name, request.guard, after, wanted.needs_properties, wanted.needs_space)
 
+    async def level(names: Sequence[bytes], listing: wire.Describe) -> _Level:
+        is_first = True
+        try:
+            async for page in pages(cluster, request.caller, listing):
+                for subject in _subjects(page, names, with_self=is_first):
+                    is_entered = depth == INFINITY and subject.is_dir and len(subject.names) > len(names)
+                    yield tuple(subject.names) if is_entered else wanted.response(subject)
+                is_first = False
+        except (AccessDenied, Exported, NameTooLong, NotFound) as error:
+            if listing is call or not is_first:
+                raise
+            if not isinstance(error, NotFound):  # it must not look empty
+                yield documents.failure(names, status_of(error), is_dir=True)
+
     async def body() -> AsyncGenerator[bytes, None]:
-        text, is_first = documents.MULTISTATUS_START, True
-        async for page in pages(cluster, request.caller, call):
-            if depth == INFINITY and page.resource.type is FileType.DIRECTORY:
-                raise Refusal(403, "a PROPFIND of a collection needs Depth 0 or 1", "propfind-finite-depth")
-            for subject in _subjects(page, request.names, with_self=is_first):
-                text += wanted.response(subject)
-                if len(text) > _PIECE_CHARACTERS:
+        text, levels = documents.MULTISTATUS_START, [level(request.names, call)]
+        try:
+            while levels:
+                if (found := await anext(levels[-1], None)) is None:
+                    levels.pop()
+                elif not isinstance(found, str):
+                    levels.append(level(found, replace(call, name=tree_name(found, is_dir=True), guard=Guard())))
+                elif len(text := text + found) > _PIECE_CHARACTERS:
                     yield text.encode()
                     text = ""
-            is_first = False
+        finally:
+            for unfinished in levels:
+                await unfinished.aclose()
         yield (text + documents.MULTISTATUS_END).encode()
 
     return await stream(request, 207, documents.HEADERS, body())
@@ -169,14 +192,15 @@ def _subjects(page: wire.Described, names: Sequence[bytes], *, with_self: bool) 
 
 
 async def proppatch(cluster: Cluster, request: Request) -> web.Response:
-    """Apply all instructions, or none. Explorer's modification time becomes that of the file."""
+    """Apply all instructions, or none. A modification time from Explorer or rclone becomes that of the file."""
     values = _instructions(documents.parse(await request.document(), f"{DAV}propertyupdate"))
     refused = {tag: code for tag, value in values.items() if (code := _refusal(tag, value))}
     if refused:  # a missing resource or a failed precondition is reported first
         await cluster.namenode.call(request.caller, wire.Describe(request.name, request.guard), wire.Described)
     else:
-        dead = {tag.encode(): value for tag, value in values.items() if tag != _WINDOWS_MTIME}
-        patch = wire.Patch(request.name, request.guard, dead, _windows_time_ns(values.get(_WINDOWS_MTIME)))
+        dead = {tag.encode(): value for tag, value in values.items() if tag not in _MTIMES}
+        times_ns = (_time_ns(tag, value) for tag in _MTIMES if (value := values.get(tag)))
+        patch = wire.Patch(request.name, request.guard, dead, next(times_ns, None))
         try:
             await cluster.namenode.call(request.caller, patch, Written)
         except NoSpace:
@@ -213,13 +237,16 @@ def _refusal(tag: str, value: bytes | None) -> int:
         return 403
     if value is not None and (len(value) > _VALUE_BYTES_MAX or documents.stored_element(value, tag) is None):
         return 507
-    return 409 if tag == _WINDOWS_MTIME and value is not None and _windows_time_ns(value) is None else 0
+    return 409 if tag in _MTIMES and value is not None and _time_ns(tag, value) is None else 0
 
 
-def _windows_time_ns(value: bytes | None) -> int | None:
+def _time_ns(tag: str, value: bytes) -> int | None:
+    """Return the time in a property, given as an HTTP date or in seconds since 1970, or None if it is neither."""
+    text = documents.parse(value, tag).text or ""
+    if (time_ns := parse_unix_time_ns(text)) is not None:
+        return time_ns
     try:
-        time = parsedate_to_datetime(documents.parse(value, _WINDOWS_MTIME).text or "") if value else None
-        time_ns = None if time is None else int(time.replace(tzinfo=time.tzinfo or UTC).timestamp()) * 10**9
+        time = parsedate_to_datetime(text)
+        return clamped_time(int(time.replace(tzinfo=time.tzinfo or UTC).timestamp()) * 10**9)
     except (ValueError, OverflowError):
         return None
-    return None if time_ns is None else clamped_time(time_ns)

@@ -5,21 +5,26 @@ from __future__ import annotations
 import asyncio
 import re
 from base64 import b64decode
+from decimal import Decimal
 from typing import Final
 from urllib.parse import urlsplit
 
 from aiohttp import web
 
 from dfslib import errors
-from dfslib.errors import DfsError, IncompleteBody, InvalidArgument
+from dfslib.errors import DfsError, InvalidArgument
 from dfslib.gateway.webdav import documents
-from dfslib.transfer.body import pieces
+from dfslib.model import clamped_time
+from dfslib.transfer.body import StalledBody, pieces
 from dfslib.transfer.browsers import hostname
 from dfslib.wire.conditions import parse_conditions
 from dfslib.wire.objects import Caller, Clause, Guard, Name, Term, tree_name
 from dfslib.wire.paths import split_path
 
 INFINITY: Final = "infinity"
+MTIME_HEADER: Final = "X-OC-Mtime"
+MTIME_ACCEPTED: Final = {MTIME_HEADER: "accepted"}
+_UNIX_TIME: Final = re.compile(r"\s*-?\d{1,19}(\.\d{1,20})?\s*", re.ASCII)
 _TERM: Final = re.compile(r'\s*(not\b\s*)?(?:<([^<>\s]+)>|\[\s*((?:W/)?"[^"]*")\s*\])', re.IGNORECASE)
 _LIST: Final = re.compile(rf"\s*(?:<(?P<tag>[^<>\s]+)>\s*)?\((?P<terms>(?:{_TERM.pattern})+)\s*\)\s*", re.IGNORECASE)
 _CLAUSES_MAX: Final = 64
@@ -29,6 +34,7 @@ _STATUSES: Final = {
     errors.UnknownKey: 401,
     errors.Exported: 403,
     errors.IsADirectory: 405,
+    StalledBody: 408,
     errors.WouldBlock: 423,
     errors.InUse: 423,
     errors.CrossesProjects: 502,  # RFC 4918, 9.9.4: another sub-section of the same server
@@ -38,12 +44,11 @@ _STATUSES: Final = {
 
 
 class Refusal(Exception):
-    """An answer with an error status. `condition` names the precondition of RFC 4918 that has failed."""
+    """An answer with an error status."""
 
-    def __init__(self, status: int, message: str, condition: str = "") -> None:
+    def __init__(self, status: int, message: str) -> None:
         super().__init__(message)
         self.status = status
-        self.condition = condition
 
 
 class Request:
@@ -71,6 +76,14 @@ class Request:
             raise InvalidArgument(f"the Depth of this {self.http.method} must be {' or '.join(allowed)}")
         return depth
 
+    def mtime_ns(self) -> int | None:
+        """Return the modification time that ownCloud's clients and rclone send, if any. Raises InvalidArgument."""
+        if (text := self.headers.get(MTIME_HEADER)) is None:
+            return None
+        if (time_ns := parse_unix_time_ns(text)) is None:
+            raise InvalidArgument(f"{MTIME_HEADER} must be a number of seconds since 1970")
+        return time_ns
+
     def local_path(self, url: str) -> list[bytes] | None:
         """Return the components of a URL in a header, or None if it names another host. Proxies change the port."""
         names, _ = _split(url)
@@ -89,7 +102,7 @@ class Request:
                     if len(data) > documents.BYTES_MAX:
                         raise Refusal(413, f"an XML body must not exceed {documents.BYTES_MAX} bytes")
         except TimeoutError:
-            raise IncompleteBody(f"the request body did not arrive within {self.timeout_s:g} s") from None
+            raise StalledBody(f"the request body did not arrive within {self.timeout_s:g} s") from None
         return bytes(data)
 
     def _guard(self) -> Guard:
@@ -109,6 +122,11 @@ class Request:
         if self.lock_token:  # Office 2016 submits its lock in this header
             tokens |= {self.lock_token}
         return Guard(parse_conditions(self.headers), tuple(clauses), tokens)
+
+
+def parse_unix_time_ns(text: str) -> int | None:
+    """Parse seconds since 1970, which may have a fraction. Return None for any other text."""
+    return clamped_time(int(Decimal(text) * 10**9)) if _UNIX_TIME.fullmatch(text) else None
 
 
 def status_of(error: DfsError) -> int:

@@ -8,6 +8,7 @@ from __future__ import annotations
 import logging
 import re
 from collections.abc import Callable
+from contextlib import suppress
 from functools import partial
 from random import Random
 from typing import Final
@@ -15,7 +16,7 @@ from typing import Final
 from aiohttp import web
 from msgspec.structs import asdict, replace
 
-from dfslib.errors import InvalidArgument, NotADirectory, NotFound, NoToken
+from dfslib.errors import Exists, InvalidArgument, NotADirectory, NotFound, NoToken
 from dfslib.model import ID_MAX, Rights, User
 from dfslib.namenode.access.admission import not_open, shown_token
 from dfslib.namenode.access.clients import Clients
@@ -28,7 +29,7 @@ from dfslib.security.s3_keys import S3_KEY_BYTES, access_key_of, new_s3_key
 from dfslib.security.tokens import TOKEN_BYTES, is_token, new_token, read_token
 from dfslib.transfer.answers import answer_json
 from dfslib.transfer.body import whole_body
-from dfslib.tree.buckets import BUCKETS, find_bucket
+from dfslib.tree.buckets import BUCKETS, create_bucket, find_bucket
 from dfslib.tree.create import make_directories
 from dfslib.tree.lookup import TreePath, resolve
 from dfslib.tree.tokens import TokenRecord, delete_token, find_token, had_admin, put_token, scan_tokens
@@ -36,6 +37,7 @@ from dfslib.tree.transactions.engine import MetadataEngine, ReadTxn, Txn
 from dfslib.wire import routes
 from dfslib.wire.api import allowed
 from dfslib.wire.attributes import exact_text
+from dfslib.wire.buckets import is_bucket_name
 from dfslib.wire.messages import decode
 from dfslib.wire.params import Params
 from dfslib.wire.paths import encode_path, split_path
@@ -101,7 +103,7 @@ class TokenRoutes:
 
         def insert(txn: Txn) -> TokenRecord:
             path = _through_bucket_link(txn, wanted.path)
-            _prepare(txn, path, self._wall_ns())
+            _prepare(txn, path, wanted.user, self._wall_ns())
             while True:
                 token_id, secret = new_s3_key(self._chance.randbytes(S3_KEY_BYTES))
                 if find_token(txn, token_id) is None:
@@ -127,7 +129,7 @@ class TokenRoutes:
             """Create and store a token. If the transaction is retried, this creates a different one."""
             if for_setup_code and had_admin(txn):  # a concurrent login was first
                 raise NoToken(USED)
-            _prepare(txn, wanted.path, self._wall_ns())
+            _prepare(txn, wanted.path, wanted.user, self._wall_ns())
             while True:
                 text = new_token(self._chance.randbytes(TOKEN_BYTES))
                 token = read_token(text)
@@ -234,7 +236,7 @@ def _describe(shown: str, clients: Clients, namenode: str) -> LoginBody:
     return LoginBody("valid", namenode, None if known is None else _body(known))
 
 
-def _prepare(txn: Txn, path: tuple[bytes, ...], now_ns: int) -> None:
+def _prepare(txn: Txn, path: tuple[bytes, ...], user: User | None, now_ns: int) -> None:
     """Before a token is added, delete long-expired ones, check the limit, and create the token's directory."""
     known = list(scan_tokens(txn))
     for old in known:
@@ -242,6 +244,10 @@ def _prepare(txn: Txn, path: tuple[bytes, ...], now_ns: int) -> None:
             delete_token(txn, old.id)
     if len(known) >= _TOKENS_MAX:
         raise InvalidArgument(f"the cluster has reached its limit of {_TOKENS_MAX} tokens: revoke some first")
+    name = path[1].decode("latin-1") if len(path) > 1 and path[0] == BUCKETS else ""
+    if is_bucket_name(name) and find_bucket(txn, name) is None:
+        with suppress(Exists):  # something else has its name, which is reported below
+            create_bucket(txn, name, now_ns, user if len(path) == 2 else None)
     _require_directory(txn, path, now_ns)
 
 

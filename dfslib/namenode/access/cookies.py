@@ -13,7 +13,7 @@ from typing import Final
 from aiohttp import web
 
 from dfslib.errors import InvalidArgument, NoToken
-from dfslib.transfer.browsers import is_browser
+from dfslib.transfer.browsers import is_browser, is_https
 from dfslib.transfer.http_errors import Handler
 from dfslib.wire import routes
 from dfslib.wire.api import allowed
@@ -58,7 +58,7 @@ def page_path(request: web.Request) -> str:
 def answer_with_cookies(request: web.Request, token: str) -> web.Response:
     """Return a response that stores the token in the client's cookies, or clears them if it is empty."""
     page = page_path(request)
-    is_secure = request.secure or request.headers.get("X-Forwarded-Proto", "").lower().startswith("https")
+    is_secure = is_https(request)
     cookies: list[tuple[str, str, tuple[str, ...]]] = [(_NAME, token, _PATHS_OF_PROGRAMS)]
     if is_browser(request.headers):  # a leftover plain cookie would outlive the logout
         cookies = [(_NAME, "", _PATHS_OF_PROGRAMS), (_name_for_browsers(request), token, _PATHS_OF_BROWSERS)]

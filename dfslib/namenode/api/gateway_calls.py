@@ -37,6 +37,7 @@ from dfslib.namenode.operations.principal import Principal
 from dfslib.namenode.sessions.contexts import request_id
 from dfslib.namenode.sessions.session import Session
 from dfslib.namenode.sessions.writing import Writing
+from dfslib.tree.attrs import AttrChange
 from dfslib.tree.buckets import BUCKETS
 from dfslib.tree.lookup import TreePath
 from dfslib.tree.operations.operation import Done
@@ -238,8 +239,10 @@ def _store_of(call: wire.Prepare | wire.Put | wire.PutPart | wire.Stage, locks: 
         part = call.part if isinstance(call, wire.PutPart) else wire.Part(call.number, call.size, "")
         upload = Upload(call.upload.ino, call.upload.nonce, is_multipart=True)
         return WritePart(place, upload=upload, offset=slot_of(part.number), part=part)
-    description = call.description if isinstance(call, wire.Put) else None
-    return Put(place, parents=not call.name.is_from_root, description=description, locks=locks)
+    put = Put(place, parents=not call.name.is_from_root, locks=locks)
+    if not isinstance(call, wire.Put):
+        return put
+    return replace(put, description=call.description, acl=call.acl, change=AttrChange(mtime_ns=call.mtime_ns))
 
 
 def _source_of(source: wire.Staged | wire.Copied | wire.Joined) -> Source:

@@ -183,7 +183,7 @@ class Files:
             *VolumeRoutes(engine, service, paths, volumes, undo, snapshots, history).routes(),
             *ShareRoutes(engine, paths, clients, wall_ns, chance).routes(),
             *LinkRoutes(engine, paths, clients, downloads, drop_boxes).routes(),
-            *BucketRoutes(store.engine, paths).routes(),
+            *BucketRoutes(store.engine, service, paths).routes(),
             *ProjectRoutes(
                 engine, service, paths, self.sessions.leases, marker, room, self.sessions.quotas_changed
             ).routes(),

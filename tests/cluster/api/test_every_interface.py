@@ -244,6 +244,7 @@ def test_a_replaced_file_keeps_its_settings(place: Place, interface: str) -> Non
 @through(*WRITERS, "tree")
 def test_replacing_needs_the_permission_to_write_the_file(place: Place, interface: str) -> None:
     dfs, via = place.dfs, place.via(interface, uid=1000, gid=1000)
+    dfs.chmod(place.bucket.path, 0o755)
     dfs.mkdir(place.at("open"))
     dfs.chmod(place.at("open"), 0o777)
     for name, mode in (("writable", 0o4666), ("open/protected", 0o644), ("immutable", 0o666)):

@@ -192,7 +192,7 @@ def test_snapshots_and_undelete_keep_objects(bucket: Bucket, dfs: HttpNameNode) 
         bucket.delete_object(Key=key)
     assert dfs.read_bytes(f"{bucket.path}/e/.snapshots/own/key") == b"other"
     assert error_of(bucket.get_object, Key=".snapshots/old/d/key") == (404, "NoSuchKey")
-    assert error_of(bucket.put_object, Key=".snapshots/old/d/key") == (403, "AccessDenied")
+    assert error_of(bucket.put_object, Key=".snapshots/old/d/key") == (400, "InvalidArgument")
     assert bucket.listed(Prefix=".snapshots/") == []
     dfs.undelete(f"{bucket.path}/d/key", snapshot="old")
     found = bucket.get_object(Key="d/key")

@@ -74,6 +74,7 @@ def test_a_scope_holds(bucket: Bucket, dfs: HttpNameNode) -> None:
 def test_a_reader_changes_nothing(bucket: Bucket, dfs: HttpNameNode, limit: dict[str, object]) -> None:
     for key in ("in/file", "file"):
         bucket.put(key, b"data")
+    dfs.chmod(bucket.path, 0o755)
     reader = bucket.with_key(dfs.create_s3_key(**limit))
     assert_cannot_write(reader, "file", bucket.begin("file"))
     assert reader.get("file") == b"data"

@@ -270,8 +270,7 @@ def test_bad_xml_is_refused(dav: Dav, body: bytes, status: int) -> None:
 
 def test_bad_requests_are_refused(dav: Dav) -> None:
     dav.put("file")
-    assert b"propfind-finite-depth" in dav.send("PROPFIND", "", Depth="infinity").body
-    assert dav.status("PROPFIND", "") == 403
+    assert dav.status("PROPFIND", "", Depth="2") == 400
     for path in ("../x", "%2e%2e/x", "a%2fb", "a%00", "%zz", "n" * 256):
         assert dav.status("PUT", path, b"x") == 400, path
     for header in ("(", "()", "<a>", "(<a> [x])", "(<a>)" * 65, "<http://[> (<a>)", "(<\xff>)"):

@@ -30,6 +30,32 @@ def test_litmus_passes_whole(dav: Dav, tmp_path: Path) -> None:
     assert "SKIPPED" not in output, output
 
 
+def test_rclone_finds_an_edit_that_keeps_the_size(dav: Dav, tmp_path: Path) -> None:
+    require("rclone")
+    run(
+        tmp_path,
+        "rclone",
+        "config",
+        "create",
+        "dfs",
+        "webdav",
+        f"url={dav.url}{dav.top}",
+        "vendor=owncloud",
+        "user=ann",
+        f"pass={run(tmp_path, 'rclone', 'obscure', dav.token).strip()}",
+        "--no-obscure",
+    )
+    (file := tmp_path / "in/file").parent.mkdir()
+    for data, time_s in ((b"old", 1_700_000_000), (b"new", 1_700_000_100)):
+        file.write_bytes(data)
+        os.utime(file, (time_s, time_s))
+        run(tmp_path, "rclone", "sync", "--retries=1", "in", "dfs:a")
+        assert dav.get("a/file") == data
+    run(tmp_path, "rclone", "copy", "--retries=1", "dfs:a", "dfs:b")
+    run(tmp_path, "rclone", "copy", "--retries=1", "dfs:b", "out")
+    assert (tmp_path / "out/file").stat().st_mtime == time_s
+
+
 def test_rclone_copies_a_tree_in_and_out(dav: Dav, tmp_path: Path) -> None:
     require("rclone")
     make_tree(tmp_path / "in")

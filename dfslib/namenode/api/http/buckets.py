@@ -4,28 +4,34 @@ from __future__ import annotations
 
 import asyncio
 import logging
+from functools import partial
 from itertools import islice
 from typing import Final
 
 from aiohttp import web
-from msgspec.structs import replace
 
 from dfslib.errors import Exists, InvalidArgument, NotADirectory, NotFound
 from dfslib.model import is_in_snapshot
 from dfslib.namenode.access.admission import principal_of
+from dfslib.namenode.operations.by_path.changes import PathOperation
+from dfslib.namenode.operations.by_path.literal import any_entry, place_of
 from dfslib.namenode.operations.by_path.paths import Paths
+from dfslib.namenode.operations.context import Context
+from dfslib.namenode.operations.service import Service
 from dfslib.runtime.logs import event
 from dfslib.transfer.answers import answer_json
 from dfslib.tree import buckets
 from dfslib.tree.buckets import BUCKETS, Bucket
 from dfslib.tree.exports import require_entries
 from dfslib.tree.lookup import TreePath, is_in_tree
+from dfslib.tree.operations.operation import Done
 from dfslib.tree.operations.targets import naming, parse_target
 from dfslib.tree.transactions.engine import MetadataEngine, ReadTxn, Txn
 from dfslib.wire import routes
 from dfslib.wire.api import allowed
 from dfslib.wire.attributes import exact_text
 from dfslib.wire.buckets import NAME_RULE, BucketBody, BucketsBody, is_bucket_name
+from dfslib.wire.objects import Name
 from dfslib.wire.params import Params
 from dfslib.wire.paths import encode_path
 
@@ -35,8 +41,19 @@ _PAGE: Final = 1000
 _PAGE_MAX: Final = 10_000
 
 
+class _SetPublic(PathOperation, frozen=True):
+    action = "setattr"
+
+    is_public: bool
+
+    def run(self, txn: Txn, now_ns: int) -> Done:
+        bucket = _get(txn, self.place.target.bucket or "")
+        return Done(buckets.set_public(txn, bucket, now_ns, is_public=self.is_public))
+
+
 class BucketRoutes:
-    def __init__(self, engine: MetadataEngine, paths: Paths) -> None:
+    def __init__(self, engine: MetadataEngine, service: Service, paths: Paths) -> None:
+        self._service = service
         self._engine = engine
         self._paths = paths
 
@@ -107,14 +124,11 @@ class BucketRoutes:
         if params.raw("public") is None:
             raise InvalidArgument("parameter 'public' is missing")
 
-        def change(txn: Txn) -> BucketBody:
-            bucket = _get(txn, name)
-            settings = buckets.get_settings(txn, bucket.attr.ino)
-            buckets.put_settings(txn, bucket.attr.ino, replace(settings, is_public=is_public))
-            return _body(txn, bucket)
-
         await self._paths.recall([TreePath((BUCKETS, name.encode()))])
-        body = await self._engine.transact(change)
+        self._engine.read(partial(_get, name=name))
+        change = _SetPublic(place_of(Name(name), any_entry), is_public)
+        await self._service.run(change, Context(who=principal_of(request), address=request.remote or ""))
+        body = self._engine.read(lambda txn: _body(txn, _get(txn, name)))
         log.info(event("bucket made public" if is_public else "bucket made private", bucket=name, path=body.path))
         return answer_json(body)
 

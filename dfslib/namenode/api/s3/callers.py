@@ -10,8 +10,9 @@ from datetime import UTC, datetime
 from typing import Final
 
 from dfslib.errors import AccessDenied, NoToken, UnknownKey
-from dfslib.model import Rights, User
+from dfslib.model import Rights
 from dfslib.namenode.access.clients import Clients
+from dfslib.namenode.operations.by_path.object_access import ANYONE
 from dfslib.namenode.operations.principal import Principal
 from dfslib.runtime.clocks import Clock
 from dfslib.security.s3_keys import signature_v2, signing_key
@@ -22,8 +23,7 @@ from dfslib.wire import objects as wire
 from dfslib.wire.answers import Value
 from dfslib.wire.webdav import DavCall
 
-_PUBLIC: Final = Principal(rights=Rights.READ, user=User(65534, 65534), is_trusted=True)
-"""A reader of a public bucket is the user `nobody`, so that a file which others may not read stays private."""
+_PUBLIC: Final = Principal(rights=Rights.READ, user=ANYONE, is_trusted=True)
 _PUBLIC_CALLS: Final = (wire.FindBucket, wire.Find, wire.ListKeys)
 _DAYS: Final = (-8, 1)
 """The first and last day, from today, for which keys are derived. A presigned URL lasts up to a week."""

@@ -51,6 +51,8 @@ def operation_of(call: object, who: Principal) -> Operation:
             return changes.PutMarker(place_of(name, marker_or_new), description)
         case wire.SetTags(name, tags):
             return changes.SetTags(place_of(name, existing_object), tags)
+        case wire.SetAcl(name, acl):
+            return changes.SetAcl(place_of(name, existing_object), acl)
         case wire.SetCors(name, rules):
             return changes.SetCors(place_of(wire.Name(name.bucket), any_entry), rules)
         case wire.DeleteBucket(name):
@@ -61,10 +63,11 @@ def operation_of(call: object, who: Principal) -> Operation:
 
 
 async def change(files: FileService, call: object, context: Context) -> Done:
-    """Apply a change that brings no content. Deleting a key that does not exist succeeds."""
+    """Apply a change that brings no content. Deleting a missing key succeeds, unless `If-Match` requires it."""
     try:
         return await files.run(operation_of(call, context.who), context)
     except NotFound as error:
-        if isinstance(error, NoSuchBucket) or not isinstance(call, wire.Delete):
+        may_be_missing = isinstance(call, wire.Delete) and call.guard.conditions.if_match is None
+        if isinstance(error, NoSuchBucket) or not may_be_missing:
             raise
         return Done(None)

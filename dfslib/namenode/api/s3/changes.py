@@ -1,4 +1,4 @@
-"""The changes that only S3 has: of buckets, tags, and keys that end in a slash."""
+"""The changes that only S3 has: of buckets, tags and ACLs, and keys that end in a slash."""
 
 from __future__ import annotations
 
@@ -8,29 +8,29 @@ from typing import Final
 from msgspec.structs import replace
 
 from dfslib.errors import AccessDenied, Exists, InvalidArgument, NotEmpty, NotPermitted
-from dfslib.model import ROOT, FileType, InodeId
+from dfslib.model import FileType, InodeId
 from dfslib.namenode.operations.by_path.changes import PathOperation, find_target
 from dfslib.namenode.operations.by_path.descriptions import OBJECT, describe, encode_description, is_marker
 from dfslib.namenode.operations.by_path.literal import get_bucket
+from dfslib.namenode.operations.by_path.object_access import apply_acl
 from dfslib.namenode.operations.by_path.prefixes import mark_prefixes
-from dfslib.security.modes import READ, WRITE, require
+from dfslib.security.modes import READ, SEARCH, WRITE, may, require
 from dfslib.tree import buckets, records
 from dfslib.tree.create import DEFAULT_DIRECTORY, create
 from dfslib.tree.exports import require_entries
 from dfslib.tree.lookup import Location
 from dfslib.tree.operations.names import RemovalKind, remove_name
 from dfslib.tree.operations.operation import Done, user_of
-from dfslib.tree.operations.places import Named
 from dfslib.tree.transactions.engine import ReadTxn, Txn
 from dfslib.tree.xattr import set_xattr
 from dfslib.wire.buckets import is_bucket_name
-from dfslib.wire.objects import Description
+from dfslib.wire.objects import Acl, Description
 
 _EMPTY_DIRECTORIES_MAX: Final = 10_000
 
 
 class CreateBucket(PathOperation, frozen=True):
-    """Create a bucket unless it exists. Raises Exists if a file has its name, or if it should be public and is not."""
+    """Create a bucket unless it exists. Raises Exists if its name is taken, or if it should be public and is not."""
 
     action = "create-bucket"
 
@@ -40,17 +40,14 @@ class CreateBucket(PathOperation, frozen=True):
         if not is_bucket_name(name := self.place.target.bucket or ""):
             raise InvalidArgument("not a valid bucket name")
         if (bucket := buckets.find_bucket(txn, name)) is not None:
+            if not may(user_of(txn), bucket.attr, SEARCH):
+                raise Exists("the bucket exists, and belongs to another user")
             if self.is_public and not buckets.get_settings(txn, bucket.attr.ino).is_public:
                 raise Exists("the bucket exists, and only an administrator can make it public")
             return Done(bucket.attr)
-        top = Named(ROOT, buckets.BUCKETS).entry(txn).attr or create(
-            txn, ROOT, buckets.BUCKETS, DEFAULT_DIRECTORY, now_ns
-        )
-        if not top.is_dir:
-            raise Exists("/buckets is not a directory")
-        made = create(txn, top.ino, name.encode(), DEFAULT_DIRECTORY, now_ns)
+        made = buckets.create_bucket(txn, name, now_ns)
         if self.is_public:
-            buckets.put_settings(txn, made.ino, buckets.BucketSettings(is_public=True))
+            made = buckets.set_public(txn, get_bucket(txn, name), now_ns, is_public=True)
         return Done(made, created=True)
 
 
@@ -110,6 +107,20 @@ class PutMarker(PathOperation, frozen=True):
             attr = create(txn, parent, name, DEFAULT_DIRECTORY, now_ns)
             mark_prefixes(txn, attr.ino, InodeId(attr.ino - 1))
         return Done(set_xattr(txn, attr.ino, OBJECT, encode_description(attr, self.description), now_ns))
+
+
+class SetAcl(PathOperation, frozen=True):
+    """A directory keeps its mode, which also governs the objects below it."""
+
+    action = "setattr"
+
+    acl: Acl
+
+    def run(self, txn: Txn, now_ns: int) -> Done:
+        if (attr := self.place.attr(txn)).is_dir:
+            return Done(attr)
+        bucket = get_bucket(txn, self.place.target.bucket)
+        return Done(apply_acl(txn, bucket, self.place.entry(txn), self.acl, now_ns, is_written=False))
 
 
 class SetTags(PathOperation, frozen=True):

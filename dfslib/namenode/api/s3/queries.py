@@ -11,7 +11,7 @@ from dfslib.namenode.operations.by_path import multipart
 from dfslib.namenode.operations.by_path.descriptions import describe, find_parts
 from dfslib.namenode.operations.by_path.literal import get_bucket
 from dfslib.namenode.operations.queries import locate_blocks
-from dfslib.security.modes import LIST, READ, may, require
+from dfslib.security.modes import LIST, READ, SEARCH, may, require
 from dfslib.tree import buckets, records
 from dfslib.tree.content import read_some
 from dfslib.tree.operations.operation import Query, user_of
@@ -61,6 +61,7 @@ class FindBucket(Query[wire.FoundBucket], frozen=True):
 
     def read(self, txn: ReadTxn) -> wire.FoundBucket:
         bucket = get_bucket(txn, self.place.target.bucket)
+        require(user_of(txn), bucket.attr, SEARCH)
         settings = buckets.get_settings(txn, bucket.attr.ino)
         return wire.FoundBucket(bucket.name, _created_ns(bucket), settings.is_public, settings.cors)
 

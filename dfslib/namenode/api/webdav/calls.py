@@ -96,7 +96,7 @@ def _operation(call: objects.Delete | wire.Change, who: Principal, locks: Locks)
             source = place_of(call.name, existing_member)
             if call.staging and call.may_overwrite:
                 return changes.CopyResource(source, target, locks=locks, staging=call.staging)
-            return changes.CopyResource(source, target, overwrite=overwrite, locks=locks)
+            return changes.CopyResource(source, target, overwrite=overwrite, locks=locks, mtime_ns=call.mtime_ns)
         case wire.Patch():
             return changes.Patch(place, locks, call.properties, call.mtime_ns)
         case wire.Refresh():

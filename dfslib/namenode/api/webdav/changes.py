@@ -49,6 +49,7 @@ class CopyResource(Copy, frozen=True, kw_only=True):
 
     locks: Locks
     staging: bytes = b""
+    mtime_ns: int | None = None
 
     def run(self, txn: Txn, now_ns: int) -> Done:
         source = self.source.attr(txn)
@@ -68,6 +69,8 @@ class CopyResource(Copy, frozen=True, kw_only=True):
         properties = read_properties(txn, source.ino)
         if source.type is FileType.FILE:
             made = copy_file(txn, source, target, now_ns, self.assembled)
+            if self.mtime_ns is not None:
+                made = set_attrs(txn, made.ino, AttrChange(mtime_ns=self.mtime_ns), now_ns)
         else:
             made = _create_like(txn, target, source, now_ns)
         _replace_properties(txn, made, properties)

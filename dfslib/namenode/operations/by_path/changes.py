@@ -24,8 +24,9 @@ from dfslib.model import Attr, FileType, InodeId, NodeId
 from dfslib.namenode.operations.by_path.contents import EMPTY, Assembled, Joined, Source, read_source
 from dfslib.namenode.operations.by_path.crossing import Staged, move_across
 from dfslib.namenode.operations.by_path.descriptions import put_description
-from dfslib.namenode.operations.by_path.literal import absolute
+from dfslib.namenode.operations.by_path.literal import absolute, get_bucket
 from dfslib.namenode.operations.by_path.locks import Locks
+from dfslib.namenode.operations.by_path.object_access import acl_of_copy, apply_acl
 from dfslib.namenode.operations.by_path.prefixes import delete_object, mark_prefixes
 from dfslib.namenode.operations.by_path.replacing import copy_file, write_file
 from dfslib.security.modes import SEARCH, WRITE, require
@@ -45,7 +46,7 @@ from dfslib.tree.rename import Name, rename
 from dfslib.tree.transactions.engine import ReadTxn, Txn
 from dfslib.tree.tree_locks import delete_lock
 from dfslib.tree.uploads import end_upload
-from dfslib.wire.objects import Description
+from dfslib.wire.objects import Acl, Description
 
 _NO_CHANGE = AttrChange()
 
@@ -98,8 +99,8 @@ class FindWritable(Query[Writable], frozen=True):
 class Put(Store, frozen=True, kw_only=True):
     """Create or replace a file. With `parents`, missing directories are created first.
 
-    `umask` applies to the mode in `change` (`acls.limited_mode`). `description` makes it an S3 object. Raises TooLong
-    unless the source is `assembled`, and NotDeferred.
+    `umask` applies to the mode in `change` (`acls.limited_mode`). `description` makes it an S3 object, which may
+    have an `acl`. Raises TooLong unless the source is `assembled`, and NotDeferred.
     """
 
     action = "put"
@@ -110,6 +111,7 @@ class Put(Store, frozen=True, kw_only=True):
     change: AttrChange = _NO_CHANGE
     umask: int | None = None
     description: Description | None = None
+    acl: Acl | None = None
     locks: Locks | None = None
     assembled: Assembled | None = None
 
@@ -138,7 +140,11 @@ class Put(Store, frozen=True, kw_only=True):
         location = find_target(txn, self.place, now_ns) if self.parents else self.place.entry(txn)
         if self.locks is not None:
             self.locks.require_writable(txn, location)
+        acl = self.acl or acl_of_copy(txn, self.content)
         attr = write_file(txn, location, new, now_ns, replication=self.replication)
+        if acl is not None:
+            bucket = get_bucket(txn, self.place.target.bucket)
+            attr = apply_acl(txn, bucket, location._replace(attr=attr), acl, now_ns, is_written=True)
         if self.change != _NO_CHANGE:
             mode = limited_mode(txn, location.parent, self.change.mode, self.umask)
             attr = set_attrs(txn, attr.ino, replace(self.change, mode=mode), now_ns)

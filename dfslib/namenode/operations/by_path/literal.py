@@ -107,7 +107,7 @@ def resource_or_new(txn: ReadTxn, target: RequestPath) -> Location:
     if found is None:
         raise NotADirectory("the parent collection does not exist")
     if found.attr is None and found.name == SNAPSHOTS:
-        raise _reserved()
+        raise ReadOnly("the name .snapshots is reserved")
     return found
 
 
@@ -134,8 +134,8 @@ def _new_key(txn: ReadTxn, target: RequestPath) -> Location:
     if SNAPSHOTS in names:  # only an entry that a mount has stored under this name can be used
         last = max(depth for depth, name in enumerate(names, 1) if name == SNAPSHOTS)
         found = _find(txn, target._replace(path=target.path._replace(names=names[:last])))
-        if found is None or found.attr is None:
-            raise _reserved()
+        if found is None or found.attr is None:  # no AccessDenied, which tools that mirror a tree skip silently
+            raise InvalidArgument("a key cannot have the segment .snapshots, which is reserved: rename or exclude it")
     try:
         return any_entry(txn, target)
     except NotADirectory:
@@ -152,7 +152,3 @@ def _of_type(found: Location, kind: FileType) -> Location:
 
 def _is_resource(attr: Attr | None, target: RequestPath) -> bool:
     return attr is not None and (attr.is_dir or (attr.type is FileType.FILE and not target.path.must_be_dir))
-
-
-def _reserved() -> ReadOnly:
-    return ReadOnly("the name .snapshots is reserved")

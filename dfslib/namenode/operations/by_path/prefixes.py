@@ -10,12 +10,15 @@ from collections.abc import Sequence
 from contextlib import suppress
 from typing import Final
 
+from msgspec.structs import replace
+
 from dfslib.errors import AccessDenied, NotPermitted
 from dfslib.model import Attr, InodeId
 from dfslib.namenode.operations.by_path.descriptions import IMPLICIT, OBJECT, is_marker
 from dfslib.namenode.operations.by_path.references import DirectoryRecords
 from dfslib.security.modes import SEARCH, WRITE, require
 from dfslib.tree import keys, records
+from dfslib.tree.buckets import is_in_buckets
 from dfslib.tree.lookup import Location
 from dfslib.tree.operations.names import RemovalKind, remove_name
 from dfslib.tree.operations.operation import unrestricted, user_of
@@ -48,7 +51,7 @@ def delete_object(txn: Txn, location: Location, names: Sequence[bytes], kept: in
     else:
         require(user_of(txn), parent, WRITE | SEARCH)
     if txn.get(keys.xattr(attr.ino, IMPLICIT)) is None:  # its own key was deleted, so it may go
-        unrestricted(txn).put(keys.xattr(attr.ino, IMPLICIT), _access_of(parent))
+        unrestricted(txn).put(keys.xattr(attr.ino, IMPLICIT), _usual_below(txn, parent))
     _prune(txn, attr.ino, list(names), kept, now_ns)
 
 
@@ -74,11 +77,17 @@ def has_own_settings(txn: ReadTxn, directory: Attr) -> bool:
     parent, xattrs = records.get_attr(txn, directory.parent), keys.xattrs(directory.ino)
     mark = txn.get(keys.xattr(directory.ino, IMPLICIT))
     return (
-        _access_of(directory) not in (mark, _access_of(parent))
+        _access_of(directory) not in (mark, _usual_below(txn, parent))
         or directory.replication != parent.replication
         or any(key[len(xattrs) :] != IMPLICIT for key, _ in txn.scan(xattrs, prefix_end(xattrs)))
         or DirectoryRecords(txn).find(directory.ino) is not None
     )
+
+
+def _usual_below(txn: ReadTxn, parent: Attr) -> bytes:
+    """Return the access that is no setting of a subdirectory. A bucket's closed mode is not passed on to new ones."""
+    is_closed_bucket = parent.mode & 0o777 == 0o700 and is_in_buckets(txn, parent)
+    return _access_of(replace(parent, mode=0o755) if is_closed_bucket else parent)
 
 
 def _access_of(directory: Attr) -> bytes:

@@ -23,7 +23,7 @@ from dfslib.namenode.cluster.membership.trust import Trust
 from dfslib.namenode.exports.client import ExportedFiles
 from dfslib.namenode.operations.by_path.exported import ExportPath
 from dfslib.transfer.answers import answer_json
-from dfslib.transfer.browsers import is_browser
+from dfslib.transfer.browsers import is_browser, is_https
 from dfslib.transfer.content_answer import plan
 from dfslib.tree import content
 from dfslib.tree.deferred import find_deferred
@@ -214,7 +214,8 @@ def not_modified(request: web.Request, target: RequestPath, attr: Attr) -> web.R
 
 def _located(request: web.Request, location: str) -> LocationBody:
     """Return `location` as an absolute URL. A bare path gets the scheme and host by which the client reached us."""
-    return LocationBody(f"{request.scheme}://{request.host}{location}" if location.startswith("/") else location)
+    scheme = "https" if is_https(request) else "http"
+    return LocationBody(f"{scheme}://{request.host}{location}" if location.startswith("/") else location)
 
 
 def _relative(request: web.Request, location: str) -> str:
