@@ -3,15 +3,19 @@
 from __future__ import annotations
 
 import json
+import os
 from asyncio import create_task, sleep
 from typing import Final
 
 import pytest
 
 from dfslib.errors import InputOutput
+from dfslib.model import ROOT
+from dfslib.mount.vfs import VFS
 from tests.simulation.blocks.test_readers import sent_to
 from tests.simulation.harness.clients import MountFiles, Unknown
 from tests.simulation.harness.cluster import Mount, Server
+from tests.simulation.harness.kernel import caller
 from tests.simulation.harness.scenario import scenario
 from tests.simulation.harness.scene import Scene, blocks
 
@@ -23,6 +27,10 @@ two_copies_on_three = scenario(3, 1, DFS_REPLICATION="2", DFS_DEAD_AFTER=str(DEA
 async def write_and_kill_holders(scene: Scene) -> list[Server]:
     """The namenode has missed them when this returns."""
     await scene.write("/file", CONTENT)
+    return await kill_holders(scene)
+
+
+async def kill_holders(scene: Scene) -> list[Server]:
     holders = [one for one in scene.datanodes if blocks(one)]
     assert len(holders) == 2
     for one in holders:
@@ -31,8 +39,8 @@ async def write_and_kill_holders(scene: Scene) -> list[Server]:
     return holders
 
 
-async def mounted(scene: Scene) -> Mount:
-    mount = Mount(scene.world, 0, completes=False)
+async def mounted(scene: Scene, number: int = 0) -> Mount:
+    mount = Mount(scene.world, number, completes=False)
     await mount.start()
     return mount
 
@@ -78,11 +86,19 @@ async def test_a_client_is_told_to_ask_again_until_the_holders_are_dead(scene: S
 @two_copies_on_three
 async def test_a_mount_does_not_wait_for_a_block_that_was_written_over(scene: Scene) -> None:
     """Though another file still uses it."""
-    await write_and_kill_holders(scene)
+
+    async def write_over(vfs: VFS) -> None:
+        opened = await vfs.open(caller(), (await vfs.lookup(caller(), ROOT, b"file")).ino, os.O_WRONLY)
+        await vfs.write(caller(), opened.handle, 0, CONTENT.upper(), append=False)
+        await vfs.fsync(opened.handle, data_only=False)
+
+    await scene.write("/file", CONTENT)
     assert (await scene.call("POST", "/fs/file?op=copy&to=/copy")).status < 300
+    await kill_holders(scene)
+    assert (await scene.call("POST", "/fs/file?op=setxattr&name=user.dfs.replication", b"1")).status < 300
     reading = create_task(MountFiles(scene.world, await mounted(scene)).get("file"))
     await sleep(2)
-    assert (await scene.call("PUT", "/fs/file?replication=1", CONTENT.upper())).status == 200
+    await MountFiles(scene.world, await mounted(scene, 1)).do(write_over)
     await sleep(3)
     assert reading.result() == CONTENT.upper()
 

@@ -100,9 +100,9 @@ async def test_a_late_reader_gets_the_current_file(scene: Scene) -> None:
     for path in "/overwritten", "/moved", "/same":
         await store(scene, path)
     overwritten, moved, same = [await redirect(scene, path) for path in ("/overwritten", "/moved", "/same")]
-    await scene.write("/overwritten", NEW)
+    await scene.overwrite("/overwritten", NEW)
     await scene.call("POST", "/fs/moved?op=rename&to=/elsewhere")
-    await scene.write("/elsewhere", NEW)
+    await scene.overwrite("/elsewhere", NEW)
     await asyncio.sleep(1.5)
     for datanode in scene.datanodes:
         assert (await ask(scene, datanode, overwritten)).body == NEW

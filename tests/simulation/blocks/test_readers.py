@@ -32,12 +32,6 @@ async def arrive(scene: Scene, address: str) -> Answer:
     return await scene.call("GET", address, server=scene.datanodes[0])
 
 
-async def overwrite(scene: Scene, path: str, data: bytes) -> None:
-    """Change a file in place. A PUT would make a new inode."""
-    assert (await scene.call("POST", f"/fs{path}?op=truncate&size=0")).status == 200
-    assert (await scene.call("POST", f"/fs{path}?op=append", data)).status == 200
-
-
 async def move(scene: Scene, path: str, to: str) -> None:
     assert (await scene.call("POST", f"/fs{path}?op=rename&to={to}")).status < 300
 
@@ -46,7 +40,7 @@ async def move(scene: Scene, path: str, to: str) -> None:
 async def test_a_reader_gets_what_his_path_has_or_had(scene: Scene) -> None:
     odd = "/" + quote("replaced ?#&+=;%2F\n[ä]")
     address = await sent_to(scene, odd)
-    await overwrite(scene, odd, NEW)
+    await scene.overwrite(odd, NEW)
     assert (await arrive(scene, address)).body == NEW
     address = await sent_to(scene, "/put")
     await scene.write("/put", NEW)
@@ -61,7 +55,7 @@ async def test_a_reader_never_gets_what_was_written_under_another_path(scene: Sc
     for path, moved, to, written in (("/a", "/a", "/b", "/b"), ("/c/file", "/c", "/d", "/d/file")):
         address = await sent_to(scene, path)
         await move(scene, moved, to)
-        await overwrite(scene, written, NEW)
+        await scene.overwrite(written, NEW)
         assert (await arrive(scene, address)).status == 410
         await scene.write(path, OLD)
         assert (await arrive(scene, address)).status == 410, "the path leads to another file"

@@ -57,6 +57,11 @@ class Scene:
         answer = await self.call("PUT", f"/fs{path}?parents=true", data)
         assert answer.status in (200, 201), answer
 
+    async def overwrite(self, path: str, data: bytes) -> None:
+        """Change a file in place, whereas `write` makes a new inode."""
+        assert (await self.call("POST", f"/fs{path}?op=truncate&size=0")).status == 200
+        assert (await self.call("POST", f"/fs{path}?op=append", data)).status == 200
+
     async def read(self, path: str) -> bytes:
         answer = await self.call("GET", f"/fs{path}")
         assert answer.status == 200, answer

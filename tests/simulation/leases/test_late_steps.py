@@ -100,8 +100,8 @@ async def test_the_next_namenode_spares_it_too(scene: Scene) -> None:
     await require_kept(scene, own, directory)
 
 
-@scenario(1, DFS_SESSION_GRACE="5")
-async def test_it_is_spared_where_it_was_moved_to_a_directory_that_nobody_has_asked_for(scene: Scene) -> None:
+async def trash_untold(scene: Scene) -> tuple[Mount, InodeId]:
+    """The mount, which is cut off, has moved /own/3 to /trash and removed it there."""
     own, _, directory = await own_directory(scene)
     trash = (await scene.world.run(own.process, own.vfs.mkdir(caller(), ROOT, b"trash", 0o777))).ino
     await sleep(6)
@@ -112,8 +112,22 @@ async def test_it_is_spared_where_it_was_moved_to_a_directory_that_nobody_has_as
     scene.cluster.cut_off(own)
     await scene.world.run(own.process, own.vfs.rename(caller(), directory, b"3", trash, b"3", 0))
     await Program(scene.world, own, trash).remove(b"3")
-    await scene.write("/own/3", b"new")
+    return own, trash
+
+
+@scenario(1, DFS_SESSION_GRACE="5")
+async def test_it_is_spared_where_it_was_moved_to_a_directory_that_nobody_has_asked_for(scene: Scene) -> None:
+    own, trash = await trash_untold(scene)
+    await scene.overwrite("/own/3", b"new")
     await require_kept(scene, own, trash, "/trash/3")
+
+
+@scenario(1, DFS_SESSION_GRACE="5")
+async def test_a_late_move_does_not_take_a_file_that_was_put_meanwhile(scene: Scene) -> None:
+    own, trash = await trash_untold(scene)
+    await scene.write("/own/3", b"new")
+    await require_kept(scene, own, trash)
+    assert (await scene.call("GET", "/fs/trash/3")).status == 404
 
 
 @scenario(1, DFS_SESSION_GRACE="5")
@@ -124,7 +138,7 @@ async def test_a_file_that_others_write_loses_one_of_two_names(scene: Scene) -> 
     await take(scene, own, directory)
     scene.cluster.cut_off(own)
     await Program(scene.world, own, directory).remove(b"3")
-    await scene.write("/own/3", b"new")
+    await scene.overwrite("/own/3", b"new")
     scene.world.network.mend()
     await sleep(15)
     assert not own.vfs._writeback.losses
