@@ -88,14 +88,10 @@ def _kill_containers(containers: Collection[str]) -> None:
 
 
 def _kill(pid: int, containers: Collection[str]) -> None:
-    """Kill a process if it is still in one of the containers. The pidfd ensures that its id has not been reused."""
+    """Kill a process if it is still in one of the containers. A pidfd would need Linux 5.3."""
     with contextlib.suppress(ProcessLookupError):
-        descriptor = os.pidfd_open(pid)
-        try:
-            if any(one in containers for one in _container_ids(str(pid))):
-                signal.pidfd_send_signal(descriptor, signal.SIGKILL)
-        finally:
-            os.close(descriptor)
+        if any(one in containers for one in _container_ids(str(pid))):
+            os.kill(pid, signal.SIGKILL)
 
 
 def _mount_points(pid: str, device: str) -> list[bytes]:

@@ -54,7 +54,7 @@ def of(kind: inspect.Type) -> st.SearchStrategy[Any]:
             return st.lists(of(kind.item_type), max_size=3).map(tuple)
         case inspect.TupleType():
             return st.tuples(*(of(one) for one in kind.item_types))
-        case inspect.StructType():
+        case inspect.StructType() | inspect.NamedTupleType():
             return st.builds(kind.cls, *(of(field.type) for field in kind.fields))
     raise AssertionError(f"no values of {kind}")
 
