@@ -32,6 +32,7 @@ have entries.
 | `st` ino            | 0               | a detached directory: removed from the tree, its contents not yet freed |
 | `so` ino            | 0, 1 or 2       | an orphan: a file with nlink 0, kept while open; 1: part freed; 2: linkable |
 | `su` ino            | digest          | the orphan is an unfinished upload and must be kept (uploads.py) |
+| `sm` name           | inode number    | that directory may have this entry, a move's unfinished copy (crossing.py) |
 | `sr` ino            | chunk           | the file's replication changed; queue its blocks in `u` from this chunk on |
 | `si` ino            | 0               | present exactly if the file is immutable |
 | `q` id              | Remembered      | the result of the request with this id (operations/once.py) |
@@ -143,6 +144,7 @@ FRAGMENTED: Final = b"sf"
 DETACHED: Final = b"st"
 ORPHANS: Final = b"so"
 UPLOADS: Final = b"su"
+STAGED_MOVES: Final = b"sm"
 RECOPIED: Final = b"sr"
 IMMUTABLES: Final = b"si"
 REQUESTS: Final = b"q"

@@ -97,19 +97,20 @@ class Parts:
         self.compaction = Compaction(context, self.writer, mover)
         packer = Packer(self.writer, self.tasks)
         self.service = Service(self.engine, self.now_ns, stamps.now)
-        self.storing = BodyStore(
-            self.service, self.writer, Receiver(self.writer, packer), self.deferral, lambda: self.random.random() < 0.7
-        )
         stamp = stamps.now
         self.sessions = Sessions(self.engine, self.writer, self.registry, 1e9, self.monotonic, stamp, CHANCE, EXECUTOR)
         self.collector = GarbageCollector(context, stamps, ReclaimPolicy(context, Cluster(), 0), self.sessions)
+        room, receiver = Room(self.engine, self.sessions, self.now_ns), Receiver(self.writer, packer)
+        self.storing = BodyStore(
+            self.service, self.writer, receiver, self.deferral, room, lambda: self.random.random() < 0.7
+        )
         asking = Contexts(self.sessions.locks.check)
         unsynced = Unsynced(context._replace(min_replicas=1), Repair(context))
         self.writing = Writing(self.service, asking, self.sessions, self.writer, packer, self.deferral, unsynced)
         reading = Reading(self.service, Entries(self.engine, Steps(self.engine)), Steps(self.engine), stand_in)
         writeback = WritebackRequests(self.engine, self.service, self.sessions, asking, self.deferral, self.writing)
         receipts = ReclaimTokens(root_of(b""))
-        quotas = QuotaGrants(self.engine, self.service, Room(self.engine, self.sessions, self.now_ns))
+        quotas = QuotaGrants(self.engine, self.service, room)
         self.requests = Requests(
             self.service, self.sessions, asking, reading, self.writing, receipts, writeback, quotas, NO_GATEWAYS
         )

@@ -22,6 +22,7 @@ from dfslib.namenode.operations.by_path.changes import Append, Store, Writable
 from dfslib.namenode.operations.by_path.contents import Content
 from dfslib.namenode.operations.context import Context
 from dfslib.namenode.operations.service import Service
+from dfslib.namenode.quotas.room import Room
 from dfslib.tree.operations.contents import Deferred, NotDeferred
 from dfslib.tree.operations.operation import Done
 from dfslib.wire.session import DEFERRED_MAX
@@ -47,6 +48,7 @@ class BodyStore:
         writer: BlockWriter,
         receiver: Receiver,
         deferral: Deferral,
+        room: Room,
         is_log_enough: Callable[[], bool],
     ) -> None:
         """Set up the storing of request bodies.
@@ -58,6 +60,7 @@ class BodyStore:
         self._writer = writer
         self._receiver = receiver
         self._deferral = deferral
+        self._room = room
         self._is_log_enough = is_log_enough
 
     async def store(
@@ -65,8 +68,11 @@ class BodyStore:
     ) -> Stored:
         """Store a body, and run the operation with it. `size` is its announced length, if any.
 
-        Raises the errors of Receiver.receive and Service.run.
+        Raises QuotaExceeded, and the errors of Receiver.receive and Service.run.
         """
+        if target.project:
+            is_new = target.present is None
+            body = await self._room.admit(body, size, target.project, target.replaced_bytes, is_new=is_new)
         copies = self._writer.copies(target.replication)
         ino = target.present.ino if isinstance(operation, Append) and target.present is not None else InodeId(0)
         origin = Origin(target.path, ino, target.offset, 0)
@@ -90,12 +96,19 @@ class BodyStore:
             new.used = not outcome.repeated
         return Stored(outcome.done, min((len(block.nodes) for block in new.blocks), default=None), new.size)
 
-    async def check_space(self, replication: int, size: int) -> None:
-        """Raise NotEnoughDatanodes or NoSpace if `size` bytes cannot be stored on datanodes now."""
-        copies = self._writer.copies(replication)
-        await self._writer.wait_for_datanodes(copies, size)
-        self._require_datanodes()
-        self._writer.check_space(copies, size)
+    async def require_space(self, target: Writable, size: int, *, is_staged: bool) -> None:
+        """Raise QuotaExceeded, NotEnoughDatanodes or NoSpace if a body of `size` bytes cannot be stored now.
+
+        One that `is_staged` in an upload needs quota in addition to what it replaces.
+        """
+        if target.project:
+            more = size if is_staged else size - target.replaced_bytes
+            await self._room.require(target.project, more, is_new=target.present is None)
+        if size or is_staged:
+            copies = self._writer.copies(target.replication)
+            await self._writer.wait_for_datanodes(copies, size)
+            self._require_datanodes()
+            self._writer.check_space(copies, size)
 
     def _require_datanodes(self) -> None:
         if self._deferral.is_metadata_only:

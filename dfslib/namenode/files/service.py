@@ -27,27 +27,22 @@ from dfslib.errors import (
 from dfslib.model import Attr, InodeId
 from dfslib.namenode.blocks.lost_files import LostFiles
 from dfslib.namenode.files.bodies import BodyStore, Stored
+from dfslib.namenode.files.moves import Moves
 from dfslib.namenode.files.uploads import Uploads
 from dfslib.namenode.history.schedules.undo import Undo
 from dfslib.namenode.operations.by_path.changes import Copy, Delete, FindWritable, Move, Overwrite, Put, Store, Writable
 from dfslib.namenode.operations.by_path.contents import Assemble, Assembled, Copied, TooLong
-from dfslib.namenode.operations.by_path.crossing import Discard, Stage, Staged, TooLarge
 from dfslib.namenode.operations.by_path.paths import Paths
 from dfslib.namenode.operations.by_path.uploads import AbortUpload
-from dfslib.namenode.operations.context import Context
+from dfslib.namenode.operations.context import INTERNAL, Context
 from dfslib.namenode.operations.fingerprints import IdentifiedRequest
 from dfslib.namenode.operations.once import Remembered
-from dfslib.namenode.operations.principal import THE_CLUSTER
 from dfslib.namenode.operations.queries import GetAttr
 from dfslib.namenode.operations.service import Service
-from dfslib.namenode.quotas.room import Room
 from dfslib.tree.operations.names import RemovalKind
 from dfslib.tree.operations.operation import Done, Operation
-from dfslib.tree.operations.places import ByPath, Named
+from dfslib.tree.operations.places import ByPath
 from dfslib.tree.uploads import Upload
-
-_INTERNAL: Final = Context(who=THE_CLUSTER)
-"""The steps of a request whose own transaction checks its client's rights, before and after them."""
 
 
 class FileService:
@@ -57,7 +52,7 @@ class FileService:
         paths: Paths,
         bodies: BodyStore,
         uploads: Uploads,
-        room: Room,
+        moves: Moves,
         undo: Undo,
         lost: LostFiles,
     ) -> None:
@@ -65,7 +60,7 @@ class FileService:
         self.paths: Final = paths
         self.uploads: Final = uploads
         self._bodies = bodies
-        self._room = room
+        self._moves = moves
         self._undo = undo
         self._lost = lost
 
@@ -75,14 +70,13 @@ class FileService:
             context = replace(context, prepare=partial(self._undo.before_delete, context, tree))
         if (source := _copied(operation)) is not None and await self._lost.among(self._attr_of(source, context)):
             raise InputOutput("cannot copy the file: its data is on no reachable datanode; see dfs status")
+        if isinstance(operation, Move):
+            return await self._moves.run(operation, context)
         try:
             return (await self.service.run(operation, context)).done
         except TooLong as long:
             assert isinstance(operation, Put | Copy)
             return await self._assemble(operation, long, context)
-        except TooLarge as large:
-            assert isinstance(operation, Move)
-            return await self._stage(operation, large, context)
 
     def _attr_of(self, source: ByPath, context: Context) -> Iterator[Attr]:
         """Yield the source of a copy, if it can be found. Otherwise the copy itself reports why not."""
@@ -92,15 +86,11 @@ class FileService:
     async def admit(self, operation: Store, size: int, context: Context, *, is_staged: bool) -> Writable:
         """Raise the errors that are certain for a body of `size` bytes (0 if unknown) that arrives in other requests.
 
-        One that `is_staged` in an upload needs quota in addition to what it replaces.
+        See `BodyStore.require_space` for `is_staged`.
         """
         with operation.place.naming():
             found = self.service.look(FindWritable(operation.place, operation), context)
-            if found.project:
-                more = size if is_staged else size - found.replaced_bytes
-                await self._room.require(found.project, more, is_new=found.present is None)
-            if size or is_staged:
-                await self._bodies.check_space(found.replication, size)
+            await self._bodies.require_space(found, size, is_staged=is_staged)
         return found
 
     async def store(self, operation: Store, body: AsyncIterator[bytes], size: int | None, context: Context) -> Stored:
@@ -115,8 +105,6 @@ class FileService:
                 self.service.look(FindWritable(operation.place, operation), Context(who=context.who))
             await self._require_same(body, size, found, context)
             return Stored(found.done, None, 0)
-        if found.project:
-            body = await self._room.admit(body, size, found.project, found.replaced_bytes, is_new=found.present is None)
         try:
             return await self._bodies.store(operation, found, body, size, context)
         except Exported:
@@ -137,33 +125,19 @@ class FileService:
         """Join a long source in an upload, and apply the operation with that."""
         source, size = long.source, sum(map(len, long.spans))
         step = Assemble(Upload(InodeId(0), self.uploads.new_secret().encode()), source, long.spans)
-        file = (await self.service.run(step, _INTERNAL)).done.attr
+        file = (await self.service.run(step, INTERNAL)).done.attr
         assert file is not None
         step = replace(step, upload=step.upload._replace(ino=file.ino))
         try:
             with self.uploads.using(step.upload.ino):
                 while file is not None and file.size < size:
-                    file = (await self.service.run(step, _INTERNAL)).done.attr
+                    file = (await self.service.run(step, INTERNAL)).done.attr
             assembled = Assembled(step.upload, source.ino, source.version)
             return (await self.service.run(replace(operation, assembled=assembled), context)).done
         finally:
             with suppress(Stale):  # it has become the file
                 place = operation.place if isinstance(operation, Put) else operation.target
-                await self.service.run(AbortUpload(place, step.upload), _INTERNAL)
-
-    async def _stage(self, move: Move, large: TooLarge, context: Context) -> Done:
-        """Copy a large entry beside the target of its move, and apply the move with that copy."""
-        name = b".dfs-move-" + self.uploads.new_secret().encode()
-        staged = Staged(large.source, Named(large.target_parent, name))
-        try:
-            with self.service.observed_by(staged.watch):
-                while not staged.is_complete:
-                    await self.service.run(Stage(staged), _INTERNAL)
-                    staged.advance()
-                await self.paths.recall([move.source.target.path, move.target.target.path], is_deep=True)
-                return (await self.service.run(replace(move, staged=staged), context)).done
-        finally:
-            await self.service.run(Discard(staged), _INTERNAL)
+                await self.service.run(AbortUpload(place, step.upload), INTERNAL)
 
 
 def _copied(operation: Operation) -> ByPath | None:

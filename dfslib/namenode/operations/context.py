@@ -4,13 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from contextlib import AbstractContextManager
+from typing import Final
 
 import msgspec
 
 from dfslib.model import InodeId
 from dfslib.namenode.operations.fingerprints import Identity
 from dfslib.namenode.operations.learned import Learned
-from dfslib.namenode.operations.principal import ANYBODY, Principal
+from dfslib.namenode.operations.principal import ANYBODY, THE_CLUSTER, Principal
 from dfslib.tree.transactions.engine import ReadTxn, Txn
 
 
@@ -41,3 +42,7 @@ class Context(msgspec.Struct, frozen=True, kw_only=True):
     address: str = ""
     mount: str = ""
     is_acknowledged: bool = False
+
+
+INTERNAL: Final = Context(who=THE_CLUSTER)
+"""For the steps of a request whose own transaction checks its client's rights, before and after them."""

@@ -108,7 +108,7 @@ class RemoveProject(Operation, frozen=True):
             raise InvalidArgument("this project is still being created: wait until `dfs project ls` shows it as ready")
         if phase is None:
             _require_no_snapshots(txn, top.ino)
-            _require_not_leased(txn, top.ino, self.leased_among)
+            require_not_leased(txn, top.ino, self.leased_among)
             projects.put_project(txn, top.ino, replace(record, max_bytes=None, max_files=None, postponed=None))
             projects.begin_change(txn, top.ino, Phase.REMOVING)
         return Done(top)
@@ -161,7 +161,7 @@ def _begin(txn: Txn, top: Attr, leased_among: LeasedAmong, count_max: int) -> At
             raise InvalidArgument(
                 "projects do not nest, and this directory contains one: `dfs project ls PATH` lists them"
             )
-        _require_not_leased(txn, top.ino, leased_among)
+        require_not_leased(txn, top.ino, leased_among)
         projects.begin_change(txn, top.ino, Phase.MARKING)
     top = replace(top, project=top.ino)
     records.put_attr(txn, top)
@@ -180,8 +180,8 @@ def _below(txn: ReadTxn, top: InodeId, directories: Iterable[InodeId]) -> list[I
     return [one for one in directories if is_below(txn, one, known)]
 
 
-def _require_not_leased(txn: ReadTxn, top: InodeId, leased_among: LeasedAmong) -> None:
-    """Raise Held if a mount may change a directory below `top` locally, where it would not see the new border."""
+def require_not_leased(txn: ReadTxn, top: InodeId, leased_among: LeasedAmong) -> None:
+    """Raise Held if a mount may change a directory below `top` locally, where no border is checked."""
     leased = (InodeId(keys.state_id(key)) for key, _ in txn.scan(keys.LEASES, prefix_end(keys.LEASES)))
     if held := _below(txn, top, leased_among(leased)):
         raise Held({}, held)

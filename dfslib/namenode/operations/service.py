@@ -86,7 +86,7 @@ class Durability(Protocol):
 
 
 class Observer(Protocol):
-    def observe(self, txn: Txn) -> None:
+    def observe(self, txn: Txn, operation: Operation) -> None:
         """Look at a client's change at the end of its transaction, in that thread. It may still be rolled back."""
         ...
 
@@ -210,7 +210,7 @@ class Service:
             if durability is not None and (sync := durability.pending(txn, operation)) and not has_synced:
                 raise _NotDurable
             for observer in self._observers:
-                observer.observe(txn)
+                observer.observe(txn, operation)
             directories = () if repeated else context.directories
             return Outcome(
                 done, repeated, [attr for ino in directories if (attr := records.find_attr(txn, ino)) is not None]

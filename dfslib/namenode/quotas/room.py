@@ -46,8 +46,6 @@ class Room:
 
         A body of unknown length raises that error once it has grown too long. The commit checks the quota again.
         """
-        if not project:
-            return body
         room = await self.require(project, (size or 0) - replaced, is_new=is_new)
         return body if size is not None else self._limited(body, project, -replaced, room)
 

@@ -155,6 +155,20 @@ class Sharing:
             if self._holders(ino, OpenMode.EXECUTE):
                 raise InUse(_RUNNING)
 
+    def written_files(self) -> set[InodeId]:
+        """Return the files that may be open for writing. Safe to call from any thread."""
+        return {ino for ino, held in list(self._files.items()) if any(mode in _WRITING for _, mode in list(held))}
+
+    async def require_closed(self, inodes: Sequence[InodeId]) -> None:
+        """Raise InUse if any of these files is still open for writing, after probing the mounts."""
+        for ino in inodes:
+            await self._refresh(ino, self._conflicts("", ino, OpenMode.EXECUTE))
+            if self._conflicts("", ino, OpenMode.EXECUTE):
+                raise InUse(
+                    "cannot move this across the border of a project, because a program on a mount has a file "
+                    "of it open for writing: close the file, and try again"
+                )
+
     # The table.
 
     @property

@@ -10,7 +10,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections import Counter, deque
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from functools import partial
 from random import Random
@@ -130,6 +130,17 @@ class Sessions:
 
     def _add(self, session: Session) -> None:
         self._sessions[session.id], self.leases.table.holders[session.id] = session, session.leases
+
+    # These three implement `crossing.Mounts`.
+
+    def leased_among(self, directories: Iterable[InodeId]) -> list[InodeId]:
+        return self.leases.held_by_others(None, directories)
+
+    def written_files(self) -> set[InodeId]:
+        return self.sharing.written_files()
+
+    async def require_closed(self, files: Sequence[InodeId]) -> None:
+        await self.sharing.require_closed(files)
 
     def all(self) -> list[Session]:
         return list(self._sessions.values())

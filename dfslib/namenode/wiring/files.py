@@ -41,6 +41,7 @@ from dfslib.namenode.cluster.identity import State
 from dfslib.namenode.exports.client import ExportedFiles
 from dfslib.namenode.exports.relaying import RelayRoutes
 from dfslib.namenode.files.bodies import BodyStore
+from dfslib.namenode.files.moves import Moves
 from dfslib.namenode.files.service import FileService
 from dfslib.namenode.files.uploads import Uploads
 from dfslib.namenode.history.schedules.scheduler import Scheduler
@@ -134,13 +135,14 @@ class Files:
             return context.works_without_datanodes or is_one_disk_enough or durability.standby.node is not None
 
         paths = Paths(engine, service, self.sessions.leases, exported, entries)
-        bodies = BodyStore(service, writer, Receiver(writer, packer), deferral, is_log_enough)
+        bodies = BodyStore(service, writer, Receiver(writer, packer), deferral, room, is_log_enough)
         followers = context.leadership and FollowerDisks(context.leadership.members, peers.tls, monotonic_s).steps_left
         own_disk = OwnDisk(store.engine, partial(context.ports.disk.space, context.folder), followers)
         undo = Undo(store.engine, context.ports.clock, own_disk, default=settings["DFS_AUTO_SNAPSHOTS"])
         callers, locker = Callers(engine, clients, context.ports.clock), Locker(engine, service, self.sessions)
         lost = LostFiles(engine, registry, context.ports.clock)
-        files = FileService(service, paths, bodies, uploads, room, undo, lost)
+        moves = Moves(engine, service, self.sessions, chance)
+        files = FileService(service, paths, bodies, uploads, moves, undo, lost)
         webdav = WebDavCalls(engine, files, locker, blocks)
         volumes = Volumes(engine, service, self.sessions, stamp, monotonic_s)
         session_routes = SessionRoutes(
@@ -202,4 +204,5 @@ class Files:
         context.jobs.add("sessions", self.sessions.tick, every_s=0.5)
         context.jobs.add("WebDAV locks", locker.run_once, every_s=1)
         context.jobs.add("uploads", uploads.expire, every_s=60)
+        context.jobs.add("moves", moves.discard_abandoned, every_s=2)
         context.jobs.add("projects", marker.run_once, every_s=0.5)

@@ -220,6 +220,18 @@ def test_a_copy_replaces_its_target_too(place: Place, interface: str) -> None:
     assert place.dfs.stat(place.at("today")).mode == 0o600
 
 
+@through("http", "webdav")
+def test_a_users_copy_of_a_setuid_program_is_not_setuid(place: Place, interface: str) -> None:
+    dfs, path = place.dfs, place.at("program")
+    dfs.chmod(place.bucket.path, 0o777)
+    dfs.write_bytes(path, b"code")
+    dfs.setxattr(path, ACL, acl_value("u::rwx,u:7:r-x,g::---,m::r-x,o::r-x"))
+    dfs.chmod(path, 0o4755)
+    place.via(interface, uid=1000, gid=1000).copy("program", "copy")
+    copy = dfs.stat(place.at("copy"))
+    assert (copy.uid, copy.mode, dfs.getxattr(place.at("copy"), ACL)) == (1000, 0o755, dfs.getxattr(path, ACL))
+
+
 @through(*WRITERS, "tree")
 def test_a_replaced_file_keeps_its_settings(place: Place, interface: str) -> None:
     dfs, path = place.dfs, place.at("file")
@@ -328,6 +340,16 @@ def test_a_moved_file_replaces_its_target_unless_the_quota_is_full(place: Place,
 
 
 @through(*MOVERS)
+def test_a_moved_object_keeps_its_etag(place: Place, interface: str) -> None:
+    s3 = place.via("s3")
+    place.dfs.mkdir_project(place.at("team"))
+    s3.put("file", b"data")
+    etag = s3.etag("file")
+    place.via(interface).move("file", "team/file")
+    assert s3.etag("team/file") == etag
+
+
+@through(*MOVERS)
 @pytest.mark.parametrize("obstacle", ["quota", "settings", "permission"])
 def test_a_large_move_that_fails_changes_nothing(place: Place, interface: str, obstacle: str, tmp_path: Path) -> None:
     dfs = place.dfs
@@ -361,6 +383,78 @@ def test_no_write_is_lost_while_a_large_tree_moves(place: Place, tmp_path: Path)
     home = "tree" if moving.exception() else "team/tree"
     assert {entry.name for entry in dfs.ls(place.at(home))} >= {*written, "a"}
     assert len(dfs.ls(place.at("team"))) == (home == "team/tree") != dfs.exists(place.at("tree"))
+
+
+def start_large_move(place: Place, pool: ThreadPoolExecutor, tmp_path: Path, **headers: str) -> tuple[Any, str]:
+    """Start moving `tree` into `team`, and return that with the hidden name, once the file `a` is copied to it."""
+    dfs = place.dfs
+    dfs.mkdir_project(place.at("team"))
+    make_tree(dfs, tmp_path / "tree", place.at("tree"), 4000)
+    moving = pool.submit(place.via("http").send, "POST", f"tree?op=rename&to={place.at('team/tree')}", **headers)
+    while not (entries := dfs.ls(place.at("team"))):
+        assert not moving.done() or moving.result()
+    return moving, f"team/{entries[0].name}"
+
+
+@pytest.mark.slow
+def test_a_large_move_fails_if_a_file_of_its_copy_is_deleted(place: Place, tmp_path: Path) -> None:
+    with ThreadPoolExecutor(1) as pool:
+        moving, hidden = start_large_move(place, pool, tmp_path)
+        place.bucket.delete_object(Key=f"{hidden}/a")  # as `aws s3 sync --delete` does
+    assert status_of(moving.result) == 409
+    assert (place.dfs.exists(place.at("tree/a")), place.dfs.ls(place.at("team"))) == (True, [])
+
+
+@pytest.mark.slow
+def test_a_retry_during_a_large_move_gets_the_same_answer(place: Place, tmp_path: Path) -> None:
+    identified = {"X_DFS_Request_Id": os.urandom(16).hex()}
+    with ThreadPoolExecutor(1) as pool:
+        moving, _ = start_large_move(place, pool, tmp_path, **identified)
+        again = place.via("http").send("POST", f"tree?op=rename&to={place.at('team/tree')}", **identified)
+    assert again.json() == moving.result().json()
+    assert [entry.name for entry in place.dfs.ls(place.at("team"))] == ["tree"]
+
+
+@pytest.mark.slow
+def test_a_crash_during_a_large_move_leaves_no_copy(tmp_path: Path) -> None:
+    (tmp_path / "cluster").mkdir()
+    with ExitStack() as stack, ThreadPoolExecutor(1) as pool:
+        place = Place(Servers(tmp_path / "cluster", stack))
+        start_large_move(place, pool, tmp_path)
+        place.servers.cluster.namenode.kill()
+        place.servers.cluster.namenode.start()
+        wait_until(lambda: place.dfs.ls(place.at("team")) == [], "the copy is removed")
+        assert len(place.dfs.ls(place.at("tree/sub"))) == 4002
+        assert place.dfs.fsck().problems == ()
+
+
+@through(*MOVERS)
+@pytest.mark.parametrize("moved", ["logs", "logs/today"])
+def test_nothing_crosses_a_border_while_a_program_writes_it(place: Place, interface: str, moved: str) -> None:
+    via, top = place.via(interface), place.via("mount").top
+    place.dfs.mkdir_project(place.at("team"))
+    (top / "logs").mkdir()
+    with (top / "logs/today").open("wb", buffering=0) as log:
+        log.write(b"first ")
+        assert status_of(via.move, moved, "team/moved") == (423 if interface == "webdav" else 409)
+        log.write(b"second")
+    via.move(moved, "team/moved")
+    assert place.dfs.read_bytes(place.at("logs/today".replace(moved, "team/moved"))) == b"first second"
+
+
+def test_a_long_file_moves_while_a_mount_has_it_cached(place: Place) -> None:
+    top, http = place.via("mount").top, place.via("http")
+    place.dfs.mkdir_project(place.at("team"))
+    with (top / "long").open("wb", buffering=0) as file:
+        for number in range(600):
+            os.pwrite(file.fileno(), b"x", number << 26)
+    place.dfs.stat(place.at("long"))  # ends the mount's exclusive lease
+    with ThreadPoolExecutor(1) as pool:
+        moving = pool.submit(http.move, "long", "team/long")
+        while not moving.done():
+            (top / "long").exists()
+    moving.result()
+    assert [entry.name for entry in place.dfs.ls(place.at("team"))] == ["long"]
 
 
 def test_a_file_too_long_for_one_transaction_is_joined_copied_and_moved(place: Place) -> None:

@@ -22,7 +22,7 @@ from dfslib.errors import (
 )
 from dfslib.model import Attr, FileType, InodeId, NodeId
 from dfslib.namenode.operations.by_path.contents import EMPTY, Assembled, Joined, Source, read_source
-from dfslib.namenode.operations.by_path.crossing import Staged, move_across
+from dfslib.namenode.operations.by_path.crossing import Mounts, Staged, move_across
 from dfslib.namenode.operations.by_path.descriptions import put_description
 from dfslib.namenode.operations.by_path.literal import absolute, get_bucket
 from dfslib.namenode.operations.by_path.locks import Locks
@@ -228,14 +228,14 @@ class Copy(Operation, frozen=True):
 class Move(Operation, frozen=True):
     """Rename an entry. Across the border of a project, it is moved by copying instead (crossing.py).
 
-    WebDAV's locks do not move with it (RFC 4918, 7.6). Raises TooLarge unless it is `staged`, and the errors of
-    tree/rename.py.
+    WebDAV's locks do not move with it (RFC 4918, 7.6). files/moves.py runs it, and sets `mounts` and `staged`.
     """
 
     source: ByPath
     target: ByPath
     overwrite: Overwrite = Overwrite.SAME_KIND
     locks: Locks | None = None
+    mounts: Mounts | None = None
     staged: Staged | None = None
 
     def run(self, txn: Txn, now_ns: int) -> Done:
@@ -255,7 +255,8 @@ class Move(Operation, frozen=True):
             end_locks(txn, source, self.locks)
             vacate(txn, moved, target, self.overwrite, self.locks, now_ns)
             attr = None if self.staged is not None else _rename(txn, source, target, now_ns)
-            return Done(attr or move_across(txn, source, target, self.staged, now_ns), created=target.attr is None)
+            attr = attr or move_across(txn, source, target, self.staged, self.mounts, now_ns)
+            return Done(attr, created=target.attr is None)
 
 
 def _rename(txn: Txn, source: Location, target: Location, now_ns: int) -> Attr | None:

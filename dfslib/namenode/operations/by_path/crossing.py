@@ -2,23 +2,28 @@
 
 The entry is copied to new inodes with the same attributes and blocks, and then removed. A file or a small tree takes
 one transaction. A larger one is copied step by step to a hidden name beside the target, while a `Watch` notes any
-change of the source. One last transaction then renames the copy and removes the source, unless that has changed. So the
-move is atomic in both cases, and no write is lost.
+change of the source or of the copy. One last transaction then renames the copy and removes the source, unless either
+has changed. So the move is atomic in both cases. An `sm` key records the hidden name, so that a crash leaves no copy.
+
+A program cannot follow its file to the new inode, so nothing moves while a mount has one of the files open for writing.
 """
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-from typing import Final, NamedTuple
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from typing import Final, NamedTuple, Protocol
 
+import msgspec
 from msgspec.structs import replace
 
 from dfslib.errors import CrossesProjects
 from dfslib.model import Attr, FileType, InodeId
 from dfslib.namenode.history.snapshots.saving import is_modified
 from dfslib.namenode.operations.by_path.contents import EXTENTS_MAX
+from dfslib.namenode.operations.by_path.descriptions import move_description
 from dfslib.namenode.operations.by_path.references import DirectoryRecords
 from dfslib.namenode.operations.by_path.replacing import copy_xattrs
+from dfslib.namenode.operations.projects import require_not_leased
 from dfslib.security.modes import SEARCH, WRITE, require
 from dfslib.tree import content, keys, records
 from dfslib.tree.create import NewInode, create
@@ -28,12 +33,37 @@ from dfslib.tree.operations.names import RemovalKind, remove_name
 from dfslib.tree.operations.operation import Done, Operation, unrestricted, user_of
 from dfslib.tree.operations.places import Named
 from dfslib.tree.rename import Name, rename
-from dfslib.tree.transactions.engine import Txn
+from dfslib.tree.transactions.engine import ReadTxn, Txn, prefix_end
+from dfslib.tree.tree_locks import below
 
 _ENTRY_COST: Final = 5
 """Copying an entry takes about as long as copying this many extents."""
 _INODES_MAX: Final = 1_000_000
-"""A `Watch` needs about 100 bytes for each."""
+"""A `Watch` needs about 200 bytes for each and its copy."""
+
+
+class Mounts(Protocol):
+    """What mounts are doing that the metadata does not show. The first two methods run in the transaction's thread."""
+
+    def leased_among(self, directories: Iterable[InodeId]) -> list[InodeId]:
+        """Return those of the directories in which a mount may have unflushed changes."""
+        ...
+
+    def written_files(self) -> Collection[InodeId]:
+        """Return the files that may be open for writing."""
+        ...
+
+    async def require_closed(self, files: Sequence[InodeId]) -> None:
+        """Raise InUse if any of these files really is open for writing."""
+        ...
+
+
+class MayBeWritten(Exception):
+    """The move has changed nothing. Run it again if `Mounts.require_closed` accepts these files."""
+
+    def __init__(self, files: Sequence[InodeId]) -> None:
+        super().__init__("a file may be open for writing on a mount")
+        self.files = files
 
 
 class TooLarge(Exception):
@@ -46,7 +76,7 @@ class TooLarge(Exception):
 
 
 class Watch:
-    """Notes whether any client has changed one of the `inodes`, which are given by their keys.
+    """Notes whether a request other than its move has changed one of the `inodes`, which are given by their keys.
 
     Implements `service.Observer`.
     """
@@ -55,7 +85,9 @@ class Watch:
         self.inodes: set[bytes] = set()
         self.has_changed = False
 
-    def observe(self, txn: Txn) -> None:
+    def observe(self, txn: Txn, operation: Operation) -> None:
+        if (staged := getattr(operation, "staged", None)) is not None and staged.watch is self:
+            return
         for key in self.inodes.intersection(txn.writes):
             old, new = txn.before(key), txn.writes[key]
             if old is not None and new is not None:  # a removal also changes the directory
@@ -97,6 +129,7 @@ class Staged:
         assert self.step is not None
         self.top, self.levels = self.top or self.step.top, self.step.levels
         self.copies |= self.step.copies
+        self.watch.inodes.update(map(keys.inode, self.step.made))  # other files get the numbers of a rolled-back run
 
 
 class Stage(Operation, frozen=True):
@@ -107,35 +140,47 @@ class Stage(Operation, frozen=True):
     def run(self, txn: Txn, now_ns: int) -> Done:
         staged = self.staged
         staged.watch.require_unchanged()
-        if len(staged.watch.inodes) > _INODES_MAX:
+        if len(staged.watch.inodes) > 2 * _INODES_MAX:
             raise _refusal(f"it has more than {_INODES_MAX} entries")
         staged.step = copier = _Copier(txn, list(staged.levels), staged.copies, staged.watch, now_ns)
         if staged.top is None:
+            txn.put(keys.STAGED_MOVES + staged.place.name, records.encode(staged.place.parent))
             copier.top = copier.begin(records.get_attr(txn, staged.source), staged.place.parent, staged.place.name)
         copier.run()
         return Done(None)
 
 
 class Discard(Operation, frozen=True):
-    """Remove the copy of a move, unless the move has succeeded."""
+    """Remove the hidden copy of a move that has failed."""
 
-    staged: Staged
+    place: Named
 
     def run(self, txn: Txn, now_ns: int) -> Done:
-        location, step = self.staged.place.entry(txn), self.staged.step
-        if location.attr is not None and step is not None and location.attr.ino == (self.staged.top or step.top):
-            remove_name(txn, location, RemovalKind.TREE, now_ns)
+        txn.delete(keys.STAGED_MOVES + self.place.name)
+        if records.get_stored_dentry(txn, self.place.parent, self.place.name) is not None:
+            remove_name(txn, self.place.entry(txn), RemovalKind.TREE, now_ns)
         return Done(None)
 
 
-def move_across(txn: Txn, source: Location, target: Location, staged: Staged | None, now_ns: int) -> Attr:
-    """Move an entry to the free name `target`, and return its new inode. Raises TooLarge unless it is `staged`.
+def find_staged(txn: ReadTxn) -> list[Named]:
+    """Return the hidden names of all moves that have neither succeeded nor been discarded."""
+    return [
+        Named(msgspec.msgpack.decode(parent, type=InodeId), key.removeprefix(keys.STAGED_MOVES))
+        for key, parent in txn.scan(keys.STAGED_MOVES, prefix_end(keys.STAGED_MOVES))
+    ]
+
+
+def move_across(
+    txn: Txn, source: Location, target: Location, staged: Staged | None, mounts: Mounts | None, now_ns: int
+) -> Attr:
+    """Move an entry to the free name `target`, and return its new inode. Raises TooLarge and MayBeWritten.
 
     It needs the permissions to remove the entry and to create the name, but none to read the files.
     """
     moved, whole, is_complete = source.attr, unrestricted(txn), True
     assert moved is not None
     require(user_of(txn), records.get_directory(txn, target.parent), WRITE | SEARCH)
+    written = [] if mounts is None else _written_files(whole, moved, mounts)
     if staged is None:
         copier = _Copier(whole, [], {}, Watch(), now_ns)
         top = copier.begin(moved, target.parent, target.name)
@@ -144,11 +189,24 @@ def move_across(txn: Txn, source: Location, target: Location, staged: Staged | N
         staged.watch.require_unchanged()
         if moved.ino != staged.source or (copy := staged.place.entry(whole).attr) is None or copy.ino != staged.top:
             raise _refusal("it was replaced while it was being copied")
+        if mounts is not None and copy.is_dir:
+            require_not_leased(whole, copy.ino, mounts.leased_among)
+        txn.delete(keys.STAGED_MOVES + staged.place.name)
         top = rename(whole, Name(staged.place.parent, staged.place.name), Name(target.parent, target.name), now_ns).ino
     remove_name(txn, source, RemovalKind.TREE, now_ns)
+    if written:
+        raise MayBeWritten(written)
     if not is_complete:  # only now, so that nothing is copied for a move that is refused anyway
         raise TooLarge(moved.ino, target.parent)
     return records.get_attr(txn, top)
+
+
+def _written_files(txn: ReadTxn, moved: Attr, mounts: Mounts) -> list[InodeId]:
+    """Return the files of an entry that may be open for writing. Raises Held if a mount may have more to flush."""
+    if not moved.is_dir:
+        return [moved.ino] if moved.ino in mounts.written_files() else []
+    require_not_leased(txn, moved.ino, mounts.leased_among)
+    return sorted(below(txn, moved.ino, mounts.written_files()))
 
 
 class _Copier:
@@ -165,6 +223,7 @@ class _Copier:
         self._left = EXTENTS_MAX
         self.levels: Final = levels
         self.copies: Final[dict[InodeId, InodeId]] = {}
+        self.made: Final[list[InodeId]] = []
         self.top: InodeId | None = None
 
     def begin(self, source: Attr, parent: InodeId, name: bytes) -> InodeId:
@@ -180,6 +239,7 @@ class _Copier:
             type=source.type, mode=0o700, rdev=source.rdev, target=source.target, replication=source.replication
         )
         made = create(txn, parent, name, new, self._now_ns)
+        self.made.append(made.ino)
         if source.nlink > 1 and not source.is_dir:
             self.copies[source.ino] = made.ino
         self.levels.append(_Level(source.ino, made.ino))
@@ -215,8 +275,11 @@ class _Copier:
     def _finish(self, source: Attr, target: InodeId) -> None:
         made = records.get_attr(self._txn, target)
         placed = {name: getattr(made, name) for name in ("ino", "parent", "nlink", "allocated", "project")}
-        records.put_attr(self._txn, replace(source, ctime_ns=self._now_ns, immutable=False, **placed))
+        made = replace(source, ctime_ns=self._now_ns, immutable=False, **placed)
+        records.put_attr(self._txn, made)
         copy_xattrs(self._txn, source.ino, target)
+        if source.type is FileType.FILE:
+            move_description(self._txn, source, made)
 
 
 def _refusal(reason: str) -> CrossesProjects:

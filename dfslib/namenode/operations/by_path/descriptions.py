@@ -84,6 +84,12 @@ def encode_description(attr: Attr, description: Description) -> bytes:
     return msgspec.json.encode(_Stored(attr.ino, attr.version, attr.size, attr.mtime_ns, description, attr.btime_ns))
 
 
+def move_description(txn: Txn, source: Attr, copy: Attr) -> None:
+    """Keep the ETag and checksums of a file valid for the inode to which it has moved."""
+    if (description := describe(txn, source)).etag != derived_etag(source):
+        put_description(txn, copy, description, None)
+
+
 def find_parts(txn: ReadTxn, attr: Attr, description: Description) -> PartList | None:
     """Return the parts of an object that a multipart upload made, and None for any other."""
     data = txn.get(keys.xattr(attr.ino, PARTS)) if description.upload else None

@@ -78,7 +78,8 @@ def copy_file(txn: Txn, source: Attr, target: Location, now_ns: int, assembled: 
     )
     made = write_file(txn, target, share(txn, source, [range(source.size)], assembled), now_ns, like)
     if target.attr is None and source.acl:  # without it, the owning group would get the rights of the mask
-        records.put_attr(txn, replace(records.get_attr(txn, made.ino), mode=source.mode, acl=source.acl))
+        made = records.get_attr(txn, made.ino)  # a user's view has cleared its set-id bits
+        records.put_attr(txn, replace(made, mode=made.mode & ~0o777 | source.mode & 0o777, acl=source.acl))
     return records.get_attr(txn, made.ino)
 
 
