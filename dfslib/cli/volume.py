@@ -46,6 +46,7 @@ def _configure(parser: argparse.ArgumentParser) -> None:
         parser.add_argument(_flag(name), dest=_dest(name), metavar=metavar, type=kind, help=about)
     parser.add_argument("--create", action="store_const", const="true", help="create: make --subdir if it is missing")
     parser.add_argument("--data", action="store_true", default=None, help="rm: also remove the directory")
+    parser.add_argument("--snapshots", action="store_true", default=None, help="rm --data: also delete its snapshots")
     parser.add_argument("--snapshot", metavar="NAME", type=nonempty, help="clone: copy from this snapshot")
     parser.add_argument("--ttl", metavar="TIME", type=period, help="snapshot: delete it after this time, such as 30d")
     parser.add_argument("--host", type=nonempty, help="takeover: cut off only this host")
@@ -138,9 +139,12 @@ def _set(args: argparse.Namespace, invocation: Invocation) -> None:
 
 
 def _remove(args: argparse.Namespace, invocation: Invocation) -> None:
+    if args.snapshots and not args.data:
+        raise UsageError("--snapshots needs --data")
+    what = {"data": bool(args.data), "snapshots": bool(args.snapshots), **_arguments(args)}
     for name in args.names:
         with invocation.reporting():
-            invocation.namenode.remove_volume(name, data=bool(args.data), **_arguments(args))
+            invocation.namenode.remove_volume(name, **what)
 
 
 def _clone(args: argparse.Namespace, invocation: Invocation) -> None:
@@ -171,7 +175,7 @@ _ACTIONS: Final = {
     "ls": _Action(_list, ""),
     "create": _Action(_create, "NAME", (*_SETTINGS, "create")),
     "set": _Action(_set, "NAME", ("access", "size", "timeout")),
-    "rm": _Action(_remove, "NAME...", ("data",)),
+    "rm": _Action(_remove, "NAME...", ("data", "snapshots")),
     "clone": _Action(_clone, "NAME NEW", ("snapshot", "subdir", "access", "token_file")),
     "snapshot": _Action(_snapshot, "NAME SNAPSHOT", ("ttl",)),
     "rollback": _Action(_rollback, "NAME SNAPSHOT"),
@@ -190,7 +194,7 @@ COMMAND = Command(
   dfs volume takeover db                   cut off its hosts, as in a power cut
   dfs volume rm db-test --data             without --data, the directory stays
 
-dfs volume-plugin serves volumes to Docker. Changing the size needs an admin token.""",
+dfs volume-plugin serves volumes to Docker. set --size and rm --snapshots need an admin token.""",
     configure=_configure,
     run=_run,
 )

@@ -108,9 +108,14 @@ class Volumes:
         text = query(op="set", access=access, size=size, timeout=None if timeout is None else str(timeout))
         return self._ask_volume("POST", name, definitions, text, VolumeInfo)
 
-    def remove_volume(self, name: str, *, data: bool = False, definitions: RemotePath = DEFINITIONS) -> None:
-        """Remove a volume. With `data`, also remove its directory, or the one that it has left behind."""
-        self._send_volume("DELETE", name, definitions, query(data=data))
+    def remove_volume(
+        self, name: str, *, data: bool = False, snapshots: bool = False, definitions: RemotePath = DEFINITIONS
+    ) -> None:
+        """Remove a volume. With `data`, also remove its directory, or the one that it has left behind.
+
+        `snapshots` also deletes the directory's snapshots, which otherwise raise PermissionError. That needs an admin.
+        """
+        self._send_volume("DELETE", name, definitions, query(data=data, snapshots=snapshots))
 
     def clone_volume(
         self, name: str, new_name: str, *, snapshot: str | None = None, subdir: RemotePath | None = None,

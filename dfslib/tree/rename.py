@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from dfslib.errors import Exists, InvalidArgument, IsADirectory, NotADirectory, NotEmpty, NotFound
 from dfslib.model import Attr, FileType, InodeId
-from dfslib.tree import keys, projects, records, shared_names
+from dfslib.tree import keys, projects, records, shared_names, volumes
 from dfslib.tree.attrs import touch_parent
 from dfslib.tree.create import NewInode, create
 from dfslib.tree.immutable import require_mutable
@@ -34,7 +34,7 @@ def rename(
     hides a name of a lower layer.
 
     Raises NotFound; InvalidArgument for the root or a directory moved into itself; Exists with `noreplace`;
-    CrossesProjects; and IsADirectory, NotADirectory or NotEmpty if the target cannot be replaced.
+    CrossesProjects; VolumeInUse; and IsADirectory, NotADirectory or NotEmpty if the target cannot be replaced.
     """
     moved = _at(txn, source)
     if moved is None:
@@ -53,7 +53,7 @@ def rename(
         _remove_target(txn, target, moved, replaced, now_ns)
     moved = _move(txn, moved, source, target, now_ns)
     records.delete_dentry(txn, *source)
-    moved = projects.after_move(txn, moved, target.parent)
+    moved = _after_move(txn, moved, source, target)
     if whiteout is not None:
         txn.end_step()  # a separate event
         create(txn, *source, NewInode(type=FileType.CHARACTER, mode=0, uid=whiteout[0], gid=whiteout[1]), now_ns)
@@ -73,8 +73,14 @@ def exchange(txn: Txn, one: Name, other: Name, now_ns: int) -> None:
             raise InvalidArgument("a directory cannot be moved below itself")
     if first.ino != second.ino:
         first, second = _move(txn, first, one, other, now_ns), _move(txn, second, other, one, now_ns)
-        projects.after_move(txn, first, other.parent)
-        projects.after_move(txn, second, one.parent)
+        _after_move(txn, first, one, other)
+        _after_move(txn, second, other, one)
+
+
+def _after_move(txn: Txn, moved: Attr, source: Name, target: Name) -> Attr:
+    if moved.is_dir and source.parent != target.parent:
+        volumes.after_move(txn, moved.ino, target.parent)
+    return projects.after_move(txn, moved, target.parent)
 
 
 def _require_attached_target(txn: Txn, source: Name, target: Name) -> None:

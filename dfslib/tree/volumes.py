@@ -24,6 +24,8 @@ from dfslib.wire.volumes import HOME, Access, VolumeId
 
 _NAMED_MAX: Final = 5
 """The most hosts that an error names."""
+MayName = Callable[[VolumeId], bool]
+"""Returns whether an error may tell the client a volume's name and hosts."""
 
 
 class Cloning(msgspec.Struct, frozen=True, array_like=True):
@@ -194,18 +196,33 @@ def rivals(txn: ReadTxn, use: Use) -> list[Use]:
     return [one for one in others if one.volume == use.volume or overlaps(txn, one.site, use.site)]
 
 
-def revoke_unused(txn: Txn, uses: Iterable[Use], refusal: str) -> None:
+def after_move(txn: Txn, directory: InodeId, parent: InodeId) -> None:
+    """Keep claims apart when a directory has moved to a new `parent`.
+
+    Raises VolumeInUse if a live claim is now inside another. If only one of the two is live, the other is revoked.
+    """
+    claims = [use for use in scan_uses(txn) if use.claims]
+    above = set(_ancestry(txn, parent)) if claims else set()
+    for outer in (use for use in claims if use.site.directory in above and not use.site.rest):
+        for inner in (use for use in claims if contains(txn, Site(directory), use.site)):
+            revoked = inner if is_live(txn, outer) else outer
+            revoke_unused(txn, [revoked], "cannot move an exclusive volume into another that is mounted")
+
+
+def revoke_unused(txn: Txn, uses: Iterable[Use], refusal: str, may_name: MayName = lambda _: True) -> None:
     """Delete lapsed uses. Raises as `require_unused` if any is live."""
     uses = list(uses)
-    require_unused(txn, uses, refusal)
+    require_unused(txn, uses, refusal, may_name)
     for use in uses:
         delete_use(txn, use)
 
 
-def require_unused(txn: ReadTxn, uses: Iterable[Use], refusal: str) -> None:
+def require_unused(txn: ReadTxn, uses: Iterable[Use], refusal: str, may_name: MayName = lambda _: True) -> None:
     """Raise VolumeInUse if any of the uses is live. The message begins with `refusal` and names the hosts."""
     if live := [use for use in uses if is_live(txn, use)]:
         volume = live[0].volume
+        if not may_name(volume):
+            raise VolumeInUse(f"{refusal}: another token's volume overlaps it and is in use. Ask an administrator")
         hosts = sorted({use.host for use in live if use.volume == volume})
         named = ", ".join(hosts[:_NAMED_MAX]) + (" and more hosts" if len(hosts) > _NAMED_MAX else "")
         raise VolumeInUse(

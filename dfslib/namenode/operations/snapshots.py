@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Sequence
 from contextlib import suppress
+from functools import partial
 from typing import Final
 
 import msgspec
@@ -15,6 +16,7 @@ from dfslib.namenode.history.snapshots import numbers, table
 from dfslib.namenode.history.snapshots.restoring import Position, Restore, Stage
 from dfslib.namenode.history.snapshots.table import Kind, Snapshot
 from dfslib.namenode.operations.principal import Principal
+from dfslib.namenode.operations.volumes import rights
 from dfslib.tree import volumes
 from dfslib.tree.create import make_directories
 from dfslib.tree.exports import require_entries
@@ -29,6 +31,8 @@ from dfslib.wire.snapshots import RestoreMode
 _NAME_MAX: Final = 200
 """In bytes. A file name has room for `@ID` after it."""
 _RESERVED: Final = re.compile(r"(auto|hourly|daily|monthly)-\d{8}-\d{6}(-\d+)?")
+BEFORE_ROLLBACK: Final = "before-rollback"
+"""The name of the snapshot that a rollback takes begins with this."""
 UNPRIVILEGED_MAX: Final = table.SNAPSHOTS_MAX // 2
 ADMIN_MAX: Final = table.SNAPSHOTS_MAX - 200
 """Clients leave room in the table, so that they cannot keep scheduled and automatic snapshots from being taken."""
@@ -141,7 +145,8 @@ class RestorePart(Operation, frozen=True):
             is_rollback = self.is_in_place and self.mode is RestoreMode.MIRROR
             if is_rollback:
                 site = Site(target.parent, (target.name,)) if target.attr is None else Site(target.attr.ino)
-                volumes.revoke_unused(txn, volumes.uses_around(txn, site), "cannot roll back")
+                may_name = partial(rights.may_name, txn, self.who)
+                volumes.revoke_unused(txn, volumes.uses_around(txn, site), "cannot roll back", may_name)
             self.progress.position = restore.run(target, self.position)
             if is_rollback:
                 path = (path_of(txn, target.parent) or b"") + b"/" + target.name

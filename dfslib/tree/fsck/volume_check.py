@@ -11,7 +11,7 @@ from dfslib.tree.transactions.engine import ReadTxn
 
 
 def check_volumes(txn: ReadTxn) -> Iterator[Problem]:
-    """Yield the violations. A volume's directory may be missing, and renames may have made claims overlap."""
+    """Yield the violations. A volume's directory may be missing."""
     for volume in volumes.scan_volumes(txn):
         if volumes.find_volume(txn, volume.id) != volume:
             yield Problem(f"the volume {volume.id.name} is stored under another name")

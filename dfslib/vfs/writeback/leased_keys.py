@@ -377,7 +377,7 @@ class LeasedKeys:
     def scan(self, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
         if start[:1] == keys.XATTRS:
             return iter(())  # they are only looked for to be removed with their inode
-        if start == keys.DETACHED:
+        if start in (keys.DETACHED, keys.VOLUME_USES):
             return iter(())  # the namenode checks these during the flush
         if start[:1] != keys.DENTRIES:
             raise NotLeased

@@ -232,3 +232,28 @@ def test_plugin_token_may_cover_only_the_definitions(cluster, dfs, hosts, name):
         with pytest.raises(PermissionError):
             plugin.remove_volume("web", data=True, **where)
         plugin.remove_volume("web", **where)
+
+
+def test_mounted_volume_cannot_be_moved_into_another(dfs, hosts, name):
+    dfs.create_volume(name, subdir=f"/{name}/a/data", create=True)
+    dfs.create_volume(f"{name}-outer", subdir=f"/{name}/b", create=True)
+    inner, outer = hosts.mount(name, "alpha"), hosts.mount(f"{name}-outer", "beta")
+    with in_use("alpha"):
+        dfs.rename(f"/{name}/a", f"/{name}/b/moved")
+    expire(dfs, inner)
+    dfs.rename(f"/{name}/a", f"/{name}/b/moved")
+    with pytest.raises(VolumeFenced):
+        hosts.run(inner.rejoin())
+    hosts.run(outer.create("still-mine"))
+
+
+def test_refused_rollback_does_not_name_the_volume_of_another_token(cluster, dfs, hosts, name):
+    dfs.create_volume(name, subdir=f"/{name}/tenant", create=True)
+    dfs.create_volume(f"{name}-secret", subdir=f"/{name}", access="shared")
+    dfs.snapshot_volume(name, "v1")
+    hosts.mount(f"{name}-secret", "secret-host")
+    with HttpNameNode(cluster.url, token=dfs.create_token(f"/{name}/tenant").token) as tenant:
+        for roll_back in (lambda: tenant.rollback_volume(name, "v1"), lambda: tenant.rollback(f"/{name}/tenant", "v1")):
+            with pytest.raises(OSError, match="another token's volume") as refused:
+                roll_back()
+            assert "secret" not in str(refused.value)

@@ -106,6 +106,32 @@ def test_removed_volume_leaves_its_directory_until_its_data_is_removed(dfs, name
     assert dfs.cat(f"{directory}/f") == b"123"
 
 
+def test_data_goes_with_its_snapshots_only_on_request(cluster, dfs, name):
+    def named():
+        return [
+            one.name for one in dfs.snapshots("/") if one.kind == "named" and one.path.startswith(f"/volumes/{name}")
+        ]
+
+    for volume in (name, f"{name}-other"):
+        dfs.write_bytes(f"{dfs.create_volume(volume).subdir}/f", b"123")
+        dfs.snapshot_volume(volume, "v1")
+        dfs.rollback_volume(volume, "v1")
+    with pytest.raises(PermissionError, match=f"the snapshot v1.*`dfs volume rm {name} --data --snapshots`"):
+        dfs.remove_volume(name, data=True)
+    with HttpNameNode(cluster.url, token=dfs.create_token().token) as writer:
+        for snapshots in (False, True):
+            with pytest.raises(PermissionError, match="admin token"):
+                writer.remove_volume(name, data=True, snapshots=snapshots)
+    assert (len(named()), dfs.volume(name).exists) == (4, True)
+    dfs.remove_volume(name, data=True, snapshots=True)
+    assert len(named()) == 2
+    dfs.delete_snapshot(f"/volumes/{name}-other", "v1")
+    dfs.remove_volume(f"{name}-other", data=True)  # only the rollback's snapshot is left
+    assert named() == []
+    dfs.undelete(f"/volumes/{name}")
+    assert dfs.cat(f"/volumes/{name}/f") == b"123"
+
+
 def test_data_of_another_volume_is_never_removed(dfs, name):
     outer = dfs.create_volume(name).subdir
     dfs.create_volume(f"{name}-inner", subdir=f"{outer}/inner", create=True)
@@ -205,6 +231,7 @@ def roll_back_mutable(dfs, name, top):
         ("PUT", "/volumes/a%2Fb"),
         ("PUT", "/volumes/a%0Ab"),
         ("PUT", "/volumes/" + "n" * 256),
+        ("DELETE", "/volumes/bad?snapshots=true"),
         ("POST", "/volumes/bad?op=melt"),
         ("POST", "/volumes/bad?op=set"),
         ("POST", "/volumes/bad?op=clone"),

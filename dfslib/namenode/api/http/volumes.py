@@ -138,13 +138,18 @@ class VolumeRoutes:
     async def remove(self, http: web.Request) -> web.Response:
         request = _Request(http)
         require_writing(request.who)
-        operation, context = changes.RemoveVolume(request.name, request.who, request.params.flag("data")), request.once
+        data, snapshots = request.params.flag("data"), request.params.flag("snapshots")
+        if snapshots and not data:
+            raise InvalidArgument("a volume's snapshots are deleted only with its directory: add the option data")
+        operation, context = changes.RemoveVolume(request.name, request.who, data, snapshots), request.once
         if operation.data:  # checked first, because a recall would wait for a holder that is down
             volume = self._service.unless_done(context, partial(self._engine.read, operation.check))
             if isinstance(volume, Volume):
                 await self._open(request, volume.subdir)
                 context = replace(context, prepare=partial(self._undo.before_delete, context, place_of(volume.subdir)))
         await self._volumes.run(operation, context)
+        if data:
+            await self._paths.until_snapshots_expire()
         return web.Response(status=204)
 
     async def post(self, http: web.Request) -> web.Response:
@@ -192,7 +197,8 @@ class VolumeRoutes:
 
         def require_unused(txn: ReadTxn) -> None:
             uses = volumes.scan_uses(txn, request.name) + volumes.uses_around(txn, volumes.site_of(txn, subdir))
-            volumes.require_unused(txn, uses, f"cannot roll back {request.name.name}")
+            may_name = partial(rights.may_name, txn, request.who)
+            volumes.require_unused(txn, uses, f"cannot roll back {request.name.name}", may_name)
 
         self._engine.read(require_unused)  # first, because a recall would wait for a holder that is down
         path = await self._open(request, subdir)

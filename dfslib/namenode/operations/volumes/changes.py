@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Collection
+from functools import partial
 from typing import ClassVar, Final
 
 from msgspec.structs import replace
@@ -13,7 +14,7 @@ from dfslib.namenode.history.snapshots import table
 from dfslib.namenode.history.snapshots.locating import Locator
 from dfslib.namenode.operations.principal import Principal
 from dfslib.namenode.operations.projects import LeasedAmong, Limit, MakeProjectDirectory, SetProject
-from dfslib.namenode.operations.snapshots import TakeSnapshot
+from dfslib.namenode.operations.snapshots import BEFORE_ROLLBACK, TakeSnapshot
 from dfslib.namenode.operations.volumes import rights
 from dfslib.security.modes import SEARCH, WRITE
 from dfslib.tree import keys, projects, records, volumes
@@ -145,25 +146,40 @@ class SetVolume(VolumeOperation, frozen=True):
 class RemoveVolume(VolumeOperation, frozen=True):
     """Remove a volume. With `data`, also remove its directory, or the one that it has left behind.
 
-    Raises VolumeInUse, and NotPermitted if the directory holds another volume.
+    For an admin, the snapshots that its rollbacks took go with the directory, and with `snapshots` all of its own.
+    Raises VolumeInUse, and NotPermitted if the directory holds another volume, or is a project with other snapshots.
     """
 
     action = "remove-volume"
     data: bool
+    snapshots: bool = False
 
     def run(self, txn: Txn, now_ns: int) -> Done:
         volume = self.check(txn)
         volumes.revoke_unused(txn, self._uses(txn, volume), self._refusal)
         _end_cloning(txn, volume)
         volumes.put_volume(txn, replace(volume, removed_ns=volume.removed_ns or now_ns, rollbacks=(), cloning=None))
-        if self.data and not volumes.locate(txn, volume.subdir).rest:
+        if self.data and not (site := volumes.locate(txn, volume.subdir)).rest:
+            self._delete_snapshots(txn, site)
             remove_name(txn, place_of(volume.subdir).entry(txn), RemovalKind.TREE, now_ns)
         return Done(None)
+
+    def _delete_snapshots(self, txn: Txn, site: Site) -> None:
+        for one in table.read_all(txn) if self.who.rights is Rights.ADMIN else ():
+            is_own = one.project == site.directory or volumes.contains(txn, site, Site(one.root))
+            if is_own and (self.snapshots or (one.expires_ns and one.name.startswith(BEFORE_ROLLBACK.encode()))):
+                table.remove(txn, one.generation)
+        if left := [one.name.decode() for one in table.read_all(txn) if one.project == site.directory]:
+            what = f"the snapshot {left[0]}" if len(left) == 1 else f"{len(left)} snapshots, such as {left[0]}"
+            raise NotPermitted(
+                f"cannot remove the data of {self.name.name}, which has {what}. To delete its snapshots too, run "
+                f"`{self.name.command('rm', '--data', '--snapshots')}` with an admin token"
+            )
 
     def check(self, txn: ReadTxn) -> Volume:
         """Return the volume if it may be removed now."""
         volume = rights.changeable(txn, self.who, self.name, or_removed=self.data)
-        volumes.require_unused(txn, self._uses(txn, volume), self._refusal)
+        volumes.require_unused(txn, self._uses(txn, volume), self._refusal, partial(rights.may_name, txn, self.who))
         if self.data:
             self._check_data(txn, volume)
         return volume
@@ -172,6 +188,8 @@ class RemoveVolume(VolumeOperation, frozen=True):
         if len(names_in(volume.subdir)) <= len(self.who.path):
             raise AccessDenied(f"cannot remove {volume.subdir}, which is not below this token's directory")
         rights.require_directory(txn, self.who, volume, WRITE)
+        if self.snapshots and self.who.rights is not Rights.ADMIN:
+            raise AccessDenied("deleting a volume's snapshots needs an admin token")
         if _is_exported(txn, volumes.locate(txn, volume.subdir)):
             raise NotPermitted(f"cannot remove {volume.subdir}, which is in an export: remove only the volume")
         for other in volumes.scan_volumes(txn):
@@ -194,7 +212,7 @@ class RemoveVolume(VolumeOperation, frozen=True):
         return f"cannot remove {self.name.name}"
 
     def details(self) -> dict[str, object]:
-        return {"data": self.data}
+        return {"data": self.data, "snapshots": self.snapshots or None}
 
 
 class TakeOver(VolumeOperation, frozen=True):

@@ -60,10 +60,9 @@ def holders(txn: ReadTxn, use: Use) -> list[Use]:
 
 def refusal(txn: ReadTxn, who: Principal, use: Use, holder: Use) -> VolumeHeld:
     """Return the error for a mount that `holder` keeps out. It names another volume only if the client may see it."""
-    name, other = use.volume, volumes.find_volume(txn, holder.volume)
-    through = ""
+    name, through = use.volume, ""
     if holder.volume != name:
-        is_known = other is not None and rights.may_see(txn, who, other)
+        is_known = rights.may_name(txn, who, holder.volume)
         through = f" through {f'the volume {holder.volume.name}' if is_known else 'a volume'} whose directory overlaps"
     return VolumeHeld(
         f"the volume {name.name} is in use on {holder.host}{through}, and its access is exclusive. Stop the containers "

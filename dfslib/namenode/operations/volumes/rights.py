@@ -52,6 +52,12 @@ def may_see(txn: ReadTxn, who: Principal, volume: Volume) -> bool:
     return covers(txn, who, volume.subdir) or covers_definitions(txn, who, volume.id.definitions)
 
 
+def may_name(txn: ReadTxn, who: Principal, name: VolumeId) -> bool:
+    """Return whether an error may tell the client of a volume that it has not asked about."""
+    volume = find_volume(txn, name)
+    return volume is not None and may_see(txn, who, volume)
+
+
 def require_definitions(txn: ReadTxn, who: Principal, volume: VolumeId) -> None:
     """Raise AccessDenied unless the client may define volumes. The error does not reveal whether this one exists."""
     if not covers_definitions(txn, who, volume.definitions):

@@ -21,8 +21,10 @@ from dfslib.namenode.history.snapshots import purging, table
 from dfslib.namenode.history.snapshots.restoring import Position, Stage
 from dfslib.namenode.operations.by_path.paths import ClientPath, Paths
 from dfslib.namenode.operations.context import Context
+from dfslib.namenode.operations.principal import Principal
 from dfslib.namenode.operations.service import Service
-from dfslib.namenode.operations.snapshots import Progress, RestorePart, TakeSnapshot
+from dfslib.namenode.operations.snapshots import BEFORE_ROLLBACK, Progress, RestorePart, TakeSnapshot
+from dfslib.namenode.operations.volumes import rights
 from dfslib.transfer.answers import answer_json
 from dfslib.tree import volumes
 from dfslib.tree.operations.targets import naming
@@ -132,9 +134,9 @@ class HistoryChangeRoutes:
             raise NotADirectory("only a directory can be rolled back; restore a file by force")
         if versions.live is None:
             return None
-        self._engine.read(partial(_require_unused, versions.live.ino))  # or the snapshot would be taken in vain
+        self._engine.read(partial(_require_unused, context.who, versions.live.ino))  # or the snapshot is in vain
         generation = self._engine.read(table.get_head).generation + 1
-        name = b"%b-%d" % (dated_name("before-rollback", self._service.now_ns()), generation)
+        name = b"%b-%d" % (dated_name(BEFORE_ROLLBACK, self._service.now_ns()), generation)
         take = TakeSnapshot(by_names(versions.names), name, WEEK_NS, context.who)  # as long as automatic ones
         await self._service.run(take, context)
         return name.decode()
@@ -200,8 +202,9 @@ class HistoryChangeRoutes:
             del self._purges[next(iter(self._purges))]
 
 
-def _require_unused(directory: InodeId, txn: ReadTxn) -> None:
-    volumes.require_unused(txn, volumes.uses_around(txn, volumes.Site(directory)), "cannot roll back")
+def _require_unused(who: Principal, directory: InodeId, txn: ReadTxn) -> None:
+    uses = volumes.uses_around(txn, volumes.Site(directory))
+    volumes.require_unused(txn, uses, "cannot roll back", partial(rights.may_name, txn, who))
 
 
 def _parse_token(params: Params) -> _Token | None:
