@@ -38,7 +38,7 @@ have entries.
 | `q` id              | Remembered      | the result of the request with this id (operations/once.py) |
 | `sq` stamp id       | 0               | when that request ran (runtime/stamps.py); one for each `q` |
 | `ss` id             | name            | a mount session that has not ended |
-| `sy` id             | (empty)         | that session is a gateway's, so it has no locks to reclaim |
+| `sy` id             | (empty)         | that session may reclaim no lock at the next start (sessions/table.py) |
 | `sl` ino            | session id      | that session holds the directory's exclusive lease, or has just returned it |
 | `sw` ino token      | TreeLock        | a WebDAV lock; it may have expired, or its inode be gone (tree_locks.py) |
 | `o` ino             | ExportRecord    | an empty directory whose files are on another machine (exports.py) |
@@ -150,7 +150,7 @@ IMMUTABLES: Final = b"si"
 REQUESTS: Final = b"q"
 REQUEST_TIMES: Final = b"sq"
 SESSIONS: Final = b"ss"
-GATEWAY_SESSIONS: Final = b"sy"
+LOCKLESS_SESSIONS: Final = b"sy"
 LEASES: Final = b"sl"
 TREE_LOCKS: Final = b"sw"
 TOKENS: Final = b"t"
@@ -343,8 +343,8 @@ def session(session_id: str) -> bytes:
     return SESSIONS + session_id.encode()
 
 
-def gateway_session(session_id: str) -> bytes:
-    return GATEWAY_SESSIONS + session_id.encode()
+def lockless_session(session_id: str) -> bytes:
+    return LOCKLESS_SESSIONS + session_id.encode()
 
 
 def session_of(session_key: bytes) -> str:

@@ -8,6 +8,7 @@ it, and it is freed after the last close.
 from __future__ import annotations
 
 from collections.abc import Container
+from functools import cache, partial
 from itertools import islice
 from typing import Final
 
@@ -15,7 +16,7 @@ from msgspec.structs import replace
 
 from dfslib.errors import InvalidArgument, IsADirectory, NotADirectory, NotEmpty, NotFound
 from dfslib.model import Attr, FileType, InodeId
-from dfslib.tree import keys, projects, records, shared_names
+from dfslib.tree import keys, projects, records, shared_names, volumes
 from dfslib.tree.attrs import touch_parent
 from dfslib.tree.content import release_content
 from dfslib.tree.immutable import require_mutable, require_none_below
@@ -112,9 +113,11 @@ def drop_link(txn: Txn, attr: Attr, now_ns: int) -> None:
 
 
 def closed_orphans(txn: ReadTxn, limit: int, is_open: Container[InodeId]) -> list[InodeId]:
-    """Return up to `limit` orphans that are neither open nor unfinished uploads."""
+    """Return up to `limit` orphans that are neither open, unfinished uploads, nor kept for a volume."""
     orphans = (InodeId(number) for number, _ in records.scan_state(txn, keys.ORPHANS))
-    return list(islice((ino for ino in orphans if ino not in is_open and txn.get(keys.upload(ino)) is None), limit))
+    closed = (ino for ino in orphans if ino not in is_open and txn.get(keys.upload(ino)) is None)
+    kept = cache(partial(volumes.kept_orphans, txn))  # most calls find no orphan
+    return list(islice((ino for ino in closed if ino not in kept()), limit))
 
 
 def free_orphans(txn: Txn, limit: int, is_open: Container[InodeId], among: Container[InodeId] | None = None) -> int:

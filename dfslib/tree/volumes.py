@@ -10,6 +10,7 @@ together with its session. So the check of the session in each commit is also th
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
+from itertools import chain, islice
 from typing import Final, NamedTuple
 
 import msgspec
@@ -24,6 +25,8 @@ from dfslib.wire.volumes import HOME, Access, VolumeId
 
 _NAMED_MAX: Final = 5
 """The most hosts that an error names."""
+_ORPHANS_MAX: Final = 1000
+"""The most unlinked files that a lapsed use keeps, which bounds its record."""
 MayName = Callable[[VolumeId], bool]
 """Returns whether an error may tell the client a volume's name and hosts."""
 
@@ -78,7 +81,10 @@ class Site(NamedTuple):
 
 
 class Use(msgspec.Struct, frozen=True, array_like=True):
-    """One mount of a volume. It `claims` its directory if it `writes` and the volume is exclusive."""
+    """One mount of a volume. It `claims` its directory if it `writes` and the volume is exclusive.
+
+    `orphans` are the unlinked files that it had open when it lapsed. A claim keeps them until the mount has returned.
+    """
 
     volume: VolumeId
     generation: int
@@ -87,6 +93,7 @@ class Use(msgspec.Struct, frozen=True, array_like=True):
     site: Site
     writes: bool
     claims: bool
+    orphans: tuple[InodeId, ...] = ()
 
 
 _decode_volume: Final = msgspec.msgpack.Decoder(Volume).decode
@@ -131,6 +138,21 @@ def scan_uses(txn: ReadTxn, volume: VolumeId | None = None) -> list[Use]:
 
 def is_live(txn: ReadTxn, use: Use) -> bool:
     return txn.get(keys.session(use.session)) is not None
+
+
+def orphans_to_keep(txn: ReadTxn, use: Use, opens: Iterable[InodeId] | None) -> tuple[InodeId, ...]:
+    """Return the `orphans` of a use that lapses with these files open. If they are unknown, those of its project."""
+    if opens is None:
+        found = (records.get_attr(txn, InodeId(ino)) for ino, _ in records.scan_state(txn, keys.ORPHANS))
+        is_project = txn.get(keys.project(use.site.directory)) is not None
+        opens = (attr.ino for attr in found if attr.project == use.site.directory) if is_project else ()
+    unlinked = (ino for ino in chain(use.orphans, opens) if txn.get(keys.orphan(ino)) is not None)
+    return tuple(dict.fromkeys(islice(unlinked, _ORPHANS_MAX)))
+
+
+def kept_orphans(txn: ReadTxn) -> set[InodeId]:
+    """Return the unlinked files that must not be freed, because the holder of a volume may come back for them."""
+    return {ino for use in scan_uses(txn) if use.claims for ino in use.orphans}
 
 
 def names_in(path: str) -> tuple[bytes, ...]:

@@ -242,6 +242,7 @@ class Reading:
         Raises NotFound if it has been unlinked and the session did not already have it open.
         """
         kept = session.opens[ino] > 1 or session.recovering  # this open counts already
+        kept = kept or (session.use is not None and ino in session.use.orphans)
         attr, extents, where, _ = self._look(session, OpenFile(ino, kept, _SMALL_FILE, _EXTENTS_WITH_OPEN))
         session.leases.grant([ino])
         deferred, passes = self._narrowed(session, attr, extents or (), where.deferred)

@@ -278,8 +278,9 @@ class Requests:
             raise BadHandle("a read-only client cannot take a write lock")  # as in flock(2) over NFS
         locks = self._sessions.locks
         proven = self._reclaim_tokens.lock_grant(request) if request.reclaim else None
+        recovering = session.recovering and not session.was_lockless
         try:
-            generation = await locks.acquire(session.id, seq, request, recovering=session.recovering, proven=proven)
+            generation = await locks.acquire(session.id, seq, request, recovering=recovering, proven=proven)
         except WouldBlock:
             if request.wait or not await self._probe_blockers(session, request):
                 raise

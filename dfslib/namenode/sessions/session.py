@@ -112,7 +112,11 @@ class Session:
         self.leaves_volume = False
         """Whether its end also revokes that use. Otherwise the mount may resume in a new session."""
         self.is_apart = False
-        """No session from before this process can have locks or open files in its volume, so it waits for none."""
+        """Its volume waits for no session from before this process to reclaim locks."""
+        self.is_lockless = False
+        """The metadata says that it may reclaim no lock at the next start: it is a gateway's, or was overtaken."""
+        self.was_lockless = False
+        """The metadata said so at this start."""
         self.heard_s = now_s
         """When its last message arrived."""
         self.wanted_s = self.wanted_since_s = -inf

@@ -2,7 +2,11 @@
 
 A session outlives its connection by the grace period, and outlives this process through its key in the metadata. After
 a restart, each mount reclaims its open files and locks. Until all have done so or the grace period is over, no unlinked
-file is freed, and locks are granted only to their former holders. A volume waits only for the mounts that reach it.
+file is freed, and locks are granted only to their former holders.
+
+A volume waits only for the mounts that reach it, and an exclusive one only briefly. A mount that is still away is then
+*overtaken*: it loses its locks on the files that the volume's holder locks. Only this process knows which those are, so
+the metadata marks it as lockless until it has returned.
 """
 
 from __future__ import annotations
@@ -16,8 +20,10 @@ from functools import partial
 from random import Random
 from typing import Final
 
+from msgspec.structs import replace
+
 from dfslib.errors import NotFound, Stale, Unavailable
-from dfslib.model import BlockId, InodeId
+from dfslib.model import ROOT, BlockId, InodeId
 from dfslib.namenode.blocks.moving import MOVING
 from dfslib.namenode.blocks.write import BlockWriter
 from dfslib.namenode.cluster.membership.registry import Registry
@@ -40,7 +46,7 @@ from dfslib.tree import keys, records
 from dfslib.tree.projects import count_projects
 from dfslib.tree.quotas import drop_grants
 from dfslib.tree.transactions.engine import MetadataEngine, ReadTxn, Txn, Writes, prefix_end
-from dfslib.tree.volumes import Use, apart_from, delete_use, find_use, scan_uses
+from dfslib.tree.volumes import Site, Use, apart_from, delete_use, find_use, orphans_to_keep, put_use, scan_uses
 from dfslib.wire.quotas import QuotasChanged
 from dfslib.wire.session import ALL_OF_THEM, Node, Nodes
 
@@ -114,11 +120,13 @@ class Sessions:
         found = self._engine.read(_read_sessions)  # refused while another namenode may lead; a later call retries
         grants = self._engine.read(read_grants)
         uses = {use.session: use for use in self._engine.read(scan_uses)}
+        lockless = self._engine.read(lambda txn: {one for one, _ in found if _is_lockless(txn, one)})
         self._loop = asyncio.get_running_loop()
         self._ticked_s = now = self._monotonic()
         for session_id, name in found:
             session = Session(session_id, name, now, known_before=True)
             session.use, session.heard_s = uses.get(session_id), now + _RECONNECT_S
+            session.is_lockless = session.was_lockless = session_id in lockless
             self._add(session)
         self.leases.load(grants)
         self._waiting_for_old = bool(self._sessions)
@@ -171,7 +179,7 @@ class Sessions:
         def store(txn: Txn) -> Use | None:
             txn.put(keys.session(session.id), session.name.encode())
             if is_gateway:
-                txn.put(keys.gateway_session(session.id), b"")
+                txn.put(keys.lockless_session(session.id), b"")
             return None if join is None else join(txn, session.id)
 
         try:
@@ -227,6 +235,8 @@ class Sessions:
         What it holds is released after its pending transactions.
         """
         if self._sessions.get(session.id) is not session:
+            if session in self._ending:  # the caller relies on its end, which another task has only begun
+                await self._finish(session)
             return
         del self._sessions[session.id], self.leases.table.holders[session.id]
         if (connection := session.detach()) is not None:  # its requests are ignored from now on, so it must learn why
@@ -281,7 +291,7 @@ class Sessions:
         """Delete an ended session from the metadata, so that it cannot be resumed even after a restart, and then
         release what it held. `run_once` retries this after a failure.
         """
-        await self._engine.transact(partial(_forget, session))
+        await self._engine.transact(partial(_forget, session, list(session.opens)))
         if session not in self._ending:
             return
         self._ending.remove(session)
@@ -329,8 +339,10 @@ class Sessions:
             await self._finish(session)
         self.unreported_opens.expire()
         self._settle()
+        await self._mark_overtaken()
         self._admit_volumes(self.all())
         self.send_nodes()
+        await self._release_orphans()
         await self.leases.clear_stale_keys()
 
     def send_nodes(self) -> Nodes:
@@ -354,21 +366,42 @@ class Sessions:
             self.locks.end_reclaims()
             self.sharing.end_reclaims()
 
+    async def _mark_overtaken(self) -> None:
+        """Mark the absent mounts that an exclusive volume waits for, and unmark those that have returned."""
+        sessions = self.all()
+        is_awaited = self._waiting_for_old and any(_awaits_reclaims(one) and _claims(one) for one in sessions)
+        for session in sessions:
+            if session.is_lockless:
+                is_lockless = session.known_before or bool(session.who.gateway)
+            else:
+                is_away = session.connection is None and self.silent_s(session) >= _RECONNECT_S
+                is_lockless = is_awaited and session.known_before and is_away and not _claims(session)
+            if is_lockless != session.is_lockless:
+                await self._engine.transact(partial(_set_lockless, session.id, is_lockless))
+                session.is_lockless = is_lockless
+
+    async def _release_orphans(self) -> None:
+        """Stop keeping the unlinked files of a returned volume's earlier session, once it has had time to open them."""
+        for session in self.all():
+            is_back = session.connection is not None and self._monotonic() - session.since_s > RECOVERY_S
+            if (use := session.use) is not None and use.orphans and is_back and not session.known_before:
+                session.use = replace(use, orphans=())
+                await self._engine.transact(partial(_keep_orphans, session, ()))
+
     def _admit_volumes(self, sessions: Sequence[Session]) -> None:
-        """End the reclaim period for those of the sessions in whose volumes no old session can reclaim anything.
+        """End the reclaim period for those of the sessions whose volumes need not wait for any old session.
 
         After a failover, a dead host would otherwise block the locks of all volumes for its whole grace period.
         """
         if not self._waiting_for_old:
             return
-        waiting = [(one, one.use.site) for one in sessions if one.use and not (one.known_before or one.is_apart)]
+        waiting = [(one, one.use) for one in sessions if one.use and _awaits_reclaims(one)]
         old = [one for one in (*self._sessions.values(), *self._ending) if one.known_before] if waiting else []
 
         def apart(txn: ReadTxn) -> list[Session]:
-            if any(one.use is None and txn.get(keys.gateway_session(one.id)) is None for one in old):
-                return []  # a plain mount reaches every directory
-            is_apart = apart_from(txn, (one.use.site for one in old if one.use))
-            return [one for one, site in waiting if is_apart(site)]
+            from_all = apart_from(txn, (_reach(one) for one in old if not one.was_lockless))
+            from_present = apart_from(txn, (_reach(one) for one in old if not one.is_lockless))
+            return [one for one, use in waiting if (from_present if use.claims else from_all)(use.site)]
 
         for session in self._engine.read(apart) if waiting else ():
             session.is_apart = True
@@ -469,15 +502,51 @@ def seen_by(who: Principal, nodes: list[Node]) -> list[Node]:
     return [Node(node.id, node.public_url, "" if who.is_bound else node.reading, node.drained) for node in nodes]
 
 
-def _forget(session: Session, txn: Txn) -> None:
+def _claims(session: Session) -> bool:
+    return session.use is not None and session.use.claims
+
+
+def _awaits_reclaims(session: Session) -> bool:
+    return not (session.known_before or session.is_apart)
+
+
+def _reach(session: Session) -> Site:
+    """Return the directory below which a mount may have locks."""
+    return Site(ROOT) if session.use is None else session.use.site
+
+
+def _is_lockless(txn: ReadTxn, session_id: str) -> bool:
+    return txn.get(keys.lockless_session(session_id)) is not None
+
+
+def _set_lockless(session_id: str, is_lockless: bool, txn: Txn) -> None:
+    if is_lockless and txn.get(keys.session(session_id)) is not None:
+        txn.put(keys.lockless_session(session_id), b"")
+    elif _is_lockless(txn, session_id):
+        txn.delete(keys.lockless_session(session_id))
+
+
+def _stored_use(txn: ReadTxn, session: Session) -> Use | None:
+    stored = None if session.use is None else find_use(txn, session.use.volume, session.use.generation)
+    return stored if stored is not None and stored.session == session.id else None
+
+
+def _keep_orphans(session: Session, orphans: tuple[InodeId, ...], txn: Txn) -> None:
+    if (use := _stored_use(txn, session)) is not None and use.orphans != orphans:
+        put_use(txn, replace(use, orphans=orphans))
+
+
+def _forget(session: Session, opens: Sequence[InodeId], txn: Txn) -> None:
+    """Delete a session. Its volume's use goes too, or lapses and keeps the unlinked files that may be open."""
     txn.delete(keys.session(session.id))
-    if txn.get(keys.gateway_session(session.id)) is not None:
-        txn.delete(keys.gateway_session(session.id))
+    _set_lockless(session.id, False, txn)
     drop_grants(txn, session.id)
-    if session.use is not None and session.leaves_volume:
-        stored = find_use(txn, session.use.volume, session.use.generation)
-        if stored is not None and stored.session == session.id:
-            delete_use(txn, stored)
+    if (use := _stored_use(txn, session)) is None:
+        return
+    if session.leaves_volume:
+        delete_use(txn, use)
+    elif use.claims:
+        _keep_orphans(session, orphans_to_keep(txn, use, None if session.known_before else opens), txn)
 
 
 def _read_sessions(txn: ReadTxn) -> list[tuple[str, str]]:

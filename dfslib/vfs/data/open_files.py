@@ -12,7 +12,17 @@ from collections.abc import Callable, Collection
 from itertools import islice
 from typing import Final
 
-from dfslib.errors import BadHandle, DfsError, InputOutput, InvalidArgument, LockLost, NotFound, Stale, Unavailable
+from dfslib.errors import (
+    BadHandle,
+    DfsError,
+    InputOutput,
+    InvalidArgument,
+    LockLost,
+    NotFound,
+    SessionLost,
+    Stale,
+    Unavailable,
+)
 from dfslib.model import Attr, Buffer, FileType, InodeId, is_in_snapshot
 from dfslib.peer.blocks.parts import Parts
 from dfslib.peer.session.client import Call, SessionClient
@@ -28,6 +38,7 @@ from dfslib.vfs.data.reader import Reader
 from dfslib.vfs.data.unreported_opens import UnreportedOpens
 from dfslib.vfs.data.writer import Writer, WriterContext
 from dfslib.vfs.filesystem import KERNEL_PID, Caller, Handle, ReadDone
+from dfslib.vfs.writeback.lost_answers import lost_answer
 from dfslib.vfs.writeback.metadata import MetadataWriteback
 from dfslib.vfs.writeback.unclaimed_opens import UnclaimedOpens, send_close
 from dfslib.wire import session as wire
@@ -162,7 +173,10 @@ class OpenFiles:
         Raises Stale if `refuse` returns True. On any error, the file is closed again.
         """
         epoch = self._leases.epoch
-        answer = await self._session.call(operation)
+        try:
+            answer = await self._session.call(operation)
+        except SessionLost as error:
+            answer = await lost_answer(self._session, operation, error)
         assert isinstance(answer, wire.Attributes)
         with self.unclaimed.holding(answer.attr.ino):
             await self._until_clean(answer.attr.ino)

@@ -15,6 +15,7 @@ from dfslib.vfs.cache.leases import LeaseTable
 from dfslib.vfs.data.open_files import OpenFiles
 from dfslib.vfs.filesystem import RENAME_EXCHANGE, RENAME_NOREPLACE, RENAME_WHITEOUT, Caller
 from dfslib.vfs.ops.lookup import Lookups
+from dfslib.vfs.writeback.lost_answers import lost_answer
 from dfslib.vfs.writeback.lost_found import look
 from dfslib.vfs.writeback.metadata import MetadataWriteback
 from dfslib.wire import session as wire
@@ -40,7 +41,10 @@ class NamespaceOps:
         check_name(operation.name)
         epoch = self.making(operation.parent, operation.name)
         with self._leases.changing_names:
-            attr = await self._lookups.ask(operation, epoch)
+            try:
+                attr = await self._lookups.ask(operation, epoch)
+            except SessionLost as error:
+                attr = self._lookups.accept_reply(await lost_answer(self._session, operation, error), epoch)
         self.made(operation.parent, operation.name, attr.ino, epoch)
         return attr
 
@@ -67,8 +71,13 @@ class NamespaceOps:
         await self._files.before_changing(ino, None)
         self._files.states.names_changed_here()
         epoch = self.making(parent, name)
+        operation = wire.Link(ino, parent, name)
         with self._leases.changing_names:
-            attr = self._lookups.accept_reply(await self._lookups.call(ino, wire.Link(ino, parent, name)), epoch)
+            try:
+                answer = await self._lookups.call(ino, operation)
+            except SessionLost as error:
+                answer = await lost_answer(self._session, operation, error)
+            attr = self._lookups.accept_reply(answer, epoch)
         self._leases.outdate_answers(ino)
         self.made(parent, name, ino, epoch)
         return attr

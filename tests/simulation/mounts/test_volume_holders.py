@@ -7,11 +7,15 @@ import math
 import os
 from asyncio import sleep
 from contextlib import suppress
+from unittest.mock import patch
 
 import pytest
+from msgspec.structs import replace
 
-from dfslib.errors import LockLost, SessionLost, VolumeFenced, VolumeHeld
+from dfslib.errors import LockLost, SessionLost, Stale, VolumeFenced, VolumeHeld
+from dfslib.model import ROOT
 from dfslib.mount.vfs import VFS
+from dfslib.namenode.sessions.requests import Requests
 from dfslib.vfs.filesystem import RENAME_EXCHANGE, Lock, LockKind, LockOwner
 from dfslib.vfs.options import Options
 from dfslib.wire import session as wire
@@ -27,12 +31,12 @@ LARGE = bytes(range(256)) * 8192
 
 
 class Host:
-    """A hard mount of the volume `db`."""
+    """A hard mount of a volume, or of the whole tree."""
 
-    def __init__(self, scene, number, *, completes=True):
+    def __init__(self, scene, number, *, completes=True, volume="db"):
         self._scene, self._world = scene, scene.world
         self.process = Process(f"host{number}", f"10.0.3.{number}")
-        self._options = Options(8 << 20, math.inf, completes=completes, volume=JoinVolume("db", "host"))
+        self._options = Options(8 << 20, math.inf, completes=completes, volume=volume and JoinVolume(volume, "host"))
         self._world.network.host_answers(self.process)
 
     async def join(self):
@@ -43,8 +47,9 @@ class Host:
             self.vfs = VFS(",".join(self._world.namenodes), self.process.name, self._options, ports)
             Kernel().attach(self.vfs)
             await self.vfs.start()
-            self.root = self.vfs.volume.directory
-            self.vfs.set_root(self.root, self.vfs.volume.path)
+            if self.vfs.volume is not None:
+                self.root = self.vfs.volume.directory
+                self.vfs.set_root(self.root, self.vfs.volume.path)
 
         while True:
             with suppress(VolumeHeld):
@@ -69,6 +74,9 @@ class Host:
     async def sync(self, handle):
         await self.vfs.fsync(handle, data_only=False)
 
+    async def lock(self, handle):
+        await self.vfs.set_lock(handle, LockOwner(1), Lock(LockKind.WRITE, 0, 9, 1), flock=False, wait=False)
+
     def cut_off(self):
         for server in self._scene.cluster.servers:
             self._world.network.cut(self.process, server.process)
@@ -88,7 +96,7 @@ async def locked_log(scene):
     """Return a holder, and its handle of a synced and locked file."""
     host = await holder(scene)
     handle = await host.run(host.create(b"log", b"first "))
-    await host.run(host.vfs.set_lock(handle, LockOwner(1), Lock(LockKind.WRITE, 0, 9, 1), flock=False, wait=False))
+    await host.run(host.lock(handle))
     await host.run(host.sync(handle))
     return host, handle
 
@@ -272,3 +280,195 @@ async def test_an_idle_holder_keeps_its_volume(scene):
     with pytest.raises(TimeoutError):
         await asyncio.wait_for(Host(scene, 2).join(), 120)
     assert host.vfs.refusal() is None
+
+
+@scenario(1, DFS_SESSION_GRACE="5")
+async def test_names_whose_answers_were_lost_with_the_session_are_created_once(scene):
+    host = await holder(scene, completes=False)
+    await host.run(host.sync(await host.run(host.create(b"first", b"x"))))
+    first = await host.run(host.vfs.lookup(caller(), host.root, b"first"))
+
+    async def lose_the_answer():
+        await sleep(0.5)
+        host.cut_off()
+
+    with held(lambda operation: isinstance(operation, wire.Create | wire.Link), behind=lose_the_answer):
+        calls = [
+            host.start(host.vfs.create(caller(), host.root, b"file", 0o444, os.O_WRONLY | os.O_CREAT | os.O_EXCL)),
+            host.start(host.vfs.mkdir(caller(), host.root, b"directory", 0o755)),
+            host.start(host.vfs.symlink(caller(), host.root, b"symlink", b"first")),
+            host.start(host.vfs.link(caller(), first.ino, host.root, b"link")),
+        ]
+        await sleep(60)
+    scene.world.network.mend()
+    (_, opened), directory, symlink, link = await asyncio.gather(*calls)
+    assert (directory.is_dir, symlink.target, link.nlink) == (True, b"first", 2)
+    await host.run(host.append(opened.handle, b"data"))
+    await host.run(host.sync(opened.handle))
+    assert await scene.read("/volumes/db/file") == b"data"
+
+
+async def outlive_the_session_with_an_unlinked_file(scene, *, restarts):
+    host = await holder(scene)
+    handle = await host.run(host.create(b"temporary", LARGE))
+    await host.run(host.sync(handle))
+    await host.run(host.vfs.unlink(caller(), host.root, b"temporary"))
+    await host.run(host.vfs.syncfs())
+    host.cut_off()
+    if restarts:  # it never learns which files are open
+        scene.kill(scene.namenode)
+        scene.namenode.start()
+    await sleep(100)
+    await expire_and_restart(scene)
+    await sleep(100)
+    return host, handle
+
+
+async def unnamed_bytes(scene):
+    return sum(one.get("unnamed_bytes", 0) for one in (await scene.call("GET", "/projects/")).json()["projects"])
+
+
+@scenario(1, DFS_SESSION_GRACE="5")
+async def test_unlinked_open_files_outlive_the_session_until_they_are_closed(scene):
+    for restarts in (False, True):
+        host, handle = await outlive_the_session_with_an_unlinked_file(scene, restarts=restarts)
+        scene.world.network.mend()
+        await host.run(host.append(handle, b"more"))
+        await host.run(host.sync(handle))
+        assert b"".join(await host.run(host.vfs.read(handle, len(LARGE) - 4, 8))) == LARGE[-4:] + b"more"
+        await host.run(host.vfs.release(handle))
+        await sleep(200)
+        assert await unnamed_bytes(scene) == 0
+        await host.run(host.vfs.close())
+
+
+@scenario(1, DFS_SESSION_GRACE="5")
+async def test_unlinked_files_of_a_replaced_holder_are_freed(scene):
+    await outlive_the_session_with_an_unlinked_file(scene, restarts=False)
+    assert await unnamed_bytes(scene) == len(LARGE)
+    await Host(scene, 2).join()
+    await sleep(100)
+    assert await unnamed_bytes(scene) == 0
+
+
+async def overtaken_mount(scene):
+    """Return a plain mount that locks two files of the volume, and misses a restart after which a holder locks one."""
+    await scene.call("PUT", "/volumes/db")
+    plain = Host(scene, 9, volume=None)
+    await plain.join()
+    plain.root = ROOT
+    for name in (b"volumes", b"db"):
+        plain.root = (await plain.run(plain.vfs.lookup(caller(), plain.root, name))).ino
+    handles = [await plain.run(plain.create(name, b"x")) for name in (b"taken", b"kept")]
+    for handle in handles:
+        await plain.run(plain.lock(handle))
+        await plain.run(plain.sync(handle))
+    await scene.call("GET", "/fs/volumes/db")  # recalls its exclusive lease
+    await sleep(5)
+    plain.cut_off()
+    scene.kill(scene.namenode)
+    scene.namenode.start()
+    await scene.until(scene.all_back, "the namenode is back")
+    began_s = scene.world.loop.time()
+    host = await Host(scene, 1).join()
+    taken = await host.run(host.vfs.lookup(caller(), host.root, b"taken"))
+    opened = await host.run(host.vfs.open(caller(), taken.ino, os.O_WRONLY))
+    await host.run(host.lock(opened.handle))
+    assert scene.world.loop.time() - began_s < 12
+    await host.run(host.vfs.flush(opened.handle, LockOwner(1)))  # unlocks it
+    return plain, *handles
+
+
+@scenario(1)
+async def test_holder_does_not_wait_for_a_dead_plain_mount_after_a_restart(scene):
+    plain, taken, kept = await overtaken_mount(scene)
+    scene.world.network.mend()
+    await sleep(10)
+    with pytest.raises(LockLost):
+        await plain.run(plain.append(taken, b"late"))
+    scene.kill(scene.namenode)
+    scene.namenode.start()
+    await sleep(20)
+    await plain.run(plain.append(kept, b"y"))
+    await plain.run(plain.sync(kept))
+
+
+@scenario(1)
+async def test_overtaken_mount_does_not_get_its_lock_back_after_another_restart(scene):
+    plain, taken, _ = await overtaken_mount(scene)
+    scene.kill(scene.namenode)
+    scene.namenode.start()
+    await scene.until(scene.all_back, "the namenode is back")
+    scene.world.network.mend()
+    await sleep(10)
+    with pytest.raises(LockLost):
+        await plain.run(plain.append(taken, b"late"))
+
+
+@scenario(1)
+async def test_commit_that_waits_at_the_namenode_is_refused_after_the_fence(scene):
+    """The commit survives the cancellation of its request, so only the check in its transaction can stop it."""
+    old, handle = await locked_log(scene)
+    change, is_replaced, outcomes = Requests.change, asyncio.Event(), []
+
+    async def change_late(*arguments):
+        await is_replaced.wait()
+        return await change(*arguments)
+
+    async def hold(requests, session, seq, operation):
+        if not isinstance(operation, wire.Write):
+            return await change(requests, session, seq, operation)
+        outcomes.append(asyncio.ensure_future(change_late(requests, session, seq, replace(operation, generation=0))))
+        return await asyncio.shield(outcomes[-1])
+
+    with patch.object(Requests, "change", hold):
+        await old.run(old.append(handle, b"late"))
+        await sleep(3)
+    old.cut_off()
+    await Host(scene, 2).join()
+    is_replaced.set()
+    with pytest.raises(Stale, match="the session has ended"):
+        await outcomes[0]
+    assert await scene.read("/volumes/db/log") == b"first "
+
+
+@scenario(1)
+async def test_clone_in_many_requests_shows_its_source_at_the_start(scene):
+    host = await holder(scene)
+    names = [f"{number:03}" for number in range(600)]
+
+    async def fill():
+        for name in names:
+            await host.vfs.release(await host.create(name.encode(), name.encode()))
+        await host.vfs.link(caller(), (await host.vfs.lookup(caller(), host.root, b"000")).ino, host.root, b"twin")
+        await host.vfs.syncfs()
+
+    async def step(after=None):
+        answer = await scene.call("POST", "/volumes/db?op=clone&to=copy" + (f"&after={after}" if after else ""))
+        assert answer.status == 200, answer.body
+        return answer.json()["after"], answer.json()["volume"]["state"]
+
+    await host.run(fill())
+    with patch("dfslib.namenode.api.http.history.changes._REQUEST_S", 0):
+        assert (await step())[1] == "cloning"
+        await host.run(host.vfs.unlink(caller(), host.root, b"599"))
+        await host.run(host.sync(await host.run(host.create(b"later", b"x"))))
+        scene.kill(scene.namenode)
+        scene.namenode.start()
+        await scene.until(scene.all_back, "the namenode is back")
+        with pytest.raises(TimeoutError):
+            await asyncio.wait_for(Host(scene, 2, volume="copy").join(), 3)
+        steps = [await step()]  # the client was interrupted, and begins again
+        while steps[-1][0] is not None:
+            steps.append(await step(steps[-1][0]))
+        assert len(steps) > 2
+        assert steps[-1][1] == "ready"
+        assert (await scene.call("POST", f"/volumes/db?op=clone&to=copy&after={steps[0][0]}")).status == 410
+    assert await listing(scene, "/volumes/copy") == [*names, "twin"]
+    assert await scene.read("/volumes/copy/599") == b"599"
+    copy = await Host(scene, 3, volume="copy").join()
+    assert (await copy.run(copy.vfs.lookup(caller(), copy.root, b"twin"))).nlink == 2
+    await copy.run(copy.vfs.close())
+    assert (await scene.call("DELETE", "/volumes/copy?data=true")).status == 204
+    assert b"clone-" not in (await scene.call("GET", "/snapshots/")).body
+    assert not (await scene.check()).problems

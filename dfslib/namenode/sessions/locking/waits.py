@@ -59,6 +59,8 @@ class LockWaits:
         self._reclaimed = asyncio.Event()
         self._admitted: defaultdict[str, asyncio.Event] = defaultdict(asyncio.Event)
         """Until reclaiming ends, the events that let single sessions proceed."""
+        self._overtaken: set[LockDomain] = set()
+        """What those sessions have locked meanwhile. A late mount cannot reclaim its locks there."""
         self._early: dict[tuple[str, int], asyncio.Event] = {}
         """An event for each request that waits for reclaiming to end."""
         self._cancelled: set[tuple[str, int]] = set()
@@ -68,12 +70,13 @@ class LockWaits:
         """End the period after a start in which mounts reclaim their locks, and let other requests proceed."""
         self._reclaimed.set()
         self._proven.clear()
+        self._overtaken.clear()
         for woken in (*self._early.values(), *self._admitted.values()):
             woken.set()
         self._admitted.clear()
 
     def admit(self, session: str) -> None:
-        """End that period early for a session whose files no other can reclaim."""
+        """End that period early for one session. The others can no longer reclaim the files that it locks."""
         self._admission(session).set()
         for (waiting, _), woken in self._early.items():
             if waiting == session:
@@ -163,6 +166,7 @@ class LockWaits:
             self._serve(place)
             return
         if request.reclaim:
+            recovering = recovering and place not in self._overtaken
             if recovering and not self._reclaimed.is_set():
                 self._overrule(place, lock, request.generation, proven)
             self._reclaim(place, lock, request.generation, recovering)
@@ -247,6 +251,8 @@ class LockWaits:
         self._table.grant(place, lock)
         self._generations.granted(lock.owner.session, place.ino)
         self._ended.invalidate(place, lock)
+        if not self._reclaimed.is_set():
+            self._overtaken.add(place)
 
     def _release(self, place: LockDomain, lock: Held) -> None:
         self._table.release(place, lock)
