@@ -97,7 +97,8 @@ async def ask(request: web.Request) -> web.StreamResponse:
         what = access_tokens.of_export(ino, user, writes=writes)
         with _locks(services, f"{ino} {numbers!r}", query) as locks:
             may_ask = partial(_may, request, services, what, query)
-            return await serve_websocket(request, services, export, _user(numbers), locks, may_ask, reader)
+            async with services.fences.admitted(reader, locks) as fence:
+                return await serve_websocket(request, services, export, _user(numbers), locks, may_ask, fence)
     try:
         operation = wire.decode_operation(urlsafe_b64decode(query[routes.ASK]))
     except (ValueError, *UNDECODABLE) as error:

@@ -12,6 +12,7 @@ from weakref import WeakSet
 from aiohttp import WSCloseCode, WSMsgType, web
 
 from dfslib.errors import DfsError
+from dfslib.export.fences import Fence
 from dfslib.export.locks import Locks
 from dfslib.export.operations import Caller, answer, answer_from_disk, answer_from_memory
 from dfslib.export.services import Export, Services
@@ -99,9 +100,9 @@ async def serve_websocket(
     user: User | None,
     locks: Locks | None,
     may_ask: Callable[[], bool],
-    reader: bytes,
+    fence: Fence,
 ) -> web.StreamResponse:
-    """Serve operations until the client disconnects, sends an invalid frame, or its token or that of `reader` ends.
+    """Serve operations until the client disconnects, sends an invalid frame, or its token or its reader ends.
 
     After expiry the client reconnects with a new token, if the namenode still issues one.
     """
@@ -114,7 +115,8 @@ async def serve_websocket(
         try:
             try:
                 find = answer if isinstance(ask.operation, wire.Read) else answer_from_disk
-                found: wire.Result | DfsError = await find(services, export, ask, caller)
+                with fence.passing():
+                    found: wire.Result | DfsError = await find(services, export, ask, caller)
             except DfsError as error:
                 found = error
             await outbox.send([_message(ask, found)])
@@ -122,7 +124,7 @@ async def serve_websocket(
             free.release()  # only after sending, or responses to a client that does not read would pile up
 
     async def close_when_revoked() -> None:
-        await services.readers.until_ended(reader)
+        await services.readers.until_ended(fence.alias)
         await socket.close(code=WSCloseCode.POLICY_VIOLATION)
 
     async with asyncio.TaskGroup() as tasks:

@@ -18,6 +18,7 @@ from dfslib.config import ConfigError, load_for
 from dfslib.export.app import make_app
 from dfslib.export.changes import Changes
 from dfslib.export.deduplication import Deduplicator
+from dfslib.export.fences import Fences
 from dfslib.export.folder import Folder
 from dfslib.export.locks import Clients
 from dfslib.export.readers import Readers
@@ -249,6 +250,7 @@ class ExportNode:
                 exports,
                 trust,
                 Readers(namenode.check_reader, clock.monotonic_s),
+                Fences(namenode.check_reader),
                 disk,
                 pool,
                 deduplicator,

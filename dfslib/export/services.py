@@ -12,6 +12,7 @@ from aiohttp import web
 from dfslib.errors import ExporterAway, NotFound, ReadOnly
 from dfslib.export.changes import Changes
 from dfslib.export.deduplication import Deduplicator
+from dfslib.export.fences import Fences
 from dfslib.export.folder import Folder
 from dfslib.export.locks import Clients
 from dfslib.export.readers import Readers
@@ -58,6 +59,7 @@ class Services:
     exports: Sequence[Export]
     trust: Trust
     readers: Readers
+    fences: Fences
     disk: Disk
     pool: ThreadPoolExecutor
     """Runs blocking disk I/O."""

@@ -55,7 +55,7 @@ from dfslib.vfs.data.open_files import OpenFiles
 from dfslib.vfs.data.prefetch import Prefetcher
 from dfslib.vfs.data.quota_grants import RETURN_EVERY_S, QuotaGrants
 from dfslib.vfs.data.reader import Reader
-from dfslib.vfs.data.salvage import Salvage, Unflushed
+from dfslib.vfs.data.salvage import Salvage, Unflushed, store_on_host
 from dfslib.vfs.data.shared_blocks import SharedBlocks
 from dfslib.vfs.data.space_grant import SpaceGrant
 from dfslib.vfs.data.writer import WriterContext
@@ -316,7 +316,7 @@ class VFS:
         return [Unflushed(*one, self._fence, self.volume.path) for one in files.values()]
 
     async def _store_in_lost_found(self, unflushed: Sequence[Unflushed]) -> None:
-        """Store a fenced volume's data through a new session that has not joined the volume."""
+        """Store a fenced volume's data through a new session that has not joined the volume, or else on this host."""
         options = self._options._replace(volume=None, completes=False)
         plain = VFS(self._url, self._name, options, self._ports, self._shared)
         try:
@@ -325,11 +325,14 @@ class VFS:
             for one in unflushed:
                 plain._salvage.enqueue(one)
             await plain._flush()
+            unflushed = [*plain._salvage.refused, *plain._salvage.unstored]
         except (DfsError, TimeoutError) as error:
             reason = str(error) or "the namenode is unreachable"
-            log.error(event("writes lost", mount=self._name, files=len(unflushed), lost_found=reason))  # noqa: TRY400
+            log.warning(event("cannot store writes in the cluster's lost+found", mount=self._name, lost_found=reason))
         finally:
             await asyncio.shield(plain._shut_down())
+        if unflushed:
+            await asyncio.to_thread(store_on_host, self._ports.disk, options.lost_found, unflushed)
 
     async def _write_back(self) -> None:
         """Separate from `_tick`, which can wait for the namenode."""

@@ -32,3 +32,5 @@ class Options(NamedTuple):
     owner: SessionOwner | None = None
     volume: JoinVolume | None = None
     """The volume to join. Its directory becomes the mount's root."""
+    lost_found: Path | None = None
+    """The folder on this host for the unflushed data of a fenced volume, if it cannot be stored in the cluster."""

@@ -3,6 +3,9 @@
 A mount is in use while Docker holds it (control.Hold), or while a container has it in its mount namespace. Holds cover
 the time in which no container is visible, such as its start or a `docker cp`. The kernel's view covers the holds that
 were dropped because dockerd or the plugin ended. One task for each mount checks this, and is the only one to end it.
+
+A running dockerd can also omit an Unmount call, as when a container's start or cleanup fails. So its holds are dropped
+when nothing has called the mount for a while and the engine confirms that no container runs on the volume.
 """
 
 from __future__ import annotations
@@ -31,6 +34,10 @@ from dfslib.volumes.processes import Process
 log = logging.getLogger("dfs.volumes")
 
 CHECK_EVERY_S: Final = 1.0
+_QUIET_S: Final = 300.0
+"""How long a hold without a container may stay unused. A starting container may be waiting for its other volumes."""
+_QUIET_WANTED_S: Final = 10.0
+"""The same if another host waits. At worst that start then fails, because the mount point is gone."""
 
 StartMount = Callable[[Attach, Path, Callable[[], None]], Awaitable[Mount]]
 """Mounts a volume at a path. The callback is called whenever another host wants the volume."""
@@ -51,6 +58,8 @@ class _Attachment:
         """The final flush, which begins when the mount becomes unused."""
         self.is_overdue = False
         """Whether it is unused, and a request has given up waiting for its release."""
+        self.active_s = 0.0
+        """When a new hold, a call or the engine last showed that it is in use."""
         self._attached = 0
         self._container: Process | None = None
         """A process of a container that uses the mount. While it runs, /proc need not be searched again."""
@@ -128,6 +137,7 @@ class Attachments:
                 elif not is_mounted(attachment.path):
                     raise InputOutput(f"{attachment.path} was unmounted by hand: stop the containers that use it")
                 attachment.add(request.hold)
+                attachment.active_s = self._clock.monotonic_s()
         except TimeoutError:
             raise Unavailable("the cluster does not answer") from None
         if request.hold.engine is not None:
@@ -205,12 +215,25 @@ class Attachments:
         """Fence a mount in use if it is wanted and the engine is dead. Kill the containers of a fenced one."""
         if not attachment.is_open:
             await kill_users(attachment.path)  # at every check, because a container may have been starting
-        elif attachment.is_wanted:
-            attachment.is_wanted = False
-            if await self._engine.is_dead():
-                log.warning(event("fencing the volume: the Docker engine is dead", volume=attachment.name))
-                attachment.is_open = False
-                mount.fence()
+        is_wanted, attachment.is_wanted = attachment.is_wanted and attachment.is_open, False
+        if is_wanted and await self._engine.is_dead():
+            log.warning(event("fencing the volume: the Docker engine is dead", volume=attachment.name))
+            attachment.is_open = False
+            mount.fence()
+        else:
+            await self._drop_forgotten_holds(attachment, mount, _QUIET_WANTED_S if is_wanted else _QUIET_S)
+
+    async def _drop_forgotten_holds(self, attachment: _Attachment, mount: Mount, quiet_s: float) -> None:
+        now_s = self._clock.monotonic_s()
+        if mount.was_used():
+            attachment.active_s = now_s
+        if now_s - attachment.active_s < quiet_s or all(hold.engine is None for hold in attachment.holds):
+            return
+        attachment.active_s = now_s  # an idle container costs the engine only one request in that time
+        is_forgotten = await self._engine.runs_nothing_on(attachment.name)
+        if is_forgotten and attachment.active_s == now_s and not mount.was_used():
+            log.warning(event("Docker has not unmounted a volume that no container uses", volume=attachment.name))
+            attachment.holds = [hold for hold in attachment.holds if hold.engine is None]
 
 
 async def _close_on_disconnect(attachment: _Attachment, mount: Mount) -> None:

@@ -8,8 +8,10 @@ from __future__ import annotations
 
 import asyncio
 import enum
+import json
 from pathlib import Path
 from typing import Final
+from urllib.parse import urlencode
 
 import aiohttp
 
@@ -35,21 +37,22 @@ class Ping(enum.Enum):
 
 async def ping(socket: Path) -> Ping:
     """Check whether an engine's socket answers."""
-    return await _get(socket, "/_ping", _PING_S)
+    return (await _get(socket, "/_ping", _PING_S))[0]
 
 
-async def _get(socket: Path, route: str, timeout_s: float) -> Ping:
+async def _get(socket: Path, route: str, timeout_s: float) -> tuple[Ping, bytes]:
+    """Return the outcome of a request, and the body of its answer."""
     try:
         async with (
             asyncio.timeout(timeout_s),
             aiohttp.ClientSession(connector=aiohttp.UnixConnector(str(socket))) as session,
-            session.get(f"http://docker{route}", allow_redirects=False),
+            session.get(f"http://docker{route}", allow_redirects=False) as answer,
         ):
-            return Ping.ANSWERED
+            return Ping.ANSWERED, await answer.read()
     except TimeoutError:
-        return Ping.SILENT
+        return Ping.SILENT, b""
     except (OSError, aiohttp.ClientError):
-        return Ping.ABSENT
+        return Ping.ABSENT, b""
 
 
 class Introduction:
@@ -66,7 +69,7 @@ class Introduction:
         if self._introduced and all(engine.is_running() for engine in self._introduced):
             return
         engines = await asyncio.to_thread(_find_engines)
-        if engines and await _get(self._socket, "/volumes", _LIST_S) is Ping.ANSWERED:
+        if engines and (await _get(self._socket, "/volumes", _LIST_S))[0] is Ping.ANSWERED:
             self._introduced = engines
 
 
@@ -94,6 +97,12 @@ class Engine:
         now_s = self._clock.monotonic_s()
         if self._process is not None and now_s - self._silent_at_s > _PING_VALID_S and self._process.is_running():
             self._alive_at_s = now_s
+
+    async def runs_nothing_on(self, volume: str) -> bool:
+        """Return whether the engine confirms that no running or paused container has the volume."""
+        query = urlencode({"filters": json.dumps({"volume": [volume]})})
+        _, body = await _get(self._socket, f"/containers/json?{query}", _PING_S)
+        return body.strip() == b"[]"
 
     async def is_dead(self) -> bool:
         """Return whether the engine has been gone or hanging for DEAD_AFTER_S, and no new one answers in its place.

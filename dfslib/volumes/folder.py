@@ -1,6 +1,7 @@
 """The layout of the plugin's directory (`--folder`).
 
     known.json                 the volumes that this host has seen
+    lost+found/NAME/PROCESS-N  the unflushed data of a fenced mount whose token cannot store it in the cluster
     mount.log                  the log of the mount processes
     processes/PROCESS          the socket of each mount process, named by a random id
     volumes/NAME/PROCESS-N     a mount point
@@ -40,6 +41,9 @@ class Folder(NamedTuple):
 
     def mountpoint(self, name: str, process: str, number: int) -> Path:
         return self.path / "volumes" / name / f"{process}-{number}"
+
+    def lost_found(self, mountpoint: Path) -> Path:
+        return self.path / "lost+found" / mountpoint.parent.name / mountpoint.name
 
     def mountpoints(self, name: str | None = None) -> dict[str, list[Path]]:
         """Return the mount points of a volume, or of all, by the id of their process. No mount is accessed."""

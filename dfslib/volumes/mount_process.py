@@ -51,7 +51,7 @@ async def _run(listener: socket.socket, folder: Folder, process: str, defaults: 
     for number in (signal.SIGTERM, signal.SIGINT):
         asyncio.get_running_loop().add_signal_handler(number, draining.set)
     async with Mounts(cache_bytes=defaults.cache_bytes) as mounts:
-        attachments = Attachments(folder, process, partial(_start, mounts, defaults), engine, CLOCK)
+        attachments = Attachments(folder, process, partial(_start, mounts, defaults, folder), engine, CLOCK)
         server = await asyncio.start_unix_server(partial(_answer, attachments, draining), sock=listener)
         log.info(event("mount process started", id=process, pid=os.getpid()))
         try:
@@ -68,7 +68,7 @@ async def _run(listener: socket.socket, folder: Folder, process: str, defaults: 
 
 
 async def _start(
-    mounts: Mounts, defaults: MountSettings, request: Attach, path: Path, on_wanted: Callable[[], None]
+    mounts: Mounts, defaults: MountSettings, folder: Folder, request: Attach, path: Path, on_wanted: Callable[[], None]
 ) -> Mount:
     settings = defaults._replace(
         mountpoint=path,
@@ -76,6 +76,7 @@ async def _start(
         definitions=request.definitions,
         timeout_s=request.timeout_s or defaults.timeout_s,
         token=partial(token_of_file, Path(request.token_file)) if request.token_file else defaults.token,
+        lost_found=folder.lost_found(path),
         allow_other=True,
         handles=False,  # a file handle could lead out of the volume
     )

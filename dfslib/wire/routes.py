@@ -283,6 +283,17 @@ def with_reader(user: bytes, alias: bytes) -> bytes:
     return user + b"@" + alias if alias else user
 
 
+def with_generation(alias: bytes, generation: int) -> bytes:
+    """Return the alias of a reader that has mounted a volume, which also ends when that generation is revoked."""
+    return b"%b@%d" % (alias, generation) if generation else alias
+
+
+def split_generation(alias: bytes) -> tuple[bytes, int]:
+    """Undo `with_generation`."""
+    alias, _, generation = alias.partition(b"@")
+    return alias, int(generation[:20]) if generation.isdigit() else 0
+
+
 def split_user(user: bytes) -> tuple[bytes, bytes]:
     """Undo `with_reader`."""
     numbers, _, alias = user.partition(b"@")

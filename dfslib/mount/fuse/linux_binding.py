@@ -63,6 +63,7 @@ _CHECK_S: Final = 0.25
 """How often the callers of waiting requests are checked, starting with a request's second round."""
 _EXIT_S: Final = 5.0
 """How long a hard mount keeps a process from exiting while it flushes. Such a process cannot be killed."""
+_STATFS: Final = int(Op.STATFS)
 _CLOSES: Final = frozenset({Op.FLUSH, Op.RELEASE, Op.RELEASEDIR})
 """Never cancelled: these release a program's handles and locks, which matters most when it is killed."""
 _RETRY_FIRST_S: Final = 0.05
@@ -109,6 +110,7 @@ class LinuxBinding:
         """The limit on `_references`, if the kernel can be asked to forget inodes."""
         self._excess = 0
         """The references returned beyond that limit since the last such request."""
+        self._was_used = False
         self._running: dict[int, asyncio.Task[None]] = {}
         self._pending: dict[int, KernelRequest] = {}
         """The unanswered requests, including reads that run without a task."""
@@ -288,6 +290,11 @@ class LinuxBinding:
         self._expects_long = len(message) >= _LONG
         return memoryview(message.tobytes())
 
+    def was_used(self) -> bool:
+        """Return whether a request is pending or has arrived since the last call. Monitors' statfs does not count."""
+        was_used, self._was_used = self._was_used, False
+        return was_used or bool(self._pending)
+
     def take(self, message: memoryview) -> None:
         """Dispatch one kernel message. Never raises: a malformed request is logged and, if possible, gets EIO."""
         try:
@@ -312,6 +319,8 @@ class LinuxBinding:
             if op == Op.FORGET or op == Op.BATCH_FORGET:
                 self._forget(request)
                 return
+            if op != _STATFS:
+                self._was_used = True
             refusal = self._fs.refusal()
             if refusal is not None and self._requests.is_refused(request):
                 self._reply_error(unique, refusal.errno)

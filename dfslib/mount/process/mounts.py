@@ -58,7 +58,7 @@ class MountSettings(NamedTuple):
     - `max_fuse_minor`: the value of DFS_FUSE_MINOR.
     - `handles`: support file handles. A subdirectory never does, because a handle does not say where its file is.
 
-    The timeout and write-back settings are described in vfs/options.py.
+    The timeout, `lost_found` and the write-back settings are described in vfs/options.py.
     """
 
     url: str
@@ -83,6 +83,7 @@ class MountSettings(NamedTuple):
     handles: bool = True
     volume: str = ""
     definitions: str = DEFINITIONS
+    lost_found: Path | None = None
 
 
 def default_binding() -> str:
@@ -145,7 +146,7 @@ class Mount:
         options = Options(
             settings.cache_bytes, settings.timeout_s, settings.names, settings.token, settings.local_folders,
             settings.unchanging, settings.completes, notes_accesses=not flags_of(settings.kernel_options) & MS_NOATIME,
-            stable_cookies=settings.stable_cookies, owner=self,
+            stable_cookies=settings.stable_cookies, owner=self, lost_found=settings.lost_found,
             volume=JoinVolume(settings.volume, host, definitions=settings.definitions) if settings.volume else None,
         )  # fmt: skip
         self._vfs = VFS(settings.url, f"{host}:{settings.mountpoint}", options, SYSTEM, mounts.resources)
@@ -164,6 +165,10 @@ class Mount:
     def device(self) -> str | None:
         """The mount's device number as in mountinfo, such as `0:57`. Its bind mounts have the same."""
         return None if self._binding is None else self._binding.own_device
+
+    def was_used(self) -> bool:
+        """Return whether programs have called the mount since the last check."""
+        return self._binding is not None and self._binding.was_used()
 
     async def ready(self) -> None:
         """Wait until the mount responds. Raises the error that prevents it, or Unavailable if it was stopped first."""

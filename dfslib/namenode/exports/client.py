@@ -98,16 +98,17 @@ class ExportedFiles:
             more = page.more and bool(page.entries)
             limit = None if limit is None else limit - len(page.entries)
 
-    def connection(self, directory: InodeId, who: Principal) -> str:
+    def connection(self, directory: InodeId, who: Principal, generation: int = 0) -> str:
         """Return the signed URL of the export's WebSocket for a mount. A bare path refers to the namenode.
 
-        Raises InvalidArgument if the directory is not an export, or ExporterAway.
+        `generation` is that of its volume. Raises InvalidArgument if the directory is not an export, or ExporterAway.
         """
         place = self.place(directory)
         if place is None:
             raise InvalidArgument("the directory is not an export")
         exporter = self._require(place)
-        return exporter.public_url + self._trust.export(place.exporter, directory, _user(who), writes=who.may_write)
+        user = _user(who, generation)
+        return exporter.public_url + self._trust.export(place.exporter, directory, user, writes=who.may_write)
 
     def location(self, place: ExportPath, who: Principal) -> str:
         """Return a signed URL for reading an exported file. A URL without a host refers to the namenode."""
@@ -245,5 +246,5 @@ async def _pieces(response: aiohttp.ClientResponse) -> AsyncIterator[bytes]:
             raise Stale("the file changed during the read, or its exporter went offline: try again") from error
 
 
-def _user(who: Principal) -> bytes:
-    return routes.with_reader(who.numbers, alias_of(who))
+def _user(who: Principal, generation: int = 0) -> bytes:
+    return routes.with_reader(who.numbers, routes.with_generation(alias_of(who), generation))

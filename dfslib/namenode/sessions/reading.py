@@ -69,7 +69,7 @@ class Reading:
     def __init__(
         self, service: Service, entries: Entries, steps: Steps, blocks: BlockLayer,
         part: Callable[[BlockId, int, int], str] = lambda block, start, end: "",
-        export: Callable[[InodeId, Principal], str] = lambda ino, who: "",
+        export: Callable[[InodeId, Principal, int], str] = lambda ino, who, generation: "",
     ) -> None:  # fmt: skip
         """Create the handlers of mounts' read-only requests.
 
@@ -267,7 +267,7 @@ class Reading:
 
     def get_export(self, session: Session, request: wire.GetExport) -> wire.Exporter:
         require(session.who.user, self._look(session, FindUsable(ByNumber(request.ino))), SEARCH)
-        return wire.Exporter(self._export(request.ino, session.who))
+        return wire.Exporter(self._export(request.ino, session.who, session.use.generation if session.use else 0))
 
     def space(self) -> wire.SpaceAnswer:
         df = self._blocks.df()

@@ -74,7 +74,7 @@ class ControlPlane:
             *self.exporters.routes(),
             *GatewayRoutes(acceptance).routes(),
             *backups.routes(),
-            reader_route(trust, clients),
+            reader_route(trust, clients, engine),
             *EventRoutes(durability.feed, engine, recovery.cluster, clients).routes(),
             *TokenRoutes(engine, clients, recovery.cluster, self.setup, wall_ns, context.ports.chance).routes(),
         ]

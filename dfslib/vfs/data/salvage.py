@@ -13,18 +13,20 @@ import os
 from collections import deque
 from collections.abc import Sequence
 from functools import partial
+from pathlib import Path
 from typing import Final, NamedTuple
 
 from dfslib.errors import DfsError
 from dfslib.model import Attr, Buffer, InodeId
 from dfslib.peer.session.client import SessionClient
 from dfslib.peer.session.deadlines import retrying
+from dfslib.runtime.disk import Disk
 from dfslib.runtime.logs import event
 from dfslib.runtime.tasks import Tasks
 from dfslib.vfs.cache.dentries import Dentries
 from dfslib.vfs.data.open_files import OpenFiles
 from dfslib.vfs.filesystem import KERNEL_PID, Caller
-from dfslib.vfs.writeback.lost_found import LostFound
+from dfslib.vfs.writeback.lost_found import LostFound, path_components
 from dfslib.wire import session as wire
 
 log = logging.getLogger("dfs.writer")
@@ -55,6 +57,8 @@ class Salvage:
         self._queue: deque[Unflushed] = deque()
         self._current: Unflushed | None = None
         self._storing: asyncio.Task[None] | None = None
+        self.refused: Final[list[Unflushed]] = []
+        """What a fenced volume could not store. The caller must store it elsewhere or report its loss."""
 
     @property
     def unstored(self) -> list[Unflushed]:
@@ -84,14 +88,17 @@ class Salvage:
         self._session.force_reconnect()  # drops the caches: the namenode does not notify a mount of its own changes
 
     async def _store(self, writes: Unflushed) -> None:
-        size_bytes = sum(len(data) for _, data in writes.pieces)
-        fields = {"path": writes.path, "inode": writes.file.ino, "bytes": size_bytes, "reason": writes.reason}
+        fields = _fields(writes)
         lost_found = LostFound(self._request, self._mount, avoided=writes.fenced)
         try:
             copy, stored = await lost_found.new_file(writes.path, writes.file)
             await retrying(partial(self._write, copy, writes.pieces))
         except DfsError as error:
-            log.error(event("writes lost", **fields, lost_found=error))  # noqa: TRY400
+            if writes.fenced:
+                log.warning(event("cannot store writes in the cluster's lost+found", **fields, lost_found=error))
+                self.refused.append(writes)
+            else:
+                log.error(event("writes lost", **fields, lost_found=error))  # noqa: TRY400
         else:
             log.error(event("conflicting writes stored in lost+found", stored=stored, **fields))
 
@@ -106,3 +113,37 @@ class Salvage:
             await self._files.fsync(handle)
         finally:
             self._files.release(handle)
+
+
+def store_on_host(disk: Disk, folder: Path | None, unflushed: Sequence[Unflushed]) -> None:
+    """Store writes below a new local folder that only this user can enter, and log where, or their loss. Blocks."""
+    for writes in unflushed:
+        if folder is None:
+            log.error(event("writes lost", **_fields(writes)))
+            continue
+        try:
+            stored = _write_local(disk, folder, writes)
+        except OSError as error:
+            log.error(event("writes lost", **_fields(writes), lost_found=error))  # noqa: TRY400
+        else:
+            log.error(event("conflicting writes stored on this host", stored=stored, **_fields(writes)))
+
+
+def _write_local(disk: Disk, folder: Path, writes: Unflushed) -> Path:
+    folder.mkdir(0o700, parents=True, exist_ok=True)
+    path = folder.joinpath(*map(os.fsdecode, path_components(writes.path)))
+    if path.exists():  # a replaced file has had the same name
+        path = folder / f"inode-{writes.file.ino}"
+    path.parent.mkdir(parents=True, exist_ok=True)
+    with path.open("xb") as file:
+        for offset, data in writes.pieces:
+            file.seek(offset)
+            file.write(data)
+        file.flush()
+        disk.sync_file(file.fileno())
+    return path
+
+
+def _fields(writes: Unflushed) -> dict[str, object]:
+    size_bytes = sum(len(data) for _, data in writes.pieces)
+    return {"path": writes.path, "inode": writes.file.ino, "bytes": size_bytes, "reason": writes.reason}

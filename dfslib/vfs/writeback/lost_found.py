@@ -47,7 +47,7 @@ class LostFound:
         """Like `store`, but use the `lost+found` of the project that contains `path`, which no entry can leave."""
         top, top_path = ROOT, b""
         with suppress(DfsError):  # as when others remove the project meanwhile
-            for name in _names(path)[:-1]:
+            for name in path_components(path)[:-1]:
                 if (found := await look(self._request, wire.Lookup(top, name))) is None:
                     break
                 top, top_path = found.ino, top_path + b"/" + name
@@ -73,7 +73,7 @@ class LostFound:
     async def _store(self, path: str, put: Callable[[Name], Awaitable[T]]) -> tuple[T, str]:
         """If the mount's token may not write to the root, use the highest directory on the path that it may."""
         top, top_path = ROOT, b""
-        for name in _names(path)[:-1]:
+        for name in path_components(path)[:-1]:
             try:
                 return await self._store_below(top, top_path, path, put)
             except (AccessDenied, NotPermitted):
@@ -88,7 +88,7 @@ class LostFound:
     ) -> tuple[T, str]:
         if self._avoided and (stored + b"/").startswith(self._avoided.rstrip(b"/") + b"/"):
             raise AccessDenied("the token may not write to any directory above the volume")
-        *folders, last = [LOST_FOUND, *_names(f"{self._mount}/{path}")]
+        *folders, last = [LOST_FOUND, *path_components(f"{self._mount}/{path}")]
         for folder in folders:
             here, name = await self._folder(here, folder)
             stored += b"/" + name
@@ -114,7 +114,7 @@ class LostFound:
         return answer.attr.ino
 
 
-def _names(path: str) -> list[bytes]:
+def path_components(path: str) -> list[bytes]:
     return [part[:NAME_MAX] for part in os.fsencode(path).split(b"/") if part not in (b"", b".", b"..")]
 
 

@@ -18,7 +18,7 @@ from tests.deadline import DEADLINE_S
 from tests.mount.real_mount import attempt
 
 ENGINE = """
-import ctypes, socket, sys, threading
+import ctypes, os, socket, sys, threading
 ctypes.CDLL(None).prctl(15, b"dockerd")  # PR_SET_NAME
 listener = socket.socket(socket.AF_UNIX)
 listener.bind(sys.argv[1])
@@ -30,7 +30,8 @@ def answer_pings():
             with listener.accept()[0] as connection:
                 with open(sys.argv[1] + ".log", "ab") as log:
                     log.write(connection.recv(4096))
-                connection.sendall(b"HTTP/1.1 200 OK\\r\\nContent-Length: 2\\r\\n\\r\\nOK")
+                body = b"[]" if os.path.exists(sys.argv[1] + ".idle") else b"OK"  # no container runs
+                connection.sendall(b"HTTP/1.1 200 OK\\r\\nContent-Length: 2\\r\\n\\r\\n" + body)
         except OSError:
             pass
 

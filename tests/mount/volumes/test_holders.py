@@ -6,6 +6,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from dfslib.client.namenode import HttpNameNode
+from tests.cluster.harness.admin_token import make_admin
 from tests.cluster.harness.real_cluster import wait_until
 from tests.mount.real_mount import attempt, run
 
@@ -133,6 +134,39 @@ def test_engine_crash_leaves_a_volume_in_use_only_while_its_container_runs(one, 
     container.stop()
     wait_until(lambda: not one.mounts(), "the volume is released without any call")
     one.driver("Remove", Name=name)
+
+
+def test_volume_that_a_running_engine_never_unmounts_goes_to_the_next_host(one, two, name):
+    container = one.container(one.engine().mount(name))
+    (container.data / "f").write_text("last words")
+    container.stop()
+    with ThreadPoolExecutor() as pool:
+        waiting = pool.submit(two.mount, name)
+        asked = one.engine_socket.with_suffix(".sock.log")
+        wait_until(lambda: asked.exists() and "/containers/json" in asked.read_text(), "the engine is asked")
+        assert not waiting.done()  # it may run a container that /proc does not show
+        one.engine_socket.with_suffix(".sock.idle").touch()
+        assert (waiting.result() / "f").read_text() == "last words"
+
+
+def test_fenced_data_that_the_token_cannot_store_in_the_cluster_stays_on_the_host(make_cluster, make_plugin, tmp_path):
+    cluster = make_cluster(1)
+    (admin := tmp_path / "admin").write_text(make_admin(cluster))
+    with HttpNameNode(cluster.url, token=admin.read_text()) as dfs:
+        (own := tmp_path / "own").write_text(dfs.create_token("/volumes/db").token)
+        plugin = make_plugin(cluster.url, f"-otoken_file={admin}", definitions="/volumes/.docker")
+        plugin.driver("Create", Name="db", Opts={"token_file": str(own)})
+        file = (plugin.mount("db") / "table").open("wb", buffering=0)
+        cluster.datanodes[0].pause()
+        file.write(b"x" * 300_000)
+        dfs.take_over_volume("db")
+        cluster.datanodes[0].resume()
+        wait_until(lambda: "stored on this host" in (plugin.state / "mount.log").read_text(), "the data is stored")
+        with pytest.raises(OSError, match="not connected"):
+            file.close()
+        (stored,) = plugin.state.glob("lost+found/db/*/volumes/db/table")
+        assert (stored.read_bytes(), stored.parents[2].stat().st_mode & 0o777) == (b"x" * 300_000, 0o700)
+        assert dfs.cat("/volumes/db/table") == b""
 
 
 def test_container_that_stops_while_the_plugin_is_down_releases_its_volume(one, two, name):

@@ -10,7 +10,7 @@ from typing import Final, NamedTuple
 
 from aiohttp import web
 
-from dfslib.errors import Exists, Exported
+from dfslib.errors import AccessDenied, Exists, Exported
 from dfslib.model import InodeId, ServerKind
 from dfslib.namenode.access.aliases import named_by
 from dfslib.namenode.access.clients import Clients
@@ -33,7 +33,8 @@ from dfslib.tree.attrs import AttrChange
 from dfslib.tree.export_places import find_placed, place_export
 from dfslib.tree.exports import ExportRecord
 from dfslib.tree.operations.targets import naming, parse_target
-from dfslib.tree.transactions.engine import MetadataEngine, Txn
+from dfslib.tree.transactions.engine import MetadataEngine, MetadataReader, Txn
+from dfslib.tree.volumes import scan_uses
 from dfslib.wire import messages, routes
 from dfslib.wire.exporters import ExporterAnswer, ExporterRequest
 from dfslib.wire.params import Params
@@ -193,11 +194,16 @@ def _check_version(peer: messages.Introduction, _: Signed | None) -> None:
     require_protocol("exporter", peer.protocol, peer.version)
 
 
-def reader_route(trust: Trust, clients: Clients) -> web.RouteDef:
+def reader_route(trust: Trust, clients: Clients, engine: MetadataReader) -> web.RouteDef:
     """Return the route at which exporters check the reader that a signed URL names."""
 
     async def check(signed: SignedRequest) -> web.Response:
-        clients.reader(named_by(Params(signed.request.rel_url.raw_query_string, {"within"}).required("within")))
+        within = Params(signed.request.rel_url.raw_query_string, {"within"}).required("within")
+        alias, generation = routes.split_generation(within)
+        if alias:
+            clients.reader(named_by(alias))
+        if generation and all(use.generation != generation for use in engine.read(scan_uses)):
+            raise AccessDenied("this mount of the volume is fenced")
         return answer_json(messages.HealthBody("ok"))
 
     return web.get(routes.CLUSTER_EXPORT_READER, signed_handler(trust, check, kind=ServerKind.EXPORTER))
