@@ -1,7 +1,8 @@
 """Files share their blocks, and give them up, while the namenode moves bytes, collects garbage, and ends.
 
 Each file has to hold what its program has written. And since enough is left at all times, or soon back, no call may
-fail for another reason than that the namenode is away, or that one datanode is full while others count as dead.
+fail for another reason than that the namenode is away, that one datanode is full while others count as dead, or that
+the only holder of a block counts as dead.
 """
 
 from __future__ import annotations
@@ -55,9 +56,16 @@ class _Program:
     `some_may_die`: a harm can outlast DFS_DEAD_AFTER."""
 
     def __init__(
-        self, scene: Scene, mounts: list[MountFiles], number: int, chance: Random, *, some_may_die: bool
+        self,
+        scene: Scene,
+        mounts: list[MountFiles],
+        number: int,
+        chance: Random,
+        *,
+        some_may_die: bool,
+        has_one_copy: bool,
     ) -> None:
-        self._some_may_die = some_may_die
+        self._some_may_die, self._has_one_copy = some_may_die, has_one_copy
         self._world, self._mounts, self._chance = scene.world, mounts, chance
         self._http = HttpFiles(scene.world, number, tries_s=TRIES_S)
         self._names = (f"{number}-{count}" for count in itertools.count())
@@ -68,6 +76,7 @@ class _Program:
         """Raises Broken. A file is left alone once nobody knows what has come of a change."""
         changes = [self._copy, self._copy_range, self._delete] * 2
         changes += [self._put, self._truncate, self._log, self._overwrite, self._punch, self._read, self._mount_read]
+        only_read = (self._copy, self._copy_range, self._read, self._mount_read)
         while not is_over.is_set():
             await sleep(self._chance.uniform(0, self._pause_s))
             is_new = len(self.contents) < 2
@@ -75,20 +84,23 @@ class _Program:
             change = self._put if is_new else self._chance.choice(changes)
             told = f"{change.__name__.lstrip('_')} {name}"
             self._world.tell(f"{told} begins")
+            content = self.contents.pop(name, b"")
             try:
-                await change(name, self.contents.pop(name, b""))
+                await change(name, content)
             except Unknown as error:
                 self._world.tell(f"{told} -> ?")
                 if not self._is_excused(error.__cause__):
                     raise Broken(f"{told}: {error.__cause__!r}") from None
+                if change in only_read and not self._world.outages:
+                    self.contents[name] = content  # it has to be readable in the end
             except Missing:
                 raise Broken(f"{told}: it was there, and is gone") from None
             else:
                 self._world.tell(f"{told} -> done")
 
     def _is_excused(self, error: BaseException | None) -> bool:
-        if isinstance(error, InputOutput):  # what fsync says of a block that was in memory only
-            return self._world.outages > 0
+        if isinstance(error, InputOutput):  # a block was in memory only, or its only holder counts as dead
+            return self._world.outages > 0 or (self._some_may_die and self._has_one_copy)
         if isinstance(error, NoSpace):  # nobody waits for the room of a dead datanode
             return self._some_may_die
         return isinstance(error, Unavailable)
@@ -242,7 +254,14 @@ async def _work_under_harms(simulation: Simulation) -> None:
     mounted, is_over = [MountFiles(world, mount) for mount in mounts], asyncio.Event()
     some_may_die = float(settings["DFS_DEAD_AFTER"]) < _AWAY_MAX_S
     programs = [
-        _Program(scene, mounted, number, simulation.chance(f"program {number}"), some_may_die=some_may_die)
+        _Program(
+            scene,
+            mounted,
+            number,
+            simulation.chance(f"program {number}"),
+            some_may_die=some_may_die,
+            has_one_copy=has_one_copy,
+        )
         for number in range(3)
     ]
     async with asyncio.TaskGroup() as group:
