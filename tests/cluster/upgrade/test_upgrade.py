@@ -87,9 +87,9 @@ def versions(cluster):
     return [status.version, *(node.version for node in status.nodes)]
 
 
-@pytest.mark.parametrize("name", ["format10", "level1"])
-@pytest.mark.parametrize("namenode_at", range(4), ids=lambda count: f"namenode after {count} datanodes")
+@pytest.mark.parametrize(("name", "namenode_at"), [*(("format10", n) for n in range(4)), ("format6", 0), ("level1", 0)])
 def test_servers_updated_in_any_order_converge(name, namenode_at, last_build, tmp_path):
+    """The namenode is updated after `namenode_at` datanodes. From 0.2.0 it must be the first."""
     with unpacked(name, "stopped", tmp_path) as cluster:
         cluster.start(last_build)
         with cluster.client() as dfs:
@@ -162,7 +162,9 @@ def test_a_raft_group_is_updated_member_by_member(name, leader_first, last_build
         first, second, third = sorted(cluster.namenodes, key=lambda one: one is leader, reverse=leader_first)
 
         update(first)
-        wait_until(lambda: refusals(first.log), "the updated member logs both versions")
+        names_protocol = name == "format10-raft"  # members of 0.2.0 do not send their protocol version
+        if names_protocol:
+            wait_until(lambda: refusals(first.log), "the updated member logs both versions")
         cluster.url = second.url
         cluster.wait_serving()
         assert cluster.call("PUT", "/fs/meanwhile", b"by the old majority").status == 201
@@ -171,7 +173,8 @@ def test_a_raft_group_is_updated_member_by_member(name, leader_first, last_build
         for datanode in cluster.datanodes:
             update(datanode)
         cluster.url = first.url
-        wait_until(lambda: refusals(second.log), "the old member is refused")
+        if names_protocol:
+            wait_until(lambda: refusals(second.log), "the old member is refused")
         cluster.wait_serving()
         assert cluster.read("/meanwhile") == b"by the old majority"
         assert third.running()
@@ -213,8 +216,6 @@ def test_namenodes_on_a_database_are_updated_one_by_one(name, leader_first, last
 @pytest.mark.parametrize(
     "name",
     [
-        "format6",
-        "format6-raft",
         "format7",
         "format7-raft",
         pytest.param("format7-redis", marks=pytest.mark.database),
